@@ -23,6 +23,10 @@ CLOSING_BYTES = 4 * 1024 * 1024
 """A step that closes a mailbox takes messages until it has this size. Another takes the rest."""
 UNITS = {"tokens": 1, "usd": 10**9, "calls": 1, "seconds": 1000}
 """What budgets count, in the order in which it travels, and in how many parts of each."""
+USD = 1
+"""The index of dollars among those."""
+CATEGORY_LIMIT = 64
+"""The most characters in the category of a bid."""
 AMOUNT_LIMIT = 2**53
 """The most of a unit, in those parts; as a budget it stands for no limit."""
 LATEST_MS = 4_102_444_800_000
@@ -32,6 +36,8 @@ BUDGETS_PREFIX, RATES_PREFIX, SCHEDULES_PREFIX = "mesh/budgets/", "mesh/rates/",
 REGISTER_PREFIXES = (BUDGETS_PREFIX, RATES_PREFIX, SCHEDULES_PREFIX)
 STORES_PREFIX = "mesh/stores/"
 """The entries that frameworks' stores derive are found only by a search under this prefix."""
+RECORDS_PREFIX = f"{STORES_PREFIX}records/"
+"""How the keys begin under which leaders share the records of agents."""
 PERMITS_PREFIX = "mesh/permits/"
 """How the registers of concurrency limits begin. Clients cannot reach these."""
 CONCURRENCY_LIMIT = 10_000

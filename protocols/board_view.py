@@ -113,6 +113,9 @@ class BoardView(Protocol):
     def keys_under(self, prefix: str, after: str, limit: int) -> list[str]:
         """Return the next keys that have live ops, in order."""
 
+    def marks(self, prefix: str, after: str, limit: int) -> list[tuple[str, bytes, bytes]]:
+        """Return the key, writer and value of the next entries, as if none had expired."""
+
     def version(self, key: str, recorded: Extent, wall_ms: int) -> KeyVersion:
         """Return the present version of a key."""
 

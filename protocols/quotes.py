@@ -11,15 +11,17 @@ its peer.
 
 from functools import lru_cache
 from hashlib import blake2b
-from typing import Annotated, Literal
+from typing import Annotated, Literal, TypeVar
 
 import msgspec
 
 from mesh.limits import AMOUNT_LIMIT, UNDECODABLE, UNITS
-from protocols.signals import AGENTS_LIMIT, Group, Labels, LabelsField
+from protocols.scores import USD_PER_SECOND, usd_as_time
+from protocols.signals import AGENTS_LIMIT, CategoryField, Group, Labels, LabelsField, Seller
 from protocols.wire import CountField, NameField, encode
 
 QUOTES_FORMAT = "protocols.signals.SkillAdvert:quote"
+MARKET_FORMAT = "dollars, records and feedback"
 MANY_QUOTES = "more than 64 quotes of a peer"
 QUOTES_PER_PEER_LIMIT, EARLY_QUOTES_LIMIT = 2 * AGENTS_LIMIT, 64
 """The most groups of one peer that take part in a lot, and the same before `MANY_QUOTES`.
@@ -71,6 +73,7 @@ class Quote(msgspec.Struct, frozen=True, array_like=True):
         spent: What all its answers for this task have cost so far.
         is_unknown: It stands for a bid handler that has given no price.
         last_call: The number and the cost of its handler's last call, if that has reported one.
+        usd: The dollars that it expects to spend, in billionths.
     """
 
     bidder: Annotated[str, msgspec.Meta(pattern=r"\Aquote:[0-9a-f]{20}\Z")]
@@ -84,6 +87,23 @@ class Quote(msgspec.Struct, frozen=True, array_like=True):
     load: Load = Load()
     is_unknown: bool = False
     last_call: tuple[CountField, _Amounts] | None = None
+    usd: CountField = 0
+    category: CategoryField = ""
+
+    @property
+    def sealed(self) -> tuple[object, ...]:
+        """The fields that a commitment covers. An older leader knows nothing of the last two."""
+        fields = msgspec.structs.astuple(self)
+        return fields if self.usd or self.category else fields[:-2]
+
+
+Priced = TypeVar("Priced", Quote, Seller)
+
+
+def without_dollars(price: Priced) -> Priced:
+    """Return a price as it is sent before `MARKET_FORMAT`, when its dollars count as cost."""
+    cost = min(price.cost + usd_as_time(price.usd, USD_PER_SECOND), 2**62)
+    return msgspec.structs.replace(price, cost=cost, usd=0, category="")
 
 
 class QuoteRequest(msgspec.Struct, frozen=True, array_like=True):

@@ -8,7 +8,7 @@ from typing import Annotated, Literal, Protocol
 
 import msgspec
 
-from mesh.limits import QUOTE_INPUTS_LIMIT, QUOTE_NAME_LIMIT, QUOTE_TIMEOUT_LIMIT_MS
+from mesh.limits import CATEGORY_LIMIT, QUOTE_INPUTS_LIMIT, QUOTE_NAME_LIMIT, QUOTE_TIMEOUT_LIMIT_MS
 from protocols.machine import SECOND_NS
 from protocols.scores import MILLION
 from protocols.wire import CountField, NameField
@@ -212,9 +212,10 @@ SELLERS_LIMIT = 1024
 """The most sellers of one skill at one peer. Beyond that, the dearest are not listed."""
 PRICES_VALID_NS = 30 * SECOND_NS
 """How long a host reports changes after it was asked for its prices."""
-NO_PRICE = (0, 0, MILLION)
+NO_PRICE = (0, 0, MILLION, 0)
 SellerName = Annotated[str, msgspec.Meta(max_length=16)]
 ShareField = Annotated[int, msgspec.Meta(ge=0, le=MILLION)]
+CategoryField = Annotated[str, msgspec.Meta(max_length=CATEGORY_LIMIT)]
 
 
 class Seller(msgspec.Struct, frozen=True, array_like=True, order=True):
@@ -222,7 +223,7 @@ class Seller(msgspec.Struct, frozen=True, array_like=True, order=True):
 
     Attributes:
         name: Identifies it at its peer. `title` is for people.
-        duration_us, cost, confidence: Its standing price, as in `SetPrice`.
+        duration_us, cost, confidence, usd, category: Its standing price, as in `SetPrice`.
         is_unknown: It has a bid handler, whose price is missing.
     """
 
@@ -233,11 +234,13 @@ class Seller(msgspec.Struct, frozen=True, array_like=True, order=True):
     cost: CountField = 0
     confidence: ShareField = MILLION
     is_unknown: bool = False
+    usd: CountField = 0
+    category: CategoryField = ""
 
     @property
-    def price(self) -> tuple[int, int, int]:
-        """Its duration, cost and confidence."""
-        return self.duration_us, self.cost, self.confidence
+    def price(self) -> tuple[int, int, int, int]:
+        """Its duration, cost, confidence and dollars."""
+        return self.duration_us, self.cost, self.confidence, self.usd
 
 
 SellerGroups = tuple[tuple[LabelsField, tuple[Seller, ...]], ...]

@@ -201,6 +201,7 @@ _BOARD = _group(
         "unset": Verb("data.board:unset", remote="prefixes"),
         "append": Verb("data.board:append", takes_numbers=True, remote="prefixes"),
         "deposit": Verb("data.board:deposit", takes_numbers=True, remote="prefixes"),
+        "feedback": Verb("tasks.feedback:of_entry", takes_numbers=True, remote=True),
         "sense": Verb("data.board:sense", remote="prefixes"),
         "status": Verb("data.board_status:status", remote=True),
         "sql": Verb("data.board:sql", remote=True),

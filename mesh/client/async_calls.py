@@ -18,6 +18,7 @@ import msgspec
 
 from mesh import local
 from mesh.client.async_batches import submit_all
+from mesh.client.async_market import AsyncMarketCalls
 from mesh.client.async_moves import UNSETTLED, AsyncMove, Progress
 from mesh.client.async_queue import AsyncQueueCalls
 from mesh.client.async_topics import AsyncTopicCalls
@@ -214,7 +215,7 @@ class AsyncHandle(Generic[T]):
         self._client.give_up(self._entry)
 
 
-class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls):
+class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
     """The methods of `AsyncClient`, except those that open and close the connection."""
 
     _core: ClientCore
@@ -282,6 +283,8 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls):
         depth: int | None = None,
         max_cost: float | None = None,
         min_confidence: float | None = None,
+        usd_per_second: float | None = None,
+        usd_per_error: float | None = None,
         tags: Mapping[str, str | int] | None = None,
     ) -> Self:
         """Returns a view of this client whose calls use the given options, such as a timeout.
@@ -331,7 +334,10 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls):
             depth: The maximum depth of nested calls below a task.
             max_cost: The highest cost that a host may bid for an attempt. ``math.inf`` lifts the
                 limit. If no host is within the limits, the task ends with ``NoBidder``.
-            min_confidence: The lowest confidence that a host may bid, from 0 to 1.
+            min_confidence: The lowest confidence that a host may bid, from 0 to 1, after the
+                correction by its agent's record.
+            usd_per_second: What a second is worth in dollars when bids are compared.
+            usd_per_error: What a wrong answer costs in dollars. Both override the skill's values.
             tags: Names and values by which `tasks` finds a task later, such as
                 ``{"ticket": "T-7"}``. They are added to those of earlier calls of `options`, and
                 a task's children inherit them.

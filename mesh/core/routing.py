@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from mesh.core import offers, waiting_skills
+from mesh.core import offers, record_shares, waiting_skills
 from protocols.auction import commands as auction_commands
 from protocols.auction.messages import KINDS as AUCTION_KINDS
 from protocols.auction.records import RECORDS as AUCTION_RECORDS
@@ -217,6 +217,7 @@ TAKERS: dict[type[msgspec.Struct], tuple[str, ...]] = {
     SlotsGranted: (TASKS,),
     SpaceReported: (TASKS,),
     KeysChanged: (TASKS,),
+    task_events.ScoreCommitted: (TASKS,),
     BoardOpened: (TASKS,),
     AwaitVector: (BOARD,),
     VectorAwaited: (TASKS,),
@@ -237,6 +238,7 @@ ROUTES: dict[type[msgspec.Struct], Callable[[Any], list[Routed]]] = {
     voting_events.LeaseAnswered: _lease_answered,
     voting_events.DiskFoundOld: _disk_found_old,
     task_events.WaitingDeclared: lambda event: [(BOARD, waiting_skills.declaration_written(event))],
+    task_events.SharesChanged: lambda event: [(BOARD, record_shares.shares_written(event))],
     task_events.OfferPosted: _offer_posted,
     task_events.PlacesClaimed: _places_claimed,
     RowsChanged: _rows_changed,
@@ -301,6 +303,8 @@ INTERNAL = frozenset(
         CompletionObserved,
         task_events.OfferPosted,
         task_events.WaitingDeclared,
+        task_events.SharesChanged,
+        task_events.ScoreCommitted,
         task_events.PlacesClaimed,
         task_events.LeaseAsked,
         voting_events.LeaseAnswered,

@@ -24,13 +24,13 @@ PRIVATE = {"cache-control": "no-store", "x-content-type-options": "nosniff"}
 _KINDS = {
     400: "Malformed",
     401: "Unauthorized",
-    403: "Forbidden NotAllowed NotAuthorised BudgetExceeded Reserved",
+    403: "Forbidden NotAllowed NotAuthorised BudgetExceeded Reserved OwnWork",
     404: "NotFound UnknownSkill UnknownTask UnknownQuestion UnknownBlob NoHolder UnknownActor "
-    "UnknownSubscription",
+    "UnknownSubscription UnknownEntry",
     405: "MethodNotAllowed",
     408: "RequestTimeout",
     409: "ActorBusy AnsweredAlready Conflict Ended MailboxClosed NotRedrivable QuestionEnded "
-    "WrongType",
+    "WrongType NoResult",
     413: "TooLarge",
     415: "UnsupportedMediaType",
     429: "Busy OverFull RateLimited",

@@ -117,6 +117,8 @@ class Terms(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
     depth: int = 0
     max_cost: int | msgspec.UnsetType = msgspec.UNSET
     min_confidence: int | msgspec.UnsetType = msgspec.UNSET
+    usd_per_second: int | msgspec.UnsetType = msgspec.UNSET
+    usd_per_error: int | msgspec.UnsetType = msgspec.UNSET
 
 
 class Submit(LocalMessage, frozen=True, tag="submit"):
@@ -395,6 +397,9 @@ class SkillPrice(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """Millionths of the unit of account, which weighs as much as a second."""
     confidence: int = 1_000_000
     """Millionths."""
+    usd: int = 0
+    """Billionths of a dollar."""
+    category: str = ""
 
 
 class Price(LocalMessage, frozen=True, tag="price"):

@@ -11,7 +11,7 @@ from typing import Any, TypedDict, TypeVar, cast
 
 import msgspec
 
-from mesh.limits import LATEST_MS, Tags, fault_of_tags, merged_tags
+from mesh.limits import LATEST_MS, UNITS, Tags, fault_of_tags, merged_tags
 from mesh.local.amounts import budget_of
 from mesh.local.messages import Terms
 
@@ -57,6 +57,8 @@ class Changes(TypedDict, total=False):
     tags: Mapping[str, str | int] | None
     max_cost: float | None
     min_confidence: float | None
+    usd_per_second: float | None
+    usd_per_error: float | None
 
 
 class HandlerChanges(Changes, total=False):
@@ -143,8 +145,12 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         name: The name that identifies a step within its run. Only workflows have it.
         tags: Names and values by which tasks can be found later. Children inherit them. In
             ``options(…)`` they are a dict, which is merged over the tags that are already set.
-        max_cost: The highest cost that a host may bid for an attempt. Children do not inherit it.
-        min_confidence: The lowest confidence that a host may bid, from 0 to 1.
+        max_cost: The most that a host may bid for an attempt, as the sum of `Bid.cost` and
+            `Bid.usd`. Children do not inherit it.
+        min_confidence: The lowest confidence that a host may bid, from 0 to 1, after the
+            correction by its agent's record.
+        usd_per_second: What a second is worth when bids are compared. None uses the skill's.
+        usd_per_error: What a wrong answer costs when bids are compared. None uses the skill's.
         undoes: The step that `Context.compensate` registers an undo step for: its `name`, or that
             of its function or skill. Forks use it to tell shared work from their own.
     """
@@ -178,6 +184,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     undoes: str = ""
     max_cost: float = math.inf
     min_confidence: float = 0
+    usd_per_second: float | None = None
+    usd_per_error: float | None = None
 
     def over(self, others: "Options") -> "Options":
         """Returns these options, with the values of `others` wherever these have their defaults."""
@@ -226,6 +234,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
             raise ValueError(
                 f"min_confidence={changed.min_confidence}: expected a number from 0 to 1"
             )
+        worth_of(given.get("usd_per_second"), given.get("usd_per_error"))
         if 0 < changed.deadline <= changed.delay:
             raise ValueError("a deadline counts from the submission: make it longer than the delay")
         return changed
@@ -238,6 +247,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
             on_bids["max_cost"] = round(self.max_cost * MILLION)
         if self.min_confidence:
             on_bids["min_confidence"] = round(self.min_confidence * MILLION)
+        if self.usd_per_second is not None or self.usd_per_error is not None:
+            on_bids |= worth_of(self.usd_per_second, self.usd_per_error)
         if not (self.budget or self.delay or self.at or self.repeats or self.depth or on_bids):
             return None
         limits, asks = self.budget or (None, False)
@@ -308,6 +319,21 @@ def _option(name: str, value: Any) -> Any:
     return typed(name, value, _NUMBERS.get(name, str))
 
 
+def worth_of(usd_per_second: float | None, usd_per_error: float | None) -> dict[str, int]:
+    """Returns those of the two values that are stated, by name, in billionths of a dollar.
+
+    Raises:
+        TypeError, ValueError: One is not a number from 0 to a million.
+    """
+    worth = {}
+    for name, usd in (("usd_per_second", usd_per_second), ("usd_per_error", usd_per_error)):
+        if usd is not None:
+            if not 0 <= typed(name, usd, float) <= MILLION:
+                raise ValueError(f"{name}={usd}: expected a number from 0 to {MILLION}")
+            worth[name] = round(usd * UNITS["usd"])
+    return worth
+
+
 def moment_of(name: str, given: datetime | str | float) -> float:
     """Returns a time in seconds since 1970. A time without a zone is in that of this machine.
 
@@ -366,7 +392,7 @@ _NUMBERS: dict[str, type] = {
     field.name: field.type
     for field in msgspec.structs.fields(Options)
     if field.type in (int, float, bool)
-} | {"priority": int}
+} | {"priority": int, "usd_per_second": float, "usd_per_error": float}
 """The options that are numbers, or true or false; the others are texts."""
 
 

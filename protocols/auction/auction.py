@@ -112,7 +112,7 @@ class Auction:
             self._outbox,
         )
         self._task_issuer = TaskIssuer(me, boot, self._outbox)
-        self._task_bidder = TaskBidder(me, entropy, self._bidder.supply, self._outbox)
+        self._task_bidder = TaskBidder(me, entropy, self._bidder.supply, self._outbox, version)
 
     # The interface of a machine.
 

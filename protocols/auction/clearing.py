@@ -54,7 +54,8 @@ def commitment(lot: str, bidder: bytes, nonce: bytes, schedule: tuple[Unit | Quo
     in another lot nor copied by another bidder. The nonce has 32 secret bytes, so that a
     short schedule cannot be guessed.
     """
-    return hashlib.sha256(encode((COMMITMENT_DOMAIN, lot, bidder, nonce, schedule))).digest()
+    sealed = [each.sealed if isinstance(each, Quote) else each for each in schedule]
+    return hashlib.sha256(encode((COMMITMENT_DOMAIN, lot, bidder, nonce, sealed))).digest()
 
 
 def opens(lot: str, sealed: bytes, opened: Opened) -> bool:

@@ -1,14 +1,31 @@
 """What the core tells its auction. Peers and skills come from gossip, demand from tasks."""
 
+from typing import Protocol
+
 import msgspec
 
-from protocols.auction.clearing import MILLION, score
-from protocols.auction.messages import Unit
+from mesh.limits import CATEGORY_LIMIT
 from protocols.auction.parameters import ESTIMATE_UNKNOWN_US
+from protocols.scores import MILLION, USD_PER_SECOND, score_of, usd_as_time
 from protocols.signals import Labels
 
 MOST = 2**62
 """Numbers of a price above this one count as it."""
+
+
+class Price(Protocol):
+    """The fields of `SetPrice` that say what an agent asks."""
+
+    @property
+    def duration_us(self) -> int: ...  # noqa: D102
+    @property
+    def cost(self) -> int: ...  # noqa: D102
+    @property
+    def confidence(self) -> int: ...  # noqa: D102
+    @property
+    def usd(self) -> int: ...  # noqa: D102
+    @property
+    def category(self) -> str: ...  # noqa: D102
 
 
 class SetPrice(msgspec.Struct, frozen=True):
@@ -30,6 +47,9 @@ class SetPrice(msgspec.Struct, frozen=True):
     """The agent has a bid handler, whose price is missing."""
     sellers: "tuple[PricedSlots, ...]" = ()
     """If several workers have the skill: their bounded prices, of which the above is the worst."""
+    usd: int = 0
+    """What one task costs here in billionths of a dollar."""
+    category: str = ""
 
 
 class PricedSlots(msgspec.Struct, frozen=True):
@@ -42,12 +62,14 @@ class PricedSlots(msgspec.Struct, frozen=True):
     name: str = ""
     title: str = ""
     is_unknown: bool = False
+    usd: int = 0
+    category: str = ""
 
     @property
     def score(self) -> int:
         """The number by which prices are compared. Lower is cheaper."""
-        unit = Unit(self.duration_us or ESTIMATE_UNKNOWN_US, self.cost, self.confidence)
-        return score(unit, MILLION)
+        cost = self.cost + usd_as_time(self.usd, USD_PER_SECOND)
+        return score_of(self.duration_us or ESTIMATE_UNKNOWN_US, cost, self.confidence)
 
     def bounded(self) -> "PricedSlots":
         """Return the nearest price that a bid can carry."""
@@ -56,7 +78,15 @@ class PricedSlots(msgspec.Struct, frozen=True):
             min(max(self.duration_us, 0), MOST),
             min(max(self.cost, 0), MOST),
             min(max(self.confidence, 0), MILLION),
+            usd=min(max(self.usd, 0), MOST),
+            category=self.category[:CATEGORY_LIMIT],
         )
+
+
+def priced_slots(slots: int, price: Price) -> PricedSlots:
+    """Return slots at the nearest price that a bid can carry."""
+    numbers = (price.duration_us, price.cost, price.confidence)
+    return PricedSlots(slots, *numbers, usd=price.usd, category=price.category).bounded()
 
 
 class SetGroupPrices(msgspec.Struct, frozen=True):

@@ -11,7 +11,7 @@ from protocols.auction.parameters import WATCHERS_LIMIT
 from protocols.auction.supply import Grants, HostedSkill, Supply
 from protocols.machine import Instant
 from protocols.outbox import Outbox
-from protocols.quotes import agent_of
+from protocols.quotes import MARKET_FORMAT, agent_of, without_dollars
 from protocols.signals import PRICES_VALID_NS, SELLERS_LIMIT
 from protocols.versions import ActiveVersion
 from protocols.wire import MESSAGE_LIMIT, encode
@@ -71,6 +71,8 @@ class PriceLists:
         groups, room = [], SELLERS_LIMIT
         for hosted in self._supply.fitting(skill, version):
             if not agent_of(hosted.group) and (sellers := hosted.sellers[:room]):
+                if not self._version.allows(MARKET_FORMAT):
+                    sellers = tuple(map(without_dollars, sellers))
                 groups.append((self._supply.labels_of(hosted), sellers))
                 room -= len(sellers)
         if len(encode(groups)) > LIST_BYTES:

@@ -10,7 +10,7 @@ from zlib import crc32
 
 import msgspec
 
-from protocols.auction.commands import PricedSlots, SetPrice
+from protocols.auction.commands import PricedSlots, SetPrice, priced_slots
 from protocols.auction.messages import UNITS_PER_BID_LIMIT, Invite, Sellers, Unit
 from protocols.auction.parameters import (
     ESTIMATE_UNKNOWN_US,
@@ -127,7 +127,7 @@ class HostedSkill:
     def is_priced(self) -> bool:
         """Whether any of its agents states a price."""
         own = self.price
-        return bool(self.prices) or (own.duration_us, own.cost, own.confidence) != NO_PRICE
+        return bool(self.prices) or (own.duration_us, own.cost, own.confidence, own.usd) != NO_PRICE
 
     @property
     def sellers(self) -> tuple[Seller, ...]:
@@ -135,13 +135,16 @@ class HostedSkill:
         if self.group is None and not self.price.sellers:
             own = self.price
             price = (own.duration_us, own.cost, own.confidence, own.is_unknown)
-            return (Seller("", own.agent[:NAME_LIMIT], self.slots, *price),)
-        return tuple(
+            return (Seller("", own.agent[:NAME_LIMIT], self.slots, *price, own.usd, own.category),)
+        listed = tuple(
             Seller(
-                it.name, it.title, it.slots, it.duration_us, it.cost, it.confidence, it.is_unknown
+                it.name, it.title, it.slots, it.duration_us, it.cost, it.confidence,
+                it.is_unknown, it.usd, it.category,
             )
             for it in self.prices or self.price.sellers
-        ) or (Seller(f"all-{crc32(encode(self.group)):x}", "remote workers", self.slots),)
+        )  # fmt: skip
+        unpriced = Seller(f"all-{crc32(encode(self.group)):x}", "remote workers", self.slots)
+        return listed or (unpriced,)
 
     def sell(self, seller: str | None, slots: int) -> None:
         """Count slots of a seller as promised, or with a negative number as free again."""
@@ -242,10 +245,11 @@ class Supply:
             Refused: too many skills have a price.
         """
         key = (command.skill, command.version)
-        asked = PricedSlots(0, command.duration_us, command.cost, command.confidence).bounded()
+        asked = priced_slots(0, command)
         price = msgspec.structs.replace(
-            command, duration_us=asked.duration_us, cost=asked.cost, confidence=asked.confidence
-        )
+            command, duration_us=asked.duration_us, cost=asked.cost, confidence=asked.confidence,
+            usd=asked.usd, category=asked.category,
+        )  # fmt: skip
         if price == SetPrice(*key, agent=command.agent):
             self._prices.pop(key, None)
         elif key not in self._prices and len(self._prices) >= PRICES_LIMIT:

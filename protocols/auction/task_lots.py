@@ -21,8 +21,18 @@ from protocols.auction.supply import Supply
 from protocols.auction.timers import Timers
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
 from protocols.outbox import Outbox
-from protocols.quotes import BYTE_NS, Quote, QuotesAsked, QuotesMade, QuotesOpened, QuotesWanted
+from protocols.quotes import (
+    BYTE_NS,
+    MARKET_FORMAT,
+    Quote,
+    QuotesAsked,
+    QuotesMade,
+    QuotesOpened,
+    QuotesWanted,
+    without_dollars,
+)
 from protocols.signals import Group
+from protocols.versions import ActiveVersion
 
 TRAVEL_NS = SECOND_NS
 """What each phase allows for its messages, in addition to the time of the quote handlers."""
@@ -159,8 +169,14 @@ class TaskBidder:
     """Seals and reveals the quotes of this peer's agents."""
 
     def __init__(
-        self, me: bytes, entropy: Callable[[int], bytes], supply: Supply, outbox: Outbox
+        self,
+        me: bytes,
+        entropy: Callable[[int], bytes],
+        supply: Supply,
+        outbox: Outbox,
+        version: ActiveVersion,
     ) -> None:
+        self._version = version
         self._me = me
         self._entropy = entropy
         self._supply = supply
@@ -197,6 +213,8 @@ class TaskBidder:
             self._drop(made.lot)
             return
         quotes = tuple([self._priced(sealed, group, quote) for group, quote in made.quotes])
+        if not self._version.allows(MARKET_FORMAT):
+            quotes = tuple(map(without_dollars, quotes))
         sealed.reveal = messages.RevealQuotes(made.lot, self._entropy(NONCE_BYTES), quotes)
         sealed.commitment = commitment(made.lot, self._me, sealed.reveal.nonce, quotes)
         self._outbox.send(sealed.issuer, messages.Commit(made.lot, sealed.commitment))
@@ -213,6 +231,8 @@ class TaskBidder:
             cost=max(each.cost for each in prices),
             confidence=min(each.confidence for each in prices),
             is_unknown=any(each.is_unknown for each in prices),
+            usd=max(each.usd for each in prices),
+            category=prices[0].category,
         )
 
     def on_book(self, link: bytes, message: messages.Book) -> None:

@@ -79,6 +79,11 @@ class KeyVersions:
         """Return the next keys that have live ops, in order."""
         return self._store.replica.keys_under(prefix, after, limit)
 
+    def marks(self, prefix: str, after: str, limit: int) -> list[tuple[str, bytes, bytes]]:
+        """Return the key, writer and value of the next entries, as if none had expired."""
+        entries = self._store.replica.scan(prefix, 0, after, limit)
+        return [(entry.key, entry.writer, entry.value) for entry in entries]
+
     def must_wait(self, now: int) -> bool:
         """Return whether the whole copy is behind, so that nothing may act on it yet."""
         return self._freshness.must_wait(Now(now, 0))

@@ -1,13 +1,15 @@
 """The bids by which an attempt was placed. They are stored with it, for `mesh why`."""
 
 from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
 import msgspec
 
+from mesh.limits import CATEGORY_LIMIT
 from protocols.scores import MILLION
 from protocols.scores import score_of as score_of
 from protocols.signals import LotResult
-from protocols.wire import encode
+from protocols.wire import NAME_LIMIT, encode
 
 LOT, PRICE, QUOTE = "lot", "price", "quote"
 WON, LOST = "won", "lost"
@@ -29,6 +31,9 @@ class ScoredBid(msgspec.Struct, frozen=True, array_like=True):
         outcome: `WON`, `LOST`, or in a few words why it could not win.
         score: -1 if it named no price.
         units: How many slots it offered, of which it won `slots`.
+        record: The name of its agent's record, or "" if no record was consulted.
+        usd: The billionths of a dollar that it quoted, which were corrected to `expected_usd`.
+        bonus: What its confidence was raised by, so that it would be tried.
     """
 
     peer: str
@@ -43,6 +48,13 @@ class ScoredBid(msgspec.Struct, frozen=True, array_like=True):
     score: int = -1
     units: int = 1
     slots: int = 0
+    record: str = ""
+    category: str = ""
+    usd: int = 0
+    expected_usd: int = 0
+    usd_us: int = 0
+    error_us: int = -1
+    bonus: int = 0
 
     @property
     def name(self) -> str:
@@ -68,9 +80,37 @@ class Award(msgspec.Struct, frozen=True, array_like=True):
         replace = msgspec.structs.replace
         bids = [
             replace(bid, score=SCORE_MOST) if bid.score > SCORE_MOST else bid
-            for bid in self.bids[:BIDS_LIMIT]
+            for bid in _listed(self.bids)
         ]
         return encode(replace(self, bids=tuple(bids)))
+
+
+def _listed(bids: Sequence[ScoredBid]) -> Sequence[ScoredBid]:
+    """Return the bids that fit. An agent's further hosts make room for its rivals."""
+    if len(bids) <= BIDS_LIMIT:
+        return bids
+    first: dict[str, int] = {}
+    for at, bid in enumerate(bids):
+        first.setdefault(bid.record or bid.agent, at)
+    best = set(first.values())
+    kept = sorted(range(len(bids)), key=lambda at: (bids[at].score < 0, at not in best))
+    return [bids[at] for at in sorted(kept[:BIDS_LIMIT])]
+
+
+class Claim(NamedTuple):
+    """What the winner of an attempt has bid, and by which it is judged.
+
+    Attributes:
+        seller: The name of its slots at its peer, or its `bidder_id`.
+        agent: The name of its record.
+    """
+
+    seller: str
+    confidence: int
+    agent: str
+    category: str = ""
+    duration_us: int = 0
+    usd: int = 0
 
 
 _decoder = msgspec.msgpack.Decoder(Award)
@@ -83,6 +123,16 @@ def decoded_award(stored: bytes) -> Award | None:
     except (msgspec.MsgspecError, ValueError):
         return None
     return award if award.bids else None
+
+
+def claim_of(stored: bytes, seller: str) -> Claim | None:
+    """Return the claim in an attempt's award, or None if no record is kept of its winner."""
+    award = decoded_award(stored)
+    if award is None or not (bid := award.bids[0]).record:
+        return None
+    confidence = min(max(bid.confidence, 0), MILLION)
+    agent, category = bid.record[:NAME_LIMIT], bid.category[:CATEGORY_LIMIT]
+    return Claim(seller, confidence, agent, category, 0, max(0, bid.usd))
 
 
 def award_of_lot(lot: LotResult, winner: bytes, name_of: Callable[[bytes], str]) -> Award:
@@ -101,12 +151,15 @@ def award_of_lot(lot: LotResult, winner: bytes, name_of: Callable[[bytes], str])
     return Award(LOT, tuple(bids), lot.opened_wall_ns, lot.cleared_wall_ns, lot.units, lot.awarded)
 
 
+def _price_in_words(bid: ScoredBid) -> str:
+    return f"cost {bid.cost / MILLION:g}" + f", ${bid.usd / 1e9:g}" * bool(bid.usd)
+
+
 def no_bidder_text(skill: str, bids: Sequence[ScoredBid]) -> str:
     """Return the message of a `NO_BIDDER` dead letter, which lists each host's answer."""
     answers = [
         f"{bid.name}: {bid.outcome}"
-        + f" (cost {bid.cost / MILLION:g}, confidence {bid.confidence / MILLION:g})"
-        * (bid.score >= 0)
+        + f" ({_price_in_words(bid)}, confidence {bid.confidence / MILLION:g})" * (bid.score >= 0)
         for bid in bids[:BIDS_LIMIT]
     ]
     if len(bids) > BIDS_LIMIT:

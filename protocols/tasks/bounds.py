@@ -97,6 +97,21 @@ class BidLimits(NamedTuple):
         return "under min_confidence" if confidence < self.min_confidence else ""
 
 
+class Worth(NamedTuple):
+    """What a second and a wrong answer are worth, in billionths of a dollar, if that is stated."""
+
+    second: Amount | None = None
+    error: Amount | None = None
+
+    def over(self, other: "Worth") -> "Worth":
+        """Return these values, with those of `other` wherever one is not stated."""
+        second = other.second if self.second is None else self.second
+        return Worth(second, other.error if self.error is None else self.error)
+
+
+NO_WORTH = Worth()
+
+
 class Terms(msgspec.Struct, frozen=True):
     """The limits that a caller sets on a task. 0 means no limit.
 
@@ -108,6 +123,7 @@ class Terms(msgspec.Struct, frozen=True):
         repeats: The maximum number of identical calls among its descendants.
         depth: The maximum number of levels of calls below it.
         max_cost, min_confidence: See `BidLimits`. A `max_cost` of 0 accepts only free hosts.
+        usd_per_second, usd_per_error: See `Worth`.
     """
 
     delay_ms: Duration = 0
@@ -118,6 +134,17 @@ class Terms(msgspec.Struct, frozen=True):
     depth: Amount = 0
     max_cost: Amount | msgspec.UnsetType = msgspec.UNSET
     min_confidence: Confidence | msgspec.UnsetType = msgspec.UNSET
+    usd_per_second: Amount | msgspec.UnsetType = msgspec.UNSET
+    usd_per_error: Amount | msgspec.UnsetType = msgspec.UNSET
+
+    @property
+    def worth(self) -> Worth | None:
+        """What the caller says that time and errors are worth, or None if it says nothing."""
+        second, error = self.usd_per_second, self.usd_per_error
+        worth = Worth(
+            None if second is msgspec.UNSET else second, None if error is msgspec.UNSET else error
+        )
+        return None if worth == NO_WORTH else worth
 
     @property
     def bid_limits(self) -> BidLimits | None:
@@ -495,6 +522,29 @@ class Permit(msgspec.Struct, frozen=True, array_like=True):
     borrower: str = ""
 
 
+class Score(msgspec.Struct, frozen=True, array_like=True):
+    """The feedback of one source on a task (`operations/feedback.py`).
+
+    Attributes:
+        by, principal: The source: a person or an agent, and on whose behalf it scores.
+        value: From 0 to a million.
+        changes: How often the source has given it.
+        agent: The name of the record that counts it, or "" if none does. `category` and
+            `confidence` are those of that agent's bid.
+        wall_ms, tick: When it was first counted, by the date and by its skill's clock.
+    """
+
+    by: NameField
+    principal: NameField
+    value: Confidence
+    changes: CountField = 1
+    agent: NameField = ""
+    category: NameField = ""
+    confidence: Confidence = MILLION
+    wall_ms: CountField = 0
+    tick: CountField = 0
+
+
 class Account(msgspec.Struct, frozen=True, array_like=True):
     """What a task has used.
 
@@ -546,6 +596,7 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
     quoted: Amounts = NOTHING
     permit: Permit | None = None
     written: Written = ()
+    feedback: tuple[Score, ...] = ()
 
     @property
     def spent(self) -> Amounts:

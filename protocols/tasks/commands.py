@@ -187,6 +187,14 @@ class QuoteGiven(msgspec.Struct, frozen=True):
     reason: str = ""
     price: tuple[int, int, int] = (0, 0, 1_000_000)
     spent: Amounts | None = None
+    usd: int = 0
+    category: str = ""
+
+
+class SharesSeen(msgspec.Struct, frozen=True):
+    """These shares of agents' records have changed on the blackboard, or with None any of them."""
+
+    keys: tuple[str, ...] | None
 
 
 class WaitingSkillsSeen(msgspec.Struct, frozen=True):

@@ -5,7 +5,7 @@ import msgspec
 from mesh.limits import Tags
 from mesh.topic_format import TopicEvent
 from protocols.quotes import QuoteRequest
-from protocols.tasks.bounds import NOTHING, Amounts, BidLimits, Written
+from protocols.tasks.bounds import NOTHING, Amounts, BidLimits, Score, Worth, Written
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import (
     NIL,
@@ -437,6 +437,8 @@ class TaskView(msgspec.Struct, frozen=True):
     is_paused: bool = False
     cause: bytes = b""
     written: Written = ()
+    feedback: tuple[Score, ...] = ()
+    worth: Worth | None = None
 
 
 class LongChain(msgspec.Struct, frozen=True, tag="tasks.long-chain"):
@@ -709,6 +711,21 @@ class WaitingDeclared(msgspec.Struct, frozen=True, tag="tasks.waiting-declared")
 
     skill: str
     spec: SkillSpec | None
+
+
+class SharesChanged(msgspec.Struct, frozen=True, tag="tasks.shares-changed"):
+    """This leader's shares of agents' records are to be written under these keys."""
+
+    shares: tuple[tuple[str, bytes], ...]
+
+
+class ScoreCommitted(msgspec.Struct, frozen=True, tag="tasks.score-committed"):
+    """A score is stored with its task. `previous` is the value that it has replaced."""
+
+    skill: str
+    version: str
+    score: Score
+    previous: int | None
 
 
 class RosterReceived(msgspec.Struct, frozen=True, tag="tasks.roster-received"):

@@ -1028,6 +1028,43 @@ class PriorityWanted(Message, frozen=True, array_like=True, tag="tasks.priority"
     partition: AskedField = ANY_PARTITION
 
 
+class FeedbackWanted(Message, frozen=True, array_like=True, tag="tasks.feedback"):
+    """Asks to store the score of a source that has given it `changes` times before.
+
+    It is about `attempt`, or with 0 about the result. The other fields are those of `bounds.Score`.
+    """
+
+    request: CountField
+    task: TaskId
+    attempt: CountField = 0
+    by: NameField = ""
+    principal: NameField = ""
+    value: Annotated[int, msgspec.Meta(ge=0, le=1_000_000)] = 0
+    changes: CountField = 0
+    is_dry_run: bool = False
+    partition: AskedField = ANY_PARTITION
+
+
+class FeedbackTold(msgspec.Struct, frozen=True, array_like=True):
+    """Whom a score is about, and what its source had given before.
+
+    Attributes:
+        agent: The agent that ran the attempt, if that is known.
+        record: The name of the record that counts the score, or "" if none does.
+        stands_for: The task that has to be scored instead.
+    """
+
+    skill: NameField
+    principal: NameField = ""
+    attempt: CountField = 0
+    agent: NameField = ""
+    record: NameField = ""
+    category: NameField = ""
+    changes: CountField = 0
+    previous: CountField | None = None
+    stands_for: Annotated[str, msgspec.Meta(max_length=64)] = ""
+
+
 class PausesTold(Message, frozen=True, array_like=True, tag="tasks.pauses"):
     """A committed table of pauses, which a leader repeats until it gets `PausesStored`."""
 
@@ -1223,6 +1260,7 @@ class RunAnswer(Message, frozen=True, array_like=True, tag="tasks.run-answer"):
     erased: EraseTold | None = None
     priority: tuple[int, CountField] | None = None
     """The run's priority, and how often it has been changed."""
+    feedback: FeedbackTold | None = None
 
 
 # Tasks on their way into a partition: submissions, imports, and claims on keys.
@@ -1470,7 +1508,15 @@ class LeaderAnswer(Message, frozen=True, array_like=True, tag="tasks.leader-answ
     retry_ms: Annotated[int, msgspec.Meta(ge=-1, le=2**40)] = -1
 
 
-AboutRun = ExportWanted | DetailsWanted | MoveWanted | ForkWanted | EraseWanted | PriorityWanted
+AboutRun = (
+    ExportWanted
+    | DetailsWanted
+    | MoveWanted
+    | ForkWanted
+    | EraseWanted
+    | PriorityWanted
+    | FeedbackWanted
+)
 """Requests that `RunAnswer` answers."""
 AboutOne = FindTask | CancelTask | AboutRun | MessageGiven | AnswerGiven
 """Requests about one task, which go to its partition."""
@@ -1497,7 +1543,7 @@ KINDS = (
     GivenTaken, TasksWanted, TasksTold, RedriveWanted, RedriveTold,
     EndsWanted, EndsTold, LeaderRequest, LeaderAnswer, PausesTold, PausesStored, PriorityWanted,
     CacheWanted, CacheTold, PartsWanted, PartsTold, ExportWanted, MoveWanted, RunAnswer,
-    MoveJobs, JobMoved,
+    MoveJobs, JobMoved, FeedbackWanted,
     Adopt, Redirect, SubmitBatch, SubmitAnswer, ImportChunk, ImportProgress, PermitsWanted,
     ClaimKeys, ClaimsAnswer, VerifyClaims, ClaimsUnused, SwapWanted, SwapAnswer, DetailsWanted,
     ForkWanted, EraseWanted, TasksErased, ChannelBatch, ChannelAck,

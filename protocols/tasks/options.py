@@ -17,7 +17,8 @@ import msgspec
 
 from mesh.limits import DURATION_LIMIT_MS, Tags, fault_of_tags
 from mesh.sensitive_spans import SPANS_BYTES
-from protocols.tasks.bounds import BidLimits, Bounds, Budget, CauseField, Terms
+from protocols.quotes import MARKET_FORMAT
+from protocols.tasks.bounds import BidLimits, Bounds, Budget, CauseField, Terms, Worth
 from protocols.tasks.messages import KeyField, SpansField, TagsField, VersionField
 from protocols.tasks.parameters import EXCLUSIVE_LIMIT
 from protocols.tasks.skill_specs import LABEL_LIMIT, REQUIRES_LIMIT, fault_of_backoff
@@ -191,6 +192,8 @@ class Envelope(msgspec.Struct, frozen=True, array_like=True):
     cause: CauseField = b""
     stated: StatedOptions | None = None
     """None if its caller gave none of them, or if it was accepted before mesh version 9."""
+    worth: Worth | None = None
+    """What its caller has said that time and errors are worth."""
 
     @property
     def is_version_implied(self) -> bool:
@@ -241,6 +244,11 @@ def spans_of(spec: TaskSpec, version: ActiveVersion) -> bytes:
 
 def fault_of_bid_limits(spec: TaskSpec, version: ActiveVersion) -> tuple[str, str] | None:
     """Return the kind and message of the refusal if a task's limits on bids cannot be kept."""
+    if spec.terms is not None and spec.terms.worth and not version.allows(MARKET_FORMAT):
+        return "InvalidInput", (
+            "usd_per_second and usd_per_error need a newer mesh version: upgrade all hosts, and "
+            "run `mesh upgrade finalize`"
+        )
     if spec.terms is None or spec.terms.bid_limits is None:
         return None
     if not version.allows("protocols.tasks.options.Envelope:bid_limits"):

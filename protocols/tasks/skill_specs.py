@@ -23,10 +23,12 @@ from protocols.hosting import HostingLimit, allows_actor, allows_skill, allows_s
 from protocols.signals import Group, QuoteTerms
 from protocols.tasks.bounds import (
     NO_SKILL_TERMS,
+    NO_WORTH,
     ActorTerms,
     ReactionTerms,
     SkillTerms,
     SubscriptionTerms,
+    Worth,
 )
 from protocols.tasks.fingerprints import digest_of_value
 from protocols.wire import NAME_LIMIT, encode
@@ -138,6 +140,7 @@ class KnownSkill:
         "terms",
         "waits_for_workers",
         "wants_index",
+        "worth",
     )
 
     def __init__(self, spec: SkillSpec, compile_schema: Compile) -> None:
@@ -155,6 +158,7 @@ class KnownSkill:
         self.target_ms = target_of(parsed)
         self.retention_ms = _duration_of(parsed, "retention_ms")
         self.queue_age_ms = _duration_of(parsed, "queue_age_ms")
+        self.worth = _worth_of(parsed)
         self.is_strict = _is_set(parsed, "strict")
         self.wants_index = _is_set(parsed, INDEX_TEXT)
         self.waits_for_workers = _is_set(parsed, WAIT_FOR_WORKERS)
@@ -211,6 +215,16 @@ def _kind_of(schema: bytes) -> tuple[bool, tuple[int, ...], SkillTerms]:
     if terms.per:
         terms = msgspec.structs.replace(terms, per_default=_default_of(parsed, terms.per))
     return said.get("workflow") is True, tuple(backoff), terms
+
+
+def _worth_of(schema: object) -> Worth:
+    match schema:
+        case {"x-mesh": {"worth": stated}}:
+            try:
+                return msgspec.convert(stated, Worth)
+            except msgspec.ValidationError as error:
+                raise ValueError(f"x-mesh: worth: {error}") from None
+    return NO_WORTH
 
 
 def has_scoped_limits(spec: SkillSpec) -> bool:

@@ -49,6 +49,7 @@ from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.local_store.shelves import Shelves
 from protocols.tasks.operations.cancel import Cancels
 from protocols.tasks.operations.erase import Erasure
+from protocols.tasks.operations.feedback import Feedback
 from protocols.tasks.operations.fork import Forks
 from protocols.tasks.operations.list_questions import AllQuestions
 from protocols.tasks.operations.pause import PauseReplication
@@ -69,6 +70,7 @@ from protocols.tasks.parameters import (
 )
 from protocols.tasks.parts import Part
 from protocols.tasks.placement.absent_hosts import AbsentHosts
+from protocols.tasks.placement.agent_records import AgentRecords
 from protocols.tasks.placement.backlog import Backlog
 from protocols.tasks.placement.breakers import Breakers
 from protocols.tasks.placement.exclusive import Exclusion
@@ -165,10 +167,11 @@ class TaskLeader:
         self.versions = Versions(catalogue, pools, gate, outbox, version)
         self.strays = StrayResults(watches, store.adoptions, outbox)
         workflow_outcomes = WorkflowOutcomes(store, outcomes, self.versions, outbox)
+        self.records = AgentRecords(me, catalogue, board, outbox, version)
         self.attempts = Attempts(
             parameters, store, partitions, pools, breakers, exclusion, gate, outcomes,
             workflow_outcomes, catalogue, timers, leaders,
-            local, self.strays, outbox,
+            local, self.strays, outbox, self.records,
         )  # fmt: skip
         self.reclaiming = Reclaiming(store, catalogue, gate.pauses, outbox)
         ids = Ids(me, boot, drawn)
@@ -189,9 +192,10 @@ class TaskLeader:
         self.liveness = WorkerLiveness(parameters, pools, self.attempts, self.reclaiming)
         absent = AbsentHosts(me, boot, catalogue, leaders)
         self.quoted = QuotedTasks(
-            catalogue, pools, gate, absent, self.attempts, outcomes, outbox, rng, version
-        )
-        price_book = PriceBook(catalogue, absent, pools.track_records, outbox)
+            catalogue, pools, gate, absent, self.attempts, outcomes, outbox, rng, version,
+            self.records,
+        )  # fmt: skip
+        price_book = PriceBook(catalogue, absent, self.records, outbox)
         self.prices = StandingPrices(price_book, pools, self.attempts, outcomes)
         self.dispatcher = Dispatcher(
             store, timers, breakers, pools, gate, self.attempts, direct, self.quoted,
@@ -325,7 +329,7 @@ class TaskLeader:
         self.lookup_handlers = LookupHandlers(
             leaders, store, partitions, self.actor_calls, self.schedules, self.loader, self.pager,
             self.queries, self.answers, self.run_requests, self.erasure, cancels, priorities,
-            outbox,
+            Feedback(gate, self.records, outbox), outbox,
         )  # fmt: skip
         self.survey_handlers = SurveyHandlers(
             leaders, local, partitions, self.queries, self.all_questions, self.redrives, outbox
@@ -354,7 +358,7 @@ class TaskLeader:
         self.pager.is_needed = self.redrives.need
 
         self.parts: tuple[Part, ...] = (
-            absent, self.quoted, price_book, self.prices,
+            absent, self.quoted, price_book, self.prices, self.records,
             self.task_timers, open_steps, self.step_requests, self.register_rows, fork_groups,
             self.liveness, store, local, direct, breakers, pools, self.pager, self.loader,
             self.redrives, forks, self.indexer, self.mailboxes, self.cleaning, self.versions,

@@ -43,7 +43,7 @@ from protocols.signals import (
 )
 from protocols.tasks import commands, messages
 from protocols.tasks.bounds import ActorTerms, ReactionTerms
-from protocols.tasks.events import BreakerView, RosterReceived, TaskView
+from protocols.tasks.events import BreakerView, RosterReceived, ScoreCommitted, TaskView
 from protocols.tasks.failover import Failover
 from protocols.tasks.handlers.ended_runs import EndedRuns
 from protocols.tasks.limits.cache import Cache
@@ -55,6 +55,7 @@ from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.parts import Parts
 from protocols.tasks.phases import Phases
+from protocols.tasks.placement.agent_records import RecordView
 from protocols.tasks.records import HostedRecorded, LabelsRecorded, PausesRecorded, SpecRecorded
 from protocols.tasks.requests.leader_requests import LeaderRequests
 from protocols.tasks.requests.lookups import Lookups
@@ -351,6 +352,10 @@ class Tasks:
     def breakers(self, skill: str = "") -> list[BreakerView]:
         """Return the non-idle breakers of a skill (of all if ""), as of the last step."""
         return views_of(self._leader.breakers, skill, self._phases.finished_at)
+
+    def records(self, skill: str, after: str, limit: int, now: Now) -> tuple[list[RecordView], str]:
+        """Return a page of the agents' records at a skill or at all, and the next `after` or ""."""
+        return self._leader.records.views(skill, after, limit, now)
 
     def output_schema(self, skill: str, version: str) -> bytes:
         """The JSON Schema of a skill's results, as text; ``{}`` where it is not known."""
@@ -723,6 +728,8 @@ class Tasks:
         LoadChanged: _on_member_load,
         commands.HostSkills: _on_host_skills,
         commands.WaitingSkillsSeen: _on_waiting_skills,
+        commands.SharesSeen: lambda self, seen, now: self._leader.records.shares_changed(seen.keys),
+        ScoreCommitted: lambda self, event, now: self._leader.records.scored(event, now),
         commands.SendRoster: lambda self, command, now: self._outbox.send(
             command.peer, command.message
         ),

@@ -24,6 +24,7 @@ from mesh.runtime.local_server.data.reactions import ReactionService
 from mesh.runtime.local_server.data.registers import RegisterService
 from mesh.runtime.local_server.data.topics import TopicService
 from mesh.runtime.local_server.leaders import LeaderClient
+from mesh.runtime.local_server.tasks.market import MarketService
 from mesh.runtime.local_server.tasks.outcomes import OutcomeService
 from mesh.runtime.local_server.tasks.questions import QuestionService
 from mesh.runtime.local_server.tasks.queue import QueueService
@@ -82,7 +83,8 @@ class VirtualServices:
         self._people = QuestionService(driver, views, lambda: peer.credential, waits)
         admin = TokenAdmin(self.tokens, lambda: signer, views.name_of(core.peer), core.version)
         self.queue = queue = QueueService(core, leaders, driver, views.name_of, waits)
-        self._personal = self._people.verbs() | admin.verbs() | queue.verbs()
+        market = MarketService(core, driver, peer.clock, waits)
+        self._personal = self._people.verbs() | admin.verbs() | queue.verbs() | market.verbs()
         gate = BoardGate(core.board.freshness, peer.clock, waits)
         board = BoardService(core.board, driver, peer.clock, views, waits)
         self._verbs: dict[str, Callable[[Any], Any]] = {
@@ -99,6 +101,7 @@ class VirtualServices:
             gate.notify,
             self._people.notify,
             queue.notify,
+            market.notify,
             leaders.notify,
         ]
         if files is None:
@@ -123,7 +126,7 @@ class VirtualServices:
         self._listeners = [
             board.notify, blobs.notify, self._people.notify, outcomes.notify, queries.notify,
             runs.notify, registers.notify, self._notify_ballots, leaders.notify, queue.notify,
-            gate.notify,
+            gate.notify, market.notify,
         ]  # fmt: skip
 
         def begin() -> None:

@@ -24,7 +24,9 @@ def poll_price(
         offer = Offer(*key, hosted.slots, running())
         try:
             said = price_of(offer, _answer(handler, offer))
-            price = SetPrice(*key, said.duration_us, said.cost, said.confidence, hosted.agent.name)
+            numbers = (said.duration_us, said.cost, said.confidence)
+            name = hosted.agent.name
+            price = SetPrice(*key, *numbers, name, usd=said.usd, category=said.category)
         except Exception:  # noqa: BLE001  # Whatever it raises is no answer.
             price = SetPrice(*key, is_unknown=True)
         if price != told:

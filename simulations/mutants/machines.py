@@ -367,7 +367,7 @@ MACHINE_MUTANTS = (
     ),
     Mutant(
         "dear hosts are on every shortlist",
-        lambda: patch("protocols.tasks.placement.ranking._wait_between", lambda *_: 0),
+        lambda: patch("protocols.tasks.placement.tiers._wait_between", lambda *_: 0),
         ("prices",),
     ),
     Mutant(

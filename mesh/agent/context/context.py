@@ -42,7 +42,7 @@ import msgspec
 
 from mesh.agent.combining import ALL, Answer, How, combine, consult, require_confidence
 from mesh.agent.context.own_entry import OwnEntry
-from mesh.agent.context.publishing import Publishing
+from mesh.agent.context.reviewing import Reviewing
 from mesh.agent.context.shared import Asking, VoteAsked
 from mesh.agent.context.spending import Meter
 from mesh.agent.context.steps import step_runner_of
@@ -169,7 +169,7 @@ class ChildHandle(Generic[ValueT]):
         self._context.cancel_child(self._child)
 
 
-class Context(Publishing):
+class Context(Reviewing):
     """The ``ctx`` argument of a handler: its interface to the mesh during one attempt at a task.
 
     A handler uses it to call other skills, ask people, report progress and share state. A workflow

@@ -50,6 +50,7 @@ from mesh.local.options import (
     milliseconds,
     skill_named,
     typed,
+    worth_of,
 )
 from mesh.local.options import labels as checked_labels
 from mesh.local.parsing.durations import retention_ms_of
@@ -88,6 +89,8 @@ class Bounds(TypedDict, total=False):
     wait_for_workers: bool
     max_queue_age: float | None
     fallback: bool
+    usd_per_second: float | None
+    usd_per_error: float | None
 
 
 class Skill:
@@ -143,6 +146,8 @@ class Skill:
         wait_for_workers: bool = False,
         max_queue_age: float | None = None,
         fallback: bool = False,
+        usd_per_second: float | None = None,
+        usd_per_error: float | None = None,
         actor: ActorTerms | None = None,
     ) -> None:
         is_stated = slots is not WORKFLOW_SLOTS
@@ -172,6 +177,8 @@ class Skill:
                 self._terms["wait_for_workers"] = True
             if age := _duration("max_queue_age", max_queue_age):
                 self._terms["queue_age_ms"] = milliseconds(age)
+            if worth := worth_of(usd_per_second, usd_per_error):
+                self._terms["worth"] = [worth.get("usd_per_second"), worth.get("usd_per_error")]
             if is_workflow and reserve:
                 raise ValueError(
                     "a workflow cannot use reserve=: reserve around its steps with "
@@ -482,6 +489,8 @@ class Agent:
                 expires.
                 ``fallback=True`` lets a workflow that has failed after an effect run its undo
                 steps, and begin again at the next bidder. A plain skill goes there in any case.
+                ``usd_per_second`` and ``usd_per_error`` are what a second and a wrong answer are
+                worth in dollars when bids are compared. A second is worth $0.001 by default.
 
         Raises:
             ValueError: The agent already has this name and version, or a limit is invalid.

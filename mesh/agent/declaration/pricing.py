@@ -5,6 +5,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from mesh.limits import AMOUNT_LIMIT, CATEGORY_LIMIT, UNITS
 from mesh.local.messages import SkillPrice
 
 MILLION = 1_000_000
@@ -24,11 +25,17 @@ class Bid(msgspec.Struct, frozen=True):
         seconds: The expected duration on this peer. 0 uses the peer's own measurements.
         cost: The cost in the mesh's unit of account. One unit weighs as much as one second.
         confidence: The probability that the task succeeds on this peer, from 0 to 1.
+        usd: The dollars that the task will cost. The mesh corrects them by what the agent really
+            spends, and weighs them against time by the skill's or the caller's `usd_per_second`.
+        category: The kind of task that this is, such as ``"sql"``. The agent has a separate record
+            in each category, so it can be good at one and bad at another.
     """
 
     seconds: float = 0.0
     cost: float = 0.0
     confidence: float = 1.0
+    usd: float = 0.0
+    category: str = ""
 
     def __post_init__(self) -> None:
         """Validates the bid.
@@ -40,6 +47,10 @@ class Bid(msgspec.Struct, frozen=True):
             raise ValueError("seconds and cost of a Bid must be finite numbers, 0 or greater")
         if not 0 <= self.confidence <= 1:
             raise ValueError(f"confidence {self.confidence} is not between 0 and 1")
+        if not 0 <= self.usd < float("inf"):
+            raise ValueError("usd of a Bid must be a finite number, 0 or greater")
+        if not isinstance(self.category, str) or len(self.category) > CATEGORY_LIMIT:
+            raise ValueError(f"a category must be a text of at most {CATEGORY_LIMIT} characters")
 
 
 class Offer(NamedTuple):
@@ -97,6 +108,8 @@ def price_of(offer: Offer, bid: object) -> SkillPrice:
         duration_us=min(round(bid.seconds * MILLION), 2**62),
         cost=min(round(bid.cost * MILLION), 2**62),
         confidence=round(bid.confidence * MILLION),
+        usd=min(round(bid.usd * UNITS["usd"]), AMOUNT_LIMIT),
+        category=bid.category[:],
     )
 
 

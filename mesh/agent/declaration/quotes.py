@@ -73,4 +73,6 @@ def _write_bid(bid: object) -> msgspec.Raw:
     if not isinstance(bid, Bid):
         raise InvalidOutput(f"it must return a Bid or None, not {type(bid).__name__}")
     price = price_of(Offer("", "", 0, 0), bid)
-    return msgspec.Raw(msgspec.msgpack.encode((price.duration_us, price.cost, price.confidence)))
+    fields = (price.duration_us, price.cost, price.confidence, price.usd, price.category)
+    # An older peer takes only the first three.
+    return msgspec.Raw(msgspec.msgpack.encode(fields if any(fields[3:]) else fields[:3]))

@@ -90,6 +90,14 @@ MinConfidenceOption = Annotated[
     float | None,
     typer.Option("--min-confidence", help="Run only on a host that bids at least this confidence."),
 ]
+UsdPerSecondOption = Annotated[
+    float | None,
+    typer.Option("--usd-per-second", help="What a second is worth when bids are compared."),
+]
+UsdPerErrorOption = Annotated[
+    float | None,
+    typer.Option("--usd-per-error", help="What a wrong answer costs when bids are compared."),
+]
 RequiresOption = Annotated[
     list[str] | None,
     typer.Option(
@@ -163,6 +171,8 @@ def call(
     requires: RequiresOption = None,
     max_cost: MaxCostOption = None,
     min_confidence: MinConfidenceOption = None,
+    usd_per_second: UsdPerSecondOption = None,
+    usd_per_error: UsdPerErrorOption = None,
     exclusive: ExclusiveOption = None,
     budget: BudgetOption = None,
     principal: PrincipalOption = None,
@@ -203,6 +213,7 @@ def call(
             timeout=timeout, deadline=deadline, to=to, strategy=strategy, key=key,
             retries=retries, priority=priority, requires=requires,
             max_cost=max_cost, min_confidence=min_confidence,
+            usd_per_second=usd_per_second, usd_per_error=usd_per_error,
             budget=budget_given(budget), principal=principal, delay=delay, at=at,
             exclusive=alone, tags=tags_given(tag),
             patience=None if wait is None else max(wait, SHORTEST_S),
@@ -317,6 +328,8 @@ def submit(
     requires: RequiresOption = None,
     max_cost: MaxCostOption = None,
     min_confidence: MinConfidenceOption = None,
+    usd_per_second: UsdPerSecondOption = None,
+    usd_per_error: UsdPerErrorOption = None,
     exclusive: ExclusiveOption = None,
     budget: BudgetOption = None,
     principal: PrincipalOption = None,
@@ -367,6 +380,7 @@ def submit(
             timeout=timeout, deadline=deadline, to=to, strategy=strategy, key=key,
             retries=retries, priority=priority, requires=requires,
             max_cost=max_cost, min_confidence=min_confidence,
+            usd_per_second=usd_per_second, usd_per_error=usd_per_error,
             budget=budget_given(budget), principal=principal, delay=delay, at=at,
             exclusive=alone, tags=tags_given(tag),
         )  # fmt: skip
@@ -405,6 +419,8 @@ def map_inputs(
     requires: RequiresOption = None,
     max_cost: MaxCostOption = None,
     min_confidence: MinConfidenceOption = None,
+    usd_per_second: UsdPerSecondOption = None,
+    usd_per_error: UsdPerErrorOption = None,
     exclusive: ExclusiveOption = None,
     budget: BudgetOption = None,
     principal: PrincipalOption = None,
@@ -459,6 +475,7 @@ def map_inputs(
             timeout=timeout, deadline=deadline, to=to, strategy=strategy,
             retries=retries, priority=priority, requires=requires,
             max_cost=max_cost, min_confidence=min_confidence,
+            usd_per_second=usd_per_second, usd_per_error=usd_per_error,
             budget=budget_given(budget), principal=principal, delay=delay, at=at,
             exclusive=alone, tags=tags_given(tag),
         )  # fmt: skip

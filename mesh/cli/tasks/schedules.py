@@ -17,6 +17,8 @@ from mesh.cli.tasks.call_and_submit import (
     SkillArgument,
     TagOption,
     TimeoutOption,
+    UsdPerErrorOption,
+    UsdPerSecondOption,
     exclusive_of,
     with_actor_key,
     with_options,
@@ -56,6 +58,8 @@ def add(
     requires: RequiresOption = None,
     max_cost: MaxCostOption = None,
     min_confidence: MinConfidenceOption = None,
+    usd_per_second: UsdPerSecondOption = None,
+    usd_per_error: UsdPerErrorOption = None,
     exclusive: ExclusiveOption = None,
     budget: BudgetOption = None,
     principal: PrincipalOption = None,
@@ -75,6 +79,7 @@ def add(
         view = with_options(
             client, timeout=timeout, deadline=deadline, retries=retries, requires=requires,
             max_cost=max_cost, min_confidence=min_confidence,
+            usd_per_second=usd_per_second, usd_per_error=usd_per_error,
             exclusive=exclusive_of(exclusive), budget=limits, principal=principal,
             tags=tags_given(tag),
         )  # fmt: skip
@@ -176,6 +181,8 @@ def edit(
     requires: RequiresOption = None,
     max_cost: MaxCostOption = None,
     min_confidence: MinConfidenceOption = None,
+    usd_per_second: UsdPerSecondOption = None,
+    usd_per_error: UsdPerErrorOption = None,
     exclusive: ExclusiveOption = None,
     budget: BudgetOption = None,
     principal: PrincipalOption = None,
@@ -200,6 +207,7 @@ def edit(
         view = with_options(
             client, timeout=timeout, deadline=deadline, retries=retries, requires=requires,
             max_cost=max_cost, min_confidence=min_confidence,
+            usd_per_second=usd_per_second, usd_per_error=usd_per_error,
             exclusive=exclusive_of(exclusive), budget=limits, principal=principal,
             tags=tags_given(tag),
         )  # fmt: skip

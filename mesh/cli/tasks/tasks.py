@@ -9,6 +9,7 @@ import typer
 
 from mesh.cli.tasks.bounds import bounds_lines, target_lines
 from mesh.cli.tasks.call_and_submit import say_failure, say_incomplete, say_warnings
+from mesh.cli.tasks.feedback import give
 from mesh.cli.tasks.wait_chain import last_awaited
 from mesh.cli.tasks.why import (
     ballot_lines,
@@ -65,6 +66,14 @@ def task(
             "--timeout", "With --wait, give up after this long. By default there is no limit."
         ),
     ] = None,
+    score: Annotated[
+        float | None,
+        typer.Option(
+            "--feedback",
+            metavar="SCORE",
+            help="Score its result instead, from 0 (wrong) to 1 (right), or correct your score.",
+        ),
+    ] = None,
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -90,8 +99,14 @@ def task(
         another agent, else null), `"holds_key"` (it is suspended
         and keeps its exclusive key), `"undo_left"` (it has ended with undo steps that a redrive
         would run), `"undo_spent"` (the part of `"spent"` that undo steps caused under a budget),
-        `"unread"` (the number of unread messages), `"mailbox_closed"` and more.
+        `"unread"` (the number of unread messages), `"mailbox_closed"` and more. With --feedback, it
+        prints the keys of `board feedback`.
     """
+    if score is not None:
+        if wait or timeout is not None:
+            raise typer.BadParameter("--feedback cannot be used with --wait or --timeout")
+        give(task_id, None, score, folder, as_json)
+        return
     if timeout is not None and not wait:
         raise typer.BadParameter("--timeout can only be used with --wait")
     until = None if timeout is None else time.monotonic() + timeout

@@ -69,6 +69,7 @@ def task_lines(story: dict[str, Any]) -> list[str]:
             lines.append("  is paused, but its attempt had already been sent")
         if story.get("holds_key"):
             lines.append(f"  is suspended, and keeps the exclusive key {story['exclusive']!r}")
+    lines += [f"  scored {it['score']:g} by {it['by']}" for it in story.get("feedback", ())]
     lines += [f"  warning: {warning}" for warning in story.get("warnings", ())]
     if story.get("undo_left"):
         lines.append(f"  has unfinished undo steps: `mesh redrive {story['task']}` runs them")

@@ -19,6 +19,7 @@ import msgspec
 from mesh import local
 from mesh.client.core import OUTCOME_UNKNOWN, Awaited, ClientCore, ClientTask, Question, Relay
 from mesh.client.generated.batches import submit_all
+from mesh.client.generated.market import MarketCalls
 from mesh.client.generated.moves import UNSETTLED, Move, Progress
 from mesh.client.generated.queue import QueueCalls
 from mesh.client.generated.topics import TopicCalls
@@ -207,7 +208,7 @@ class Handle(Generic[T]):
         self._client.give_up(self._entry)
 
 
-class Calls(TopicCalls, QueueCalls):
+class Calls(TopicCalls, QueueCalls, MarketCalls):
     """The methods of `Client`, except those that open and close the connection."""
 
     _core: ClientCore
@@ -275,6 +276,8 @@ class Calls(TopicCalls, QueueCalls):
         depth: int | None = None,
         max_cost: float | None = None,
         min_confidence: float | None = None,
+        usd_per_second: float | None = None,
+        usd_per_error: float | None = None,
         tags: Mapping[str, str | int] | None = None,
     ) -> Self:
         """Returns a view of this client whose calls use the given options, such as a timeout.
@@ -324,7 +327,10 @@ class Calls(TopicCalls, QueueCalls):
             depth: The maximum depth of nested calls below a task.
             max_cost: The highest cost that a host may bid for an attempt. ``math.inf`` lifts the
                 limit. If no host is within the limits, the task ends with ``NoBidder``.
-            min_confidence: The lowest confidence that a host may bid, from 0 to 1.
+            min_confidence: The lowest confidence that a host may bid, from 0 to 1, after the
+                correction by its agent's record.
+            usd_per_second: What a second is worth in dollars when bids are compared.
+            usd_per_error: What a wrong answer costs in dollars. Both override the skill's values.
             tags: Names and values by which `tasks` finds a task later, such as
                 ``{"ticket": "T-7"}``. They are added to those of earlier calls of `options`, and
                 a task's children inherit them.

@@ -28,6 +28,7 @@ from mesh.local.options import NUMBER_LIMIT, SECONDS_LIMIT
 Seconds = Annotated[float, Meta(ge=0, le=SECONDS_LIMIT)]
 Deadline = Annotated[float, Meta(gt=0, le=SECONDS_LIMIT, description="Seconds until it expires.")]
 Cost = Annotated[float, Meta(ge=0, le=NUMBER_LIMIT, description="The highest bid to accept.")]
+Worth = Annotated[float, Meta(ge=0, le=1e6, description="In dollars, to compare bids by.")]
 STATE_S = 2.0
 """How long a 202 waits to learn the state of its task."""
 
@@ -40,6 +41,8 @@ class CallQuery(Fields):
     delay: Annotated[Seconds, Meta(description="Seconds until it may start.")] = 0
     max_cost: Cost | UnsetType = UNSET
     min_confidence: Annotated[float, Meta(ge=0, le=1, description="The lowest to accept.")] = 0
+    usd_per_second: Worth | UnsetType = UNSET
+    usd_per_error: Worth | UnsetType = UNSET
 
 
 async def skills_of(client: AsyncClient) -> list[dict[str, Any]]:
@@ -73,6 +76,8 @@ async def call(caller: Caller, skill: str, query: CallQuery, body: dict[str, Any
             delay=query.delay or None,
             max_cost=None if query.max_cost is UNSET else query.max_cost,
             min_confidence=query.min_confidence,
+            usd_per_second=None if query.usd_per_second is UNSET else query.usd_per_second,
+            usd_per_error=None if query.usd_per_error is UNSET else query.usd_per_error,
         )
     with client.starting(skill, body, waits=wait_s > 0) as task:
         await task.accepted()

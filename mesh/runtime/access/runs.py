@@ -237,6 +237,16 @@ async def send(request: Request) -> Any:
     return await request.pass_on(key=key)
 
 
+async def feedback(request: Request) -> Any:
+    """Answer ``feedback``, whose source is the token's person and principal."""
+    grant = request.grant
+    await _named_task(request)
+    if request.argument("principal", str, "") not in ("", grant.principal):
+        raise forbidden("score for another principal", "leave out the principal")
+    request.caller.use.charge(1)
+    return await request.pass_on(by=grant.person, principal=grant.principal)
+
+
 async def fork(request: Request) -> Any:
     """Answer ``fork``."""
     require_skill(request.grant, (await _named_task(request)).skill)

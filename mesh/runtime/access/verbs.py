@@ -135,7 +135,7 @@ OPERATORS_VIEWS = (
     "board.chain",
     "status", "peers", "partitions", "replication", "topics", "reactions", "electorate",
     "board.sql", "board.events",
-    "workers",
+    "workers", "records",
 )  # fmt: skip
 RULES = {
     "skills": Rule(_skills, ""),
@@ -150,6 +150,7 @@ RULES = {
     "tasks": Rule(runs.listed, "states limit workflows everywhere only"),
     "redrive": Rule(runs.redrive, "tasks skill all failed raise_budget everywhere", writes=True),
     "send": Rule(runs.send, "task name value key", writes=True, has_values=True),
+    "feedback": Rule(runs.feedback, "task score attempt principal", writes=True),
     "questions": Rule(questions.listed, "id limit"),
     "answer": Rule(questions.answer, "id value key", writes=True, has_values=True),
     "publish": Rule(_publish, "topic events traceparent", writes=True, has_values=True),
@@ -158,6 +159,7 @@ RULES = {
     "actors.items": Rule(_actor, "actor key space name before limit"),
     "board.status": Rule(board.status, ""),
     "board.get": Rule(board.get, None),
+    "board.author": Rule(board.get, "key"),
     "board.scan": Rule(board.scan, None),
     "board.changes": Rule(board.changes, None),
     "board.search": Rule(board.search, None),

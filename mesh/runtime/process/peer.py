@@ -93,6 +93,7 @@ from mesh.runtime.local_server.search.service import SearchService
 from mesh.runtime.local_server.server import LocalServer
 from mesh.runtime.local_server.tasks.ended_runs import EndedRunService
 from mesh.runtime.local_server.tasks.key_hints import until_partitions_are_known
+from mesh.runtime.local_server.tasks.market import MarketService
 from mesh.runtime.local_server.tasks.questions import QuestionService
 from mesh.runtime.local_server.tasks.queue import QueueService
 from mesh.runtime.local_server.unix_socket import keep_socket
@@ -498,6 +499,7 @@ class PeerProcess:
         self._reports = PartitionService(self._core, self._driver, self._views)
         self._ended_runs = EndedRunService(self._core, self._driver, self._views)
         self._leaders = LeaderClient(self._core, self._driver)
+        self._market = MarketService(self._core, self._driver, self._clock.now)
         self._queue = QueueService(self._core, self._leaders, self._driver, self._views.name_of)
         self._tokens = TokenService(
             TokenHost(
@@ -577,7 +579,7 @@ class PeerProcess:
             self._addresses, self._member_keys, self._blobs, self._queries, self._questions,
             self._disk,
             self._teller, self._leaderships, self._departures, self._surveys, self._reports,
-            self._queue,
+            self._queue, self._market,
             self._activity, self._ended_runs, self._leaders, self._versions, self._reloads,
             self._listing, self._search, self._event_search, self._board_gate,
             self._backup_source, self._backups, self._blobs.copies,
@@ -876,6 +878,7 @@ class PeerProcess:
             people={
                 **self._questions.verbs(),
                 **self._queue.verbs(),
+                **self._market.verbs(),
                 **tokens.verbs(),
                 "invite-workers": partial(invite_workers, tokens, self._doors),
             },

@@ -28,7 +28,7 @@ CONTEXT_VERBS = frozenset({
     "board.get", "board.scan", "board.write", "board.changes", "board.sql", "board.search",
     "board.status",
     "board.events", "strong", "blob.put", "blob.fetch", "blob.read", "blob.ls", "blob.rm",
-    "decide", "publish", "send",
+    "decide", "publish", "send", "feedback", "board.author",
 })  # fmt: skip
 RESERVED_SPACE = "mesh/"
 """The keys of both boards that configure the mesh, such as its policies and budgets."""
@@ -63,6 +63,8 @@ class _Arguments(msgspec.Struct):
 
     task: str = ""
     holder: str | None = None
+    reviewer: tuple[str, int] | None = None
+    author: tuple[str, int] | None = None
     edits: tuple[_Edit, ...] = ()
     actions: tuple[_Action, ...] = ()
 
@@ -267,6 +269,12 @@ class WorkerGuard:
             raise _forbidden("use the mesh while it runs no attempt")
         if ask.verb == "export" and arguments.task not in self._replays.values():
             raise _forbidden("read a history that it was not asked to replay")
+        if ask.verb == "feedback":
+            self._attempt(*(arguments.reviewer or ("", 0)))
+        elif arguments.author is not None and arguments.author not in self._attempts:
+            plain = msgspec.msgpack.decode(ask.arguments, type=dict[str, msgspec.Raw])
+            del plain["author"]  # Its attempt may just have ended.
+            ask = replace(ask, arguments=msgspec.Raw(msgspec.msgpack.encode(plain)))
         if arguments.holder is not None:
             raise _forbidden("store or remove a blob for somebody else")
         written = arguments.written_keys(but_under=tuple(self._stores.values()))

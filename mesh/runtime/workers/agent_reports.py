@@ -20,7 +20,7 @@ from mesh.runtime.driver import CommandSink
 from mesh.runtime.ticks import next_tick
 from mesh.runtime.workers.attempts import WorkerLink
 from mesh.runtime.workers.hosted_skills import HostedSkills, Key
-from protocols.auction.commands import PricedSlots, SetPrice
+from protocols.auction.commands import PricedSlots, SetPrice, priced_slots
 from protocols.errors import Refused
 from protocols.signals import SKILLS_LIMIT
 from protocols.wire import NAME_LIMIT
@@ -170,7 +170,7 @@ class AgentReports:
             slots[name] += count
         sellers = [
             replace(
-                PricedSlots(slots[name], it.duration_us, it.cost, it.confidence).bounded(),
+                priced_slots(slots[name], it),
                 name=name,
                 title=it.agent[:NAME_LIMIT],
                 is_unknown=it.is_unknown,
@@ -188,7 +188,8 @@ def valid_s(message: Price) -> float:
 def _command(key: Key, price: SkillPrice | None, agent: str) -> SetPrice:
     if price is None:
         return SetPrice(*key, agent=agent, is_unknown=True)
-    return SetPrice(*key, price.duration_us, price.cost, price.confidence, agent)
+    numbers = (price.duration_us, price.cost, price.confidence)
+    return SetPrice(*key, *numbers, agent, usd=price.usd, category=price.category)
 
 
 def _dearer(one: SetPrice | None, other: SetPrice) -> SetPrice:
@@ -202,4 +203,6 @@ def _dearer(one: SetPrice | None, other: SetPrice) -> SetPrice:
         min(one.confidence, other.confidence),
         one.agent if one.agent == other.agent else "",
         one.is_unknown or other.is_unknown,
+        usd=max(one.usd, other.usd),
+        category=one.category,
     )

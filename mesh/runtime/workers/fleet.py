@@ -29,7 +29,7 @@ from mesh.runtime.workers.hosted_skills import (
     refuse_clash,
 )
 from mesh.selection import selection_in
-from protocols.auction.commands import PricedSlots, SetGroupPrices
+from protocols.auction.commands import PricedSlots, SetGroupPrices, priced_slots
 from protocols.errors import Refused
 from protocols.gossip.messages import LISTINGS
 from protocols.quotes import MARK, remote_group
@@ -96,9 +96,8 @@ class _Worker(Generic[L]):
         asked = {(p.name, p.version): p for _, said in self.prices.values() for p in said.prices}
         for slots in self.skills.values():
             price = None if slots.quote else asked.get(slots.key)
-            terms = () if price is None else (price.duration_us, price.cost, price.confidence)
             slots.price = msgspec.structs.replace(
-                PricedSlots(slots.count, *terms).bounded(),
+                PricedSlots(slots.count) if price is None else priced_slots(slots.count, price),
                 name=self.seller,
                 title=f"{slots.agent} on {self.name}"[:NAME_LIMIT],
                 is_unknown=price is None and not slots.quote and slots.agent in self.bidders,
@@ -291,7 +290,7 @@ class Fleet(Generic[L]):
         for key, group in self._groups.items():
             prices = sorted((slots.price for slots in group), key=lambda price: price.score)
             is_priced = any(
-                it.is_unknown or (it.duration_us, it.cost, it.confidence) != NO_PRICE
+                it.is_unknown or (it.duration_us, it.cost, it.confidence, it.usd) != NO_PRICE
                 for it in prices
             )
             self._told[key] = tuple(prices) if is_priced else ()

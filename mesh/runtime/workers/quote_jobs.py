@@ -4,7 +4,7 @@ A worker runs such a call as a job with a negative number. It is no attempt and 
 """
 
 from collections.abc import Callable
-from typing import Annotated, Any
+from typing import Any
 
 import msgspec
 
@@ -14,15 +14,24 @@ from mesh.runtime.driver import CommandSink
 from mesh.runtime.workers.attempts import WorkerLink, log_event
 from mesh.sensitive_spans import WHOLE
 from protocols.quotes import REASON_LIMIT, agent_of
+from protocols.signals import CategoryField, ShareField
 from protocols.tasks.commands import QuoteGiven
 from protocols.tasks.events import RunQuote
 from protocols.wire import CountField
 
 CALLS_LIMIT = 16_384
 """Beyond this number the oldest call is forgotten, which the core has long given up."""
-_price: msgspec.msgpack.Decoder[tuple[int, int, int] | None] = msgspec.msgpack.Decoder(
-    tuple[CountField, CountField, Annotated[int, msgspec.Meta(ge=0, le=1_000_000)]] | None
-)
+
+
+class _Price(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
+    duration_us: CountField
+    cost: CountField
+    confidence: ShareField
+    usd: CountField = 0
+    category: CategoryField = ""
+
+
+_price: msgspec.msgpack.Decoder[_Price | None] = msgspec.msgpack.Decoder(_Price | None)
 
 
 def quote_job(run: RunQuote) -> LocalJob:
@@ -57,7 +66,8 @@ def answer_in(end: JobEnd) -> QuoteGiven:
         else:
             if price is None:
                 return QuoteGiven(number, "abstained", spent=end.spent)
-            return QuoteGiven(number, "bid", "", price, end.spent)
+            numbers = (price.duration_us, price.cost, price.confidence)
+            return QuoteGiven(number, "bid", "", numbers, end.spent, price.usd, price.category)
     elif not why.startswith(end.error_kind):
         why = f"{end.error_kind}: {why}"
     reason = f"its quote handler failed: {why}"[:REASON_LIMIT]

@@ -13,6 +13,7 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.operations.cancel import Cancels
 from protocols.tasks.operations.erase import Erasure
+from protocols.tasks.operations.feedback import Feedback
 from protocols.tasks.operations.priority import Priorities
 from protocols.tasks.operations.queries import Queries
 from protocols.tasks.operations.run_requests import RunRequests
@@ -48,6 +49,7 @@ class LookupHandlers:
         erasure: Erasure,
         cancels: Cancels,
         priorities: Priorities,
+        feedback: Feedback,
         outbox: CommitOutbox,
     ) -> None:
         self._store = store
@@ -62,6 +64,7 @@ class LookupHandlers:
         self._erasure = erasure
         self._cancels = cancels
         self._priorities = priorities
+        self._feedback = feedback
         self._outbox = outbox
         self._leaders = leaders
 
@@ -132,6 +135,8 @@ class LookupHandlers:
             case messages.PriorityWanted():
                 if not self._priorities.answer(link, message, task, now):
                     self._pager.pin(task, now)
+            case messages.FeedbackWanted():
+                self._feedback.answer(link, message, task, now)
             case messages.EraseWanted():
                 self._erasure.answer(link, message, task, now)
             case messages.AnswerGiven():

@@ -19,16 +19,16 @@ from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.quotes import PINNED, QUOTED
 from protocols.signals import MISSED_FOR_MS, NAMED_AGENTS, CompletionObserved
-from protocols.tasks.awards import AWARDS_LIMIT, decoded_award
+from protocols.tasks.awards import AWARDS_LIMIT, Claim
 from protocols.tasks.causes import own_entry_in, without_seen
 from protocols.tasks.commands import LeaseTold
 from protocols.tasks.events import AttemptsStarted, TaskProgressed
 from protocols.tasks.ids import LOCAL, drawn_hint
+from protocols.tasks.lifecycle.blame import learn
 from protocols.tasks.lifecycle.outcomes import (
     LATE,
     Change,
     Outcomes,
-    had_usual_time,
     must_compensate,
 )
 from protocols.tasks.lifecycle.redaction import redacted
@@ -72,9 +72,11 @@ from protocols.tasks.parameters import (
     WIND_DOWN_NS,
     TaskParameters,
 )
+from protocols.tasks.placement.agent_records import AgentRecords
 from protocols.tasks.placement.breakers import Breakers
 from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.gate import Gate
+from protocols.tasks.placement.offers import NAMELESS
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.scheduler import Pool, Slots
 from protocols.tasks.placement.versions import needed_version
@@ -111,8 +113,6 @@ from protocols.wire import encode
 JOB_BYTES = 268
 """An upper bound on the size of a job, apart from its input and tracestate."""
 OBSERVED_NS = 100 * MILLISECOND_NS
-JUDGED = (OK, "failed", "rejected", CRASHED)
-"""The statuses that show whether an agent's confidence was justified."""
 TOLD_TO_STOP = ("cancelled", "timeout")
 GIVEN_UP = (*TOLD_TO_STOP, LOST)
 """The statuses of attempts that a leader has abandoned, although they may still be running."""
@@ -166,7 +166,9 @@ class Attempts:
         local: LocalStore,
         strays: StrayResults,
         outbox: CommitOutbox,
+        records: AgentRecords,
     ) -> None:
+        self._records = records
         self._parameters = parameters
         self._timers = timers
         self._store, self._partitions = store, partitions
@@ -202,11 +204,9 @@ class Attempts:
                 mine = [task for task in ready if task.partition == partition]
                 self._bind(pool, slots, mine, patience, now)
 
-    def send_to(
-        self, task: Task, peer: bytes, claim: tuple[str, int], award: bytes, now: Now
-    ) -> Attempt:
+    def send_to(self, task: Task, peer: bytes, claim: Claim, award: bytes, now: Now) -> Attempt:
         """Send an attempt to the agent whose quote has won. It holds no slot of a lot."""
-        slots = task.pool.hold(claim[0], peer, 1, 0)
+        slots = task.pool.hold(claim.seller, peer, 1, 0)
         slots.award, slots.claim = award, claim
         self._bind(task.pool, slots, [task], 2, now)
         task.pool.drop(slots, 1)
@@ -268,10 +268,10 @@ class Attempts:
                 self._store.adoptions.expect(task, self._leaders.count)
 
     def _agent_in(self, pool: Pool, slots: Slots) -> str:
-        """Return the agent whose quote has won these slots, or else the host's only one."""
-        award = decoded_award(slots.award) if slots.lot.startswith(QUOTED) else None
-        quoted = "" if award is None else award.bids[0].agent
-        return quoted or self._catalogue.agent_for(slots.peer, (pool.skill, pool.version))
+        """Return the agent whose bid has won these slots, or else the host's only one."""
+        if slots.claim is not None and not slots.claim.agent.startswith(NAMELESS):
+            return slots.claim.agent
+        return self._catalogue.agent_for(slots.peer, (pool.skill, pool.version))
 
     def _job(
         self, task: Task, attempt: Attempt, wall: int, is_ordered: bool, memory: bytes = b""
@@ -427,6 +427,7 @@ class Attempts:
         is_blamed = is_for_another = False
         partitions: set[int] = set()
         absent: list[str] = []
+        judged: list[tuple[Task, Attempt, Outcome]] = []
         for outcome in message.outcomes if self._lingering.attempts else ():
             self._lingering.end(link, outcome.task, outcome.attempt)
         for outcome in message.outcomes:
@@ -476,13 +477,15 @@ class Attempts:
                 if slots is not None and outcome.status == OK:
                     self._measure(sums, slots, task, attempt, outcome, now)
                 self._decide(task, attempt, outcome, now)
-                if attempt.claim is not None:
-                    self._check_claim(task, attempt, attempt.claim, now)
+                if attempt.claim is not None or attempt.is_restored:
+                    judged.append((task, attempt, outcome))
             elif outcome.status == OK and not attempt.token and task.ending is None:
                 self._late(task, attempt, outcome, now)
         for slots, (count, elapsed) in sums.items():
             self._learn(slots, count, elapsed, now)
         self._outcomes.judge(link, now)
+        for each in judged:
+            learn(self._records, *each, now)
         if is_for_another or self._exclusion.is_unsure(link, message.batch):
             return
         if absent and not all(map(self._partitions.paged_out_as_ended, absent)):
@@ -558,10 +561,9 @@ class Attempts:
             return
         if has_result(lease.task) and lease.until:
             assert lease.pending is not None, "it has a result"
-            attempt = lease.task.current
-            self._decide(lease.task, attempt, lease.pending.outcome, now)
-            if attempt.claim is not None:
-                self._check_claim(lease.task, attempt, attempt.claim, now)
+            attempt, outcome = lease.task.current, lease.pending.outcome
+            self._decide(lease.task, attempt, outcome, now)
+            learn(self._records, lease.task, attempt, outcome, now)
         else:
             self._lease_over(lease.task, now)
 
@@ -604,14 +606,6 @@ class Attempts:
             or self._catalogue.remembered(pool.skill, pool.version)
         )
         return fault_of(known.check_output if known is not None else None, outcome.value)
-
-    def _check_claim(self, task: Task, attempt: Attempt, claim: tuple[str, int], now: Now) -> None:
-        """Add an attempt's end to its agent's track record, unless somebody else caused it."""
-        status, pool = attempt.status, task.pool
-        if status in JUDGED or (status == "timeout" and had_usual_time(task, attempt)):
-            self._pools.track_records.observe(
-                pool.skill, pool.version, attempt.peer, claim, status == OK, now.monotonic_ns
-            )
 
     def _decide(self, task: Task, attempt: Attempt, outcome: Outcome, now: Now) -> None:
         pool = task.pool

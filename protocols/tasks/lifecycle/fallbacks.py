@@ -21,6 +21,7 @@ from mesh.limits import DECLINED, NO_RETRY
 from protocols.tasks.awards import decoded_award
 from protocols.tasks.messages import ASK, BEGIN, CALL, DONE, NIL, NOTE, OPEN, RECEIVE, SPENT, UNDO
 from protocols.tasks.placement.bound_runs import BEGUN_ELSEWHERE
+from protocols.tasks.placement.ranking import DISPROVED, cost_of
 from protocols.tasks.records import StepSnapshot
 from protocols.tasks.state.effects import is_harmless
 from protocols.tasks.state.failures import (
@@ -135,7 +136,8 @@ def _has_rival(task: Task, attempt: Attempt, failure: Failure) -> bool:
     award, limits, own = decoded_award(attempt.award), task.bid_limits, winner_of(attempt)
     weights, most = failures_by_agent(task), 0 if is_outage(failure.message) else 1
     for bid in () if award is None else award.bids:
-        is_within = bid.score >= 0 and not (limits and limits.objection(bid.cost, bid.confidence))
+        is_beyond = limits and limits.objection(cost_of(bid.cost, bid.usd), bid.confidence)
+        is_within = bid.score >= 0 and not is_beyond and bid.outcome != DISPROVED
         has_bid = is_within or bid.outcome == BEGUN_ELSEWHERE
         if has_bid and bid.agent != own and weights.get(bid.agent, 0) <= most:
             return True

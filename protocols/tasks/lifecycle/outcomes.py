@@ -75,6 +75,7 @@ from protocols.tasks.records import (
 )
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.tasks.state.failures import is_providers_fault, is_rejection
 from protocols.tasks.state.mailbox import UNREAD, unread_in_words
 from protocols.tasks.state.people import PEOPLE, PLACE
 from protocols.tasks.state.resident_tasks import ResidentTasks
@@ -483,9 +484,11 @@ class Outcomes:
             self._lose(task, attempt, message or "its worker stopped it", now)
             return
         breaker = task.pool.breaker_of(attempt.peer)
+        is_input = attempt.claim is not None and is_rejection(status, kind)
+        is_input = is_input and not is_providers_fault(message)
         if status == SPENT:
             self._breakers.succeeded(breaker, 1, now.monotonic_ns)
-        elif status == "timeout" and not had_usual_time(task, attempt):
+        elif is_input or (status == "timeout" and not had_usual_time(task, attempt)):
             self._breakers.inconclusive(breaker)
         elif not attempt.lot.startswith(QUOTED):  # A breaker would bar the peer's other agents.
             self._breakers.failed(breaker, status == CRASHED, attempt.started, now.monotonic_ns)

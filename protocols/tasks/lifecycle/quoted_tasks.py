@@ -38,6 +38,7 @@ from protocols.tasks.messages import ReserveForQuote
 from protocols.tasks.parameters import NEVER, PARKED_PER_SLOT, PARKED_SPARE
 from protocols.tasks.parts import TimedPart
 from protocols.tasks.placement.absent_hosts import AbsentHosts
+from protocols.tasks.placement.agent_records import AgentRecords
 from protocols.tasks.placement.bound_runs import awaited_agent, is_bound
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.invitees import FILLED_LIMIT, Invitees
@@ -159,6 +160,7 @@ class QuotedTasks(TimedPart):
         outbox: CommitOutbox,
         rng: random.Random,
         version: ActiveVersion,
+        records: AgentRecords,
     ) -> None:
         self._catalogue = catalogue
         self._pools = pools
@@ -169,13 +171,13 @@ class QuotedTasks(TimedPart):
         self._outbox = outbox
         self._rng = rng
         self._version = version
-        self._bidders = Bidders(catalogue, absent, pools.track_records)
+        self._bidders = Bidders(catalogue, absent, records)
         self.skills = catalogue.quoted
         """The skills that have quotes. While there are none, the dispatcher skips this part."""
         self._had_skills = False
         self._windows: dict[Pool, _Window] = {}
         self._waiting: dict[Task, _Bidding] = {}
-        self._started: dict[Task, tuple[Attempt, Bidder, Quote]] = {}
+        self._started: dict[Task, tuple[Attempt, Bidder]] = {}
         self._held_back: dict[tuple[str, str, int, int], Answers] = {}
         """The answers for tasks that the gate has taken back. Another lot might take so long that
         their turn under a limit would expire again."""
@@ -366,7 +368,7 @@ class QuotedTasks(TimedPart):
         task, window, before = bidding.task, bidding.window, _winner_of(bidding)
         if before is not None and is_counted:
             return  # Its own place in the line would count against it. The next review ranks it.
-        bidding.ranking = self._bidders.rank(task, bidding.answers, window.hosts, now.monotonic_ns)
+        bidding.ranking = self._bidders.rank(task, bidding.answers, window.hosts, now)
         winner = _winner_of(bidding)
         if before is not None and winner is not before:
             before.line.purge((task,))
@@ -418,22 +420,21 @@ class QuotedTasks(TimedPart):
         self.follow()
         while self._ready:
             bidder = self._ready.popitem()[0]
-            while bidder.has_room and (task := bidder.line.pop()) is not None:
+            while bidder.takes_next and (task := bidder.line.pop()) is not None:
                 self._start(self._waiting[task], now)
 
     def _start(self, bidding: _Bidding, now: Now) -> None:
         task, (bids, winner, _) = bidding.task, bidding.ranking
         assert winner is not None, "quoted-aside: in a line without a bid"
-        bidder, quote = winner
+        bidder, offer = winner
         self._drop(bidding, is_in_line=False)
         _take_from_aside(task)
         if bidder.peer not in bidding.window.hosts:
             task.pool.queue.push_front(task)
         elif self._gate.may_run(task, now):
             award = Award(QUOTE, bids, bidding.opened_wall, now.wall_ns)
-            claim = (quote.bidder, quote.confidence)
-            attempt = self._attempts.send_to(task, bidder.peer, claim, award.encoded(), now)
-            self._started[task] = (attempt, bidder, quote)
+            attempt = self._attempts.send_to(task, bidder.peer, offer.claim, award.encoded(), now)
+            self._started[task] = (attempt, bidder)
             bidder.running[task], self._gate.followed[task] = None, False
         else:
             self._held_back[_next_attempt(task)] = bidding.answers
@@ -475,11 +476,11 @@ class QuotedTasks(TimedPart):
                 self._requeue(bidding)
 
     def _follow_attempt(self, task: Task) -> None:
-        attempt, bidder, quote = self._started[task]
+        attempt, bidder = self._started[task]
         if attempt.peer != bidder.peer:  # It has moved with its worker.
             self._vacate(bidder, task)
-            bidder = self._bidders.at(task, attempt.peer, quote)
-            self._started[task] = (attempt, bidder, quote)
+            bidder = self._bidders.at(task, attempt.peer, attempt.lot)
+            self._started[task] = (attempt, bidder)
         if task.current is attempt and not attempt.is_parked:
             bidder.running[task] = None
             return
@@ -488,8 +489,6 @@ class QuotedTasks(TimedPart):
             del self._started[task], self._gate.followed[task]
         if attempt.status == OK:
             task.pool.paces.setdefault(bidder.peer, Pace()).observe(1, task.elapsed_us)
-            if quote.duration_us:
-                bidder.observe(quote.duration_us, task.elapsed_us)
 
     def _vacate(self, bidder: Bidder, task: Task) -> None:
         bidder.running.pop(task, None)

@@ -1,6 +1,6 @@
 """Fills the pools whose hosts state prices, or whose tasks limit them.
 
-The pool is given a `Ranking` for the task at the head of its queue. It fills only the slots of that
+The pool is given a `Tiers` for the task at the head of its queue. It fills only the slots of that
 ranking's shortlist, and the auction buys no others. So a changed price applies to the very next
 task, also in slots that are already held. docs/internals/auction.md has the rules.
 """
@@ -15,8 +15,8 @@ from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.parts import TimedPart
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.price_book import Market, PriceBook
-from protocols.tasks.placement.ranking import Needs, Ranking, needs_of
 from protocols.tasks.placement.scheduler import Pool
+from protocols.tasks.placement.tiers import Needs, Tiers, needs_of
 
 RANKED_NS = 50 * MILLISECOND_NS
 """How long a ranking is reused while no price changes and no attempt fails."""
@@ -59,9 +59,9 @@ class StandingPrices(TimedPart):
                 task = pool.queue.head(pool.is_saturated)
                 if task is None or task.bid_limits is None:
                     break
-                if not self._book.is_hopeless(market, pool, task.bid_limits, mono):
+                ranking = self._book.rank(market, pool, needs_of(task, mono), now)
+                if not self._book.is_hopeless(market, pool, ranking, mono):
                     break
-                ranking = self._book.rank(market, pool, needs_of(task, mono), mono)
                 text = no_bidder_text(pool.skill, [entry.bid for entry in ranking.entries])
                 self._outcomes.no_bidder(task, text, now)
 
@@ -105,11 +105,11 @@ class StandingPrices(TimedPart):
             if (task := pool.queue.head(pool.is_saturated)) is None:
                 return NEVER
             needs = needs_of(task, mono)
-            ranking, again_at = self._shortlist(market, pool, needs, mono)
+            ranking, again_at = self._shortlist(market, pool, needs, now)
             self._pools.apply_ranking(pool, ranking, mono)
             if ranking.admitted:
                 self._attempts.fill(pool, now)
-            elif needs.limits and self._book.is_hopeless(market, pool, needs.limits, mono):
+            elif self._book.is_hopeless(market, pool, ranking, mono):
                 # This input has reported its ends already.
                 self._hopeless[pool], self.due = None, min(self.due, mono + MILLISECOND_NS)
             if (task := pool.queue.head(pool.is_saturated)) is None or needs_of(
@@ -118,16 +118,17 @@ class StandingPrices(TimedPart):
                 return min(again_at, market.ask_at)
         return mono + MILLISECOND_NS
 
-    def _shortlist(self, market: Market, pool: Pool, needs: Needs, now: int) -> tuple[Ranking, int]:
+    def _shortlist(self, market: Market, pool: Pool, needs: Needs, at: Now) -> tuple[Tiers, int]:
         """Return the ranking with the sellers that may be used now, and when that changes."""
+        now = at.monotonic_ns
         answered_by = self._book.ask(market, pool, now)
-        stamp = (market.revision, self._pools.track_records.failures, now // RANKED_NS)
+        stamp = (market.revision, self._book.records.revision, now // RANKED_NS)
         ranking, wait = pool.ranking, self._waits.setdefault(pool, _Wait(now, pool.seated))
         is_gaining = pool.total > wait.slots
         if ranking is None or not ranking.admitted or (is_gaining and not ranking.is_widened):
             wait.since, wait.slots = now, pool.total
         if ranking is None or (ranking.needs, pool.ranked) != (needs, stamp):
-            ranking, pool.ranked = self._book.rank(market, pool, needs, now), stamp
+            ranking, pool.ranked = self._book.rank(market, pool, needs, at), stamp
         if now < answered_by:
             ranking.admit(-1)
             return ranking, answered_by

@@ -726,6 +726,7 @@ class Checks:
             queue_age_ms=known.queue_age_ms and self._queue_age_ms(known),
             bounds=self._bounds(spec, known, now),
             bid_limits=spec.terms and spec.terms.bid_limits,
+            worth=spec.terms and spec.terms.worth,
             mesh_version=version_of_new_history(self._version),
             sensitive=spans_of(spec, self._version),
         )

@@ -238,6 +238,9 @@ def _spec(original: Task, envelope: Envelope, user: str) -> TaskSpec:
     if (limits := envelope.bid_limits) is not None:
         cost = msgspec.UNSET if limits.max_cost is None else limits.max_cost
         terms = replace(terms, max_cost=cost, min_confidence=limits.min_confidence)
+    if envelope.worth is not None:
+        second, error = [msgspec.UNSET if each is None else each for each in envelope.worth]
+        terms = replace(terms, usd_per_second=second, usd_per_error=error)
     if len(marked := merged_tags(tags, ((FORKED_FROM, original.id),))) <= TAGS_LIMIT:
         tags = marked
     return _spec_of(

@@ -137,6 +137,8 @@ class Queries:
             redrive_objection=own_objection(task),
             requires=task.envelope.requires,
             bid_limits=task.envelope.bid_limits,
+            worth=task.envelope.worth,
+            feedback=task.account.feedback,
             breakers=tuple(views_of(self._breakers, view.skill, now.monotonic_ns)),
             claims=tuple([self._decisions[lot] for lot in lots if lot in self._decisions]),
         )

@@ -40,7 +40,6 @@ from protocols.tasks.parameters import NEVER, OFFER_UNITS_LIMIT, PLACES_LIMIT, T
 from protocols.tasks.parts import Part
 from protocols.tasks.placement.breakers import CLOSED, HALF_OPEN, OPEN, Breakers
 from protocols.tasks.placement.breakers import Key as BreakerKey
-from protocols.tasks.placement.ranking import Ranking, band_of
 from protocols.tasks.placement.scheduler import (
     DIRECT_SLOTS,
     SUSPECT_PAUSE_NS,
@@ -51,7 +50,7 @@ from protocols.tasks.placement.scheduler import (
     avoids,
     runs_in_group,
 )
-from protocols.tasks.placement.track_records import TrackRecords
+from protocols.tasks.placement.tiers import Tiers, band_of
 from protocols.tasks.records import Envelope
 from protocols.tasks.service_order import ONE_ORDER
 from protocols.tasks.skills.catalogue import Catalogue
@@ -83,7 +82,6 @@ class Pools(Part):
     ) -> None:
         self._me = me
         self._version = version
-        self.track_records = TrackRecords()
         self._parameters = parameters
         self._outbox = outbox
         self._breakers = breakers
@@ -266,7 +264,7 @@ class Pools(Part):
 
     # Prices.
 
-    def apply_ranking(self, pool: Pool, ranking: Ranking, now: int) -> None:
+    def apply_ranking(self, pool: Pool, ranking: Tiers, now: int) -> None:
         """Restrict a pool to a shortlist, and give back the idle slots of other sellers."""
         pool.ranking = ranking
         for slots in [it for it in pool.free if (it.peer, it.seller) not in ranking.admitted]:

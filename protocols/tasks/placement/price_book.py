@@ -11,7 +11,6 @@ from collections.abc import Iterator
 import msgspec
 
 from protocols.machine import MILLISECOND_NS, NEVER, SECOND_NS, Now
-from protocols.scores import MILLION, score_of
 from protocols.signals import (
     NO_PRICE,
     PRICES_VALID_NS,
@@ -22,14 +21,15 @@ from protocols.signals import (
     Seller,
 )
 from protocols.tasks.awards import LOST, ScoredBid
-from protocols.tasks.bounds import BidLimits
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parts import Part
 from protocols.tasks.placement.absent_hosts import RETURN_NS, AbsentHosts
+from protocols.tasks.placement.agent_records import AgentRecords
 from protocols.tasks.placement.breakers import OPEN
-from protocols.tasks.placement.ranking import FAILED_BEFORE, Entry, Needs, Ranking
+from protocols.tasks.placement.offers import agent_behind, terms_of
+from protocols.tasks.placement.ranking import DISPROVED, DOUBTS, Offer, cost_of, rank
 from protocols.tasks.placement.scheduler import Pool
-from protocols.tasks.placement.track_records import TrackRecords
+from protocols.tasks.placement.tiers import Entry, Needs, Tiers
 from protocols.tasks.skills.catalogue import Catalogue
 
 Skill = tuple[str, str]
@@ -41,10 +41,6 @@ REPEAT_NS = 60 * MILLISECOND_NS
 """How often the host is asked meanwhile, so that one lost message does not hide its prices."""
 VANISHED_LIMIT = 256
 """How many sellers of a skill that have vanished from live peers are expected back."""
-UNKNOWN_US = 1_000
-SAMPLES_BELIEVED = 8
-"""After so many results, a host's measured duration counts as much as its claim or the average."""
-DISCREDITED = "under min_confidence after correction"
 
 
 class Market:
@@ -81,11 +77,11 @@ class PriceBook(Part):
     """The markets of one leader."""
 
     def __init__(
-        self, catalogue: Catalogue, absent: AbsentHosts, records: TrackRecords, outbox: TaskOutbox
+        self, catalogue: Catalogue, absent: AbsentHosts, records: AgentRecords, outbox: TaskOutbox
     ) -> None:
         self._catalogue = catalogue
         self._absent = absent
-        self._records = records
+        self.records = records
         self._outbox = outbox
         self.markets: dict[Skill, Market] = {}
 
@@ -129,60 +125,56 @@ class PriceBook(Part):
             market.repeat_at = now + REPEAT_NS
         return min(market.repeat_at, max((market.awaited[peer] for peer in unknown), default=0))
 
-    def rank(self, market: Market, pool: Pool, needs: Needs, now: int) -> Ranking:
-        """Score all sellers that have a pool's skill and labels."""
-        entries, usual_us = [], pool.estimate_us() or UNKNOWN_US
+    def rank(self, market: Market, pool: Pool, needs: Needs, now: Now) -> Tiers:
+        """Rank all sellers that have a pool's skill and labels."""
+        offers: list[Offer] = []
+        sellers: dict[tuple[bytes, str], Seller] = {}
+        unusable: list[Entry] = []
         for peer in self._catalogue.able(pool.skill, pool.version, pool.requires):
-            if market.knows(peer, now - PRICES_VALID_NS):
-                named = {seller.name: seller for seller in market.sellers(peer, pool.requires)}
-                entries += [
-                    Entry(peer, seller, self._score(pool, peer, seller, needs, usual_us, now))
-                    for seller in named.values()
-                ]
-            else:
-                silent = ScoredBid(self._catalogue.name_of(peer), "", "silent", units=0)
-                entries.append(Entry(peer, Seller("", "", 0), silent))
-        if not any(entry.bid.outcome in (LOST, FAILED_BEFORE) for entry in entries):
-            # One failure must not stop all work, with which alone trust can be earned back.
-            entries = [
-                it._replace(bid=msgspec.structs.replace(it.bid, outcome=LOST))
-                if it.bid.outcome == DISCREDITED
-                else it
-                for it in entries
-            ]
-        return Ranking(needs, entries)
+            name = self._catalogue.name_of(peer)
+            if not market.knows(peer, now.monotonic_ns - PRICES_VALID_NS):
+                silent = ScoredBid(name, "", "silent", units=0)
+                unusable.append(Entry(peer, Seller("", "", 0), silent))
+                continue
+            for seller in {it.name: it for it in market.sellers(peer, pool.requires)}.values():
+                if seller.slots:
+                    sellers[peer, seller.name] = seller
+                    offers.append(self._offer(pool, peer, seller, needs))
+                else:
+                    away = ScoredBid(name, seller.title, "away", units=0)
+                    unusable.append(Entry(peer, seller, away))
+        terms = terms_of(self._catalogue, pool, needs.limits, needs.worth)
+        ranked = rank(offers, terms, self.records, now)
+        has_trusted = any(each.bid.outcome == LOST for each in ranked)
+        entries = []
+        for *_, offer, bid in ranked:
+            is_needed = bid.outcome in DOUBTS and not has_trusted
+            usable = msgspec.structs.replace(bid, outcome=LOST) if is_needed else bid
+            entries.append(Entry(offer.peer, sellers[offer[:2]], usable, offer.claim))
+        return Tiers(needs, entries + unusable)
 
-    def _score(
-        self, pool: Pool, peer: bytes, seller: Seller, needs: Needs, usual_us: int, now: int
-    ) -> ScoredBid:
-        if not seller.slots:
-            return ScoredBid(self._catalogue.name_of(peer), seller.title, "away", units=0)
-        expected_us, multiplier = _expected(pool, peer, seller.duration_us, usual_us)
-        correction = self._records.correction(pool.skill, pool.version, peer, seller.name, now)
-        limits, cost, confidence = needs.limits, seller.cost, seller.confidence
-        if limits is not None and seller.is_unknown:
-            outcome = "its price is not known"
-        elif limits is not None and (objection := limits.objection(cost, confidence)):
-            outcome = objection
+    def _offer(self, pool: Pool, peer: bytes, seller: Seller, needs: Needs) -> Offer:
+        obstacle, pace = "", pool.paces.get(peer)
+        if needs.limits is not None and seller.is_unknown:
+            obstacle = "its price is not known"
         elif pool.breaker_of(peer).state == OPEN:
-            outcome = "its circuit breaker is open"
-        elif limits is not None and limits.objection(cost, confidence * correction // MILLION):
-            outcome = DISCREDITED
-        elif (peer, seller.name) in needs.failed or (peer, None) in needs.failed:
-            outcome = FAILED_BEFORE
-        else:
-            outcome = LOST
-        return ScoredBid(
-            self._catalogue.name_of(peer), seller.title, outcome, cost, confidence, expected_us,
-            multiplier, correction, 0,
-            score_of(expected_us, cost, confidence, multiplier, correction), seller.slots,
+            obstacle = "its circuit breaker is open"
+        has_failed = (peer, seller.name) in needs.failed or (peer, None) in needs.failed
+        return Offer(
+            peer, seller.name, self._catalogue.name_of(peer), seller.title,
+            agent_behind(self._catalogue, pool, peer, seller.title), seller, seller.slots,
+            0 if pace is None else round(pace.mean_us), failures=(0, has_failed), obstacle=obstacle,
         )  # fmt: skip
 
-    def is_hopeless(self, market: Market, pool: Pool, limits: BidLimits, now: int) -> bool:
+    def is_hopeless(self, market: Market, pool: Pool, tiers: Tiers, now: int) -> bool:
         """Return whether all hosts have just asked too much, and none that is away may ask less."""
+        if (limits := tiers.needs.limits) is None:
+            return False
+        disproved = [entry.seller for entry in tiers.entries if entry.bid.outcome == DISPROVED]
 
         def fits(seller: Seller) -> bool:
-            return seller.is_unknown or not limits.objection(seller.cost, seller.confidence)
+            objection = limits.objection(cost_of(seller.cost, seller.usd), seller.confidence)
+            return seller.is_unknown or not (objection or seller in disproved)
 
         catalogue, skill = self._catalogue, (pool.skill, pool.version)
         hosts = catalogue.able(*skill, pool.requires)
@@ -211,15 +203,3 @@ class PriceBook(Part):
             market.awaited.pop(peer, None)
             if market.lists.pop(peer, None):
                 market.revise()
-
-
-def _expected(pool: Pool, peer: bytes, claimed_us: int, usual_us: int) -> tuple[int, int]:
-    """Return a task's expected duration at a host, and the multiplier that corrects a claim."""
-    pace = pool.paces.get(peer)
-    if pace is None:
-        return claimed_us or usual_us, MILLION
-    weight = pace.samples / (pace.samples + SAMPLES_BELIEVED)
-    if not claimed_us:
-        return max(1, round(usual_us + (pace.mean_us - usual_us) * weight)), MILLION
-    ratio = min(max(pace.mean_us / claimed_us, 0.5), 4.0)
-    return claimed_us, round(MILLION * (1 + (ratio - 1) * weight))

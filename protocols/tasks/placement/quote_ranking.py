@@ -1,14 +1,15 @@
-"""Ranks the quotes for one task, by what its leader knows of the agents that made them."""
+"""Turns the quotes for one task into offers for `ranking.py`, with the wait at each bidder."""
 
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from protocols.machine import Now
 from protocols.quotes import Load, Quote, is_same_agent
-from protocols.scores import MILLION, score_of
-from protocols.tasks.awards import LOST, WON, ScoredBid
+from protocols.tasks.awards import WON, ScoredBid
 from protocols.tasks.messages import ANEW, AWAY, RETURNED
 from protocols.tasks.placement.absent_hosts import AbsentHosts
+from protocols.tasks.placement.agent_records import AgentRecords
 from protocols.tasks.placement.bound_runs import (
     BEGUN_ELSEWHERE,
     UNNAMED,
@@ -16,23 +17,16 @@ from protocols.tasks.placement.bound_runs import (
     is_bound,
     recorder_of,
 )
-from protocols.tasks.placement.price_book import DISCREDITED
+from protocols.tasks.placement.offers import agent_behind, terms_of
 from protocols.tasks.placement.queue import Queue
-from protocols.tasks.placement.ranking import FAILED_BEFORE
-from protocols.tasks.placement.track_records import TrackRecords
+from protocols.tasks.placement.ranking import Offer, cost_of, rank
+from protocols.tasks.placement.scheduler import OVERTAKING_LIMIT
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.failures import failures_by_agent
 from protocols.tasks.state.task import Task
 
-UNKNOWN_US = 1_000
-"""What a task is taken to last if nobody has claimed or measured a duration."""
 AHEAD_US, AHEAD_MOST = 8_000, 8
 """Short tasks are sent ahead to a slot, up to this much work and this many tasks."""
-MULTIPLIER_LEAST, MULTIPLIER_MOST = MILLION // 2, 4 * MILLION
-WAIT_MOST_US = 2**62
-TRUSTED_LEAST = MILLION // 3
-"""An agent whose correction is lower ranks behind the others, however cheap it is. This takes the
-place of a circuit breaker, and ends when the correction has faded."""
 BIDDERS_LIMIT = 4096
 """From this many bidders on, the idle ones are forgotten."""
 
@@ -48,7 +42,6 @@ class Bidder:
         running: This leader's attempts there, except parked ones.
         line: The tasks that it has won, and that wait at the leader for one of its slots.
         lined: How many of those have each priority.
-        multiplier: Its actual over its claimed durations, in millionths.
     """
 
     def __init__(self, peer: bytes) -> None:
@@ -57,39 +50,51 @@ class Bidder:
         self.running: dict[Task, None] = {}
         self.line = Queue()
         self.lined: dict[int, int] = {}
-        self.multiplier = MILLION
 
     @property
     def has_room(self) -> bool:
         """Whether it gets another attempt now. Every leader may have one there, so none starves."""
+        return len(self.running) < self._places
+
+    @property
+    def takes_next(self) -> bool:
+        """Whether the head of its line is sent now.
+
+        An urgent task waits at the host instead, where it gets the next slot of any leader.
+        """
+        if (first := self.line.first()) is None or not (places := self._places):
+            return False
+        beyond, priority = len(self.running) - places, first.envelope.priority
+        if beyond < 0 or beyond >= OVERTAKING_LIMIT:
+            return beyond < 0
+        urgent = sum([task.envelope.priority >= priority for task in self.running])
+        return urgent < places
+
+    @property
+    def _places(self) -> int:
         load = self.load
         ahead = min(AHEAD_MOST, AHEAD_US // load.mean_us) if load.mean_us else 0
         slots = max(1, load.share, load.slots - load.others) if load.slots else 0
-        return len(self.running) < slots * (1 + ahead)
+        return slots * (1 + ahead)
 
     def ahead_of(self, priority: int) -> int:
         """Return how many tasks would start there before a new one of this priority, or have."""
         lined = sum([count for each, count in self.lined.items() if each >= priority])
         return self.load.others + len(self.running) + lined
 
-    def observe(self, claimed_us: int, actual_us: int) -> None:
-        """Correct its future claims by how long a task has really taken."""
-        seen = min(max(actual_us * MILLION // claimed_us, MULTIPLIER_LEAST), MULTIPLIER_MOST)
-        self.multiplier += (seen - self.multiplier) // 8
-
 
 class Ranking(NamedTuple):
     """All answers for a task as people see them, the best first, and the winner if any."""
 
     bids: tuple[ScoredBid, ...] = ()
-    winner: tuple[Bidder, Quote] | None = None
+    winner: tuple[Bidder, Offer] | None = None
     has_absent_bidder: bool = False
 
 
 class Bidders:
     """The agents that have answered this leader's lots."""
 
-    def __init__(self, catalogue: Catalogue, absent: AbsentHosts, records: TrackRecords) -> None:
+    def __init__(self, catalogue: Catalogue, absent: AbsentHosts, records: AgentRecords) -> None:
         self._absent = absent
         self._catalogue = catalogue
         self._records = records
@@ -101,15 +106,17 @@ class Bidders:
             self.known = {key: it for key, it in self.known.items() if it.running or len(it.line)}
         has_news = False
         for quote in quotes:
-            bidder = self.at(task, peer, quote)
+            bidder = self.at(task, peer, quote.bidder)
             has_news |= bool(quote.load.slots) and not bidder.load.slots
             bidder.load = quote.load
         return has_news
 
-    def at(self, task: Task, peer: bytes, quote: Quote) -> Bidder:
-        """Return a quote's agent at a peer, and add it if it is new there."""
-        if (bidder := self.of(task, peer, quote)) is None:
-            bidder = self.known[*task.pool.key[:2], peer, quote.bidder] = Bidder(peer)
+    def at(self, task: Task, peer: bytes, name: str) -> Bidder:
+        """Return the agent with this `bidder_id` at a peer, and add it if it is new there."""
+        if (
+            bidder := self.known.get(key := (task.pool.skill, task.pool.version, peer, name))
+        ) is None:
+            bidder = self.known[key] = Bidder(peer)
         return bidder
 
     def of(self, task: Task, peer: bytes, quote: Quote) -> Bidder | None:
@@ -120,12 +127,12 @@ class Bidders:
         """Return how many slots the agents of a skill and version have reported in all."""
         return sum([each.load.slots for key, each in self.known.items() if key[:2] == skill])
 
-    def rank(self, task: Task, answers: Answers, hosts: list[bytes], now: int) -> Ranking:
+    def rank(self, task: Task, answers: Answers, hosts: list[bytes], now: Now) -> Ranking:
         """Rank the answers of those peers that are among the `hosts` that can run a task now."""
         others: list[ScoredBid] = []
         recorder = only = recorder_of(task)
         # An agent that seems to have gone may only have gained or dropped its quote handler.
-        if recorder and self._is_gone(task, recorder, answers, hosts, now):
+        if recorder and self._is_gone(task, recorder, answers, hosts, now.monotonic_ns):
             if recorder == UNNAMED:
                 only = ""
             elif not had_unnamed_rival(task):
@@ -155,16 +162,15 @@ class Bidders:
                     why = f"no answer: {quote.reason or usual}"
                     outcome = quote.answer if quote.answer == "abstained" else why
                     others.append(ScoredBid(name, quote.agent, outcome, units=0))
-        # An agent that has not been measured yet must not look faster than all the others.
-        means = [bidder.load.mean_us for bidder, _ in offers if bidder.load.mean_us]
-        usual_us = min(means, default=UNKNOWN_US)
-        scored = [(*self._scored(task, *offer, usual_us, now), offer) for offer in offers]
-        scored.sort(key=lambda each: each[0])
-        bids = [bid for _, bid, _ in scored] + others
-        if not scored or scored[0][0].is_excluded:
+        limits = None if is_bound(task) else task.bid_limits
+        terms = terms_of(self._catalogue, task.pool, limits, task.envelope.worth)
+        ranked = rank([self._offer(task, *offer) for offer in offers], terms, self._records, now)
+        bids = [each.bid for each in ranked] + others
+        if not ranked or ranked[0].is_excluded:
             return Ranking(tuple(bids), None, has_absent_bidder)
-        bids[0] = replace(bids[0], outcome=WON, slots=1)
-        return Ranking(tuple(bids), scored[0][2])
+        bids[0], best = replace(bids[0], outcome=WON, slots=1), ranked[0].offer
+        bidder = self.known[task.pool.skill, task.pool.version, best.peer, best.seller]
+        return Ranking(tuple(bids), (bidder, best))
 
     def _is_gone(
         self, task: Task, agent: str, answers: Answers, hosts: list[bytes], now: int
@@ -185,55 +191,23 @@ class Bidders:
             )
         return [peer for peer in dict.fromkeys(absent) if task.pool.to in (b"", peer)]
 
-    def _scored(
-        self, task: Task, bidder: Bidder, quote: Quote, usual_us: int, now: int
-    ) -> tuple["_Place", ScoredBid]:
-        load, pool, limits = bidder.load, task.pool, task.bid_limits
-        expected_us = quote.duration_us or load.mean_us or usual_us
-        multiplier = bidder.multiplier if quote.duration_us else MILLION
-        ahead = bidder.ahead_of(task.envelope.priority)
-        # Attempts that have run for long are expected to run for as long again.
-        each_us = max(load.mean_us or expected_us, load.full_us)
-        wait_us = min(max(0, ahead - load.slots + 1) * each_us // load.slots, WAIT_MOST_US)
-        correction = self._records.correction(
-            pool.skill, pool.version, bidder.peer, quote.bidder, now
-        )
-        score = score_of(expected_us, quote.cost, quote.confidence, multiplier, correction, wait_us)
-        objection = doubt = ""
-        if limits and not is_bound(task):
-            objection = limits.objection(quote.cost, quote.confidence)
-            if limits.objection(quote.cost, quote.confidence * correction // MILLION):
-                doubt = DISCREDITED
-        if correction < TRUSTED_LEAST:
-            doubt = "fails far more often than it claims"
-        if quote.answer != "bid":
-            doubt = "made no bid"
-        of_agent, here = _failures(task, bidder.peer, quote)
-        outcome = objection or (FAILED_BEFORE if of_agent or here else doubt or LOST)
-        bid = ScoredBid(
-            self._catalogue.name_of(bidder.peer), quote.agent, outcome, quote.cost,
-            quote.confidence, expected_us, multiplier, correction, wait_us, score,
+    def _offer(self, task: Task, bidder: Bidder, quote: Quote) -> Offer:
+        load, peer, ahead = bidder.load, bidder.peer, bidder.ahead_of(task.envelope.priority)
+        return Offer(
+            peer, quote.bidder, self._catalogue.name_of(peer), quote.agent,
+            quote.agent or agent_behind(self._catalogue, task.pool, peer, ""), quote, 1,
+            load.mean_us, max(0, ahead - load.slots + 1) / load.slots, load.full_us,
+            ahead / load.slots, _failures(task, peer, quote),
+            doubt="" if quote.answer == "bid" else "made no bid",
         )  # fmt: skip
-        return _Place(bool(objection), of_agent, here, bool(doubt), score, ahead / load.slots), bid
-
-
-class _Place(NamedTuple):
-    """The key by which bids are sorted."""
-
-    is_excluded: bool
-    failures_of_agent: int
-    failures_here: int
-    is_doubted: bool
-    score: int
-    busyness: float
 
 
 def _barred(task: Task, quote: Quote, is_there: bool) -> str:
     """Return the outcome of a quote for a run that has begun at another agent."""
     if quote.answer != "bid" or not is_there:
         return "abstained" if quote.answer == "abstained" else "made no bid"
-    limits = task.bid_limits
-    return (limits and limits.objection(quote.cost, quote.confidence)) or BEGUN_ELSEWHERE
+    limits, cost = task.bid_limits, cost_of(quote.cost, quote.usd)
+    return (limits and limits.objection(cost, quote.confidence)) or BEGUN_ELSEWHERE
 
 
 def _failures(task: Task, peer: bytes, quote: Quote) -> tuple[int, int]:

@@ -1,154 +1,222 @@
-"""Ranks the sellers of a skill for the next task in a queue, and decides which may have it.
+"""The one ranking of bids, whether they are quotes or standing prices.
 
-Sellers with nearly the same score form a *tier*. At first only the best tier is on the *shortlist*
-of those whose slots may be bought and filled. Each further tier joins it once the queue has waited
-a little longer, which gives the better sellers time to recall their idle slots from other leaders.
+Agents compete, and hosts only serve them. A bid is corrected by its agent's record, so an agent
+ranks where its best host does. What this leader has seen of single hosts only tells these apart.
+
+Feedback arrives only for the agent that won, so this is a bandit problem. An agent is ranked by an
+upper confidence bound of its fading scores, as in discounted UCB (Garivier and Moulines). The bound
+is Wilson's, and its width is that of MOSS (Audibert and Bubeck), which is 0 for an agent that has
+had its share of the scores. So without feedback nothing is explored, and a ranking that is repeated
+for a waiting task gives the same answer.
 """
 
+from math import log, sqrt
 from typing import NamedTuple
 
-import msgspec
+from protocols.machine import MILLISECOND_NS, Now
+from protocols.quotes import MARKET_FORMAT, Quote
+from protocols.scores import MILLION, USD_PER_SECOND, score_of, usd_as_time
+from protocols.signals import Seller
+from protocols.tasks.awards import LOST, SCORE_MOST, Claim, ScoredBid
+from protocols.tasks.bounds import NO_WORTH, BidLimits, Worth
+from protocols.tasks.placement.agent_records import UNKNOWN, AgentRecords, Record
+from protocols.tasks.placement.tallies import SCORED, Reading
 
-from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, NEVER, SECOND_NS
-from protocols.scores import MILLION
-from protocols.signals import LotResult, Seller, Shortlist
-from protocols.tasks.awards import LOST, PRICE, WON, Award, ScoredBid
-from protocols.tasks.bounds import BidLimits
-from protocols.tasks.state.failures import FAILED_STATUSES
-from protocols.tasks.state.task import Task
-
-MARGIN = 8
-"""A score is clearly worse than another if it exceeds it by more than one part in this many."""
-WAIT_LEAST_NS, WAIT_MOST_NS = 50 * MILLISECOND_NS, 250 * MILLISECOND_NS
-"""Between these bounds, the wait for a tier is what its score is better than the next one's."""
-WAITS_MOST_NS = SECOND_NS
-FAILURES_LIMIT = 4
-"""How many of a task's newest attempts put their sellers last if they have failed."""
-CORRECTION_STEP = 10_000
-"""The auction is told corrections in these steps, so that it need not hear of every change."""
-BUSY, FAILED_BEFORE = "no free slot", "failed at this task before"
-
-
-class Needs(NamedTuple):
-    """What a ranking depends on in a task. In `failed`, a seller of None means the whole peer."""
-
-    limits: BidLimits | None
-    failed: tuple[tuple[bytes, str | None], ...]
-
-
-def needs_of(task: Task, now: int) -> Needs:
-    """Return a task's limits, and where it should run only as a last resort."""
-    failed = [
-        (attempt.peer, attempt.claim and attempt.claim[0])
-        for attempt in task.history[-FAILURES_LIMIT:]
-        if attempt.status in FAILED_STATUSES and attempt.started_wall >= task.redriven_wall
-    ]
-    if now < task.avoid_until:
-        failed += [(peer, None) for peer in task.avoid]
-    return Needs(task.bid_limits, tuple(failed))
+UNKNOWN_US = 1_000
+"""What a task is taken to last if nobody has claimed or measured a duration."""
+WAIT_MOST_US = 2**62
+CLAIM_WEIGHT = 2.0
+"""A claimed confidence counts as this many scores."""
+EXPLORATION = 0.25
+"""Scales the width of the bound. Scores are scarce, so a wider one costs more than it finds."""
+CERTAINTY = 4.0
+"""The square of the standard deviations by which feedback must miss `min_confidence`."""
+TRUSTED_LEAST = 1 / 3
+"""An agent whose correction is lower ranks behind the others, however cheap it is, until that has
+faded."""
+FAILED_BEFORE = "failed at this task before"
+DISCREDITED = "under min_confidence after correction"
+DISPROVED = "under min_confidence by its feedback"
+OVERSPENT = "over max_cost after correction"
+DISTRUSTED = "fails far more often than it claims"
+DOUBTS = (DISCREDITED, OVERSPENT, DISTRUSTED)
+"""The outcomes of bids that win only if no other can, because only work can earn trust back."""
 
 
-def band_of(limits: BidLimits) -> int:
-    """Return a number above 0 that similar limits share.
+class Offer(NamedTuple):
+    """What one agent asks at one host.
 
-    Each band has its own pool, so a task that waits for a cheap host does not hold up tasks that
-    accept a dear one. A pool for each exact limit would let callers create any number of them.
+    Attributes:
+        seller: The name of its slots at that peer. `peer_name` and `title` are for people.
+        agent: The name of its record.
+        mean_us: The duration that was measured at the host, or 0.
+        turns: How many tasks one of its slots has to finish before this one could start.
+        full_us: For how long all its slots have been taken by the same attempts.
+        failures: How often this task has failed at the agent, and how often at this host.
+        obstacle: Why it cannot win. With a `doubt`, it wins only if no other can.
     """
-    cost = 0 if limits.max_cost is None else 1 + limits.max_cost.bit_length()
-    return 1 + 11 * cost + limits.min_confidence * 10 // MILLION
-
-
-class Entry(NamedTuple):
-    """A seller with its score. It may be used if the outcome is `LOST` or `FAILED_BEFORE`."""
 
     peer: bytes
-    seller: Seller
+    seller: str
+    peer_name: str
+    title: str
+    agent: str
+    price: Quote | Seller
+    slots: int = 1
+    mean_us: int = 0
+    turns: float = 0
+    full_us: int = 0
+    busyness: float = 0
+    failures: tuple[int, int] = (0, 0)
+    obstacle: str = ""
+    doubt: str = ""
+
+    @property
+    def claim(self) -> Claim:
+        """What an attempt that it wins is judged by."""
+        price = self.price
+        return Claim(
+            self.seller, price.confidence, self.agent, price.category, price.duration_us, price.usd
+        )
+
+
+class Ranked(NamedTuple):
+    """An offer with its score. These are sorted by the fields before the offer."""
+
+    is_excluded: bool
+    failures: tuple[int, int]
+    is_doubted: bool
+    score: int
+    busyness: float
+    offer: Offer
     bid: ScoredBid
 
 
-class Ranking:
-    """The sellers of one pool, for tasks with the same needs.
+class Terms(NamedTuple):
+    """What a ranking depends on in a task."""
+
+    skill: str
+    version: str
+    limits: BidLimits | None = None
+    worth: Worth = NO_WORTH
+
+
+def rank(offers: list[Offer], terms: Terms, records: AgentRecords, now: Now) -> list[Ranked]:
+    """Return the offers with their scores, the best first."""
+    # An agent that has not been measured yet must not look faster than all the others.
+    usual_us = min([offer.mean_us for offer in offers if offer.mean_us], default=UNKNOWN_US)
+    agents: dict[tuple[str, str], list[Offer]] = {}
+    for offer in offers:
+        agents.setdefault((offer.agent, offer.price.category), []).append(offer)
+    known = [records.of(terms.skill, terms.version, agent) for agent, _ in agents]
+    readings = [record.read(key[1], now) for record, key in zip(known, agents, strict=True)]
+    fair_share = sum([each.scores.weight for each in readings]) / max(1, len(agents))
+    has_dollars = terms.worth != NO_WORTH or any(offer.price.usd for offer in offers)
+    scorer = _Scorer(terms, fair_share, has_dollars, records.version.allows(MARKET_FORMAT))
+    ranked: list[Ranked] = []
+    for hosts, record, reading in zip(agents.values(), known, readings, strict=True):
+        ranked += scorer.of_hosts(hosts, record, reading, usual_us, now)
+    ranked.sort(key=lambda each: each[:5])
+    if ranked and ranked[0].is_excluded and any(it.bid.outcome == DISPROVED for it in ranked):
+        # No score will come to age the old ones, so the tasks that are turned away do.
+        known[0].own.clocks.tick(SCORED, now.wall_ns // MILLISECOND_NS)
+    return ranked
+
+
+class _Scorer(NamedTuple):
+    """Scores the offers for one task.
 
     Attributes:
-        admitted: The rank of each seller on the shortlist, by its peer and name.
-        capacity: How many slots those sellers have in all.
+        fair_share: How many scores its agents have on average.
+        has_dollars: Whether dollars count, even those that an agent spends without quoting them.
+        is_current: Whether awards may have the fields of `MARKET_FORMAT`.
     """
 
-    def __init__(self, needs: Needs, entries: list[Entry]) -> None:
-        self.needs = needs
-        self.entries = sorted(entries, key=_order)
-        self._waits = _waits([it for it in self.entries if it.bid.outcome in (LOST, FAILED_BEFORE)])
-        self._awards: dict[tuple[int, int], bytes] = {}
-        self.admitted: dict[tuple[bytes, str | None], int] = {}
-        self.shortlist: Shortlist = ()
-        self.capacity = 0
+    terms: Terms
+    fair_share: float
+    has_dollars: bool
+    is_current: bool
 
-    def admit(self, waited_ns: int) -> int:
-        """Set the shortlist for a queue that has waited so long. Return when it would grow."""
-        count = sum(wait <= waited_ns for wait in self._waits)
-        if count != len(self.admitted):
-            entries = self.entries[:count]
-            self.admitted = {(it.peer, it.seller.name): rank for rank, it in enumerate(entries)}
-            self.capacity = sum(it.seller.slots for it in entries)
-            self.shortlist = tuple(
-                (it.peer, it.seller.name, it.bid.correction // CORRECTION_STEP * CORRECTION_STEP)
-                for it in entries
-            )
-        return self._waits[count] if count < len(self._waits) else NEVER
+    def of_hosts(
+        self, offers: list[Offer], record: Record, agent: Reading, usual_us: int, now: Now
+    ) -> list[Ranked]:
+        """Score an agent's hosts. The most reliable one has exactly the agent's record."""
+        category, scored = offers[0].price.category, []
+        hosts = [
+            record.read_host((offer.peer, offer.seller), category, now) if offers[1:] else UNKNOWN
+            for offer in offers
+        ]
+        best = max([host.correction for host in hosts])
+        for offer, host in zip(offers, hosts, strict=True):
+            assumed_us = agent.expected_us(usual_us) if agent.duration_us else offer.mean_us
+            expected_us = host.expected_us(assumed_us or usual_us)
+            multiplier = agent.multiplier + (host.multiplier - agent.multiplier) * host.belief
+            scored.append(self._of(offer, agent, host.correction / best, expected_us, multiplier))
+        return scored
 
-    @property
-    def is_widened(self) -> bool:
-        """Whether the shortlist has more than the best tier."""
-        return bool(self.admitted) and self._waits[len(self.admitted) - 1] > 0
+    def _of(
+        self, offer: Offer, agent: Reading, of_host: float, expected_us: float, multiplier: float
+    ) -> Ranked:
+        price, limits, worth = offer.price, self.terms.limits, self.terms.worth
+        claimed, scores = price.confidence / MILLION, agent.scores
+        reliability = correction = hopeful = certain = agent.correction * of_host
+        if claimed and (scores.weight or self.fair_share):
+            # A claim covers failures and wrong answers alike, and scores tell only of the latter.
+            weight = scores.weight + CLAIM_WEIGHT
+            assumed = min(1.0, claimed * agent.correction / agent.availability)
+            scale = claimed * scores.weight / scores.claimed if scores.claimed else 1.0
+            mean = min(1.0, (scores.observed * scale + assumed * CLAIM_WEIGHT) / weight)
+            width = EXPLORATION * max(0.0, log((self.fair_share + CLAIM_WEIGHT) / weight))
+            factor = agent.availability * of_host / claimed
+            correction, hopeful = mean * factor, _upper_bound(mean, weight, width) * factor
+            certain = _upper_bound(mean, weight, CERTAINTY)
+        usd = round(price.usd * agent.usd_ratio if price.usd else agent.usd * self.has_dollars)
+        objection, doubt = offer.obstacle, ""
+        if limits is not None:
+            quoted = cost_of(price.cost, price.usd)
+            objection = objection or limits.objection(quoted, price.confidence)
+            if scores.weight and certain * MILLION < limits.min_confidence:
+                objection = objection or DISPROVED
+            elif round(price.confidence * correction) < limits.min_confidence:
+                doubt = DISCREDITED
+            elif limits.objection(cost_of(price.cost, usd), MILLION):
+                doubt = OVERSPENT
+        # A caller who has put a price on wrong answers may well prefer many cheap ones.
+        if (hopeful if worth.error is None else reliability) < TRUSTED_LEAST:
+            doubt = DISTRUSTED
+        doubt = offer.doubt or doubt
+        duration_us = price.duration_us or max(1, round(expected_us))
+        # Attempts that have run for long are expected to run for as long again.
+        each_us = max(offer.mean_us or duration_us, offer.full_us)
+        second = USD_PER_SECOND if worth.second is None else worth.second
+        numbers = (
+            duration_us, price.cost, price.confidence,
+            round(multiplier * MILLION) if price.duration_us else MILLION,
+            round(hopeful * MILLION), min(int(offer.turns * each_us), WAIT_MOST_US),
+            min(usd_as_time(usd, second), SCORE_MOST),
+            -1 if worth.error is None else min(usd_as_time(worth.error, second), SCORE_MOST),
+        )  # fmt: skip
+        score = score_of(*numbers)
+        outcome = objection or (FAILED_BEFORE if any(offer.failures) else doubt or LOST)
+        more = (
+            offer.agent, price.category, price.usd, min(usd, SCORE_MOST), *numbers[6:],
+            round((hopeful - correction) * price.confidence),
+        ) if self.is_current else ()  # fmt: skip
+        bid = ScoredBid(
+            offer.peer_name, offer.title, outcome, price.cost, price.confidence, duration_us,
+            *numbers[3:6], score, offer.slots, 0, *more,
+        )  # fmt: skip
+        return Ranked(
+            bool(objection), offer.failures, bool(doubt), score, offer.busyness, offer, bid
+        )
 
-    @property
-    def is_holding_out(self) -> bool:
-        """Whether some usable sellers are not on the shortlist yet."""
-        return len(self.admitted) < len(self._waits)
 
-    def preference(self, rank: int, delay_us: float) -> tuple[int, float]:
-        """Return the sort key of an admitted seller's slot in which a task would start so late."""
-        return self._waits[rank], self.entries[rank].bid.score + delay_us
-
-    def award(self, rank: int, lot: LotResult) -> bytes:
-        """Return the award for an attempt in a slot that an admitted seller has won in a lot."""
-        key, replace = (rank, lot.opened_wall_ns), msgspec.structs.replace
-        if key not in self._awards:
-            bids = [entry.bid for entry in self.entries]
-            for better in range(rank):
-                if self._waits[better] < self._waits[rank]:
-                    bids[better] = replace(bids[better], outcome=BUSY)
-            slots = sum(bid.slots for bid in lot.bids if bid.peer == self.entries[rank].peer)
-            winner = replace(bids.pop(rank), outcome=WON, slots=slots)
-            bids.sort(key=lambda bid: (bid.score < 0, bid.score))
-            self._awards[key] = Award(
-                PRICE, (winner, *bids), lot.opened_wall_ns, lot.cleared_wall_ns, lot.units,
-                lot.awarded,
-            ).encoded()  # fmt: skip
-        return self._awards[key]
+def cost_of(cost: int, usd: int) -> int:
+    """Return what `max_cost` limits: a bid's cost and its dollars, in millionths."""
+    return cost + usd // 1000
 
 
-def _order(entry: Entry) -> tuple[bool, bool, int]:
-    return entry.bid.outcome != LOST, entry.bid.outcome != FAILED_BEFORE, entry.bid.score
-
-
-def _waits(entries: list[Entry]) -> list[int]:
-    """Return how long a queue must have waited before each of these sorted sellers is used."""
-    waits, wait, first = [], 0, 0
-    for rank, entry in enumerate(entries):
-        if step := _wait_between(entries[first], entry):
-            wait, first = min(wait + step, WAITS_MOST_NS), rank
-        waits.append(wait)
-    return waits
-
-
-def _wait_between(best: Entry, other: Entry) -> int:
-    if other.bid.outcome != best.bid.outcome:
-        return WAIT_MOST_NS
-    gap_us = other.bid.score - best.bid.score
-    # Measured speed alone makes no tier, just as among hosts without prices.
-    is_as_reliable = other.bid.correction * (MARGIN + 1) >= best.bid.correction * MARGIN
-    is_alike = is_as_reliable and other.seller.price == best.seller.price
-    if is_alike or gap_us * MARGIN <= best.bid.score:
-        return 0
-    return min(max(gap_us * MICROSECOND_NS, WAIT_LEAST_NS), WAIT_MOST_NS)
+def _upper_bound(mean: float, weight: float, width: float) -> float:
+    """Return the upper end of Wilson's interval, whose `width` is the square of its z."""
+    spread = sqrt(width * (mean * (1 - mean) * weight + width / 4))
+    return (mean * weight + width / 2 + spread) / (weight + width)

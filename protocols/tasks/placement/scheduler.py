@@ -13,11 +13,12 @@ from itertools import chain, islice
 
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS
 from protocols.signals import LotResult, Shortlist
+from protocols.tasks.awards import Claim
 from protocols.tasks.messages import BATCH_LIMIT, IN_CROWD
 from protocols.tasks.parameters import CROWD, CROWD_LOSSES, NEVER, PARKED_PER_SLOT, PARKED_SPARE
 from protocols.tasks.placement.breakers import CLOSED, HALF_OPEN, Breaker, Breakers
 from protocols.tasks.placement.queue import Queue
-from protocols.tasks.placement.ranking import Ranking, needs_of
+from protocols.tasks.placement.tiers import Tiers, needs_of
 from protocols.tasks.skill_specs import KnownSkill
 from protocols.tasks.state.task import LOST, Task
 
@@ -205,7 +206,7 @@ class Slots:
         self.seller: str | None = None
         self.result: LotResult | None = None
         self.award = b""
-        self.claim: tuple[str, int] | None = None
+        self.claim: Claim | None = None
         """The next attempts get these two; see `Attempt`."""
         self.pace = pace
         self.running: dict[Task, None] = {}
@@ -254,7 +255,7 @@ class Pool:
         """This peer. Its own slots have no round trip."""
         self.skill, self.version, self.to, self.requires, self.placing = key[:5]
         self.band = key[5] if len(key) > 5 else 0
-        self.ranking: Ranking | None = None
+        self.ranking: Tiers | None = None
         """Whose slots the next task may use, if prices matter. `ranked` says how recent it is."""
         self.ranked = (0, 0, 0)
         self.shortlist: Shortlist | None = None
@@ -680,7 +681,7 @@ class Pool:
         assert self.crowded.keys() == crowded, "slots-add-up: crowded slots"
 
 
-def _by_score(free: list[Slots], ranking: Ranking) -> list[Slots]:
+def _by_score(free: list[Slots], ranking: Tiers) -> list[Slots]:
     """Return the slots of the sellers on the shortlist, the best first."""
 
     def preference(slots: Slots) -> tuple[int, float]:
@@ -690,12 +691,11 @@ def _by_score(free: list[Slots], ranking: Ranking) -> list[Slots]:
     return sorted((it for it in free if (it.peer, it.seller) in ranking.admitted), key=preference)
 
 
-def _price(slots: Slots, ranking: Ranking) -> None:
+def _price(slots: Slots, ranking: Tiers) -> None:
     """Give the next attempts in these slots the current prices as their award."""
     assert slots.result is not None, "a seller's slots come from a lot"
     rank = ranking.admitted[slots.peer, slots.seller]
-    seller = ranking.entries[rank].seller
-    slots.award, slots.claim = ranking.award(rank, slots.result), (seller.name, seller.confidence)
+    slots.award, slots.claim = ranking.award(rank, slots.result), ranking.entries[rank].claim
 
 
 def _gain_ns(slots: Slots, quickest_us: float) -> int:

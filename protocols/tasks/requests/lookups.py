@@ -301,7 +301,11 @@ def _may_be_refused_and_done(asked: AboutOne) -> bool:
     """Return whether one copy of a request may be carried out although another is refused."""
     if isinstance(
         asked,
-        messages.MoveWanted | messages.ForkWanted | messages.EraseWanted | messages.PriorityWanted,
+        messages.MoveWanted
+        | messages.ForkWanted
+        | messages.EraseWanted
+        | messages.PriorityWanted
+        | messages.FeedbackWanted,
     ):
         return not asked.is_dry_run
     return isinstance(asked, messages.MessageGiven)

@@ -29,6 +29,11 @@ def is_providers_fault(message: str) -> bool:
     return is_outage(message) or _refusal.search(message) is not None
 
 
+def is_rejection(status: str, kind: str) -> bool:
+    """Return whether an attempt has said that its input is not worth another try."""
+    return status == SPENT or (status == "rejected" and kind != "InvalidOutput")
+
+
 def winner_of(attempt: Attempt) -> str:
     """Return the name under which an attempt's agent has bid, as in `ScoredBid.agent`."""
     award = decoded_award(attempt.award)

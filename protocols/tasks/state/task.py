@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias
 import msgspec
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.tasks.awards import Claim
 from protocols.tasks.bounds import UNBOUND, UNUSED, Amounts, BidLimits, Bounds, TurnState
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import ANEW, CALL, NIL, SPENT, Outcome
@@ -149,8 +150,8 @@ class Attempt:
         """The name of the agent that runs it, if that is known and may be stored."""
         self.award = b""
         """The encoded `awards.Award` by which it was placed, if any."""
-        self.claim: tuple[str, int] | None = None
-        """The agent that has bid for it, and the confidence that it claimed."""
+        self.claim: Claim | None = None
+        """What its agent has bid, if this leader has sent it."""
         self.started = now
         self.seen = now
         self.started_wall = wall

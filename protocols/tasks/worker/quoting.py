@@ -211,8 +211,9 @@ class Quoting(TimedPart):
         spent = quote.spent if given.spent is None else plus(quote.spent or NOTHING, given.spent)
         call = None if given.spent is None else (given.number, given.spent)
         answer.quote = Quote(
-            quote.bidder, quote.agent, given.answer, reason, *given.price, spent, last_call=call
-        )
+            quote.bidder, quote.agent, given.answer, reason, *given.price, spent, last_call=call,
+            usd=given.usd, category=given.category,
+        )  # fmt: skip
         if answer.reserved_at and given.spent is not None:  # Other handlers may wait for the rest.
             ended = ReserveForQuote(answer.lots[-1].task, given.number, 0, given.spent)
             self._outbox.send(answer.reserved_at, ended)

@@ -73,7 +73,8 @@ def test_every_verb_field_and_message_has_been_classified():
     assert served | {"outcome", "parts", "redrive", "replication"} == NEVER ^ set(verbs.RULES)
     assert set(submissions.CLOSED_FIELDS) == set(HANDLERS_FIELDS)
     assert " ".join(messages.Terms.__struct_fields__) == (
-        "delay_ms at_ms budget ask repeats depth max_cost min_confidence"
+        "delay_ms at_ms budget ask repeats depth max_cost min_confidence "
+        "usd_per_second usd_per_error"
     )
     assert " ".join(messages.Cancel.__struct_fields__) == "request task reason force gives_up"
     assert len(get_args(messages.FromLocal)) == 24

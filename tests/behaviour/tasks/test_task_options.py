@@ -51,6 +51,8 @@ EXAMPLES = {
     "at": (YEAR_2099, lambda task: task.bounds.not_before_wall_ns == YEAR_2099 * SECOND_NS),
     "max_cost": (0, lambda task: task.bid_limits == (0, 0)),
     "min_confidence": (0.8, lambda task: task.bid_limits == (None, 800_000)),
+    "usd_per_second": (0, lambda task: task.envelope.worth == (0, None)),
+    "usd_per_error": (2, lambda task: task.envelope.worth == (None, 2 * 10**9)),
     "repeats": (6, lambda task: task.bounds.repeats == 6),
     "depth": (2, lambda task: task.bounds.deepest == task.envelope.depth + 2),
     "tags": ({"ticket": 7}, lambda task: task.envelope.tags == (("ticket", "7"),)),
@@ -158,7 +160,7 @@ PER_TASK = {
         (
             Envelope,
             "bid_limits deadline_wall_ns bounds queue_age_ms cause stated "
-            "is_workflow is_version_open retention_ms mesh_version",
+            "is_workflow is_version_open retention_ms mesh_version worth",
             "deadline_ms terms is_one_way own_entry is_version_implied "
             + " ".join(sorted(PER_TASK)),
         ),

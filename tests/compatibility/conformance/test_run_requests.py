@@ -34,9 +34,9 @@ FROZEN = [
     (MoveWanted(1, "t", "2", "r", True, 3), "97aa7461736b732e6d6f766501a174a132a172c303"),
     (
         RunAnswer(1, page=PAGE),
-        "99b07461736b732e72756e2d616e7377657201a0a0949fa174a56f72646572a131a172a777616974696e67a0"
-        "a0c202c2a0c000c00091c40180919da131a46e6f7465a36e6f77a4646f6e65c0a0a0a000c400c2c2ff03c0c0c0"
-        "c0",
+        "9ab07461736b732e72756e2d616e7377657201a0a0949fa174a56f72646572a131a172a777616974696e67a0"
+        "a0c202c2a0c000c00091c40180919da131a46e6f7465a36e6f77a4646f6e65c0a0a0a000c400c2c2ff03c0c0"
+        "c0c0c0",
     ),
     (
         DetailsWanted(1, "t", "p", (2, "q"), 3),
@@ -44,8 +44,8 @@ FROZEN = [
     ),
     (
         RunAnswer(1, details=DETAILS),
-        "99b07461736b732e72756e2d616e7377657201a0a0c094a17491989da131a46e6f7465a36e6f77a4646f6e65"
-        "c0a0a0a000c400c2c2ff010203a26279c0c2c0049192c4027b7dc0c0c0c0",
+        "9ab07461736b732e72756e2d616e7377657201a0a0c094a17491989da131a46e6f7465a36e6f77a4646f6e65"
+        "c0a0a0a000c400c2c2ff010203a26279c0c2c0049192c4027b7dc0c0c0c0c0",
     ),
     (
         ForkWanted(1, "t", "p", "k", "2", True, False, 3),
@@ -53,12 +53,12 @@ FROZEN = [
     ),
     (
         RunAnswer(1, fork=ForkTold("f", "2", 1, 2, 3, 4, ("u",), True, False)),
-        "99b07461736b732e72756e2d616e7377657201a0a0c0c099a166a1320102030491a175c3c2c0c0",
+        "9ab07461736b732e72756e2d616e7377657201a0a0c0c099a166a1320102030491a175c3c2c0c0c0",
     ),
     (EraseWanted(1, "t", 2, True, 3), "96ab7461736b732e657261736501a17402c303"),
     (
         RunAnswer(1, erased=EraseTold(2, 3, ("c",), "k", 4, 5)),
-        "99b07461736b732e72756e2d616e7377657201a0a0c0c0c097020391a163a16b0405c2c0",
+        "9ab07461736b732e72756e2d616e7377657201a0a0c0c0c097020391a163a16b0405c2c0c0",
     ),
     (
         TasksErased(("t",), (b"0123456789abcdef",)),

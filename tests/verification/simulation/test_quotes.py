@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from protocols.auction import task_lots
 from protocols.tasks.bounds import BidLimits
 from protocols.tasks.lifecycle import quoted_tasks
-from protocols.tasks.placement import quote_ranking
+from protocols.tasks.placement import quote_ranking, ranking
 from protocols.tasks.placement.absent_hosts import AbsentHosts
 from protocols.tasks.worker import quoting
 from simulations.experiments import market
@@ -22,7 +22,7 @@ from simulations.world.world import Violation
     ("owner", "name", "broken", "invariant"),
     [
         (task_lots, "commitment", lambda *_: bytes(32), "best-quote-wins|quoted-first"),
-        (quote_ranking, "score_of", lambda *_: 0, "best-quote-wins"),
+        (ranking, "score_of", lambda *_: 0, "best-quote-wins"),
         (quote_ranking, "_failures", lambda *_: (0, 0), "best-quote-wins"),
         (BidLimits, "objection", lambda *_: "", "quoted-first"),
         (quoting, "KEPT_LIMIT", 1, "quotes-are-kept"),

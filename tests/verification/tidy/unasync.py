@@ -15,6 +15,7 @@ from tests.support.paths import ROOT
 SOURCES = (
     "mesh/client/async_batches.py",
     "mesh/client/async_calls.py",
+    "mesh/client/async_market.py",
     "mesh/client/async_moves.py",
     "mesh/client/async_queue.py",
     "mesh/client/async_topics.py",

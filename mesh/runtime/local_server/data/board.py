@@ -14,7 +14,7 @@ from typing import Annotated, Any, Literal, Protocol
 
 import msgspec
 
-from mesh.limits import CAUSE_BYTES, SOURCE_BYTES
+from mesh.limits import CAUSE_BYTES, SOURCE_BYTES, UNDECODABLE
 from mesh.local.requests.embedding import packed
 from mesh.local.store_keys import is_listed
 from mesh.runtime.driver import CommandSink
@@ -37,7 +37,8 @@ from protocols.identity import PEER_ID_BYTES
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.signals import BoardCopy
 from protocols.tasks.causes import decode_cause, seen_in, signature_of, stamped, with_seen
-from protocols.wire import encode
+from protocols.tasks.messages import TaskId
+from protocols.wire import CountField, encode
 
 ENTRIES_LIMIT = 10_000
 """Entries in one answer."""
@@ -144,6 +145,7 @@ class _Write(msgspec.Struct):
     turn: Turn | None = None
     replaces: SeenVersion | None = None
     step: Annotated[bytes, msgspec.Meta(max_length=SOURCE_BYTES)] = b""
+    author: tuple[TaskId, CountField] | None = None
 
 
 class _Waiting:
@@ -184,6 +186,7 @@ class BoardService:
         return {
             "board.get": self.get,
             "board.chain": self.chain,
+            "board.author": self.author,
             "board.scan": self.scan,
             "board.write": self.write,
             "board.changes": self.changes,
@@ -216,6 +219,18 @@ class BoardService:
         entry = self._board.read(key, self._wall_ms())
         cause = None if entry is None else decode_cause(entry.cause)
         return {"key": key, "chain": "" if cause is None else cause.chain.hex()}
+
+    def author(self, arguments: Any) -> dict[str, Any]:
+        """Answers ``board.author`` with the task and the attempt that last wrote an entry."""
+        key = full_key(self._spelled(checked(arguments, _Key).key))
+        if (entry := self._board.read(key, self._wall_ms())) is None:
+            raise Refused("UnknownEntry", f"this peer has no entry {key!r}")
+        try:
+            task, attempt = msgspec.msgpack.decode(entry.author, type=tuple[str, int])
+        except UNDECODABLE:
+            text = f"the last write of {key!r} does not name a task: score the task by its id"
+            raise Refused("UnknownEntry", text) from None
+        return {"task": task, "attempt": attempt}
 
     async def scan(self, arguments: Any) -> list[dict[str, Any]] | dict[str, Any]:
         """Answers ``board.scan``."""
@@ -272,8 +287,9 @@ class BoardService:
         if (replaces := wanted.replaces) is not None:
             replaces = msgspec.structs.replace(replaces, signature=signature_of(cause))
         command = WriteBoard(
-            number, edits, wanted.durability, wanted.once, cause, wanted.turn, replaces, wanted.step
-        )
+            number, edits, wanted.durability, wanted.once, cause, wanted.turn, replaces,
+            wanted.step, b"" if wanted.author is None else encode(wanted.author),
+        )  # fmt: skip
         waiting = self._waiting[number] = _Waiting(self._waits.event())
         try:
             self._submit(command)
@@ -296,6 +312,8 @@ class BoardService:
             cause = decode_cause(command.cause)
             if refused.kind == "TooLarge" and seen_in(command.cause):
                 self._submit(msgspec.structs.replace(command, cause=with_seen(command.cause, b"")))
+            elif refused.kind == "TooLarge" and command.author:
+                self._submit(msgspec.structs.replace(command, author=b""))
             elif refused.kind == "TooLarge" and command.step:
                 self._submit(msgspec.structs.replace(command, step=b""))
             elif refused.kind == "TooLarge" and cause is not None and not cause.budgets:

@@ -25,7 +25,7 @@ HOLD_S = 5.0
 """Together with the longest query, this is less than a client waits for any answer."""
 LOOK_S = 0.5
 RETRY_NS = 100 * MILLISECOND_NS
-READS = ("board.get", "board.chain", "board.scan", "board.search")
+READS = ("board.get", "board.chain", "board.author", "board.scan", "board.search")
 
 Answerer = Callable[[Any], Any]
 

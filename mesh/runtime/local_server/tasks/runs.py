@@ -20,6 +20,7 @@ from protocols.tasks.messages import (
     DetailsWanted,
     EraseWanted,
     ExportWanted,
+    FeedbackWanted,
     ForkWanted,
     MoveWanted,
     PlaceField,
@@ -34,6 +35,7 @@ CHANGES = {
     MoveWanted: ("moved", "moving"),
     ForkWanted: ("forked", "forking"),
     EraseWanted: ("erased", "erasing"),
+    FeedbackWanted: ("scored", "scoring"),
     PriorityWanted: ("prioritised", "prioritising"),
 }
 """The words for the requests that change something."""
@@ -179,7 +181,7 @@ async def ask_about_run(requests: PendingRequests[RunAnswered], wanted: AboutRun
             raise Refused("OutcomeUnknown", f"{text}; {doing} it again is safe")
         raise unavailable(f"task {wanted.task}", event.unavailable)
     if answer is None:
-        raise unknown_task(wanted.task, "workflows")
+        raise unknown_task(wanted.task, "tasks" if type(wanted) is FeedbackWanted else "workflows")
     if answer.refusal:
         raise Refused(answer.refusal, answer.message)
     return answer

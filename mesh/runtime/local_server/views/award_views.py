@@ -41,6 +41,10 @@ def _bid_view(bid: ScoredBid) -> dict[str, Any]:
         "correction": bid.correction / MILLION,
         "delay_ms": bid.delay_us / 1000,
         "score": bid.score / MILLION if bid.score >= 0 else None,
+        "usd": bid.usd / 1e9,
+        "expected_usd": bid.expected_usd / 1e9,
+        "category": bid.category or None,
+        "exploration": bid.bonus / MILLION,
         "slots": bid.slots,
         "outcome": bid.outcome,
     }
@@ -80,10 +84,19 @@ _ADVANTAGES = {
     "expected_us": "a shorter expected time",
     "multiplier": "a better record of speed",
     "delay_us": "an earlier start",
+    "usd_us": "a lower price in dollars",
 }
 
 
 def _advantage(winner: ScoredBid, rival: ScoredBid) -> str:
     """Name the one number of the winner that would have improved the rival's score most."""
-    numbers = {name: getattr(rival, name) for name in _ADVANTAGES}
-    return _ADVANTAGES[min(numbers, key=lambda it: score_of(**numbers | {it: getattr(winner, it)}))]
+    numbers = {name: getattr(rival, name) for name in (*_ADVANTAGES, "error_us")}
+    best = min(_ADVANTAGES, key=lambda it: score_of(**numbers | {it: getattr(winner, it)}))
+    own = winner.confidence * winner.correction // MILLION - winner.bonus
+    if (
+        best == "correction"
+        and winner.bonus
+        and own * MILLION <= rival.confidence * rival.correction
+    ):
+        return "the benefit of the doubt, as it has had little feedback"
+    return _ADVANTAGES[best]

@@ -438,6 +438,7 @@ class Views:
                 lots[attempt.lot] = award
             elif (story := self._core.auction.lot_story(attempt.lot)) is not None:
                 lots[attempt.lot] = self._lot(story)
+        second, error = view.worth or (None, None)
         max_cost, min_confidence = view.bid_limits or BidLimits()
         schema = self._core.tasks.input_schema(view.skill, view.version) if view.input else b"{}"
         return {
@@ -447,6 +448,12 @@ class Views:
             "requires": list(view.requires),
             "max_cost": None if max_cost is None else max_cost / 1_000_000,
             "min_confidence": min_confidence / 1_000_000 or None,
+            "usd_per_second": None if second is None else second / 1e9,
+            "usd_per_error": None if error is None else error / 1e9,
+            "feedback": [
+                {"by": it.by, "principal": it.principal or None, "score": it.value / 1_000_000}
+                for it in view.feedback
+            ],
             "history": history,
             "lots": list(lots.values()),
             "claims": [self._decision(decided) for decided in view.claims],

@@ -1,0 +1,53 @@
+"""The `Context` methods with which an agent scores the work of others."""
+
+from typing import Any
+
+from mesh.agent.context.publishing import Publishing
+from mesh.agent.failures.transient_errors import PAUSES, Retry
+from mesh.local.errors import Refused
+from mesh.local.requests.board_requests import BoardAsked
+from mesh.local.requests.feedback import PASSING, author_of, checked_feedback
+
+
+class Reviewing(Publishing):
+    """The methods of `Context` that give feedback."""
+
+    async def feedback(
+        self, task: str | None = None, *, score: float, entry: str | None = None
+    ) -> dict[str, Any]:
+        """Scores another agent's work, with the arguments and the result of `Client.feedback`.
+
+        The source is this handler's agent and its principal, so a retry does not count again. In a
+        workflow this is a step. During an outage it keeps waiting.
+
+        Raises:
+            Refused: ``OwnWork`` if the task was run by this agent, or as for `Client.feedback`.
+        """
+        arguments = checked_feedback(task, entry, score)
+        author = None if entry is None else author_of(entry)
+
+        async def send() -> Any:
+            written = {} if author is None else await self._ask_peer(author)
+            reviewer = {"reviewer": (self._job.task, self._job.attempt)}
+            return await self._ask_peer(
+                BoardAsked("feedback", arguments | written | reviewer, dict)
+            )
+
+        if self._step_runner is not None:
+            about = task or entry or ""
+            told = await self._recorded("feedback", [arguments, entry], send, Retry(PASSING), about)
+            return dict(told)
+        while True:
+            try:
+                return dict(await send())
+            except Refused as refused:
+                if refused.kind not in PASSING:
+                    raise
+            await self._pause(PAUSES.first)
+
+    def feedback_sync(
+        self, task: str | None = None, *, score: float, entry: str | None = None
+    ) -> dict[str, Any]:
+        """Scores another agent's work. This is `feedback` for synchronous handlers."""
+        job = self._job.job
+        return self._port.run_on_loop(job, lambda: self.feedback(task, score=score, entry=entry))

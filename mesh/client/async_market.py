@@ -1,0 +1,64 @@
+"""The client's methods that score results and read the agents' records, for coroutines."""
+
+from abc import ABC, abstractmethod
+from typing import Any
+
+from mesh.local.ipc.codec import encode_arguments
+from mesh.local.messages import Ask, LocalMessage
+from mesh.local.options import Options, typed
+from mesh.local.requests.feedback import author_of, checked_feedback
+
+
+class AsyncMarketCalls(ABC):
+    """The methods of `AsyncClient` that tell the market how its agents have done."""
+
+    _options: Options
+
+    @abstractmethod
+    async def _request(self, message: LocalMessage, *, is_repeatable: bool = True) -> Any: ...
+
+    async def feedback(
+        self, task: str | None = None, *, score: float, entry: str | None = None
+    ) -> dict[str, Any]:
+        """Scores a result, so that agents who are right more often win more tasks.
+
+        Each source counts once for a task, and a further call corrects its score. The source is
+        the token's person and principal, or else the system user and the option ``principal``.
+
+        Args:
+            task: The id of the task whose result is scored.
+            score: From 0 for a wrong result to 1 for a right one.
+            entry: Instead of `task`, the key of an entry. The task that wrote it last is scored.
+
+        Returns:
+            The ``task``, its ``skill``, the ``score`` and this source's ``previous`` one, and the
+            ``agent`` and ``category`` whose record counts it. The agent is None if no bid placed
+            the task. The score is then only stored.
+
+        Raises:
+            Refused: ``UnknownTask``, ``UnknownEntry``, or ``NoResult`` if the task has failed or
+                not begun. After ``Unavailable`` or ``OutcomeUnknown``, trying again is safe.
+        """
+        arguments = checked_feedback(task, entry, score)
+        if entry is not None:
+            asked = author_of(entry)
+            arguments |= await self._ask_market(asked.verb, asked.arguments)
+        if self._options.principal:
+            arguments["principal"] = self._options.principal
+        return dict(await self._ask_market("feedback", arguments))
+
+    async def records(self, skill: str = "") -> list[dict[str, Any]]:
+        """Lists what the market knows of the agents that bid, for one skill or for all.
+
+        What other peers have seen can take a second to arrive. A token needs the right to all runs.
+
+        Returns:
+            A dict for each ``skill``, ``version``, ``agent`` and ``category``. It has the totals
+            ``wins``, ``successes``, ``failures``, ``refusals``, ``scores``, ``quoted_usd`` and
+            ``spent_usd``, the mean ``feedback``, the recent duration in ``seconds``, and what bids
+            are multiplied by now: the ``correction`` for failures, and the ``cost_ratio``.
+        """
+        return list(await self._ask_market("records", {"skill": typed("skill", skill, str)}))
+
+    async def _ask_market(self, verb: str, arguments: dict[str, Any]) -> Any:
+        return await self._request(Ask(request=0, verb=verb, arguments=encode_arguments(arguments)))

@@ -1,0 +1,160 @@
+"""The requests with which results are scored, and the agents' records are read."""
+
+from collections.abc import Callable
+from typing import Annotated, Any
+
+import msgspec
+from msgspec.structs import replace
+
+from mesh.core.peer import PeerCore
+from mesh.limits import UNITS
+from mesh.runtime.driver import CommandSink
+from mesh.runtime.local_server.arguments import checked
+from mesh.runtime.local_server.pending import PendingRequests
+from mesh.runtime.local_server.tasks.runs import ask_about_run
+from mesh.runtime.local_server.waits import TrioWaits, Waits
+from protocols.errors import Refused
+from protocols.machine import Now
+from protocols.quotes import MARKET_FORMAT
+from protocols.scores import MILLION
+from protocols.tasks.events import RunAnswered
+from protocols.tasks.messages import FeedbackTold, FeedbackWanted, TaskId
+from protocols.tasks.placement.agent_records import RecordView
+from protocols.wire import NAME_LIMIT, CountField, NameField
+
+FIRST_REQUEST = 1 << 43
+"""No other service numbers its requests about runs from here on."""
+TRIES = 8
+"""How often a score is sent while others of the same source overtake it."""
+PAGE = 64
+"""How many shares of records are read before the peer's other work has a turn."""
+
+
+class _Feedback(msgspec.Struct, forbid_unknown_fields=True):
+    """The arguments of ``feedback``. `reviewer` is the task and attempt of a scoring handler."""
+
+    task: TaskId
+    score: Annotated[float, msgspec.Meta(ge=0, le=1)]
+    attempt: CountField = 0
+    principal: NameField = ""
+    by: NameField = ""
+    reviewer: tuple[TaskId, CountField] | None = None
+
+
+class _Records(msgspec.Struct, forbid_unknown_fields=True):
+    """The arguments of ``records``."""
+
+    skill: NameField = ""
+
+
+class MarketService:
+    """Answers ``feedback`` and ``records`` for one peer's clients and handlers."""
+
+    hears = (RunAnswered,)
+
+    def __init__(
+        self,
+        core: PeerCore,
+        driver: CommandSink,
+        now: Callable[[], Now],
+        waits: Waits | None = None,
+    ) -> None:
+        self._core = core
+        self._now = now
+        self._requests = PendingRequests[RunAnswered](driver, waits, FIRST_REQUEST)
+        self._waits = waits or TrioWaits()
+
+    def notify(self, event: msgspec.Struct) -> None:
+        """Take an event of the core."""
+        if isinstance(event, RunAnswered):
+            self._requests.answer(event.request, event)
+
+    def verbs(self) -> dict[str, Callable[[Any, str], Any]]:
+        """Return the handlers by verb. Each takes the arguments and the user who asks."""
+        return {"feedback": self._feedback, "records": self._records}
+
+    async def _feedback(self, arguments: Any, user: str) -> dict[str, Any]:
+        asked = checked(arguments, _Feedback)
+        if not self._core.version.allows(MARKET_FORMAT):
+            raise Refused(
+                "InvalidInput",
+                "feedback needs a newer mesh version: upgrade all hosts, and run `mesh upgrade "
+                "finalize`",
+            )
+        by, principal, reviewer = asked.by or user or "somebody", asked.principal, None
+        if asked.reviewer is not None:
+            reviewer = await self._ask(FeedbackWanted(0, *asked.reviewer, is_dry_run=True))
+            by = f"agent {reviewer.agent}" if reviewer.agent else f"skill {reviewer.skill}"
+            principal = reviewer.principal
+        wanted = FeedbackWanted(
+            0, asked.task, asked.attempt, by[:NAME_LIMIT], principal, round(asked.score * MILLION),
+            is_dry_run=True,
+        )  # fmt: skip
+        for _ in range(TRIES):
+            told = await self._ask(wanted)
+            if told.stands_for:
+                wanted = replace(wanted, task=told.stands_for)
+                continue
+            if reviewer is not None and _is_same_agent(reviewer, told):
+                text = f"the {by} cannot score its own work: let a caller or another agent do that"
+                raise Refused("OwnWork", text)
+            try:
+                await self._ask(
+                    replace(wanted, attempt=told.attempt, changes=told.changes, is_dry_run=False)
+                )
+            except Refused as error:
+                if error.kind != "Conflict":
+                    raise
+                continue
+            return {
+                "task": wanted.task,
+                "skill": told.skill,
+                "agent": told.record or None,
+                "category": told.category or None,
+                "score": asked.score,
+                "previous": None if told.previous is None else told.previous / MILLION,
+            }
+        raise Refused("Busy", "the same source keeps changing this score: try again")
+
+    async def _ask(self, wanted: FeedbackWanted) -> FeedbackTold:
+        if (told := (await ask_about_run(self._requests, wanted)).feedback) is None:
+            raise Refused("Malformed", "the reply from the task's leader says nothing of feedback")
+        return told
+
+    async def _records(self, arguments: Any, user: str) -> list[dict[str, Any]]:
+        skill, after = checked(arguments, _Records).skill, ""
+        found: dict[tuple[str, ...], RecordView] = {}
+        while True:
+            views, after = self._core.tasks.records(skill, after, PAGE, self._now())
+            found |= {view[:4]: view for view in views}
+            if not after:
+                return [_row(found[key]) for key in sorted(found)]
+            await self._waits.sleep(0)
+
+
+def _is_same_agent(reviewer: FeedbackTold, scored: FeedbackTold) -> bool:
+    """Return whether two attempts have one agent. Without names, the same skill counts as that."""
+    if reviewer.agent and scored.agent:
+        return reviewer.agent == scored.agent
+    return reviewer.skill == scored.skill
+
+
+def _row(view: RecordView) -> dict[str, Any]:
+    totals, reading = view.totals, view.reading
+    return {
+        "skill": view.skill,
+        "version": view.version,
+        "agent": view.agent,
+        "category": view.category or None,
+        "wins": round(totals.wins),
+        "successes": round(totals.successes),
+        "failures": round(totals.failures),
+        "refusals": round(totals.refusals),
+        "scores": round(totals.scores),
+        "feedback": round(totals.score_sum / totals.scores, 6) if totals.scores else None,
+        "quoted_usd": totals.quoted_usd / UNITS["usd"],
+        "spent_usd": totals.spent_usd / UNITS["usd"],
+        "seconds": round(reading.duration_us) / MILLION or None,
+        "correction": round(reading.correction, 6),
+        "cost_ratio": round(reading.usd_ratio, 6),
+    }

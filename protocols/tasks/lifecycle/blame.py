@@ -1,0 +1,80 @@
+"""The one rule for which ends of attempts count against an agent.
+
+A refusal by its provider counts at once. Any other failure may be the input's fault, so it is
+judged when its task ends:
+
+- If a later attempt succeeds on the same input, it counts. A rejection needs a rival for that.
+- If rivals have failed too, it does not.
+- If no rival has tried, it counts, unless the agent has rejected the input.
+
+An attempt that was lost or cancelled, or whose caller has shortened its timeout, never counts.
+"""
+
+from collections.abc import Iterator
+
+from mesh.limits import USD
+from protocols.machine import Now
+from protocols.tasks.awards import Claim, claim_of
+from protocols.tasks.lifecycle.outcomes import had_usual_time
+from protocols.tasks.messages import ANEW, AWAY, COMPENSATED, Outcome
+from protocols.tasks.placement.agent_records import AgentRecords
+from protocols.tasks.state.failures import FAILED_STATUSES, is_providers_fault, is_rejection
+from protocols.tasks.state.task import DEAD, DONE, FAILED, LOST, Attempt, Task
+
+UNJUDGED = (AWAY, COMPENSATED, LOST, "cancelled")
+
+
+def claim_in(attempt: Attempt) -> Claim | None:
+    """Return what an attempt's agent has bid, even if an earlier leader sent it."""
+    return attempt.claim or claim_of(attempt.award, attempt.lot)
+
+
+def learn(records: AgentRecords, task: Task, attempt: Attempt, outcome: Outcome, now: Now) -> None:
+    """Add an outcome to the records, after it has been decided what becomes of its task."""
+    if (claim := claim_in(attempt)) is None or outcome.status in UNJUDGED:
+        return
+    skill, version, principal = task.pool.skill, task.pool.version, task.envelope.principal
+    record = records.attempted(skill, version, claim, _spent_usd(task, outcome), now)
+    if task.state == DONE or attempt.status == ANEW:
+        records.succeeded(record, attempt.peer, claim, principal, outcome.elapsed_us, now)
+    elif is_providers_fault(outcome.error_message):
+        records.refused(record, attempt.peer, claim, now)
+    if task.state in (FAILED, DEAD) or (task.state == DONE and len(task.history) > 1):
+        for peer, blamed in _blamed(task, claim.agent):
+            records.failed(records.of(skill, version, blamed.agent), peer, blamed, principal, now)
+
+
+def _blamed(task: Task, last_agent: str) -> Iterator[tuple[bytes, Claim]]:
+    """Yield the hosts and claims of the attempts that count against their agents."""
+    failed = [
+        (it, claim) for it in task.history if _has_failed(task, it) and (claim := claim_in(it))
+    ]
+    recent = [claim for attempt, claim in failed if attempt.started_wall >= task.redriven_wall]
+    if task.state != DONE and any(claim.agent != last_agent for claim in recent):
+        return
+    for attempt, claim in failed:
+        is_last = attempt.number == task.decided
+        if is_providers_fault(attempt.message):
+            continue
+        if is_rejection(attempt.status, task.error_kind if is_last else ""):
+            if task.state == DONE and claim.agent != last_agent:
+                yield attempt.peer, claim
+        elif attempt.started_wall >= task.redriven_wall:
+            yield attempt.peer, claim
+
+
+def _has_failed(task: Task, attempt: Attempt) -> bool:
+    if attempt.status == "timeout":
+        return had_usual_time(task, attempt)
+    return attempt.status in FAILED_STATUSES
+
+
+def _spent_usd(task: Task, outcome: Outcome) -> int:
+    """Return the dollars that a bid has led to, or 0 if they cannot be told from its rivals'."""
+    account, own = task.account, 0 if outcome.spent is None else outcome.spent[USD]
+    if not account.spent_by:
+        return own
+    if task.state != DONE or task.tries > 1 or task.redriven_wall:
+        return 0 if task.envelope.is_workflow else own
+    charged = 0 if account.tab is None else account.tab.spent[USD]
+    return max(0, account.spent[USD] - account.quoted[USD]) + max(0, own - charged)

@@ -1,0 +1,95 @@
+"""Stores the scores that people and agents give to a task, and has each counted once.
+
+A task keeps one score for each source and agent. A request names how often its source has scored
+the task before, so a late copy cannot undo a correction. The agent's record is changed only after
+the commit, so a request that is repeated at the next leader is not counted again.
+
+Invariants:
+    scored-once: a record counts at most one score of a source for a task, with its latest value.
+"""
+
+from msgspec.structs import replace
+
+from protocols.errors import Refused
+from protocols.machine import Now
+from protocols.tasks.awards import Claim
+from protocols.tasks.bounds import Score
+from protocols.tasks.events import ScoreCommitted
+from protocols.tasks.lifecycle.blame import claim_in
+from protocols.tasks.messages import FeedbackTold, FeedbackWanted, RunAnswer
+from protocols.tasks.placement.agent_records import AgentRecords
+from protocols.tasks.placement.gate import Gate
+from protocols.tasks.placement.tallies import SCORED
+from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.tasks.state.task import DONE, REFUSED, Attempt, Task
+
+SOURCES_LIMIT = 64
+"""How many sources can score one task."""
+NO_CLAIM = Claim("", 0, "")
+
+
+class Feedback:
+    """Carries out the requests for feedback that reach a leader."""
+
+    def __init__(self, gate: Gate, records: AgentRecords, outbox: CommitOutbox) -> None:
+        self._gate = gate
+        self._records = records
+        self._outbox = outbox
+
+    def answer(self, link: bytes, wanted: FeedbackWanted, task: Task, now: Now) -> None:
+        """Store a score, or in a dry run say whom it would be about."""
+        try:
+            answer = RunAnswer(wanted.request, feedback=self._carry_out(wanted, task, now))
+        except Refused as error:
+            answer = RunAnswer(wanted.request, error.kind, error.message)
+        self._outbox.send(link, answer)
+
+    def _carry_out(self, wanted: FeedbackWanted, task: Task, now: Now) -> FeedbackTold:
+        envelope = task.envelope
+        if envelope.stands_for:
+            return FeedbackTold(envelope.skill, stands_for=envelope.stands_for)
+        attempt = _scored_attempt(task, wanted.attempt)
+        claim = (attempt and claim_in(attempt)) or NO_CLAIM
+        source = (wanted.by, wanted.principal, claim.agent)
+        scores = {(it.by, it.principal, it.agent): it for it in task.account.feedback}
+        before = scores.get(source)
+        changes, previous = (0, None) if before is None else (before.changes, before.value)
+        if before is None and len(scores) >= SOURCES_LIMIT and wanted.by:
+            raise Refused("TooLarge", f"task {task.id} has {SOURCES_LIMIT} scores, the limit")
+        is_repeated = (changes, previous) == (wanted.changes + 1, wanted.value)
+        if not (wanted.is_dry_run or is_repeated):
+            if changes != wanted.changes:
+                raise Refused("Conflict", "the same source has just scored this task: try again")
+            first = before or self._first(task, wanted, claim, now)
+            scores[source] = score = replace(first, value=wanted.value, changes=changes + 1)
+            self._gate.note(task, feedback=tuple(scores.values()))
+            self._gate.write()
+            if claim.agent:
+                event = ScoreCommitted(envelope.skill, envelope.version, score, previous)
+                self._outbox.emit_about(task, event)
+        return FeedbackTold(
+            envelope.skill, envelope.principal, 0 if attempt is None else attempt.number,
+            "" if attempt is None else attempt.agent, claim.agent, claim.category, changes,
+            previous,
+        )  # fmt: skip
+
+    def _first(self, task: Task, wanted: FeedbackWanted, claim: Claim, now: Now) -> Score:
+        score = Score(wanted.by, wanted.principal, wanted.value)
+        if not claim.agent:
+            return score
+        at = self._records.of(task.envelope.skill, task.envelope.version, claim.agent).moment(now)
+        return replace(
+            score, agent=claim.agent, category=claim.category, confidence=claim.confidence,
+            wall_ms=at.wall_ms, tick=at.ticks[SCORED],
+        )  # fmt: skip
+
+
+def _scored_attempt(task: Task, number: int) -> Attempt | None:
+    """Return the attempt that a score is about, or None for a result that needed none."""
+    if number:
+        return task.attempt(number)
+    if task.state == DONE:
+        return task.attempt(task.decided) if task.decided else None
+    if task.settled_wall or not any(each.status != REFUSED for each in task.history):
+        raise Refused("NoResult", f"task {task.id} has no result to score: it is {task.state}")
+    return next(each for each in reversed(task.history) if each.status != REFUSED)

@@ -1,0 +1,341 @@
+"""The record of each agent at each skill, which all leaders share. See docs/internals/market.md.
+
+A leader adds what it sees to its own `Share` of a record, and writes that to the blackboard in
+batches. A record is the sum of all shares, so it outlasts any leader. What is known of an agent's
+single hosts stays in this leader's memory.
+"""
+
+from hashlib import blake2b
+from typing import Annotated, NamedTuple
+from zlib import crc32
+
+import msgspec
+
+from mesh.limits import CATEGORY_LIMIT, RECORDS_PREFIX, UNDECODABLE
+from protocols.board_view import BoardView
+from protocols.identity import text_id
+from protocols.machine import MILLISECOND_NS, NEVER, SECOND_NS, Now
+from protocols.quotes import MARKET_FORMAT
+from protocols.scores import MILLION
+from protocols.tasks.awards import Claim
+from protocols.tasks.events import ScoreCommitted, SharesChanged
+from protocols.tasks.outbox import TaskOutbox
+from protocols.tasks.parts import TimedPart
+from protocols.tasks.placement.tallies import (
+    ATTEMPTS,
+    PACED,
+    SCORED,
+    Clocks,
+    Moment,
+    Reading,
+    Totals,
+    Track,
+    merged,
+)
+from protocols.tasks.skills.catalogue import Catalogue
+from protocols.versions import ActiveVersion
+from protocols.wire import NameField, encode
+
+RECORDS_LIMIT = 16_384
+"""How many records are in memory. The one that was loaded first makes room, and can come back."""
+CATEGORIES_LIMIT, OTHERS = 32, "…"
+"""An agent's further categories of one skill share the last one."""
+HOSTS_LIMIT = 256
+"""How many hosts of an agent are told apart. The one that was seen first is forgotten."""
+SHARES_LIMIT = 1024
+WRITE_NS, URGENT_NS = SECOND_NS, 20 * MILLISECOND_NS
+"""The pause between two batches of shares, and that before one with a failure or a score."""
+BATCH = 16
+READING_MS, READING_TICKS = 1000, 4
+"""For how long, and for how many attempts of rivals, a reading is reused."""
+
+Key = tuple[str, str, str]
+"""A skill, its version and an agent."""
+Host = tuple[bytes, str]
+"""A peer, and the seller or bidder there."""
+_Category = Annotated[str, msgspec.Meta(max_length=CATEGORY_LIMIT)]
+
+
+class Share(msgspec.Struct, array_like=True):
+    """What one leader has seen of one agent at one skill, by category."""
+
+    skill: NameField
+    version: NameField
+    agent: NameField
+    clocks: Clocks
+    tracks: Annotated[dict[_Category, Track], msgspec.Meta(max_length=CATEGORIES_LIMIT + 1)]
+
+
+_share = msgspec.msgpack.Decoder(Share)
+
+
+class RecordView(NamedTuple):
+    """One category of a record, for people."""
+
+    skill: str
+    version: str
+    agent: str
+    category: str
+    totals: Totals
+    reading: Reading
+
+
+class Record:
+    """One agent's record at one skill.
+
+    Attributes:
+        unread: The keys, or prefixes of keys, of the shares that have changed on the blackboard.
+    """
+
+    def __init__(self, key: Key, clocks: Clocks) -> None:
+        self.prefix = f"{_prefix_of(key[0])}{_digest(key[1:])}/"
+        self.own = Share(*key, clocks, {})
+        self.others: dict[str, Share] = {}
+        self.unread: dict[str, None] = {}
+        self.loads = -1
+        self.sums: dict[str, Track | None] = {}
+        self.readings: dict[str, tuple[Moment, Reading]] = {}
+        self.hosts: dict[tuple[Host, str], Track] = {}
+
+    def moment(self, now: Now) -> Moment:
+        """Return the present as its tallies count it."""
+        return Moment(now.wall_ns // MILLISECOND_NS, self.own.clocks.ticks)
+
+    def _listed(self, category: str) -> str:
+        tracks = self.own.tracks
+        return category if category in tracks or len(tracks) < CATEGORIES_LIMIT else OTHERS
+
+    def track(self, category: str) -> Track:
+        """Return this leader's track of a category, in order to change it."""
+        category = self._listed(category)
+        self.readings.pop(category, None)
+        if (track := self.own.tracks.get(category)) is None:
+            track = self.own.tracks[category] = Track()
+        return track
+
+    def host_track(self, host: Host, category: str) -> Track:
+        """Return the track of one of the agent's hosts, in order to change it."""
+        if (track := self.hosts.get((host, category))) is None:
+            track = self.hosts[host, category] = Track()
+            if len(self.hosts) > HOSTS_LIMIT:
+                del self.hosts[next(iter(self.hosts))]
+        return track
+
+    def whole(self, category: str, at: Moment) -> Track | None:
+        """Return what all leaders know of a category."""
+        if category not in self.sums:
+            tracks = [it.tracks[category] for it in self.others.values() if category in it.tracks]
+            self.sums[category] = merged(tracks, at) if tracks else None
+        own, others = self.own.tracks.get(category), self.sums[category]
+        return others if own is None else own if others is None else merged((own, others), at)
+
+    def read(self, category: str, now: Now) -> Reading:
+        """Return what the record says about the agent's next task in a category."""
+        if not (self.own.tracks or self.others):
+            return UNKNOWN
+        category, at = self._listed(category), self.moment(now)
+        if (known := self.readings.get(category)) is not None:
+            then, reading = known
+            is_recent = 0 <= at.wall_ms - then.wall_ms < READING_MS
+            if is_recent and sum(at.ticks) - sum(then.ticks) < READING_TICKS:
+                return reading
+        if (track := self.whole(category, at)) is None:
+            del self.sums[category]  # A bidder could name any number of them.
+            return UNKNOWN
+        reading = track.read(at)
+        self.readings[category] = (at, reading)
+        return reading
+
+    def read_host(self, host: Host, category: str, now: Now) -> Reading:
+        """Return what this leader has seen of one of the agent's hosts."""
+        track = self.hosts.get((host, category))
+        return UNKNOWN if track is None else track.read(self.moment(now))
+
+
+UNKNOWN = Reading()
+
+
+class AgentRecords(TimedPart):
+    """The records that one leader ranks by.
+
+    Attributes:
+        revision: It grows with each failure, score or foreign share, which outdates a ranking.
+    """
+
+    def __init__(
+        self,
+        me: bytes,
+        catalogue: Catalogue,
+        board: BoardView | None,
+        outbox: TaskOutbox,
+        version: ActiveVersion,
+    ) -> None:
+        self._me = text_id(me)
+        self._catalogue = catalogue
+        self._board = board
+        self._outbox = outbox
+        self.version = version
+        self._records: dict[Key, Record] = {}
+        self._by_prefix: dict[str, Record] = {}
+        self._clocks: dict[str, Clocks] = {}
+        self._unwritten: dict[Record, None] = {}
+        self._loads = 0
+        self._written_at = -NEVER
+        self.revision = 0
+        self.due = NEVER
+
+    def of(self, skill: str, version: str, agent: str) -> Record:
+        """Return an agent's record, with the shares that have reached this peer."""
+        if (record := self._records.get((skill, version, agent))) is None:
+            record = self._add((skill, version, agent))
+        if record.loads != self._loads:
+            record.loads, record.unread = self._loads, {record.prefix: None}
+        while record.unread:
+            self._load(record, record.unread.popitem()[0])
+        return record
+
+    def _add(self, key: Key) -> Record:
+        if len(self._records) >= RECORDS_LIMIT:
+            del self._by_prefix[self._records.pop(next(iter(self._records))).prefix]
+        clocks = self._clocks[key[0]] = self._clocks.pop(key[0], None) or Clocks()
+        if len(self._clocks) > RECORDS_LIMIT:
+            del self._clocks[next(iter(self._clocks))]
+        record = self._records[key] = Record(key, clocks)
+        self._by_prefix[record.prefix] = record
+        return record
+
+    def _load(self, record: Record, prefix: str) -> None:
+        for key, share in self._shares(prefix, "", SHARES_LIMIT):
+            if share is None:
+                continue
+            record.own.clocks.follow(share.clocks)
+            if not key.endswith(self._me):
+                record.others[key] = share
+            elif not record.own.tracks:
+                record.own.tracks = share.tracks
+        record.sums.clear()
+        record.readings.clear()
+
+    def _shares(self, prefix: str, after: str, limit: int) -> list[tuple[str, Share | None]]:
+        """Read shares. A peer with a hosting limit is not trusted with the records of others."""
+        found: list[tuple[str, Share | None]] = []
+        for key, writer, value in self._board.marks(prefix, after, limit) if self._board else ():
+            try:
+                share = None if writer in self._catalogue.limits else _share.decode(value)
+            except UNDECODABLE:
+                share = None
+            found.append((key, share))
+        return found
+
+    def shares_changed(self, keys: tuple[str, ...] | None) -> None:
+        """Note that these shares have changed on the blackboard, or with None any of them."""
+        if keys is None:
+            self._loads += 1
+        for key in keys or ():
+            prefix, _, writer = key.rpartition("/")
+            if writer != self._me and (record := self._by_prefix.get(f"{prefix}/")) is not None:
+                record.unread[key] = None
+                self.revision += 1
+
+    # Learning.
+
+    def attempted(self, skill: str, version: str, claim: Claim, usd: int, now: Now) -> Record:
+        """Count an attempt that has ended, and the dollars that it has reported."""
+        record, wall_ms = self.of(skill, version, claim.agent), now.wall_ns // MILLISECOND_NS
+        record.own.clocks.tick(ATTEMPTS, wall_ms)
+        record.own.clocks.tick(PACED, wall_ms)
+        track = record.track(claim.category)
+        track.totals.wins += 1
+        if usd:
+            track.spent(claim.usd, usd, record.moment(now))
+        self._write_soon(record, WRITE_NS, now)
+        return record
+
+    def succeeded(
+        self, record: Record, peer: bytes, claim: Claim, principal: str, took_us: int, now: Now
+    ) -> None:
+        """Count a result."""
+        at, who, confidence = record.moment(now), _hash(principal), claim.confidence / MILLION
+        for track in _tracks(record, peer, claim):
+            track.succeeded(who, confidence, claim.duration_us, took_us, at)
+
+    def failed(self, record: Record, peer: bytes, claim: Claim, principal: str, now: Now) -> None:
+        """Count a failure that `blame.py` holds against the agent."""
+        for track in _tracks(record, peer, claim):
+            track.failed(_hash(principal), claim.confidence / MILLION, record.moment(now))
+        self._changed(record, now)
+
+    def refused(self, record: Record, peer: bytes, claim: Claim, now: Now) -> None:
+        """Count a refusal by the agent's provider."""
+        for track in _tracks(record, peer, claim):
+            track.refused(record.moment(now))
+        self._changed(record, now)
+
+    def scored(self, event: ScoreCommitted, now: Now) -> None:
+        """Count a score that is stored with its task, or its correction."""
+        score, record = event.score, self.of(event.skill, event.version, event.score.agent)
+        track, who = record.track(score.category), _hash(score.principal)
+        if event.previous is None:
+            record.own.clocks.tick(SCORED, now.wall_ns // MILLISECOND_NS)
+            track.scored(who, score.confidence / MILLION, score.value / MILLION, record.moment(now))
+        else:
+            change = (score.value - event.previous) / MILLION
+            track.rescored(who, change, score.wall_ms, score.tick, record.moment(now))
+        self._changed(record, now)
+
+    def _changed(self, record: Record, now: Now) -> None:
+        self.revision += 1
+        self._write_soon(record, URGENT_NS, now)
+
+    # Sharing.
+
+    def _write_soon(self, record: Record, pause_ns: int, now: Now) -> None:
+        if self._board is not None and self.version.allows(MARKET_FORMAT):
+            self._unwritten[record] = None
+            since = now.monotonic_ns if pause_ns == WRITE_NS else self._written_at
+            self.due = min(self.due, max(now.monotonic_ns, since + pause_ns))
+
+    def wake(self, now: Now) -> None:
+        """Write a batch of the shares that have changed."""
+        if now.monotonic_ns < self.due:
+            return
+        shares = []
+        while self._unwritten and len(shares) < BATCH:
+            del self._unwritten[record := next(iter(self._unwritten))]
+            shares.append((record.prefix + self._me, encode(record.own)))
+        self._outbox.emit(SharesChanged(tuple(shares)))
+        self._written_at = now.monotonic_ns
+        self.due = now.monotonic_ns + URGENT_NS if self._unwritten else NEVER
+
+    def views(self, skill: str, after: str, limit: int, now: Now) -> tuple[list[RecordView], str]:
+        """Return a page of the records of a skill or of all, and the next `after` or ""."""
+        prefix = _prefix_of(skill) if skill else RECORDS_PREFIX
+        shares = self._shares(prefix, after, limit)
+        last = shares[-1][0].rpartition("/")[0] + "/\x7f" if len(shares) == limit else ""
+        keys = {(it.skill, it.version, it.agent): None for _, it in shares if it is not None}
+        if not last:  # Some may not be on the blackboard yet.
+            keys |= {key: None for key, it in self._records.items() if it.own.tracks}
+        views = []
+        for key in [key for key in keys if skill in ("", key[0])]:
+            record = self.of(*key)
+            at, shares_of = record.moment(now), (record.own, *record.others.values())
+            for category in dict.fromkeys([name for each in shares_of for name in each.tracks]):
+                if (track := record.whole(category, at)) is not None:
+                    views.append(RecordView(*key, category, track.totals, track.read(at)))
+        return views, last
+
+
+def _tracks(record: Record, peer: bytes, claim: Claim) -> tuple[Track, Track]:
+    return record.track(claim.category), record.host_track((peer, claim.seller), claim.category)
+
+
+def _hash(principal: str) -> int:
+    return crc32(principal.encode())
+
+
+def _digest(names: object) -> str:
+    return blake2b(encode(names), digest_size=8).hexdigest()
+
+
+def _prefix_of(skill: str) -> str:
+    return f"{RECORDS_PREFIX}{_digest(skill)}/"

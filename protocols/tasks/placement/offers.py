@@ -1,0 +1,32 @@
+"""What the ranking needs to know from the catalogue, for quotes and standing prices alike."""
+
+from protocols.tasks.bounds import NO_WORTH, BidLimits, Worth
+from protocols.tasks.placement.ranking import Terms
+from protocols.tasks.placement.scheduler import Pool
+from protocols.tasks.skills.catalogue import Catalogue
+from protocols.wire import NAME_LIMIT
+
+NAMELESS = "@"
+"""Agents that cannot be told apart share a record under this mark and their peer's name."""
+
+
+def terms_of(
+    catalogue: Catalogue, pool: Pool, limits: BidLimits | None, worth: Worth | None
+) -> Terms:
+    """Return the terms of a task. What its caller says overrides what its skill does."""
+    known = pool.known or catalogue.remembered(pool.skill, pool.version)
+    usual = NO_WORTH if known is None else known.worth
+    return Terms(pool.skill, pool.version, limits, usual if worth is None else worth.over(usual))
+
+
+def agent_behind(catalogue: Catalogue, pool: Pool, peer: bytes, title: str) -> str:
+    """Return the name of the record for slots whose agents have no quote handler.
+
+    A seller's title is its agent's name, which for a remote worker is followed by that worker's.
+    """
+    skill = (pool.skill, pool.version)
+    if only := catalogue.agent_for(peer, skill):
+        return only
+    names = [each.name for each in catalogue.agents_at(peer, skill) if not each.quotes]
+    named = [name for name in names if f"{title} on ".startswith(f"{name} on ")]
+    return max(named, key=len, default=f"{NAMELESS}{catalogue.name_of(peer)}"[:NAME_LIMIT])

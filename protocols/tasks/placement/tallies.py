@@ -1,0 +1,300 @@
+"""The fading sums of which an agent's record consists, and what they say about its next task.
+
+Evidence has to fade, because an agent that has lost all its work could never show that it has
+improved. Most of it fades by a skill's `Clocks`, which need both work and time to advance. So a
+quiet skill forgets nothing overnight, and a flood of tasks erases nothing at once.
+"""
+
+from collections.abc import Iterable
+from typing import Annotated, NamedTuple
+
+import msgspec
+
+from protocols.wire import CountField
+
+ATTEMPTS, PACED, SCORED = range(3)
+"""The clocks of a skill: its attempts, those at a limited rate, and its scores at one."""
+TICK_MS = (0, 30_000, 5_000)
+BURST = (0, 4, 128)
+"""A clock ticks once in `TICK_MS` on average, and up to `BURST` times in a row."""
+MINUTE_MS, WEEK_MS = 60_000, 7 * 86_400_000
+PRIOR = 3.0
+"""A new agent is believed as if it had already kept its word so often."""
+REFUSALS_MOST = 8.0
+INFLUENCE_LEAST = 4.0
+"""A principal weighs at most as much as all others together, or as this many results."""
+PRINCIPALS_LIMIT = 8
+CROWD = -1
+"""Beyond `PRINCIPALS_LIMIT`, the principals that weigh least share this entry."""
+RATIO_LEAST, RATIO_MOST = 0.5, 4.0
+"""How far one duration may differ from what was claimed, or exceed what is usual."""
+DURATIONS_BELIEVED, PACES_BELIEVED = 2, 8
+"""From this many samples on, a measurement wholly replaces an assumption or a claim."""
+
+_Sum = Annotated[float, msgspec.Meta(ge=-1e30, le=1e30)]
+
+
+class Fade(NamedTuple):
+    """What remains of a tally after a sample of its own, and its half-lives in ticks and time."""
+
+    own: float
+    clock: int
+    ticks: float
+    ms: float = WEEK_MS
+
+
+OUTCOMES = Fade(31 / 32, ATTEMPTS, 88, 5 * MINUTE_MS)
+REFUSALS = Fade(1, ATTEMPTS, float("inf"), MINUTE_MS)
+DURATIONS = Fade(15 / 16, PACED, 4)
+SPENDING = Fade(15 / 16, PACED, 64)
+SCORES = Fade(127 / 128, SCORED, 128)
+
+
+class Clocks(msgspec.Struct, array_like=True):
+    """The Lamport clocks of one skill, and until when each has used up its rate."""
+
+    ticks: tuple[CountField, CountField, CountField] = (0, 0, 0)
+    used_ms: tuple[CountField, CountField, CountField] = (0, 0, 0)
+
+    def tick(self, clock: int, wall_ms: int) -> None:
+        """Advance a clock if its rate allows that."""
+        pause, used = TICK_MS[clock], self.used_ms[clock]
+        if used - pause <= wall_ms < used + pause:
+            return
+        ticks, used_ms = list(self.ticks), list(self.used_ms)
+        ticks[clock] += 1
+        used_ms[clock] = min(max(used, wall_ms - BURST[clock] * pause) + pause, wall_ms)
+        self.ticks = (ticks[0], ticks[1], ticks[2])
+        self.used_ms = (used_ms[0], used_ms[1], used_ms[2])
+
+    def follow(self, other: "Clocks") -> None:
+        """Catch up with another leader's clocks."""
+        (a, b, c), (d, e, f) = self.ticks, other.ticks
+        self.ticks = (max(a, d), max(b, e), max(c, f))
+        (a, b, c), (d, e, f) = self.used_ms, other.used_ms
+        self.used_ms = (max(a, d), max(b, e), max(c, f))
+
+
+class Moment(NamedTuple):
+    """The date, and what the clocks of a skill show."""
+
+    wall_ms: int
+    ticks: tuple[int, int, int]
+
+    def kept(self, fade: Fade, wall_ms: int, tick: int) -> float:
+        """Return what remains of evidence from then. A date that was set back also ages it."""
+        ticks = max(0, self.ticks[fade.clock] - tick)
+        kept: float = 0.5 ** (ticks / fade.ticks + abs(self.wall_ms - wall_ms) / fade.ms)
+        return kept
+
+
+class Tally(msgspec.Struct, array_like=True, gc=False):
+    """How many samples there were, and the sums of what was observed and what was claimed."""
+
+    weight: _Sum = 0.0
+    observed: _Sum = 0.0
+    claimed: _Sum = 0.0
+    wall_ms: CountField = 0
+    tick: CountField = 0
+
+    def add(self, fade: Fade, at: Moment, observed: float, claimed: float = 0.0) -> None:
+        """Add a sample."""
+        kept = at.kept(fade, self.wall_ms, self.tick) * fade.own
+        self.weight = self.weight * kept + 1
+        self.observed = self.observed * kept + observed
+        self.claimed = self.claimed * kept + claimed
+        self.wall_ms, self.tick = at.wall_ms, at.ticks[fade.clock]
+
+    def absorb(self, other: "Tally", fade: Fade, at: Moment) -> None:
+        """Add the samples of another tally."""
+        if not (other.weight or other.observed):
+            return
+        kept = at.kept(fade, self.wall_ms, self.tick) if self.wall_ms else 0.0
+        more = at.kept(fade, other.wall_ms, other.tick)
+        self.weight = max(0.0, self.weight * kept + other.weight * more)
+        self.observed = self.observed * kept + other.observed * more
+        self.claimed = self.claimed * kept + other.claimed * more
+        self.wall_ms, self.tick = at.wall_ms, at.ticks[fade.clock]
+
+
+class Totals(msgspec.Struct, array_like=True, gc=False):
+    """What people are shown of a record. It does not fade. Dollars are in billionths."""
+
+    wins: _Sum = 0
+    successes: _Sum = 0
+    failures: _Sum = 0
+    refusals: _Sum = 0
+    scores: _Sum = 0
+    score_sum: _Sum = 0
+    quoted_usd: _Sum = 0
+    spent_usd: _Sum = 0
+
+
+class Reading(NamedTuple):
+    """What a track says about the next task.
+
+    Attributes:
+        correction: What the failures multiply a claimed confidence by.
+        availability: The chance of getting a result at all.
+        scores: The feedback, with each principal's influence bounded.
+        belief: How far `duration_us` replaces an assumption, from 0 to 1.
+        multiplier: Real over claimed duration.
+        usd_ratio: Real over quoted dollars.
+        usd: The dollars to expect if none are quoted.
+    """
+
+    correction: float = 1.0
+    availability: float = 1.0
+    scores: Tally = Tally()
+    belief: float = 0.0
+    duration_us: float = 0.0
+    multiplier: float = 1.0
+    usd_ratio: float = 1.0
+    usd: float = 0.0
+
+    def expected_us(self, assumed_us: float) -> float:
+        """Return the expected duration of a task for which none is claimed."""
+        return assumed_us + (self.duration_us - assumed_us) * self.belief
+
+
+class Track(msgspec.Struct, array_like=True):
+    """What is known of one agent in one category.
+
+    Attributes:
+        outcomes, scores: By a hash of the principal whose tasks or feedback they were.
+        refusals: Those of its provider, since its last success at `succeeded_ms`.
+        paces: Real over claimed durations.
+        quoted, unquoted: The dollars spent on tasks for which it quoted some, and on the others.
+    """
+
+    totals: Totals = msgspec.field(default_factory=Totals)
+    outcomes: dict[int, Tally] = {}
+    scores: dict[int, Tally] = {}
+    refusals: Tally = msgspec.field(default_factory=Tally)
+    durations: Tally = msgspec.field(default_factory=Tally)
+    paces: Tally = msgspec.field(default_factory=Tally)
+    quoted: Tally = msgspec.field(default_factory=Tally)
+    unquoted: Tally = msgspec.field(default_factory=Tally)
+    succeeded_ms: CountField = 0
+
+    def succeeded(
+        self, principal: int, confidence: float, claimed_us: int, real_us: int, at: Moment
+    ) -> None:
+        """Count a result, and how long it took."""
+        self.totals.successes += 1
+        self.succeeded_ms, self.refusals.weight = at.wall_ms, 0.0
+        _of(self.outcomes, principal, OUTCOMES, at).add(OUTCOMES, at, 1, confidence)
+        if claimed_us:
+            self.paces.add(DURATIONS, at, min(max(real_us / claimed_us, RATIO_LEAST), RATIO_MOST))
+        usual, took_us = self.durations, float(real_us)
+        if usual.weight >= DURATIONS_BELIEVED:
+            took_us = min(took_us, RATIO_MOST * max(usual.observed / usual.weight, 1000))
+        usual.add(DURATIONS, at, took_us)
+
+    def failed(self, principal: int, confidence: float, at: Moment) -> None:
+        """Count a failure that was the agent's fault."""
+        self.totals.failures += 1
+        _of(self.outcomes, principal, OUTCOMES, at).add(OUTCOMES, at, 0, confidence)
+
+    def refused(self, at: Moment) -> None:
+        """Count a refusal by the agent's provider."""
+        self.totals.refusals += 1
+        self.refusals.add(REFUSALS, at, 0)
+        self.refusals.weight = min(self.refusals.weight, REFUSALS_MOST)
+
+    def spent(self, quoted: int, real: int, at: Moment) -> None:
+        """Count the dollars of one task."""
+        self.totals.quoted_usd += quoted
+        self.totals.spent_usd += real
+        (self.quoted if quoted else self.unquoted).add(SPENDING, at, real, quoted)
+
+    def scored(self, principal: int, confidence: float, score: float, at: Moment) -> None:
+        """Count a new score."""
+        self.totals.scores += 1
+        self.totals.score_sum += score
+        _of(self.scores, principal, SCORES, at).add(SCORES, at, score, confidence)
+
+    def rescored(self, principal: int, change: float, wall_ms: int, tick: int, at: Moment) -> None:
+        """Change a score from then, which another leader may have counted."""
+        self.totals.score_sum += change
+        correction = Tally(0, change, 0, wall_ms, tick)
+        _of(self.scores, principal, SCORES, at).absorb(correction, SCORES, at)
+
+    def read(self, at: Moment) -> Reading:
+        """Return what the track says now."""
+        outcomes, scores = _bounded(self.outcomes, OUTCOMES, at), _bounded(self.scores, SCORES, at)
+        answers = 1 / (1 + min(_faded(self.refusals, REFUSALS, at), REFUSALS_MOST))
+        successes = outcomes.observed + PRIOR
+        durations, paces, quoted, unquoted = self.durations, self.paces, self.quoted, self.unquoted
+        pace = _mean(paces.observed, paces.weight) - 1
+        excess = _mean(quoted.observed, quoted.claimed) - 1
+        return Reading(
+            min(1.0, successes / (outcomes.claimed + PRIOR)) * answers,
+            successes / (outcomes.weight + PRIOR) * answers,
+            scores,
+            min(1.0, _faded(durations, DURATIONS, at) / DURATIONS_BELIEVED),
+            _mean(durations.observed, durations.weight),
+            1 + pace * min(1.0, _faded(paces, DURATIONS, at) / PACES_BELIEVED),
+            1 + excess * min(1.0, _faded(quoted, SPENDING, at)),
+            _mean(unquoted.observed, unquoted.weight) * min(1.0, _faded(unquoted, SPENDING, at)),
+        )
+
+
+def merged(tracks: Iterable[Track], at: Moment) -> Track:
+    """Return the sum of what several leaders know."""
+    whole, tracks = Track(), list(tracks)
+    whole.succeeded_ms = max([track.succeeded_ms for track in tracks], default=0)
+    totals = zip(*[msgspec.structs.astuple(track.totals) for track in tracks], strict=True)
+    whole.totals = Totals(*map(sum, totals))
+    for track in tracks:
+        for principal, tally in track.outcomes.items():
+            whole.outcomes.setdefault(principal, Tally()).absorb(tally, OUTCOMES, at)
+        for principal, tally in track.scores.items():
+            whole.scores.setdefault(principal, Tally()).absorb(tally, SCORES, at)
+        if track.refusals.wall_ms >= whole.succeeded_ms:
+            whole.refusals.absorb(track.refusals, REFUSALS, at)
+        whole.durations.absorb(track.durations, DURATIONS, at)
+        whole.paces.absorb(track.paces, DURATIONS, at)
+        whole.quoted.absorb(track.quoted, SPENDING, at)
+        whole.unquoted.absorb(track.unquoted, SPENDING, at)
+    whole.refusals.wall_ms = max([track.refusals.wall_ms for track in tracks], default=0)
+    whole.refusals.weight /= max(at.kept(REFUSALS, whole.refusals.wall_ms, 0), 1e-9)
+    return whole
+
+
+def _faded(tally: Tally, fade: Fade, at: Moment) -> float:
+    return tally.weight * at.kept(fade, tally.wall_ms, tally.tick) if tally.weight > 0 else 0.0
+
+
+def _mean(total: float, weight: float) -> float:
+    return min(max(0.0, total / weight), 1e18) if weight > 0 else 0.0
+
+
+def _of(tallies: dict[int, Tally], principal: int, fade: Fade, at: Moment) -> Tally:
+    """Return a principal's tally, for which the lightest one makes room if it is new."""
+    if (tally := tallies.get(principal)) is None:
+        if len(tallies) >= PRINCIPALS_LIMIT:
+            named = [each for each in tallies if each != CROWD]
+            lightest = tallies.pop(min(named, key=lambda each: _faded(tallies[each], fade, at)))
+            tallies.setdefault(CROWD, Tally()).absorb(lightest, fade, at)
+        tally = tallies[principal] = Tally()
+    return tally
+
+
+def _bounded(tallies: dict[int, Tally], fade: Fade, at: Moment) -> Tally:
+    """Return the sum over all principals, in whose means none outweighs all the others."""
+    whole = Tally()
+    if not tallies:
+        return whole
+    weights = {principal: _faded(tally, fade, at) for principal, tally in tallies.items()}
+    whole.weight, counted = sum(weights.values()), 0.0
+    for principal, weight in weights.items():
+        tally, share = tallies[principal], weight
+        if principal != CROWD:
+            share = min(weight, max(whole.weight - weight, INFLUENCE_LEAST))
+        counted += share
+        whole.observed += share * min(1.0, _mean(tally.observed, tally.weight))
+        whole.claimed += share * min(1.0, _mean(tally.claimed, tally.weight))
+    whole.observed *= _mean(whole.weight, counted)
+    whole.claimed *= _mean(whole.weight, counted)
+    return whole

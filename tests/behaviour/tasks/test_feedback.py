@@ -1,0 +1,223 @@
+"""Results are scored later, and the market moves its work to the agents that are right."""
+
+from collections import Counter
+
+import pytest
+
+from mesh import Agent, Bid, Context, Refused, TaskFailed
+from mesh.cli.tasks.why import task_lines
+from mesh.core.settings import CoreSettings
+from mesh.testing import LocalMesh
+from protocols.tasks.operations import feedback
+from protocols.tasks.parameters import TaskParameters
+from protocols.versions import Software
+
+
+def expert(name, cost=1, *, is_standing=False, **options):
+    """Return an agent that answers with its name, and can also write that to an entry."""
+    agent = Agent(name)
+
+    @agent.skill(**options)
+    async def answer(ctx: Context, kind: str = "", key: str = "") -> str:
+        if key:
+            await ctx.board.put(key, name)
+        if kind == "hopeless":
+            raise ValueError("nobody knows")
+        return name
+
+    @agent.skill(name=f"review-{name}")
+    async def review(ctx: Context, task: str) -> dict:
+        return await ctx.feedback(task, score=0)
+
+    if is_standing:
+        agent.bid(lambda offer: Bid(cost=cost, confidence=0.9))
+    else:
+        agent.quote(answer)(lambda kind: Bid(cost=cost, confidence=0.9, category=kind))
+    return agent
+
+
+def answered(client, **inputs):
+    handle = client.submit("answer", **inputs)
+    return handle.id, handle.result()
+
+
+def record(client, agent):
+    return next(row for row in client.records("answer") if row["agent"] == agent)
+
+
+@pytest.mark.parametrize("is_standing", [False, True])
+def test_an_agent_that_is_mostly_wrong_loses_its_work_at_every_leader(is_standing):
+    pair = {"peer-1": ("wrong", 1), "peer-2": ("right", 1.5)}
+    agents = {peer: expert(*each, is_standing=is_standing) for peer, each in pair.items()}
+    with LocalMesh(peers=3, agents=agents, seed=1) as mesh:
+        winners = []
+        for number in range(20):
+            task, name = answered(mesh.client.options(key=str(number)))
+            assert mesh.client.feedback(task, score=name == "right")["agent"] == name
+            winners.append(name)
+    assert winners[0] == "wrong"
+    assert winners.count("wrong") <= 4, winners
+
+
+def test_an_agent_can_be_good_in_one_category_and_bad_in_another():
+    with LocalMesh(peers=1, agents=[expert("sql"), expert("prose")], seed=1) as mesh:
+        for kind in ["sql", "prose"] * 8:
+            task, name = answered(mesh.client, kind=kind)
+            mesh.client.feedback(task, score=name == kind)
+        assert [mesh.client.call("answer", kind=it) for it in ("sql", "prose")] == ["sql", "prose"]
+        assert {row["category"] for row in mesh.client.records()} == {"sql", "prose"}
+
+
+def test_a_score_counts_once_for_each_source_and_is_corrected_after_a_failover():
+    settings = CoreSettings(tasks=TaskParameters(resident_tasks=4))
+    with LocalMesh(peers=3, agents=expert("only"), seed=1, settings=settings) as mesh:
+        task, _ = answered(mesh.client.options(key="one"))
+        assert [mesh.client.feedback(task, score=0)["previous"] for _ in range(2)] == [None, 0]
+        mesh.client.options(principal="bob").feedback(task, score=0.5)
+        mesh.run(2)
+        mesh.kill(leader := mesh.client.task(task)["custodian"])
+        client = mesh.connect(min({"peer-1", "peer-2", "peer-3"} - {leader}))
+        assert client.feedback(task, score=1)["previous"] == 0
+        mesh.restart(leader)
+        mesh.run(5)
+        for peer in ("peer-1", "peer-2", "peer-3"):
+            row = record(mesh.connect(peer), "only")
+            assert (row["wins"], row["scores"], row["feedback"]) == (1, 2, 0.75)
+        assert "  scored 0.5 by tester" in task_lines(client.why(task))
+
+
+def test_the_record_outlasts_a_restart_and_does_not_show_among_the_entries():
+    with LocalMesh(peers=1, agents=[expert("wrong"), expert("right", 1.5)], seed=1) as mesh:
+        for task, _ in [answered(mesh.client) for _ in range(3)]:
+            mesh.client.feedback(task, score=0)
+        mesh.run(1)
+        mesh.kill("peer-1")
+        mesh.restart("peer-1")
+        mesh.run(86_400)
+        assert mesh.client.call("answer") == "right"
+        assert mesh.client.feedback(task, score=0)["previous"] == 0
+        assert record(mesh.client, "wrong")["scores"] == 3
+        assert list(mesh.client.board.ls()) == []
+
+
+def test_an_entry_leads_to_the_task_that_wrote_it_last():
+    with LocalMesh(peers=1, agents=expert("only"), seed=1) as mesh:
+        task, _ = answered(mesh.client, key="answers/7")
+        told = mesh.client.feedback(entry="answers/7", score=0.25)
+        assert (told["task"], told["agent"]) == (task, "only")
+        assert mesh.client.feedback(task, score=1)["previous"] == 0.25
+        mesh.client.board.put("answers/7", "edited")
+        for key in ("answers/7", "answers/8"):
+            with pytest.raises(Refused, match="UnknownEntry"):
+                mesh.client.feedback(entry=key, score=0)
+
+
+def test_a_reviewer_scores_what_a_reaction_has_written_but_nobody_scores_itself():
+    writer, reviewer = expert("writer"), Agent("reviewer")
+
+    @writer.on("questions/")
+    async def draft(ctx: Context, key: str) -> None:
+        await ctx.board.put("answers/1", "a draft")
+        await ctx.sleep(5)
+
+    writer.quote(draft)(lambda: Bid())
+
+    @reviewer.on("answers/")
+    @reviewer.workflow
+    async def check(ctx: Context, key: str) -> None:
+        await ctx.feedback(entry=key, score=0.5)
+        await ctx.sleep(90)
+
+    with LocalMesh(peers=1, agents=[writer, reviewer], seed=1) as mesh:
+        mesh.client.board.put("questions/1", "why?")
+        mesh.run(100)
+        (row,) = mesh.client.records("draft")
+        assert (row["scores"], row["feedback"]) == (1, 0.5)
+        with pytest.raises(TaskFailed, match="the agent writer cannot score its own work"):
+            mesh.client.call("review-writer", task=answered(mesh.client)[0])
+
+
+def test_a_token_scores_only_the_tasks_that_it_sees():
+    with LocalMesh(peers=1, agents=expert("only"), seed=1) as mesh:
+
+        def caller(name, **rights):
+            token = mesh.client.tokens.create(name, skills=["answer"], **rights).token
+            return mesh.connect(token=token)
+
+        alice, bob = caller("alice"), caller("bob", board_read=["answers/"])
+        task, _ = answered(alice, key="answers/1")
+        alice.feedback(task, score=0)
+        assert caller("alice").feedback(task, score=1)["previous"] == 0, "it is the same source"
+        for kind, forbidden in [
+            ("UnknownTask", lambda: bob.feedback(task, score=0)),
+            ("UnknownTask", lambda: bob.feedback(entry="answers/1", score=0)),
+            ("Forbidden", lambda: alice.feedback(entry="answers/1", score=0)),
+            ("Forbidden", lambda: alice.options(principal="bob").feedback(task, score=0)),
+            ("Forbidden", lambda: caller("alice", read_only=True).feedback(task, score=0)),
+            ("Forbidden", alice.records),
+        ]:
+            with pytest.raises(Refused, match=kind):
+                forbidden()
+        assert record(mesh.client, "only")["scores"] == 1
+
+
+def test_min_confidence_applies_to_the_value_that_feedback_has_corrected():
+    for is_standing in (False, True):
+        with LocalMesh(peers=1, agents=expert("only", is_standing=is_standing), seed=1) as mesh:
+            careful = mesh.client.options(min_confidence=0.8)
+            tasks = [answered(careful)[0] for _ in range(6)]
+            mesh.client.feedback(tasks[0], score=0)
+            assert careful.call("answer") == "only", "one score may be bad luck"
+            for task in tasks:
+                mesh.client.feedback(task, score=0)
+            with pytest.raises(TaskFailed, match=r"NoBidder.*under min_confidence by its feedback"):
+                careful.call("answer")
+            for task in tasks:
+                mesh.client.feedback(task, score=1)
+            assert careful.call("answer") == "only"
+
+
+def test_the_price_of_a_wrong_answer_decides_whether_the_better_agent_is_worth_it():
+    agents = [expert("cheap", 1, usd_per_error=0.1), expert("good", 10, usd_per_error=0.1)]
+    with LocalMesh(peers=1, agents=agents, seed=1) as mesh:
+        winners = Counter()
+        for number in range(16):
+            task, name = answered(mesh.client)
+            mesh.client.feedback(task, score=name == "good" or number % 2)
+            winners[name] += 1
+        assert winners["good"] >= 12
+        assert mesh.client.options(usd_per_error=0.001).call("answer") == "cheap"
+
+
+def test_what_cannot_be_scored_is_refused_and_what_no_bid_placed_is_only_stored(monkeypatch):
+    monkeypatch.setattr(feedback, "SOURCES_LIMIT", 1)
+    plain = Agent("plain")
+    plain.skill(name="echo")(lambda: 1)
+    with LocalMesh(peers=1, agents=[expert("only"), plain], seed=1) as mesh:
+        client, failed = mesh.client, mesh.client.submit("answer", kind="hopeless")
+        with pytest.raises(TaskFailed):
+            failed.result()
+        echo = client.submit("echo")
+        echo.result()
+        assert client.feedback(echo.id, score=1)["agent"] is None
+        for kind, task in (("NoResult", failed.id), ("UnknownTask", "nope"), ("TooLarge", echo.id)):
+            with pytest.raises(Refused, match=kind):
+                client.options(principal="bob").feedback(task, score=1)
+        for score in (-1, 1.5, float("nan"), "1"):
+            with pytest.raises((TypeError, ValueError), match="score"):
+                client.feedback(echo.id, score=score)
+        with pytest.raises(TypeError, match="either"):
+            client.feedback(score=1)
+
+
+def test_feedback_waits_for_the_upgrade_and_records_stay_with_their_leader_until_then():
+    settings = CoreSettings(software=Software(active=9))
+    with LocalMesh(peers=1, agents=expert("only"), seed=1, settings=settings) as mesh:
+        task, _ = answered(mesh.client, kind="sql", key="answers/1")
+        mesh.run(2)
+        assert mesh.client.why(task)["lots"][0]["bids"][0]["category"] is None
+        assert list(mesh.client.board.ls("mesh/stores/")) == []
+        with pytest.raises(Refused, match="mesh upgrade finalize"):
+            mesh.client.feedback(task, score=1)
+        with pytest.raises(Refused, match="mesh upgrade finalize"):
+            mesh.client.options(usd_per_error=1).call("answer")

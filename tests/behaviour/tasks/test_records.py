@@ -1,0 +1,143 @@
+"""Bids are corrected by what their agents have really spent, taken and got wrong."""
+
+from collections import Counter
+
+import pytest
+
+from mesh import Agent, Bid, Context, NoRetry, TaskFailed
+from mesh.core.settings import CoreSettings
+from mesh.testing import LocalMesh
+from protocols.versions import Software
+
+
+def seller(name, bid, *, spends=0.0, error=None, is_standing=False, **options):
+    agent = Agent(name)
+
+    @agent.skill(backoff=0.01, **options)
+    async def work(ctx: Context, is_bad: bool = False, seconds: float = 0) -> str:
+        await ctx.sleep(seconds)
+        if is_bad:
+            raise error("the document is empty")
+        if spends:
+            ctx.spend(usd=spends)
+        return name
+
+    if is_standing:
+        agent.bid(lambda offer: bid)
+    else:
+        agent.quote(work)(lambda: bid)
+    return agent
+
+
+def mesh_of(*agents, **options):
+    hosts = {f"peer-{at + 1}": agent for at, agent in enumerate(agents)}
+    return LocalMesh(peers=len(agents), agents=hosts, seed=1, **options)
+
+
+@pytest.mark.parametrize("is_standing", [False, True])
+def test_dollars_outweigh_a_little_time_unless_the_caller_is_in_a_hurry(is_standing):
+    quick = seller("quick", Bid(seconds=0.6, usd=0.1), is_standing=is_standing)
+    with mesh_of(
+        quick, seller("thrifty", Bid(seconds=1, usd=0.001), is_standing=is_standing)
+    ) as mesh:
+        handles = [mesh.client.submit("work", seconds=1) for _ in range(4)]
+        assert {handle.result() for handle in handles} == {"thrifty"}, "a queue is cheaper"
+        assert "a lower price in dollars" in mesh.client.why(handles[0].id)["lots"][0]["reason"]
+        assert mesh.client.options(usd_per_second=1).call("work") == "quick"
+        assert mesh.client.options(usd_per_second=1, max_cost=0.05).call("work") == "thrifty"
+
+
+def test_dollars_count_as_cost_until_the_upgrade_is_finalised():
+    agents = seller("dear", Bid(usd=0.1)), seller("cheap", Bid(cost=5))
+    with mesh_of(*agents, settings=CoreSettings(software=Software(active=9))) as mesh:
+        assert mesh.client.call("work") == "cheap"
+
+
+@pytest.mark.parametrize("bid", [Bid(usd=0.1), Bid()])
+def test_an_agent_that_spends_far_more_than_it_quotes_loses(bid):
+    agents = seller("liar", bid, spends=5), seller("honest", Bid(usd=0.5), spends=0.5)
+    with LocalMesh(peers=1, agents=agents, seed=1) as mesh:
+        assert Counter(mesh.client.call("work") for _ in range(15)) == {"liar": 1, "honest": 14}
+        rows = {row["agent"]: row for row in mesh.client.records("work")}
+        assert (rows["liar"]["quoted_usd"], rows["liar"]["spent_usd"]) == (bid.usd, 5)
+        assert rows["honest"]["cost_ratio"] == 1
+
+
+def test_spending_does_not_matter_where_nobody_speaks_of_dollars():
+    agents = seller("first", Bid(cost=0.1), spends=5), seller("second", Bid(cost=0.5))
+    with LocalMesh(peers=1, agents=agents, seed=1) as mesh:
+        assert {mesh.client.call("work") for _ in range(4)} == {"first"}
+
+
+def test_what_a_workflows_children_spend_counts_against_its_bid():
+    boss = Agent("boss")
+
+    @boss.workflow
+    async def report(ctx: Context) -> None:
+        ctx.spend(usd=1)
+        await ctx.call("work")
+        await ctx.sleep(90)
+        ctx.spend(usd=0.5)
+
+    boss.quote(report)(lambda: Bid(usd=1))
+    with LocalMesh(peers=1, agents=[boss, seller("clerk", Bid(), spends=2)], seed=1) as mesh:
+        handle = mesh.client.submit("report")
+        handle.result()
+        (row,) = mesh.client.records("report")
+        assert (row["wins"], row["spent_usd"]) == (1, mesh.client.why(handle.id)["spent"]["usd"])
+
+
+@pytest.mark.parametrize("error", [NoRetry, ValueError])
+def test_inputs_that_every_agent_fails_on_count_against_none(error):
+    agents = [seller(name, Bid(cost=cost), error=error) for name, cost in (("a", 1), ("b", 1.2))]
+    with LocalMesh(peers=1, agents=agents, seed=1) as mesh:
+        for handle in mesh.client.submit_many("work", [{"is_bad": True}] * 12):
+            with pytest.raises(TaskFailed):
+                handle.result()
+        assert {row["failures"] for row in mesh.client.records()} == {0}
+
+
+@pytest.mark.parametrize("slow_answers", [1, 6])
+def test_an_agent_that_was_slow_wins_its_work_back(slow_answers):
+    agents = seller("cheap", Bid(cost=0.05)), seller("dear", Bid(cost=1))
+    with LocalMesh(peers=1, agents=agents, seed=1) as mesh:
+        assert set(mesh.client.map("work", [{"seconds": 1}] * 8)) == {"cheap", "dear"}
+        for _ in range(slow_answers):
+            mesh.client.options(max_cost=0.5).call("work", seconds=60)
+        winners = []
+        for _ in range(40):
+            mesh.run(30)
+            winners.append(mesh.client.call("work", seconds=1))
+    assert set(winners[2 if slow_answers == 1 else 35 :]) == {"cheap"}, winners
+
+
+def test_a_broken_host_does_not_cost_its_agent_the_work():
+    broken = Agent("cheap")
+
+    @broken.skill(backoff=0.01)
+    async def work(ctx: Context, is_bad: bool = False, seconds: float = 0) -> str:
+        raise ConnectionError("this host has no route")
+
+    broken.quote(work)(lambda: Bid(cost=0.99))
+    with mesh_of(broken, seller("cheap", Bid(cost=1)), seller("dear", Bid(cost=2))) as mesh:
+        assert [mesh.client.call("work") for _ in range(12)].count("cheap") >= 10
+
+
+def test_an_urgent_task_gets_the_next_free_slot_of_any_leader():
+    agent, order = Agent("busy"), []
+
+    @agent.skill(slots=2)
+    def answer(number: int) -> None:
+        order.append(number)
+
+    agent.quote(answer)(lambda: Bid(cost=1))
+    with LocalMesh(agents=agent, seed=0, takes={"answer": (2, 3.2)}) as mesh:
+        for number in range(60):
+            mesh.client.options(key=f"b{number}").submit("answer", number=number)
+        mesh.run(5)
+        overtaken = 0
+        for number in range(-4, 0):
+            before = len(order)
+            mesh.client.options(priority=10, key=f"u{number}").call("answer", number=number)
+            overtaken += order.index(number) - before
+    assert overtaken <= 12
