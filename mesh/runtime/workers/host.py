@@ -640,32 +640,31 @@ class WorkerHost:
             self._skills.check_room(offers, process)
         except SkillConflict as error:
             self._refuse(worker, offers[-1][0], error)
+            if process is not None:
+                process.is_too_large = True
             return
         if process is None or nursery is None:
             self._host(worker, offers)
             return
         others = [(agent, [it for it in skills if not it.inline]) for agent, skills in offers]
         inline = [(agent, [it for it in skills if it.inline]) for agent, skills in offers]
-        if not self._host(worker, others):
-            return
+        self._host(worker, others)
         if inline := [(agent, skills) for agent, skills in inline if skills]:
             nursery.start_soon(self._take_inline, worker, process, inline)
         else:
             process.ready()
 
-    def _host(self, worker: WorkerLink, offers: Offers) -> bool:
-        """Add a worker's skills, and return whether it is still there and was not refused."""
+    def _host(self, worker: WorkerLink, offers: Offers) -> None:
         if worker.connection.closed:
-            return False
+            return
         for agent, skills in offers:
             try:
                 self._skills.add(worker, worker.process, agent, skills)
             except SkillConflict as error:
                 self._refuse(worker, agent, error)
-                return False
+                break
         self._declare()
         self._place_waiting()
-        return True
 
     def _refuse(self, worker: WorkerLink, agent: str, error: SkillConflict) -> None:
         self._log.error("skill-conflict", agent=agent, error=str(error))

@@ -166,7 +166,7 @@ class Feeder(Part, ABC, Generic[S]):
             first = next(iter(self._queue))
             del self._queue[first]
             self._serve(first, now)
-        self.is_due = bool(self._queue)
+        self.is_due = bool(self._queue) or self._must_declare
 
     @property
     def _may_read(self) -> bool:

@@ -64,6 +64,8 @@ from protocols.tasks.state.task import CANCELLED, DEAD, DONE, FINISHED, Task
 from protocols.wire import encode
 
 REACTIONS_LIMIT = 1024
+STORED_AT_ONCE = 2048
+"""After this many new shares, the other partitions get theirs in later steps."""
 TOO_EARLY = (
     "start= and renamed_from= need a newer mesh version: upgrade all hosts, and run `mesh upgrade "
     "finalize`"
@@ -167,7 +169,12 @@ class Reactions(Feeder[Share]):
             for name, (_, terms) in self._catalogue.reactions.items()
             if terms.start == "now"
         }
-        self.refusals = {each: self._declare_in(each, now) for each in self._partitions.by_number}
+        most, self.refusals = sum(map(len, self.shares.values())) + STORED_AT_ONCE, {}
+        for partition in self._partitions.by_number:
+            if sum(map(len, self.shares.values())) >= most:
+                self._must_declare = self.is_due = True
+                break
+            self.refusals[partition] = self._declare_in(partition, now)
         self._catalogue.renamed = {
             share.origin: share.progress.skill for share in self._all() if share.history.names
         }
@@ -316,6 +323,7 @@ class Reactions(Feeder[Share]):
         for queued in share.first_queued(min(room, (self._events + 1) // 2)):
             if self._may_read:
                 yield queued, True
+        self._events -= share.is_scanning  # Even an empty scan counts, as there may be thousands.
         self._events -= share.scan(self._board, self._leaders.count) // KEYS_PER_EVENT
         is_scan_first = False
         while self._may_read and (key := share.next_key(is_scan_first)) is not None:

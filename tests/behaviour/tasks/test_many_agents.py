@@ -14,6 +14,7 @@ from protocols.signals import AGENTS_LIMIT, SKILLS_LIMIT
 from protocols.tasks.lifecycle import quoted_tasks
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.placement import invitees
+from protocols.tasks.reactions import reactions
 from protocols.tasks.skills import catalogue
 
 
@@ -106,7 +107,8 @@ def test_the_specs_of_hosted_skills_are_never_evicted(monkeypatch):
 @pytest.mark.parametrize(
     "count", [RECORD_SKILLS_LIMIT + 1, pytest.param(SKILLS_LIMIT, marks=pytest.mark.slow)]
 )
-def test_all_reactions_of_a_peer_get_their_entries(count):
+def test_all_reactions_of_a_peer_get_their_entries(monkeypatch, count):
+    monkeypatch.setattr(reactions, "STORED_AT_ONCE", count)
     agent, handled = Agent("clerk"), set()
     for number in range(count):
 
