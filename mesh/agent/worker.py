@@ -209,6 +209,8 @@ class Worker:
             asking.look()
         for left, agent in zip(range(len(self._agents))[::-1], self._agents, strict=True):
             skills = [self._declared(skill) for skill in agent.skills.values()]
+            for quote in filter(None, [skill.quote for skill in agent.skills.values()]):
+                _ = quote.signature  # Compiling hundreds in the first lot would outlast it.
             self._outbox.send(
                 Register(
                     agent=agent.name,

@@ -349,6 +349,7 @@ class QuotedTasks(TimedPart):
     def _take_loads(self, bidding: _Bidding, opened: QuotesOpened) -> None:
         task, window, has_news = bidding.task, bidding.window, False
         window.bidders = []
+        self._bidders.trim()
         for peer, quotes in opened.answers:
             if isinstance(quotes, str) or not self._catalogue.is_here(peer):
                 continue

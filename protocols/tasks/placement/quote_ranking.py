@@ -27,8 +27,8 @@ from protocols.tasks.state.task import Task
 
 AHEAD_US, AHEAD_MOST = 8_000, 8
 """Short tasks are sent ahead to a slot, up to this much work and this many tasks."""
-BIDDERS_LIMIT = 4096
-"""From this many bidders on, the idle ones are forgotten."""
+BIDDERS_LIMIT = 65_536
+"""From this many bidders on, the idle ones are forgotten between two lots."""
 
 Answers = dict[bytes, tuple[Quote, ...] | str]
 """By peer, its quotes for a task or the reason why there are none."""
@@ -100,10 +100,13 @@ class Bidders:
         self._records = records
         self.known: dict[tuple[str, str, bytes, str], Bidder] = {}
 
-    def heard(self, task: Task, peer: bytes, quotes: tuple[Quote, ...]) -> bool:
-        """Take the loads in a peer's quotes, and return whether an agent is new or back."""
+    def trim(self) -> None:
+        """Forget the idle bidders if there are too many."""
         if len(self.known) >= BIDDERS_LIMIT:
             self.known = {key: it for key, it in self.known.items() if it.running or len(it.line)}
+
+    def heard(self, task: Task, peer: bytes, quotes: tuple[Quote, ...]) -> bool:
+        """Take the loads in a peer's quotes, and return whether an agent is new or back."""
         has_news = False
         for quote in quotes:
             bidder = self.at(task, peer, quote.bidder)

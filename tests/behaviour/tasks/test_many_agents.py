@@ -13,7 +13,7 @@ from protocols.quotes import EARLY_QUOTES_LIMIT
 from protocols.signals import AGENTS_LIMIT, SKILLS_LIMIT
 from protocols.tasks.lifecycle import quoted_tasks
 from protocols.tasks.parameters import TaskParameters
-from protocols.tasks.placement import invitees
+from protocols.tasks.placement import invitees, quote_ranking
 from protocols.tasks.reactions import reactions
 from protocols.tasks.skills import catalogue
 
@@ -67,6 +67,13 @@ def test_another_host_is_asked_for_an_agent_whose_invited_host_is_silent(monkeyp
         mesh.partition(["peer-5"])
         handles = [mesh.client.submit("answer", about="x") for _ in range(12)]
         assert {handle.result() for handle in handles} == {"best"}
+
+
+def test_no_bidder_is_forgotten_within_a_lot(monkeypatch):
+    monkeypatch.setattr(quote_ranking, "BIDDERS_LIMIT", 1)
+    with spread(*[expert(name, cost=cost) for cost, name in enumerate("abc")]) as mesh:
+        for name in ("peer-1", "peer-2", "peer-3"):
+            assert mesh.connect(name).call("answer", about="x") == "a"
 
 
 @pytest.mark.slow
