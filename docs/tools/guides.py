@@ -5,6 +5,7 @@ The help itself names no pages, because an installed package does not contain th
 
 GUIDES = {
     "mesh actors ls": "docs/operate/manage-actors.md",
+    "mesh agents": "docs/build/bid-for-tasks.md",
     "mesh backlog": "docs/operate/scale-workers.md",
     "mesh backup": "docs/operate/back-up.md",
     "mesh blob put": "docs/build/share-state.md",

@@ -201,6 +201,7 @@ _BOARD = _group(
         "unset": Verb("data.board:unset", remote="prefixes"),
         "append": Verb("data.board:append", takes_numbers=True, remote="prefixes"),
         "deposit": Verb("data.board:deposit", takes_numbers=True, remote="prefixes"),
+        "author": Verb("observe.agents:author", remote="prefixes"),
         "feedback": Verb("tasks.feedback:of_entry", takes_numbers=True, remote=True),
         "sense": Verb("data.board:sense", remote="prefixes"),
         "status": Verb("data.board_status:status", remote=True),
@@ -321,6 +322,7 @@ MESH = Group(
         },
         "Monitoring and diagnosis": {
             "partitions": Verb("observe.partitions:partitions"),
+            "agents": Verb("observe.agents:agents", remote=True),
             "workers": Verb("observe.workers_and_backlog:workers", remote=True),
             "backlog": Verb("observe.workers_and_backlog:backlog", remote=True),
             "top": Verb("observe.top:top"),

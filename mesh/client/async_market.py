@@ -3,6 +3,7 @@
 from abc import ABC, abstractmethod
 from typing import Any
 
+from mesh.local.errors import Refused
 from mesh.local.ipc.codec import encode_arguments
 from mesh.local.messages import Ask, LocalMessage
 from mesh.local.options import Options, typed
@@ -59,6 +60,44 @@ class AsyncMarketCalls(ABC):
             are multiplied by now: the ``correction`` for failures, and the ``cost_ratio``.
         """
         return list(await self._ask_market("records", {"skill": typed("skill", skill, str)}))
+
+    async def agents(self, skill: str = "") -> list[dict[str, Any]]:
+        """Lists the agents with their hosts and their records, for one skill or for all.
+
+        A token needs the right to all runs.
+
+        Returns:
+            A dict for each ``agent``, ``skill`` and ``version``. ``hosts`` names its peers, and
+            ``sick`` those at which it cannot work. It has its ``labels``, its `records` as
+            ``records``, the sums of their totals, the share of ``success``, and the mean
+            ``feedback``. The last two are None while nothing is known.
+        """
+        return list(await self._ask_market("agents", {"skill": typed("skill", skill, str)}))
+
+    async def author(self, entry: str) -> dict[str, Any]:
+        """Says who last wrote a blackboard entry.
+
+        Returns:
+            The ``task`` and its ``attempt``, with that attempt's ``agent``, ``skill`` and ``peer``.
+            These three are None if the task is no longer kept, or the token may not see it.
+
+        Raises:
+            Refused: ``UnknownEntry`` if there is no such entry, or no task has written it.
+        """
+        asked = author_of(entry)
+        told, story = dict(await self._ask_market(asked.verb, asked.arguments)), {}
+        try:
+            story = await self._ask_market("why", {"task": told["task"]})
+        except Refused as refused:
+            if refused.kind not in ("UnknownTask", "Forbidden"):
+                raise
+        attempts = [it for it in story.get("history", ()) if it["attempt"] == told["attempt"]]
+        ran = attempts[-1] if attempts else {}
+        return told | {
+            "agent": ran.get("agent"),
+            "skill": story.get("skill"),
+            "peer": ran.get("peer"),
+        }
 
     async def _ask_market(self, verb: str, arguments: dict[str, Any]) -> Any:
         return await self._request(Ask(request=0, verb=verb, arguments=encode_arguments(arguments)))

@@ -87,21 +87,30 @@ def task_lines(story: dict[str, Any]) -> list[str]:
 
 
 def _lot_lines(lot: dict[str, Any], begin: float) -> list[str]:
-    from mesh.local.wording.bids import bidder_of, figures_of
-
+    """Compare the agents by their best bids, and then list their other hosts."""
     lines = [
         f"  {_since(begin, lot['opened'])}  lot {lot['lot']} opened for {lot['units']} slots; "
         f"{lot['awarded']} awarded at {_since(begin, lot['cleared']).strip()}"
     ]
     if lot.get("kind") == "quote":
         lines = [f"  {_since(begin, lot['opened'])}  hosts were asked to quote for this task"]
-    for bid in lot["bids"]:
-        offer = ", ".join(map(" ".join, figures_of(bid).items())) or "no offer"
-        slots = f" {bid['slots']} of {bid['units']} slots" if bid["slots"] > 1 else ""
-        lines.append(f"             {bidder_of(bid)}: {offer}: {bid['outcome']}{slots}")
-    if lot.get("reason"):
-        lines.append(f"             {lot['reason']}")
-    return lines
+    further = [place for agent in lot.get("agents", ()) for place in agent["bids"][1:]]
+    bids = [_bid_line(bid) for bid in lot["bids"]]
+    told = [line for place, line in enumerate(bids) if place not in further]
+    told += filter(None, [lot.get("reason")])
+    if further:
+        told += ["the same agents at other hosts:", *(f"  {bids[place]}" for place in further)]
+    if lot.get("is_full"):
+        told.append(f"only the best {len(bids)} answers are kept; there may have been more")
+    return lines + [f"             {line}" for line in told]
+
+
+def _bid_line(bid: dict[str, Any]) -> str:
+    from mesh.local.wording.bids import bidder_of, figures_of
+
+    offer = ", ".join(map(" ".join, figures_of(bid).items())) or "no offer"
+    slots = f" {bid['slots']} of {bid['units']} slots" if bid["slots"] > 1 else ""
+    return f"{bidder_of(bid)}: {offer}: {bid['outcome']}{slots}"
 
 
 def _claim_lines(decided: dict[str, Any]) -> list[str]:

@@ -135,7 +135,7 @@ OPERATORS_VIEWS = (
     "board.chain",
     "status", "peers", "partitions", "replication", "topics", "reactions", "electorate",
     "board.sql", "board.events",
-    "workers", "records",
+    "workers", "records", "agents",
 )  # fmt: skip
 RULES = {
     "skills": Rule(_skills, ""),

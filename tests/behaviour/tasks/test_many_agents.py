@@ -4,7 +4,8 @@ from collections import Counter
 
 import pytest
 
-from mesh import Agent, Bid, Context
+from mesh import Agent, Bid, Context, Refused
+from mesh.cli.tasks.why import task_lines
 from mesh.core.settings import CoreSettings
 from mesh.testing import LocalMesh
 from protocols.auction.messages import BIDDERS_PER_LOT_LIMIT
@@ -218,3 +219,48 @@ def test_every_attempt_keeps_its_agent_over_a_restart(peers, quotes):
                 act(name)
         mesh.run(5)
         assert [it["agent"] for it in mesh.client.why(handle.id)["history"]] == ["moody"] * 2
+
+
+def test_why_compares_agents_before_hosts():
+    both = [expert("cheap", cost=1), expert("dear", cost=9)]
+    with spread(both, both, both) as mesh:
+        (handle := mesh.client.submit("answer", about="x")).result()
+        lines = [line.strip() for line in task_lines(mesh.client.why(handle.id))]
+    first = next(at for at, line in enumerate(lines) if line.endswith("quote for this task")) + 1
+    names = [line.split()[0] for line in lines[first : first + 8]]
+    assert names == ["cheap", "dear", "cheap", "the", "cheap", "cheap", "dear", "dear"]
+    assert "it beat dear at" in lines[first + 2]
+    assert lines[first + 8].endswith(", by cheap")
+
+
+def test_agents_are_listed_with_their_hosts_and_records():
+    writer = Agent("writer")
+
+    @writer.skill
+    async def answer(ctx: Context, about: str) -> str:
+        await ctx.board.put(f"answers/{about}", 1)
+        ctx.spend(usd=0.5)
+        return "writer"
+
+    @writer.quote("answer")
+    def bid(about: str) -> Bid:
+        return Bid(usd=0.25, category=about)
+
+    with spread(clerk(1), writer, writer) as mesh:
+        for about, score in (("a", 1), ("b", 0)):
+            (handle := mesh.client.submit("answer", about=about)).result()
+            mesh.client.feedback(handle.id, score=score)
+        mesh.run(3)
+        listed, plain = mesh.client.agents()
+        assert (plain["agent"], plain["hosts"], plain["success"]) == ("clerk", ["peer-1"], None)
+        names = ("agent", "hosts", "wins", "success", "feedback", "quoted_usd", "spent_usd")
+        expected = ["writer", ["peer-2", "peer-3"], 2, 1, 0.5, 0.5, 1]
+        assert [listed[name] for name in names] == expected
+        assert mesh.client.agents("s0") == [plain]
+
+        wrote = mesh.client.author("answers/b")
+        assert (wrote["agent"], wrote["task"], wrote["attempt"]) == ("writer", handle.id, 1)
+        token = mesh.client.tokens.create("reader", board_read=["answers/"]).token
+        assert mesh.connect(token=token).author("answers/b")["agent"] is None
+        with pytest.raises(Refused, match="Forbidden"):
+            mesh.connect(token=token).agents()

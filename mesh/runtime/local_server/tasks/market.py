@@ -12,6 +12,7 @@ from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.pending import PendingRequests
 from mesh.runtime.local_server.tasks.runs import ask_about_run
+from mesh.runtime.local_server.views.agent_rows import agent_rows
 from mesh.runtime.local_server.waits import TrioWaits, Waits
 from protocols.errors import Refused
 from protocols.machine import Now
@@ -42,13 +43,13 @@ class _Feedback(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class _Records(msgspec.Struct, forbid_unknown_fields=True):
-    """The arguments of ``records``."""
+    """The arguments of ``records`` and ``agents``."""
 
     skill: NameField = ""
 
 
 class MarketService:
-    """Answers ``feedback`` and ``records`` for one peer's clients and handlers."""
+    """Answers ``feedback``, ``records`` and ``agents`` for one peer's clients and handlers."""
 
     hears = (RunAnswered,)
 
@@ -71,7 +72,7 @@ class MarketService:
 
     def verbs(self) -> dict[str, Callable[[Any, str], Any]]:
         """Return the handlers by verb. Each takes the arguments and the user who asks."""
-        return {"feedback": self._feedback, "records": self._records}
+        return {"feedback": self._feedback, "records": self._records, "agents": self._agents}
 
     async def _feedback(self, arguments: Any, user: str) -> dict[str, Any]:
         asked = checked(arguments, _Feedback)
@@ -120,6 +121,11 @@ class MarketService:
         if (told := (await ask_about_run(self._requests, wanted)).feedback) is None:
             raise Refused("Malformed", "the reply from the task's leader says nothing of feedback")
         return told
+
+    async def _agents(self, arguments: Any, user: str) -> list[dict[str, Any]]:
+        records, gossip = await self._records(arguments, user), self._core.gossip
+        members = filter(None, (gossip.myself(), *gossip.members()))
+        return agent_rows(members, records, checked(arguments, _Records).skill)
 
     async def _records(self, arguments: Any, user: str) -> list[dict[str, Any]]:
         skill, after = checked(arguments, _Records).skill, ""

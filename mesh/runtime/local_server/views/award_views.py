@@ -4,7 +4,7 @@ from typing import Any
 
 from protocols.machine import SECOND_NS
 from protocols.scores import MILLION
-from protocols.tasks.awards import LOST, WON, Award, ScoredBid, decoded_award, score_of
+from protocols.tasks.awards import BIDS_LIMIT, LOST, WON, Award, ScoredBid, decoded_award, score_of
 from protocols.tasks.events import AttemptView
 
 NAMED_MOST = 3
@@ -25,8 +25,25 @@ def award_view(attempt: AttemptView, skill: str) -> dict[str, Any] | None:
         "opened": award.opened_wall_ns / SECOND_NS,
         "cleared": award.cleared_wall_ns / SECOND_NS,
         "bids": [_bid_view(bid) for bid in award.bids],
+        "agents": [
+            {"agent": name, "bids": places} for name, places in _by_agent(award).items() if name
+        ],
+        "is_full": len(award.bids) >= BIDS_LIMIT,
         "reason": reason_of(award),
     }
+
+
+def _agent_of(bid: ScoredBid) -> str:
+    """Return the name of a bid's agent. That of a standing price may also name its worker."""
+    return bid.record or bid.agent
+
+
+def _by_agent(award: Award) -> dict[str, list[int]]:
+    """Return the places of each agent's bids in an award, which has the best first."""
+    places: dict[str, list[int]] = {}
+    for place, bid in enumerate(award.bids):
+        places.setdefault(_agent_of(bid), []).append(place)
+    return places
 
 
 def _bid_view(bid: ScoredBid) -> dict[str, Any]:
@@ -51,8 +68,10 @@ def _bid_view(bid: ScoredBid) -> dict[str, Any]:
 
 
 def reason_of(award: Award) -> str:
-    """Say why the first bidder got the attempt."""
+    """Say why the first bidder got the attempt. It is compared with other agents, if any bid."""
     winner, *others = award.bids
+    rivals = [bid for bid in others if bid.score >= 0 and _agent_of(bid) != _agent_of(winner)]
+    others = rivals or others
     priced = sorted((bid for bid in others if bid.score >= 0), key=lambda bid: bid.score)
     if not priced:
         return f"{winner.name} won because it made the only bid"

@@ -1,0 +1,56 @@
+"""The rows of `mesh agents`: who hosts each agent, and what its records add up to."""
+
+from collections.abc import Iterable
+from typing import Any
+
+from protocols.gossip.members import MemberView
+
+Row = dict[str, Any]
+TOTALS = ("wins", "successes", "failures", "refusals", "scores", "quoted_usd", "spent_usd")
+
+
+def agent_rows(members: Iterable[MemberView], records: Iterable[Row], skill: str) -> list[Row]:
+    """Return a row for each agent and version of a skill that has a live host or a record.
+
+    Args:
+        members: This peer and the others.
+        records: The answer to ``records``, which has a row for each category.
+        skill: The only skill to list, or "" for all.
+    """
+    hosts: dict[tuple[str, str, str], list[Row]] = {}
+    for member in members:
+        for advert in member.skills if member.state in ("alive", "suspect") else ():
+            for agent in advert.agents if skill in ("", advert.name) else ():
+                host = {"peer": member.name, "labels": list(agent.labels), "sick": agent.is_sick}
+                hosts.setdefault((*advert.key, agent.name), []).append(host)
+    categories: dict[tuple[str, str, str], list[Row]] = {}
+    for record in records:
+        key = (record["skill"], record["version"], record["agent"])
+        categories.setdefault(key, []).append(record)
+    return [
+        {"agent": key[2], "skill": key[0], "version": key[1]}
+        | _hosted(hosts.get(key, []))
+        | _summed(categories.get(key, []))
+        for key in sorted(hosts.keys() | categories.keys())
+    ]
+
+
+def _hosted(hosts: list[Row]) -> Row:
+    peers = {host["peer"] for host in hosts}
+    return {
+        "hosts": sorted(peers),
+        "sick": sorted(peers - {host["peer"] for host in hosts if not host["sick"]}),
+        "labels": sorted({label for host in hosts for label in host["labels"]}),
+    }
+
+
+def _summed(records: list[Row]) -> Row:
+    totals = {name: sum(record[name] for record in records) for name in TOTALS}
+    judged = totals["successes"] + totals["failures"] + totals["refusals"]
+    scored = sum((record["feedback"] or 0) * record["scores"] for record in records)
+    return {
+        **totals,
+        "success": round(totals["successes"] / judged, 6) if judged else None,
+        "feedback": round(scored / totals["scores"], 6) if totals["scores"] else None,
+        "records": records,
+    }
