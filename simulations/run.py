@@ -57,6 +57,7 @@ from simulations.checkers.tasks.backlog import ChildrenOnDisk
 from simulations.checkers.tasks.children import ChildrenFollow
 from simulations.checkers.tasks.ends import CancelledStaysCancelled, EndsHaveReasons, NoLateStarts
 from simulations.checkers.tasks.fallbacks import RunsFallBack
+from simulations.checkers.tasks.feedback import ScoresCountOnce
 from simulations.checkers.tasks.hosting import HostingLimitsHold
 from simulations.checkers.tasks.keys import OneKeyOneTask
 from simulations.checkers.tasks.limits import LimitsHold
@@ -264,6 +265,7 @@ def checkers_of(plan: Plan) -> tuple[Checker, ...]:
         ClaimsAreHonoured(),
         BestQuotesWin(),
         RunsFallBack(),
+        ScoresCountOnce(plan.scenario.quotes.scored, plan.seed),
         AcknowledgedResultsCount(),
         EndsHaveReasons(_can_fail(plan)),
         TurnsEndByTheRules(),

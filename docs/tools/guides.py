@@ -36,6 +36,7 @@ GUIDES = {
     "mesh join": "docs/operate/many-hosts.md",
     "mesh mcp": "docs/build/mcp.md",
     "mesh migrate": "docs/operate/migrate.md",
+    "mesh board feedback": "docs/build/learn-from-feedback.md",
     "mesh queue version": "docs/build/change-a-workflow.md",
     "mesh move": "docs/build/change-a-workflow.md",
     "mesh probe live": "docs/operate/monitor.md",

@@ -37,7 +37,6 @@ from mesh.core.machines import make_machines
 from mesh.core.offers import marks_seen
 from mesh.core.outward import Outward, outward_of
 from mesh.core.reachability import Reachability
-from mesh.core.record_shares import shares_seen
 from mesh.core.records import StepRecord, decode_records, encode_entries
 from mesh.core.relay import Relay
 from mesh.core.relay_messages import KINDS as RELAY_KINDS
@@ -60,6 +59,7 @@ from mesh.core.routing import (
     VOTING,
     Routed,
     route,
+    shares_seen,
 )
 from mesh.core.settings import CoreSettings
 from mesh.core.version_barrier import VersionBarrier
@@ -652,8 +652,7 @@ class PeerCore:
             self._relay.doubt(event.peer, event.helper, self._now.monotonic_ns)
         elif isinstance(event, EntriesChanged):
             self._enqueue((TASKS, seen) for seen in marks_seen(event, self.board))
-            if (shares := shares_seen(event)) is not None:
-                self._enqueue([(TASKS, shares)])
+            self._enqueue(shares_seen(event))
             if waiting_skills.may_have_changed(event):
                 self._read_waiting_skills()
         elif isinstance(event, RouteChanged):

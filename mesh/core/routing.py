@@ -9,13 +9,16 @@ from typing import Any
 
 import msgspec
 
-from mesh.core import offers, record_shares, waiting_skills
+from mesh.core import offers, waiting_skills
+from mesh.limits import RECORDS_PREFIX
 from protocols.auction import commands as auction_commands
 from protocols.auction.messages import KINDS as AUCTION_KINDS
 from protocols.auction.records import RECORDS as AUCTION_RECORDS
 from protocols.backups import COMMANDS as BACKUP_COMMANDS
 from protocols.backups import KINDS as BACKUP_KINDS
 from protocols.blackboard import commands as board_commands
+from protocols.blackboard.events import EntriesChanged
+from protocols.blackboard.keys import REGISTER
 from protocols.blackboard.messages import KINDS as BOARD_KINDS
 from protocols.blackboard.records import RECORDS as BOARD_RECORDS
 from protocols.blobs import commands as blob_commands
@@ -119,6 +122,8 @@ GOSSIP, AUCTION, TASKS, INVITATIONS = "gossip", "auction", "tasks", "invitations
 BLOBS, PARTITIONS, CLOCK = "blobs", "partitions", "clock"
 BOARD, VOTING, LOG = "board", "voting", "log"
 RELOADS, BACKUPS, EVENTS = "reloads", "backups", "events"
+SHARES_KEPT_MS = 30 * 86_400_000
+"""A leader's share of an agent's record is deleted if it has not changed for this long."""
 
 
 def _load_observed(event: task_events.LoadObserved) -> list[Routed]:
@@ -135,6 +140,22 @@ def _offer_posted(event: task_events.OfferPosted) -> list[Routed]:
 
 def _places_claimed(event: task_events.PlacesClaimed) -> list[Routed]:
     return [(BOARD, offers.claim_written(event))]
+
+
+def _shares_changed(event: task_events.SharesChanged) -> list[Routed]:
+    edits = [
+        board_commands.Edit(key, "put", share, type=REGISTER, ttl_ms=SHARES_KEPT_MS)
+        for key, share in event.shares
+    ]
+    return [(BOARD, board_commands.WriteBoard(offers.REQUEST, tuple(edits)))]
+
+
+def shares_seen(event: EntriesChanged) -> list[Routed]:
+    """Tell the tasks which shares of agents' records have changed on the blackboard."""
+    if event.is_partial:
+        return [(TASKS, task_commands.SharesSeen(None))]
+    keys = tuple([key for key in event.keys if key.startswith(RECORDS_PREFIX)])
+    return [(TASKS, task_commands.SharesSeen(keys))] if keys else []
 
 
 def _lease_asked(event: task_events.LeaseAsked) -> list[Routed]:
@@ -238,7 +259,7 @@ ROUTES: dict[type[msgspec.Struct], Callable[[Any], list[Routed]]] = {
     voting_events.LeaseAnswered: _lease_answered,
     voting_events.DiskFoundOld: _disk_found_old,
     task_events.WaitingDeclared: lambda event: [(BOARD, waiting_skills.declaration_written(event))],
-    task_events.SharesChanged: lambda event: [(BOARD, record_shares.shares_written(event))],
+    task_events.SharesChanged: _shares_changed,
     task_events.OfferPosted: _offer_posted,
     task_events.PlacesClaimed: _places_claimed,
     RowsChanged: _rows_changed,

@@ -1052,6 +1052,7 @@ class FeedbackTold(msgspec.Struct, frozen=True, array_like=True):
         agent: The agent that ran the attempt, if that is known.
         record: The name of the record that counts the score, or "" if none does.
         stands_for: The task that has to be scored instead.
+        is_of_token: A token has started the task's run.
     """
 
     skill: NameField
@@ -1063,6 +1064,7 @@ class FeedbackTold(msgspec.Struct, frozen=True, array_like=True):
     changes: CountField = 0
     previous: CountField | None = None
     stands_for: Annotated[str, msgspec.Meta(max_length=64)] = ""
+    is_of_token: bool = False
 
 
 class PausesTold(Message, frozen=True, array_like=True, tag="tasks.pauses"):

@@ -214,6 +214,8 @@ class Tasks:
             return ()  # This is part of restoring, and no timer may run before `FreezeLocalStore`.
         if type(command) in FOR_THE_WORKER:
             return self._phases.finish_worker_input(now)
+        if type(command) is commands.SharesSeen:
+            return ()  # They are read at the next ranking.
         return self._phases.finish_input(now)
 
     def receive(

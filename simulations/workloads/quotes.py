@@ -24,6 +24,8 @@ class QuoteLoad(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_
 
     submissions: Annotated[int, msgspec.Meta(ge=0)] = 0
     orders: Annotated[int, msgspec.Meta(ge=0)] = 0
+    scored: Annotated[float, msgspec.Meta(ge=0, le=1)] = 0
+    """The share of their results that gets feedback."""
 
     @property
     def is_any(self) -> bool:

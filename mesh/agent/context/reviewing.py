@@ -18,7 +18,8 @@ class Reviewing(Publishing):
         """Scores another agent's work, with the arguments and the result of `Client.feedback`.
 
         The source is this handler's agent and its principal, so a retry does not count again. In a
-        workflow this is a step. During an outage it keeps waiting.
+        workflow this is a step. During an outage it keeps waiting. A run that a token has started
+        can score only the tasks of that token's principal.
 
         Raises:
             Refused: ``OwnWork`` if the task was run by this agent, or as for `Client.feedback`.

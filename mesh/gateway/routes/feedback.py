@@ -8,6 +8,7 @@ from starlette.responses import Response
 from mesh.gateway.auth import Caller
 from mesh.gateway.operations import Fields, Operation, checking_arguments
 from mesh.gateway.problems import json_response
+from mesh.local.errors import Refused
 
 
 class NewScore(Fields):
@@ -34,6 +35,8 @@ async def give_feedback(caller: Caller, body: NewScore) -> Response:
 
     Each person and principal counts once for a task, and a further request corrects the score.
     """
+    if (body.task is None) == (body.entry is None):
+        raise Refused("InvalidInput", "name either a task or an entry")
     with checking_arguments():
         told = await caller.client.feedback(body.task, score=body.score, entry=body.entry)
     return json_response(told)

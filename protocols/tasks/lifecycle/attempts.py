@@ -484,8 +484,8 @@ class Attempts:
         for slots, (count, elapsed) in sums.items():
             self._learn(slots, count, elapsed, now)
         self._outcomes.judge(link, now)
-        for each in judged:
-            learn(self._records, *each, now)
+        if judged:
+            learn(self._records, judged, now)
         if is_for_another or self._exclusion.is_unsure(link, message.batch):
             return
         if absent and not all(map(self._partitions.paged_out_as_ended, absent)):
@@ -563,7 +563,7 @@ class Attempts:
             assert lease.pending is not None, "it has a result"
             attempt, outcome = lease.task.current, lease.pending.outcome
             self._decide(lease.task, attempt, outcome, now)
-            learn(self._records, lease.task, attempt, outcome, now)
+            learn(self._records, [(lease.task, attempt, outcome)], now)
         else:
             self._lease_over(lease.task, now)
 

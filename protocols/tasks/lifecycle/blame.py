@@ -18,6 +18,7 @@ from protocols.tasks.awards import Claim, claim_of
 from protocols.tasks.lifecycle.outcomes import had_usual_time
 from protocols.tasks.messages import ANEW, AWAY, COMPENSATED, Outcome
 from protocols.tasks.placement.agent_records import AgentRecords
+from protocols.tasks.placement.scheduler import Pool
 from protocols.tasks.state.failures import FAILED_STATUSES, is_providers_fault, is_rejection
 from protocols.tasks.state.task import DEAD, DONE, FAILED, LOST, Attempt, Task
 
@@ -29,8 +30,25 @@ def claim_in(attempt: Attempt) -> Claim | None:
     return attempt.claim or claim_of(attempt.award, attempt.lot)
 
 
-def learn(records: AgentRecords, task: Task, attempt: Attempt, outcome: Outcome, now: Now) -> None:
-    """Add an outcome to the records, after it has been decided what becomes of its task."""
+def learn(records: AgentRecords, ends: list[tuple[Task, Attempt, Outcome]], now: Now) -> None:
+    """Add one host's outcomes to the records, once it is decided what becomes of their tasks."""
+    alike: dict[tuple[Pool, Claim, str], list[int]] = {}
+    for task, attempt, outcome in ends:
+        is_plain = task.state == DONE and task.attempts == 1 and not task.account.spent_by
+        if is_plain and outcome.spent is None and attempt.claim is not None:
+            key = (task.pool, attempt.claim, task.envelope.principal)
+            alike.setdefault(key, []).append(outcome.elapsed_us)
+        else:
+            _learn_one(records, task, attempt, outcome, now)
+    for (pool, claim, principal), took_us in alike.items():
+        count, peer = len(took_us), ends[0][1].peer
+        record = records.attempted(pool.skill, pool.version, claim, 0, now, count)
+        records.succeeded(record, peer, claim, principal, sum(took_us) // count, now, count)
+
+
+def _learn_one(
+    records: AgentRecords, task: Task, attempt: Attempt, outcome: Outcome, now: Now
+) -> None:
     if (claim := claim_in(attempt)) is None or outcome.status in UNJUDGED:
         return
     skill, version, principal = task.pool.skill, task.pool.version, task.envelope.principal

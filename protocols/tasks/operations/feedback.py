@@ -3,9 +3,6 @@
 A task keeps one score for each source and agent. A request names how often its source has scored
 the task before, so a late copy cannot undo a correction. The agent's record is changed only after
 the commit, so a request that is repeated at the next leader is not counted again.
-
-Invariants:
-    scored-once: a record counts at most one score of a source for a task, with its latest value.
 """
 
 from msgspec.structs import replace
@@ -70,7 +67,7 @@ class Feedback:
         return FeedbackTold(
             envelope.skill, envelope.principal, 0 if attempt is None else attempt.number,
             "" if attempt is None else attempt.agent, claim.agent, claim.category, changes,
-            previous,
+            previous, is_of_token=bool(envelope.submitted_by),
         )  # fmt: skip
 
     def _first(self, task: Task, wanted: FeedbackWanted, claim: Claim, now: Now) -> Score:
@@ -87,7 +84,8 @@ class Feedback:
 def _scored_attempt(task: Task, number: int) -> Attempt | None:
     """Return the attempt that a score is about, or None for a result that needed none."""
     if number:
-        return task.attempt(number)
+        attempt = task.attempt(number)
+        return None if attempt is None or attempt.status == REFUSED else attempt
     if task.state == DONE:
         return task.attempt(task.decided) if task.decided else None
     if task.settled_wall or not any(each.status != REFUSED for each in task.history):

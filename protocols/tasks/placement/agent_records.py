@@ -22,8 +22,6 @@ from protocols.tasks.events import ScoreCommitted, SharesChanged
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parts import TimedPart
 from protocols.tasks.placement.tallies import (
-    ATTEMPTS,
-    PACED,
     SCORED,
     Clocks,
     Moment,
@@ -45,8 +43,8 @@ HOSTS_LIMIT = 256
 SHARES_LIMIT = 1024
 WRITE_NS, URGENT_NS = SECOND_NS, 20 * MILLISECOND_NS
 """The pause between two batches of shares, and that before one with a failure or a score."""
-BATCH = 16
-READING_MS, READING_TICKS = 1000, 4
+BATCH, BATCH_BYTES = 16, 32 * 1024
+READING_MS, READING_TICKS = 1000, 8
 """For how long, and for how many attempts of rivals, a reading is reused."""
 
 Key = tuple[str, str, str]
@@ -85,6 +83,8 @@ class Record:
 
     Attributes:
         unread: The keys, or prefixes of keys, of the shares that have changed on the blackboard.
+        loads: The count of times that all shares were to be read again, as of its last reading.
+        sums: By category, what the other leaders' shares add up to.
     """
 
     def __init__(self, key: Key, clocks: Clocks) -> None:
@@ -93,8 +93,8 @@ class Record:
         self.others: dict[str, Share] = {}
         self.unread: dict[str, None] = {}
         self.loads = -1
-        self.sums: dict[str, Track | None] = {}
-        self.readings: dict[str, tuple[Moment, Reading]] = {}
+        self.sums: dict[str, Track] = {}
+        self.readings: dict[tuple[Host | None, str], tuple[Moment, Reading]] = {}
         self.hosts: dict[tuple[Host, str], Track] = {}
 
     def moment(self, now: Now) -> Moment:
@@ -108,48 +108,46 @@ class Record:
     def track(self, category: str) -> Track:
         """Return this leader's track of a category, in order to change it."""
         category = self._listed(category)
-        self.readings.pop(category, None)
+        self.readings.pop((None, category), None)
         if (track := self.own.tracks.get(category)) is None:
             track = self.own.tracks[category] = Track()
         return track
 
     def host_track(self, host: Host, category: str) -> Track:
         """Return the track of one of the agent's hosts, in order to change it."""
+        self.readings.pop((host, category), None)
         if (track := self.hosts.get((host, category))) is None:
             track = self.hosts[host, category] = Track()
             if len(self.hosts) > HOSTS_LIMIT:
-                del self.hosts[next(iter(self.hosts))]
+                del self.hosts[oldest := next(iter(self.hosts))]
+                self.readings.pop(oldest, None)
         return track
 
     def whole(self, category: str, at: Moment) -> Track | None:
         """Return what all leaders know of a category."""
-        if category not in self.sums:
+        if (others := self.sums.get(category)) is None and self.others:
             tracks = [it.tracks[category] for it in self.others.values() if category in it.tracks]
-            self.sums[category] = merged(tracks, at) if tracks else None
-        own, others = self.own.tracks.get(category), self.sums[category]
+            if tracks:
+                others = self.sums[category] = merged(tracks, at)
+        own = self.own.tracks.get(category)
         return others if own is None else own if others is None else merged((own, others), at)
 
-    def read(self, category: str, now: Now) -> Reading:
-        """Return what the record says about the agent's next task in a category."""
+    def read(self, category: str, now: Now, host: Host | None = None) -> Reading:
+        """Return what the record says about the next task in a category, or at one host."""
         if not (self.own.tracks or self.others):
             return UNKNOWN
-        category, at = self._listed(category), self.moment(now)
-        if (known := self.readings.get(category)) is not None:
+        key, at = (host, category if host else self._listed(category)), self.moment(now)
+        if (known := self.readings.get(key)) is not None:
             then, reading = known
             is_recent = 0 <= at.wall_ms - then.wall_ms < READING_MS
             if is_recent and sum(at.ticks) - sum(then.ticks) < READING_TICKS:
                 return reading
-        if (track := self.whole(category, at)) is None:
-            del self.sums[category]  # A bidder could name any number of them.
+        track = self.whole(key[1], at) if host is None else self.hosts.get((host, category))
+        if track is None:
             return UNKNOWN
         reading = track.read(at)
-        self.readings[category] = (at, reading)
+        self.readings[key] = (at, reading)
         return reading
-
-    def read_host(self, host: Host, category: str, now: Now) -> Reading:
-        """Return what this leader has seen of one of the agent's hosts."""
-        track = self.hosts.get((host, category))
-        return UNKNOWN if track is None else track.read(self.moment(now))
 
 
 UNKNOWN = Reading()
@@ -239,25 +237,28 @@ class AgentRecords(TimedPart):
 
     # Learning.
 
-    def attempted(self, skill: str, version: str, claim: Claim, usd: int, now: Now) -> Record:
-        """Count an attempt that has ended, and the dollars that it has reported."""
-        record, wall_ms = self.of(skill, version, claim.agent), now.wall_ns // MILLISECOND_NS
-        record.own.clocks.tick(ATTEMPTS, wall_ms)
-        record.own.clocks.tick(PACED, wall_ms)
+    def attempted(
+        self, skill: str, version: str, claim: Claim, usd: int, now: Now, count: int = 1
+    ) -> Record:
+        """Count attempts that have ended, and the dollars that one has reported."""
+        record = self.of(skill, version, claim.agent)
+        record.own.clocks.attempted(count, now.wall_ns // MILLISECOND_NS)
         track = record.track(claim.category)
-        track.totals.wins += 1
+        track.totals.wins += count
         if usd:
             track.spent(claim.usd, usd, record.moment(now))
-        self._write_soon(record, WRITE_NS, now)
+        if record not in self._unwritten:
+            self._write_soon(record, WRITE_NS, now)
         return record
 
     def succeeded(
-        self, record: Record, peer: bytes, claim: Claim, principal: str, took_us: int, now: Now
-    ) -> None:
-        """Count a result."""
+        self, record: Record, peer: bytes, claim: Claim, principal: str, took_us: int, now: Now,
+        count: int = 1,
+    ) -> None:  # fmt: skip
+        """Count results, which took so long on average."""
         at, who, confidence = record.moment(now), _hash(principal), claim.confidence / MILLION
         for track in _tracks(record, peer, claim):
-            track.succeeded(who, confidence, claim.duration_us, took_us, at)
+            track.succeeded(who, confidence, claim.duration_us, took_us, count, at)
 
     def failed(self, record: Record, peer: bytes, claim: Claim, principal: str, now: Now) -> None:
         """Count a failure that `blame.py` holds against the agent."""
@@ -289,8 +290,12 @@ class AgentRecords(TimedPart):
 
     # Sharing.
 
+    @property
+    def _is_sharing(self) -> bool:
+        return self._board is not None and self.version.allows(MARKET_FORMAT)
+
     def _write_soon(self, record: Record, pause_ns: int, now: Now) -> None:
-        if self._board is not None and self.version.allows(MARKET_FORMAT):
+        if self._is_sharing:
             self._unwritten[record] = None
             since = now.monotonic_ns if pause_ns == WRITE_NS else self._written_at
             self.due = min(self.due, max(now.monotonic_ns, since + pause_ns))
@@ -299,10 +304,12 @@ class AgentRecords(TimedPart):
         """Write a batch of the shares that have changed."""
         if now.monotonic_ns < self.due:
             return
-        shares = []
-        while self._unwritten and len(shares) < BATCH:
+        shares: list[tuple[str, bytes]] = []
+        size = 0
+        while self._unwritten and len(shares) < BATCH and size < BATCH_BYTES:
             del self._unwritten[record := next(iter(self._unwritten))]
             shares.append((record.prefix + self._me, encode(record.own)))
+            size += len(shares[-1][1])
         self._outbox.emit(SharesChanged(tuple(shares)))
         self._written_at = now.monotonic_ns
         self.due = now.monotonic_ns + URGENT_NS if self._unwritten else NEVER
@@ -314,7 +321,8 @@ class AgentRecords(TimedPart):
         last = shares[-1][0].rpartition("/")[0] + "/\x7f" if len(shares) == limit else ""
         keys = {(it.skill, it.version, it.agent): None for _, it in shares if it is not None}
         if not last:  # Some may not be on the blackboard yet.
-            keys |= {key: None for key, it in self._records.items() if it.own.tracks}
+            unshared = self._unwritten if self._is_sharing else self._records.values()
+            keys |= {(it.own.skill, it.own.version, it.own.agent): None for it in unshared}
         views = []
         for key in [key for key in keys if skill in ("", key[0])]:
             record = self.of(*key)

@@ -143,7 +143,7 @@ class _Scorer(NamedTuple):
         """Score an agent's hosts. The most reliable one has exactly the agent's record."""
         category, scored = offers[0].price.category, []
         hosts = [
-            record.read_host((offer.peer, offer.seller), category, now) if offers[1:] else UNKNOWN
+            record.read(category, now, (offer.peer, offer.seller)) if offers[1:] else UNKNOWN
             for offer in offers
         ]
         best = max([host.correction for host in hosts])

@@ -56,6 +56,12 @@ class Clocks(msgspec.Struct, array_like=True):
     ticks: tuple[CountField, CountField, CountField] = (0, 0, 0)
     used_ms: tuple[CountField, CountField, CountField] = (0, 0, 0)
 
+    def attempted(self, count: int, wall_ms: int) -> None:
+        """Count attempts that have ended."""
+        attempts, paced, scored = self.ticks
+        self.ticks = (attempts + count, paced, scored)
+        self.tick(PACED, wall_ms)
+
     def tick(self, clock: int, wall_ms: int) -> None:
         """Advance a clock if its rate allows that."""
         pause, used = TICK_MS[clock], self.used_ms[clock]
@@ -97,12 +103,16 @@ class Tally(msgspec.Struct, array_like=True, gc=False):
     wall_ms: CountField = 0
     tick: CountField = 0
 
-    def add(self, fade: Fade, at: Moment, observed: float, claimed: float = 0.0) -> None:
-        """Add a sample."""
-        kept = at.kept(fade, self.wall_ms, self.tick) * fade.own
-        self.weight = self.weight * kept + 1
-        self.observed = self.observed * kept + observed
-        self.claimed = self.claimed * kept + claimed
+    def add(
+        self, fade: Fade, at: Moment, observed: float, claimed: float = 0.0, count: int = 1
+    ) -> None:
+        """Add one sample, or several equal ones."""
+        own = fade.own**count
+        kept = at.kept(fade, self.wall_ms, self.tick) * own
+        weight = 1 if count == 1 else (1 - own) / (1 - fade.own)
+        self.weight = self.weight * kept + weight
+        self.observed = self.observed * kept + observed * weight
+        self.claimed = self.claimed * kept + claimed * weight
         self.wall_ms, self.tick = at.wall_ms, at.ticks[fade.clock]
 
     def absorb(self, other: "Tally", fade: Fade, at: Moment) -> None:
@@ -178,18 +188,25 @@ class Track(msgspec.Struct, array_like=True):
     succeeded_ms: CountField = 0
 
     def succeeded(
-        self, principal: int, confidence: float, claimed_us: int, real_us: int, at: Moment
+        self,
+        principal: int,
+        confidence: float,
+        claimed_us: int,
+        real_us: int,
+        count: int,
+        at: Moment,
     ) -> None:
-        """Count a result, and how long it took."""
-        self.totals.successes += 1
+        """Count results, which took `real_us` on average."""
+        self.totals.successes += count
         self.succeeded_ms, self.refusals.weight = at.wall_ms, 0.0
-        _of(self.outcomes, principal, OUTCOMES, at).add(OUTCOMES, at, 1, confidence)
+        _of(self.outcomes, principal, OUTCOMES, at).add(OUTCOMES, at, 1, confidence, count)
         if claimed_us:
-            self.paces.add(DURATIONS, at, min(max(real_us / claimed_us, RATIO_LEAST), RATIO_MOST))
+            pace = min(max(real_us / claimed_us, RATIO_LEAST), RATIO_MOST)
+            self.paces.add(DURATIONS, at, pace, count=count)
         usual, took_us = self.durations, float(real_us)
         if usual.weight >= DURATIONS_BELIEVED:
             took_us = min(took_us, RATIO_MOST * max(usual.observed / usual.weight, 1000))
-        usual.add(DURATIONS, at, took_us)
+        usual.add(DURATIONS, at, took_us, count=count)
 
     def failed(self, principal: int, confidence: float, at: Moment) -> None:
         """Count a failure that was the agent's fault."""

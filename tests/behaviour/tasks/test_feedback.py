@@ -161,6 +161,18 @@ def test_a_token_scores_only_the_tasks_that_it_sees():
         assert record(mesh.client, "only")["scores"] == 1
 
 
+def test_a_token_cannot_have_an_agent_score_a_task_that_it_does_not_see():
+    with LocalMesh(peers=1, agents=[expert("only"), expert("critic", 9)], seed=1) as mesh:
+        alice, bob = (
+            mesh.connect(token=mesh.client.tokens.create(name, skills=["*"]).token)
+            for name in ("alice", "bob")
+        )
+        task, _ = answered(alice)
+        with pytest.raises(TaskFailed, match="no peer knows a task"):
+            bob.call("review-critic", task=task)
+        assert alice.call("review-critic", task=task)["agent"] == "only"
+
+
 def test_min_confidence_applies_to_the_value_that_feedback_has_corrected():
     for is_standing in (False, True):
         with LocalMesh(peers=1, agents=expert("only", is_standing=is_standing), seed=1) as mesh:

@@ -42,6 +42,7 @@ ASKING: dict[str, list[str]] = {
     "board watch": [], "board increment": ["key"], "board add": ["key", "value"],
     "board remove": ["key", "value"], "board set": ["key", "field", "value"],
     "board unset": ["key", "field"], "board append": ["key", "value"],
+    "board feedback": ["key", "0"],
     "board deposit": ["key"], "board sense": ["key"], "board sql": ["select 1"],
     "board search": ["[1.0]"], "board events": [], "board strong get": ["key"],
     "board strong set": ["key", "value"], "board strong delete": ["key"],

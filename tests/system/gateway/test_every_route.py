@@ -38,6 +38,8 @@ def request(http, operation, names):
     body = {"value": "yes"} if path.endswith(("/answer", "/go")) else None
     if path.startswith("/v1/queue/") and operation.method == "POST":
         body = {"task": names["task"]} | ({"priority": 1} if path.endswith("priority") else {})
+    if path == "/v1/feedback":
+        body = {"task": names["task"], "score": 1}
     body = BODIES.get(operation.handler.__name__, body)
     return http.request(operation.method, path, json=body, headers=ASYNC)
 
@@ -85,7 +87,7 @@ def test_what_is_another_callers_looks_as_if_it_did_not_exist(http, connect, min
     names, other = belongings(http), connect(mint(skills=["add"]))
     for operation in OPERATIONS:
         response = request(other, operation, names)
-        if re.search(r"\{(task|question|blob)\}", operation.path):
+        if re.search(r"\{(task|question|blob)\}|/feedback", operation.path):
             absent = request(other, operation, OF_NOBODY)
             assert refusal(response) == (404, refusal(absent)[1]), operation.path
         elif "{" in operation.path or operation.path.startswith(RESTRICTED):

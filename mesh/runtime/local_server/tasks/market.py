@@ -11,6 +11,7 @@ from mesh.limits import UNITS
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.pending import PendingRequests
+from mesh.runtime.local_server.refusals import unknown_task
 from mesh.runtime.local_server.tasks.runs import ask_about_run
 from mesh.runtime.local_server.views.agent_rows import agent_rows
 from mesh.runtime.local_server.waits import TrioWaits, Waits
@@ -96,6 +97,8 @@ class MarketService:
             if told.stands_for:
                 wanted = replace(wanted, task=told.stands_for)
                 continue
+            if reviewer is not None and reviewer.is_of_token and told.principal != principal:
+                raise unknown_task(asked.task)  # Its caller has no right to see that task.
             if reviewer is not None and _is_same_agent(reviewer, told):
                 text = f"the {by} cannot score its own work: let a caller or another agent do that"
                 raise Refused("OwnWork", text)

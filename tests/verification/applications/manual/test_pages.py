@@ -330,6 +330,14 @@ def test_the_best_bid_wins(mesh, app):
     assert mesh.client.call("diagnose", topic="net", text="down") == "restart it"
 
 
+@example("build/learn-from-feedback.md")
+def test_a_bad_score_is_stored_for_the_agent_that_answered(mesh, app):
+    handle = mesh.client.submit("translate", text="river bank", to="fr")
+    agent = {"Banque": "small", "Rive": "large"}[handle.result()]
+    told = mesh.client.feedback(handle.id, score=0)
+    assert (told["agent"], told["category"]) == (agent, "fr")
+
+
 @example("build/combine-answers.md")
 def test_answers_are_combined(mesh, app):
     combined = mesh.client.call("review", change="parser")
