@@ -9,7 +9,7 @@ from protocols.blackboard.commands import Edit, WriteBoard
 from protocols.blackboard.key_versions import KeyVersions
 from protocols.blackboard.log.version_vectors import encode_vector
 from protocols.blackboard.messages import Delta, Push
-from protocols.tasks.causes import Link, SeenCause
+from protocols.tasks.causes import Cause, Link
 from protocols.tasks.reactions.late_reads import LateReads
 from protocols.wire import encode
 from tests.support.local_mesh.token_mesh import TokenMesh
@@ -209,7 +209,7 @@ def test_a_lost_write_that_led_to_a_task_does_not_keep_it_stale_for_ever():
             raise NoRetry("some writes are missing")
 
     lost = encode_vector({(bytes(32), 1): 1})
-    cause = encode(SeenCause(bytes(16), 1, "run", "", (Link("entry", "a/b", "r"),), seen=lost))
+    cause = encode(Cause(bytes(16), 1, "run", "", (Link("entry", "a/b", "r"),), seen=lost))
     with TokenMesh(peers=1, agents=agent) as mesh:
         mesh.world.peers[0].submit(WriteBoard(0, (Edit("jobs/a", "put", encode(1)),), cause=cause))
         for seconds in 0, 600:

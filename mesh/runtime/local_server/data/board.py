@@ -36,7 +36,14 @@ from protocols.errors import Malformed, Refused
 from protocols.identity import PEER_ID_BYTES
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.signals import BoardCopy
-from protocols.tasks.causes import decode_cause, seen_in, signature_of, stamped, with_seen
+from protocols.tasks.causes import (
+    decode_cause,
+    is_dispensable,
+    seen_in,
+    signature_of,
+    stamped,
+    with_seen,
+)
 from protocols.wire import encode
 
 ENTRIES_LIMIT = 10_000
@@ -293,12 +300,11 @@ class BoardService:
         try:
             self._driver.submit(command)
         except Refused as refused:
-            cause = decode_cause(command.cause)
             if refused.kind == "TooLarge" and seen_in(command.cause):
                 self._submit(msgspec.structs.replace(command, cause=with_seen(command.cause, b"")))
             elif refused.kind == "TooLarge" and command.step:
                 self._submit(msgspec.structs.replace(command, step=b""))
-            elif refused.kind == "TooLarge" and cause is not None and not cause.budgets:
+            elif refused.kind == "TooLarge" and is_dispensable(command.cause):
                 self._submit(msgspec.structs.replace(command, cause=b""))
             elif refused.kind == "TooLarge" and command.turn is not None:
                 self._submit(msgspec.structs.replace(command, turn=None))

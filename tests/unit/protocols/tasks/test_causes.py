@@ -1,11 +1,27 @@
 """A cause stays small, whatever its chain or a hostile writer does."""
 
 import pytest
+from msgspec.structs import replace
 
 from mesh.limits import CAUSE_BYTES, HOPS_LIMIT
 from protocols.blackboard.log.ops import CausedOp, Op, cause_of, decode_op
-from protocols.tasks.bounds import ChainTerms
-from protocols.tasks.causes import BUDGETS_LIMIT, ENTRY, Cause, Link, caused, decode_cause
+from protocols.errors import Refused
+from protocols.tasks.bounds import Budget, ChainTerms
+from protocols.tasks.causes import (
+    BUDGETS_LIMIT,
+    ENTRY,
+    POSTS_LIMIT,
+    Cause,
+    Link,
+    caused,
+    chains_in,
+    decode_cause,
+    of_child,
+    of_token,
+    opened,
+    owner_in,
+    with_seen,
+)
 from protocols.tasks.options import Envelope
 from protocols.wire import encode
 
@@ -50,3 +66,35 @@ def test_only_an_op_with_a_cause_has_other_bytes():
     assert encode(Op(*fields)) == encode(fields)
     assert cause_of(decode_op(encode(CausedOp(*fields, b"why")))) == b"why"
     assert decode_op(encode((*fields, 7))) == Op(*fields)
+
+
+def test_a_cause_without_an_origin_has_the_fields_of_mesh_version_9():
+    assert hop(b"").cause[0] == 0x90 + 7
+
+
+def test_a_hop_takes_on_the_origin_unless_it_declares_a_principal():
+    tokens, outer, inner = Budget((9, 9, 9, 9), False, "ann"), b"o" * 16, b"i" * 16
+    first = hop(opened(of_token("ann", tokens), outer, budget=(5, 5, 5, 5), priority=3))
+    posted = opened(with_seen(of_child(first.cause, b"entry"), b"seen"), inner, owner="bob")
+    second = hop(posted)
+    assert (chains_in(second.cause), owner_in(second.cause)) == ((outer, inner), "ann")
+    assert (second.priority, decode_cause(second.cause).hops) == (3, 2)
+    payers = [each.principal for each in second.bounds.budgets]
+    assert payers[:2] == ["ann", f"mesh.chain/{outer.hex()}"]
+
+    link = Link(ENTRY, "a/1", "r")
+    house = caused(replace(ENVELOPE, principal="house"), "t", link, b"1", posted, TERMS)
+    assert (chains_in(house.cause), owner_in(house.cause), house.priority) == ((), "", 0)
+    assert [each.principal for each in house.bounds.budgets] == payers[2:]
+
+
+def test_the_deepest_nesting_fits_and_one_more_post_is_refused():
+    most = (2**50,) * 4
+    cause = of_token("o" * 128, Budget(most, True, "o" * 128))
+    for number in range(POSTS_LIMIT):
+        cause = opened(cause, bytes([number + 1]) * 16, budget=most, max_tasks=2**40)
+        cause = hop(cause, "\N{HONEYBEE}" * 256, str(number) * 128, bytes([number])).cause
+        assert len(cause) <= CAUSE_BYTES
+    assert len(chains_in(cause)) == POSTS_LIMIT
+    with pytest.raises(Refused, match="inside 8 posted chains"):
+        opened(cause, b"x" * 16)
