@@ -1,15 +1,31 @@
 """What the tasks machine may read of its peer's blackboard, in order to run reactions."""
 
+from contextlib import suppress
 from typing import Annotated, NamedTuple, Protocol
 
 import msgspec
+
+from protocols.wire import CountField, PeerIdField, encode
 
 LARGE_OPS = 256
 """A key with more live ops than this is not read again for every change."""
 
 
+_prefixes = msgspec.msgpack.Decoder(tuple[tuple[PeerIdField, CountField, CountField], ...])
+
+
+def joined(*vectors: bytes) -> bytes:
+    """Return the least vector that covers some from `BoardView.own_writes`. Others name nothing."""
+    prefixes: dict[tuple[bytes, int], int] = {}
+    for vector in filter(None, dict.fromkeys(vectors)):
+        with suppress(msgspec.MsgspecError):
+            for writer, generation, prefix in _prefixes.decode(vector):
+                prefixes[writer, generation] = max(prefix, prefixes.get((writer, generation), 0))
+    return encode([(*chain, prefixes[chain]) for chain in sorted(prefixes)]) if prefixes else b""
+
+
 class Extent(msgspec.Struct, frozen=True, array_like=True):
-    """How much of a key's history a copy had. Only the blackboard interprets the vectors.
+    """How much of a key's history a copy had. Only the blackboard interprets these.
 
     Attributes:
         ops: A version vector with the key's live ops, and what their writers wrote before.
@@ -42,6 +58,8 @@ class KeyVersion(msgspec.Struct, kw_only=True):
         cause: What its newest visible op carries as its cause.
         has_turn: Whether that op has a turn, as the writes of a reaction do, unlike a fork's.
         new_causes: Those of its latest ops from beyond the recorded extent, newest first.
+        merges: Whether its changes add up, unlike those of a register.
+        added_causes: If so, the different causes of all the ops from beyond the recorded extent.
         turns: The numbers of the turns from which a register's value descends, if all are known.
         needs: A version vector that a peer must have reached to show this state.
     """
@@ -61,6 +79,8 @@ class KeyVersion(msgspec.Struct, kw_only=True):
     cause: bytes = b""
     has_turn: bool = False
     new_causes: tuple[bytes, ...] = ()
+    merges: bool = False
+    added_causes: tuple[bytes, ...] = ()
     turns: tuple[int, ...] | None = None
     needs: bytes = b""
 
@@ -109,6 +129,9 @@ class BoardView(Protocol):
 
     def vector(self) -> bytes:
         """Return a version vector of what this copy has from its most recent writers."""
+
+    def own_writes(self) -> bytes:
+        """Return a version vector that covers what this peer has written lately."""
 
     def keys_under(self, prefix: str, after: str, limit: int) -> list[str]:
         """Return the next keys that have live ops, in order."""

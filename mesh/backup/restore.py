@@ -49,6 +49,7 @@ from protocols.partitions.storage.layout import read_replicas
 from protocols.partitions.storage.store import Change, ChangeRows, Write
 from protocols.tasks.placement.pause import PAUSED
 from protocols.tasks.reactions.share import restored_row
+from protocols.tasks.rows.chain_rows import restored_tally
 from protocols.tasks.rows.tables import Row, register_row
 from protocols.tasks.tokens.rows import DESCRIPTIONS, EXPIRIES, STATUSES
 from protocols.versions import ActiveVersion
@@ -135,7 +136,7 @@ class Restore:
         rows = ((row.key, row.value) for row in self._backup.rows(partition))
         for key, value in self._survey.watch(rows):
             if key != _PAUSE_ROW[0] and not key.startswith((STATUSES, DESCRIPTIONS, EXPIRIES)):
-                yield key, restored_row(key, value, self._board_vector)
+                yield key, restored_row(key, restored_tally(key, value), self._board_vector)
         if self._is_paused:
             yield _PAUSE_ROW
 

@@ -75,6 +75,10 @@ class KeyVersions:
         """Return a version vector of what this copy has from its most recent writers."""
         return self._catch_up.seen()
 
+    def own_writes(self) -> bytes:
+        """Return a version vector that covers what this peer has written lately."""
+        return self._catch_up.own_writes()
+
     def keys_under(self, prefix: str, after: str, limit: int) -> list[str]:
         """Return the next keys that have live ops, in order."""
         return self._store.replica.keys_under(prefix, after, limit)
@@ -165,6 +169,8 @@ class KeyVersions:
         if (entry := replica.read(key, read_ms)) is not None:
             version.digest = _digest_of(entry, [op for op in shown if is_there(op, read_ms)])
             version.value, version.half_life_ms = entry.value, entry.half_life_ms
+            if entry.type not in WHOLE_VALUES:
+                version.merges, version.added_causes = True, _added_causes(shown, recorded)
             if entry.type == REGISTER and (winner := deciding(shown, read_ms)) is not None:
                 shown, version.turns = [winner], _turns_of(winner)
             elif entry.type == COUNTER:
@@ -210,6 +216,14 @@ class KeyVersions:
             return Reach(*chain, last)
         beyond = [(low, min(high, last)) for low, high in known.beyond if low <= last]
         return Reach(*chain, known.prefix, tuple(beyond[-INTERVALS_LIMIT:]))
+
+
+def _added_causes(ops: list[Op], recorded: Extent) -> tuple[bytes, ...]:
+    """Return the different causes of the ops beyond an extent, newest first."""
+    before = decode_vector(recorded.clock) if recorded.clock else {}
+    added = [op for op in ops if op.sequence > before.get(op.chain, 0)]
+    added.sort(key=lambda op: (op.stamp, op.dot), reverse=True)
+    return tuple(dict.fromkeys(map(cause_of, added)))
 
 
 def _turns_of(op: Op) -> tuple[int, ...] | None:

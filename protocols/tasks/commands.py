@@ -105,6 +105,22 @@ class AskLeader(msgspec.Struct, frozen=True):
     wait_ms: int = 0
 
 
+class AwaitChain(msgspec.Struct, frozen=True):
+    """Wait for a posted chain to come to rest, at most for `wait_ms`. `ChainReported` answers.
+
+    Attributes:
+        owner: If given, a chain of another owner counts as unknown.
+        cancel_by: If given, the chain is cancelled in this name first, unless it is at rest. Only
+            without an `owner` can that be a chain which was not posted.
+    """
+
+    request: int
+    chain: bytes
+    wait_ms: int = 0
+    owner: str | None = None
+    cancel_by: str | None = None
+
+
 class ReadEnds(msgspec.Struct, frozen=True):
     """Ask a partition's leader for ended runs. `EndsRead` answers, unless a message is lost."""
 

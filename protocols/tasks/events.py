@@ -6,6 +6,7 @@ from mesh.limits import Tags
 from mesh.topic_format import TopicEvent
 from protocols.quotes import QuoteRequest
 from protocols.tasks.bounds import NOTHING, Amounts, BidLimits, Written
+from protocols.tasks.chain_messages import ChainView
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import (
     NIL,
@@ -527,6 +528,13 @@ class LeaderAnswered(msgspec.Struct, frozen=True, tag="tasks.leader-answered"):
 
     request: int
     answer: LeaderAnswer
+
+
+class ChainReported(msgspec.Struct, frozen=True, tag="tasks.chain-reported"):
+    """The answer to `AwaitChain`."""
+
+    request: int
+    report: ChainView
 
 
 class EndsRead(msgspec.Struct, frozen=True, tag="tasks.ends-read"):

@@ -23,6 +23,7 @@ from mesh.sensitive_spans import SPANS_BYTES
 from mesh.topic_format import TopicEvent
 from protocols.signals import LabelsField, PriorityField, VectorField
 from protocols.tasks.bounds import Amount, Amounts, CauseField, Duration, Written
+from protocols.tasks.chain_messages import KINDS as CHAIN_KINDS
 from protocols.tasks.pause_table import PauseTable
 from protocols.tasks.rosters import ListWorkers, WorkersListed
 from protocols.trace_context import TRACESTATE_LIMIT
@@ -308,6 +309,8 @@ class Outcome(msgspec.Struct, frozen=True, array_like=True):
     written: Written = ()
     seen: VectorField = b""
     """How far the worker's copy of the blackboard was after an exclusive attempt or a reaction."""
+    writes: VectorField = b""
+    """In a posted chain, how far the worker's peer had got with its own writes."""
 
     @property
     def size(self) -> int:
@@ -496,7 +499,11 @@ TURN_KINDS = (MEMORY, RELEASE, ACQUIRE, STEER)
 """The steps that only the turns of actors have: docs/internals/actors.md."""
 CLOSE = "close"
 """The step that closes a workflow's mailbox, and takes the messages that are left."""
-STEP_KINDS = (CALL, NOTE, BEGIN, SLEEP, ASK, RECEIVE, CLOSE, *TURN_KINDS)
+REST = "rest"
+"""A step that waits for a posted chain, whose id in hexadecimal is its label."""
+WAITING_KINDS = (ASK, SLEEP, RECEIVE, REST)
+"""The steps that a timer or something outside their run ends."""
+STEP_KINDS = (CALL, NOTE, BEGIN, *WAITING_KINDS, CLOSE, *TURN_KINDS)
 SPEND, LIMIT = "spend", "limit"
 """Requested like steps, one at a time, but not part of the history: docs/internals/bounds.md."""
 WITHDRAW, AWAIT = "withdraw", "await"
@@ -526,6 +533,7 @@ class Step(msgspec.Struct, frozen=True, array_like=True):
     - `SLEEP`: the duration in milliseconds.
     - `ASK`: a `Question`.
     - `RECEIVE`: the timeout in milliseconds, 0 for none.
+    - `REST`: the same. It ends as done in any case, and with ``true`` if the chain is at rest.
     - `WITHDRAW`: a `Withdrawal`.
     - `WARN`: the text.
     - `MEMORY`: `Operations`.
@@ -606,6 +614,8 @@ class StepsWanted(Message, frozen=True, array_like=True, tag="tasks.steps"):
     steps: Annotated[tuple[Step, ...], msgspec.Meta(max_length=BATCH_LIMIT)]
     worker_version: CountField | None = None
     """The newest mesh version that the worker supports, if that is an older one."""
+    writes: VectorField = b""
+    """See `Outcome.writes`. The next attempt does not repeat a write whose step is recorded."""
 
 
 class HistoryWanted(Message, frozen=True, array_like=True, tag="tasks.history"):
@@ -1498,5 +1508,5 @@ KINDS = (
     MoveJobs, JobMoved,
     Adopt, Redirect, SubmitBatch, SubmitAnswer, ImportChunk, ImportProgress, PermitsWanted,
     ClaimKeys, ClaimsAnswer, VerifyClaims, ClaimsUnused, SwapWanted, SwapAnswer, DetailsWanted,
-    ForkWanted, EraseWanted, TasksErased, ChannelBatch, ChannelAck,
+    ForkWanted, EraseWanted, TasksErased, ChannelBatch, ChannelAck, *CHAIN_KINDS,
 )  # fmt: skip

@@ -132,7 +132,7 @@ class Phases:
             self.step_requests.keys_changed((UNREPLICATED,), now)
             self._advance(now)
             written += self.partitions.write()
-            self.partitions.commit()
+            self.partitions.commit(now)
             self.promotion.written()
             frozen = self.promotion.move(now)
 
@@ -144,7 +144,7 @@ class Phases:
         # 6. Write the changed tasks as rows, page out idle ones, and commit.
         if is_paging or written or self.partitions.has_changes or self.backlog.turned_away:
             self.pager.page_out(written + self.partitions.write(), now)
-            self.partitions.commit()
+            self.partitions.commit(now)
         self.settlements.written()
 
         # 7. Keep track of the attempts and tasks that have left.

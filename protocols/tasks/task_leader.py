@@ -15,6 +15,9 @@ from protocols.tasks.actors.channels import Channels
 from protocols.tasks.actors.cleaning import Cleaning
 from protocols.tasks.actors.mailboxes import Mailboxes
 from protocols.tasks.actors.turn_steps import TurnSteps
+from protocols.tasks.chains.answers import ChainAnswers
+from protocols.tasks.chains.cancels import ChainCancels
+from protocols.tasks.chains.open_work import OpenWork
 from protocols.tasks.handlers.forwarded_submissions import ForwardedSubmissions
 from protocols.tasks.handlers.lookup_handlers import LookupHandlers
 from protocols.tasks.handlers.partition_handlers import PartitionHandlers
@@ -334,10 +337,18 @@ class TaskLeader:
             leaders, self.cleaning, self.topics, self.deliveries, self.retention
         )
         token_registration = TokenRegistration(keyring, trust, leaders, self.token_expiry)
+        self.open_work = OpenWork(
+            store, partitions, gate.lingering, reasons, self.reactions, self.topics, self.deliveries
+        )
+        chain_cancels = ChainCancels(store, partitions, self.stopping, self.deliveries)
+        self.chains = ChainAnswers(
+            leaders, partitions, self.cleaning, self.reactions, self.open_work, chain_cancels,
+            board, outbox, version,
+        )  # fmt: skip
         self.partition_handlers = PartitionHandlers(
             me, catalogue, store, partitions, gate, self.cleaning, topic_requests,
             ReactionRequests(catalogue, self.partitions, self.cleaning, self.reactions),
-            token_registration, self.pause_replication, outbox,
+            token_registration, self.pause_replication, self.chains, outbox,
         )  # fmt: skip
 
         # The upcalls: these parts call one that is built on top of them.
@@ -360,7 +371,7 @@ class TaskLeader:
             self.redrives, forks, self.indexer, self.mailboxes, self.cleaning, self.versions,
             self.topics, *feeders, self.retention, self.token_expiry, exclusion,
             self.stopping, promotion, self.interrupted, self.consequences, self.gatekeeper,
-            gate.space, self.pause_replication,
+            gate.space, self.pause_replication, chain_cancels,
             self.settlements, self.watchers, replies, self.questions, partitions, self.backlog,
             self.dispatcher, self.claims, self.channels, permits, store.adoptions, outbox,
         )  # fmt: skip

@@ -43,6 +43,9 @@ from protocols.signals import (
 )
 from protocols.tasks import commands, messages
 from protocols.tasks.bounds import ActorTerms, ReactionTerms
+from protocols.tasks.chain_messages import ChainStirred, ChainsTold, ChainsWanted
+from protocols.tasks.chains.expiry import ChainExpiry
+from protocols.tasks.chains.waits import ChainWaits
 from protocols.tasks.events import BreakerView, RosterReceived, TaskView
 from protocols.tasks.failover import Failover
 from protocols.tasks.handlers.ended_runs import EndedRuns
@@ -136,7 +139,7 @@ class Tasks:
         self._catalogue = catalogue = Catalogue(me, parameters, compile_schema, outbox, trust)
         self._leaders = leaders = Leaders(me, boot, catalogue)
         self._watches = watches = ResultWatches(parameters, catalogue, leaders, outbox)
-        self._step_client = StepClient(boot, parameters, outbox, watches, version)
+        self._step_client = StepClient(boot, parameters, outbox, watches, version, board)
         self._worker = Worker(me, boot, parameters, outbox, self._step_client, copy, board)
         self._quoting = Quoting(boot, self._worker, outbox)
         self._cache = Cache(me, boot, catalogue, outbox)
@@ -169,10 +172,17 @@ class Tasks:
         self._surveys = Surveys(me, parameters, catalogue, leaders, self._lookups, outbox, version)
         self._streams = Streams(me, catalogue, self._worker, store, leader.partitions, outbox)
         self._board_claims = BoardClaims(me, parameters, catalogue, self._worker, outbox, rng)
+        self._chain_waits = ChainWaits(leaders, store, leader.open_steps, outbox)
+        leader.open_steps.await_chain = self._chain_waits.await_step
+        chain_expiry = ChainExpiry(
+            parameters, leader.partitions, leader.open_work, leader.chains, self._chain_waits,
+            leader.outbox,
+        )  # fmt: skip
         self._parts.register(
             catalogue, self._worker, self._failover, *leader.parts, self._board_claims,
             self._step_client, self._cache, self._streams, leaders, watches, self._lookups,
             self._requests, self._surveys, self._submissions, self._imports, self._quoting,
+            chain_expiry, self._chain_waits,
         )  # fmt: skip
         self._phases = Phases(
             interrupted=leader.interrupted, pager=leader.pager, timers=leader.timers,
@@ -731,6 +741,7 @@ class Tasks:
         commands.AskLeader: lambda self, command, now: self._requests.ask(
             command, now.monotonic_ns
         ),
+        commands.AwaitChain: lambda self, command, now: self._chain_waits.want(command, now),
         commands.ReadEnds: lambda self, command, now: self._ended_runs.read(command, now),
         **dict.fromkeys(
             (commands.LookUpTask, commands.CancelTasks, commands.AskAboutRun, commands.SendToTask),
@@ -779,6 +790,7 @@ class Tasks:
         messages.LeaderRequest: lambda of, link, message, now: of.partition_handlers.answer(
             link, message, now
         ),
+        ChainsWanted: lambda of, link, message, now: of.chains.wanted(link, message, now),
         messages.PausesTold: lambda of, link, message, now: of.pause_replication.told(
             link, message, now
         ),
@@ -851,6 +863,8 @@ class Tasks:
         messages.LeaderAnswer: lambda self, link, message, now: self._requests.answered(
             link, message, now.monotonic_ns
         ),
+        ChainsTold: lambda self, link, told, now: self._chain_waits.told(link, told, now),
+        ChainStirred: lambda self, link, message, now: self._chain_waits.stirred(message, now),
         messages.TasksErased: _on_erased,
         messages.EndsWanted: lambda self, link, message, _: self._ended_runs.wanted(link, message),
         messages.EndsTold: lambda self, link, told, now: self._ended_runs.told(link, told, now),

@@ -102,6 +102,12 @@ class CatchUp:
             prefixes = {chain: prefixes[chain] for chain in kept}
         return encode([*vector_of(prefixes), *missed]) if prefixes or inherited else b""
 
+    def own_writes(self) -> bytes:
+        """Return a vector of this peer's last two generations, as one may have just ended."""
+        states = self._store.chains.states
+        own = sorted(chain for chain in states if chain[0] == self._me)[-2:]
+        return encode([(*it, states[it].known.prefix) for it in own if states[it].known.prefix])
+
     @staticmethod
     def of_dots(dots: Iterable[DotKey]) -> bytes:
         """Return a vector that names only the newest of these ops in each chain."""

@@ -15,6 +15,8 @@ from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.actors import administration
 from protocols.tasks.actors.cleaning import Cleaning
+from protocols.tasks.chain_messages import ForgetChain, ListChainTasks, PostChain
+from protocols.tasks.chains.answers import ChainAnswers
 from protocols.tasks.handlers import backlog_counts, blob_readers
 from protocols.tasks.handlers.leader_check import ConfirmedLeader, ConfirmLeader
 from protocols.tasks.messages import (
@@ -78,6 +80,9 @@ Request = (
     | RemoveReaction
     | RetryFailed
     | AwaitReactions
+    | PostChain
+    | ListChainTasks
+    | ForgetChain
 )
 _decoder: msgspec.msgpack.Decoder[Request] = msgspec.msgpack.Decoder(Request)
 
@@ -97,6 +102,7 @@ class PartitionHandlers:
         reaction_requests: ReactionRequests,
         token_registration: TokenRegistration,
         pauses: PauseReplication,
+        chains: ChainAnswers,
         outbox: CommitOutbox,
     ) -> None:
         self._me = me
@@ -105,6 +111,7 @@ class PartitionHandlers:
         self._partitions = partitions
         self._gate = gate
         self._pauses = pauses
+        self._chains = chains
         self._cleaning = cleaning
         self._topic_requests = topic_requests
         self._reaction_requests = reaction_requests
@@ -185,6 +192,12 @@ class PartitionHandlers:
                 return self._topic_requests.unsubscribe(partition, request, now)
             case topics.AwaitSubscription():
                 return self._topic_requests.await_subscription(partition, request, now)
+            case PostChain():
+                return self._chains.post(partition, request, now)
+            case ListChainTasks():
+                return self._chains.list_tasks(partition, request)
+            case ForgetChain():
+                return self._chains.erase(partition, request, now)
             case ListReactions():
                 return self._reaction_requests.list_reactions(partition)
             case AwaitReactions():

@@ -433,6 +433,8 @@ class Attempts:
                     self._outbox.blame(link, "a result of an attempt that it was never given")
                     is_blamed = True
                 continue
+            if outcome.writes:
+                self._partitions.note_writes(task, outcome.writes)
             has_stopped = outcome.status != LOST and outcome.error_kind != NOT_STOPPED
             if attempt.token and has_stopped:
                 attempt.is_over = True

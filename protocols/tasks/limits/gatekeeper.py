@@ -245,6 +245,8 @@ class Gatekeeper(Part):
             if until := self._firing.fire(task, now):
                 self._put_off(task, until)
             return False
+        if bounds.event is not None and self._deliveries.stop_if_cancelled(task, now):
+            return False
         if envelope.stands_for:
             if self._gate.holds_actor_call(task):
                 return False

@@ -9,6 +9,7 @@ from collections.abc import Container, Iterator
 
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.lifecycle.attempts import GIVEN_UP
+from protocols.tasks.messages import REST
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.placement.backlog import Overflow
 from protocols.tasks.state.resident_tasks import ResidentTasks
@@ -87,12 +88,13 @@ def _is_idle(task: Task, store: ResidentTasks) -> bool:
             return False
         # It may have yet to pass on its result, or the key of its actor or its event.
         return not (task.turn.has_arrived or task.turn.callers or task.account.subscription)
-    envelope = task.envelope
+    envelope, steps = task.envelope, task.steps
     is_tended = (
         task.is_watched
         or envelope.exclusive is not None
         or (envelope.stands_for and task.bounds.turn is None)
         or envelope.skill == SCHEDULE
+        or (steps is not None and any(steps.by_place[it].kind == REST for it in steps.open))
         or (
             task.id in store.askers
             and any(asker.startswith(REMOTE) for asker, _ in store.askers[task.id])

@@ -5,7 +5,7 @@ the workflows above it wait, and so does the next turn of its actor. An attempt 
 worker reports its end, heartbeats no longer list it, or `LINGER_NS` have passed. The wait needs
 that limit, because the process may be kept alive by a handler that waits for the same workflow.
 
-Its task also keeps its permit under a concurrency limit.
+Its task also keeps its permit under a concurrency limit, and its posted chains are not at rest.
 
 Nothing is stored. A new leader finds these attempts in their tasks' histories, and adopts them.
 """
@@ -14,6 +14,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from protocols.machine import SECOND_NS, Now
+from protocols.tasks.causes import chains_in
 from protocols.tasks.messages import Beat
 from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.task import Attempt, Task
@@ -45,7 +46,8 @@ class Lingering:
         key, mono = (attempt.peer, task.id, attempt.number), now.monotonic_ns
         left = LINGER_NS - max(0, now.wall_ns - (attempt.ended_wall or now.wall_ns))
         envelope = task.envelope
-        matters = (envelope.is_workflow or envelope.parent or task.account.permit) and left > 0
+        is_awaited = envelope.parent or task.account.permit or chains_in(envelope.cause)
+        matters = (envelope.is_workflow or is_awaited) and left > 0
         if matters and key not in self.attempts and len(self.attempts) < LINGERING_LIMIT:
             lineage = tuple([each.id for each in self._store.lineage(task)])
             self.attempts[key] = _Stopped(lineage, mono, mono + left)
@@ -83,6 +85,10 @@ class Lingering:
                 above = filter(None, map(self._store.tasks.get, stopped.lineage))
                 warnings += [(task, text) for task in above]
         return warnings
+
+    def is_below(self, task_id: str) -> bool:
+        """Return whether an attempt of a task, or of one of its descendants, lingers."""
+        return task_id in self._below
 
     def runs(self, task: Task) -> bool:
         """Return whether one of a task's own attempts lingers."""

@@ -8,6 +8,7 @@ running -> running   the key has changed before the handler began, which gets th
 running -> idle      its task has ended; it is looked at again if it became due meanwhile
 """
 
+from collections.abc import Iterable
 from copy import copy
 from math import ceil, log2
 
@@ -17,8 +18,10 @@ from mesh.limits import LATEST_MS, UNDECODABLE
 from mesh.where import Where, matches
 from protocols.board_view import Extent, KeyVersion
 from protocols.tasks.bounds import ReactionTerms
-from protocols.tasks.causes import Link, decode_cause, is_echo
+from protocols.tasks.causes import Link, chains_in, decode_cause, is_echo
 
+MERGED_LIMIT = 32
+"""How many posted chains wait for one task. The reports of older ones say "superseded"."""
 RECENT_LIMIT = 8
 """How many handled versions of a key are recognised if they reappear, after a newer one is lost."""
 
@@ -48,6 +51,9 @@ class KeyState(msgspec.Struct, array_like=True):
         is_missed: It has been counted as missed, and has not been due since.
         own_states: The states that its last task has written, oldest first (`interim_states`).
         is_unfinished: That task has failed or was stopped, or its write-back has yielded.
+        merged: The causes of other posted chains' changes that wait with it (`merged_changes`).
+        carried: The same for the changes that its running task was given, its own first.
+        counted: The posted chains that count this key as open.
     """
 
     extent: Extent = Extent()
@@ -68,6 +74,9 @@ class KeyState(msgspec.Struct, array_like=True):
     is_missed: bool = False
     own_states: tuple[bytes, ...] = ()
     is_unfinished: bool = False
+    merged: tuple[bytes, ...] = ()
+    carried: tuple[bytes, ...] = ()
+    counted: tuple[bytes, ...] = ()
 
 
 def observe(state: KeyState, version: KeyVersion, terms: ReactionTerms, where: Where) -> None:
@@ -132,6 +141,16 @@ def note_cause(state: KeyState, version: KeyVersion, link: Link, was_due: bool) 
         state.cause = next(others, state.cause if was_due else version.cause)
 
 
+def distinct(causes: Iterable[bytes]) -> tuple[bytes, ...]:
+    """Return the first cause of each nest of posted chains, as far as there is room."""
+    firsts: dict[tuple[bytes, ...], bytes] = {}
+    for cause in causes:
+        if len(firsts) >= MERGED_LIMIT:
+            break
+        firsts.setdefault(chains_in(cause), cause)
+    return tuple(firsts.values())
+
+
 def note_yield(state: KeyState, version: KeyVersion) -> None:
     """Notice a write-back that has lost since, after `observe`. A new entry begins afresh."""
     if not (version.digest or state.is_due):
@@ -160,6 +179,9 @@ def take_back(state: KeyState) -> None:
 
 def start(state: KeyState, version: KeyVersion, terms: ReactionTerms, task: str) -> None:
     """Record that a version has got its task."""
+    if state.merged or state.carried or (version.merges and chains_in(state.cause)):
+        carried = distinct((state.cause, *state.merged, *state.carried))
+        state.merged, state.carried = (), carried if version.merges else ()
     state.handled, state.task, state.is_running, state.is_due = version.digest, task, True, False
     state.extent, state.has_failed, state.was_removed = version.extent, False, False
     state.recent = (*state.recent, version.digest)[-RECENT_LIMIT:]

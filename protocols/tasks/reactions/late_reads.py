@@ -7,13 +7,15 @@ it has a free slot, and gives the job back (`worker/replaced_entries.py`).
     it is gone, or no longer selected               the task ends as superseded
     its value does not fit, or is a hop too many    the same, and a new task is the dead letter
     a bid, limit or budget rests on the old state   the same, and a new task gets its own
+    it belongs to other posted chains               the same
     otherwise                                       the task takes the new state, in its place
 
 A run that has begun keeps its state. It is compared again, and may end as superseded, after a
 redrive, and after a wait for a provider or a stale read if it has had no effect (`effects.py`).
 
 A key that changes all the time could lose its place for ever. After `MISSES_LIMIT` such losses in a
-row, its task keeps the bid, limit or budget, and goes back only if the entry is withdrawn.
+row, its task keeps the bid, limit or budget, and goes back only if the entry is withdrawn. If the
+posted chains differ, it keeps its state too, so that no owner pays for another's entry.
 See docs/decisions/0073-reactions-read-late.md.
 """
 
@@ -27,7 +29,7 @@ from mesh.topic_format import Basis, BoardChange, TopicEvent
 from protocols.board_view import BoardView, Extent, KeyOutline, KeyVersion, SeenVersion
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.bounds import UNBOUND, ReactionTerms
-from protocols.tasks.causes import seen_in, signature_of, with_seen
+from protocols.tasks.causes import chains_in, seen_in, signature_of, with_seen
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.messages import REPLACED
 from protocols.tasks.options import Envelope
@@ -40,13 +42,12 @@ from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.skill_specs import KnownSkill, fault_of
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.skills.declarations import strangers_among
-from protocols.tasks.state.task import CANCELLED, REFUSED, Task
+from protocols.tasks.state.task import CANCELLED, REFUSED, SUPERSEDED, Task
 from protocols.wire import encode
 
 LATE_READS = "late reads of reactions"
 """The entry in `protocols/versions.py`."""
 MISSES_LIMIT = 3
-SUPERSEDED = "Superseded"
 
 _fields = msgspec.msgpack.Decoder(dict[str, msgspec.Raw])
 
@@ -203,6 +204,11 @@ class LateReads:
         bounds = fresh.bounds or UNBOUND
         if (inputs := _fitted(data, task, known)) is None or bounds.chain_fault:
             return False
+        if chains_in(fresh.cause) != chains_in(task.envelope.cause):
+            # A task never changes its posted chains. The newer state stays due.
+            if not may_miss and (event := task.bounds.event) and event.change:
+                self._versions.move(task, _with_change(task, event.change.unchecked()), now)
+            return not may_miss
         is_placed_by_value = self.is_quoted(task.pool) or bounds.skill.per == "value"
         has_other_budgets = bounds.budgets != task.bounds.budgets
         if may_miss and (has_other_budgets or (is_placed_by_value and inputs != task.input)):

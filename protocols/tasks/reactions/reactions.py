@@ -43,11 +43,11 @@ from protocols.tasks.reactions.key_state import (
 )
 from protocols.tasks.reactions.late_reads import (
     LATE_READS,
-    SUPERSEDED,
     LateReads,
     basis_of,
     is_as_if_unbegun,
 )
+from protocols.tasks.reactions.merged_changes import hand_on, note_merged, note_unjudged
 from protocols.tasks.reactions.missed_entries import missed
 from protocols.tasks.reactions.names import match_names
 from protocols.tasks.reactions.share import REACTIONS, ReactionProgress, Share, partition_of_key
@@ -60,7 +60,7 @@ from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.skills.declarations import NO_CLASH
 from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.resident_tasks import ResidentTasks
-from protocols.tasks.state.task import CANCELLED, DEAD, DONE, FINISHED, Task
+from protocols.tasks.state.task import CANCELLED, DEAD, DONE, FINISHED, SUPERSEDED, Task
 from protocols.wire import encode
 
 REACTIONS_LIMIT = 1024
@@ -124,10 +124,10 @@ class Reactions(Feeder[Share]):
 
     def leadership_started(self, partition: int, now: Now) -> None:
         """Read the reactions of a partition. Each begins with a scan."""
-        rows = self._partitions.by_number[partition].rows
-        for _, value in rows.all_before_step(REACTIONS):
+        led = self._partitions.by_number[partition]
+        for _, value in led.rows.all_before_step(REACTIONS):
             progress = msgspec.msgpack.decode(value, type=ReactionProgress)
-            share = Share(partition, rows, progress, now.monotonic_ns)
+            share = Share(partition, led.rows, led.chains, progress, now.monotonic_ns)
             self.shares.setdefault(share.origin, {})[partition] = share
             self._must_declare = self.is_due = True
         self.hosts_changed(now)
@@ -206,7 +206,9 @@ class Reactions(Feeder[Share]):
             led = self._partitions.change(partition)
             if share is None:
                 progress = ReactionProgress(led.actors.new_memory(), skill)
-                share = Share(partition, led.rows, progress, now.monotonic_ns, terms, origin)
+                share = Share(
+                    partition, led.rows, led.chains, progress, now.monotonic_ns, terms, origin
+                )
                 share.history.start = self._starts.get(terms.name)
                 shares[partition] = share
             share.declare(skill, terms)
@@ -270,6 +272,25 @@ class Reactions(Feeder[Share]):
                     share.note_changed(key)
                     self._queue[share], self.is_due = None, True
 
+    @property
+    def is_declaring(self) -> bool:
+        """Whether a hosted skill may declare a reaction that has not been stored yet."""
+        return self._must_declare
+
+    def still_looking(self) -> dict[int, list[Share]]:
+        """Return the shares that have changes to look at, by partition."""
+        found: dict[int, list[Share]] = {}
+        for share in self._all():
+            if (share.changed or share.unread or share.is_scanning) and not share.terms.principal:
+                found.setdefault(share.partition, []).append(share)
+        return found
+
+    def hurry(self, shares: list[Share]) -> None:
+        """Have the keys looked at whose reading was put off, because a wave waits for them."""
+        for share in shares:
+            share.want_unread()
+        self.touch(shares)
+
     def deadline(self) -> int:
         """Return when to call `wake`."""
         due = Feeder.deadline(self)
@@ -330,17 +351,18 @@ class Reactions(Feeder[Share]):
         if is_large and self._can_wait(share, key, state, template is not None, now.monotonic_ns):
             self._events -= 1
             share.behind.pop(key, None)
+            share.note_unread(key)
             return None
         version = self._board.version(key, state.extent, now.own_wall_ns // MILLISECOND_NS)
         if is_large:
             share.large.note_read(key, version.live_ops, now.monotonic_ns)
         self._events -= 1 + version.live_ops // OPS_PER_EVENT
         self._bytes -= len(version.value)
-        share.behind.pop(key, None)
-        share.withheld.pop(key, None)
+        share.note_read(key)
         if is_behind := self.is_behind(share, state, version, now.monotonic_ns):
             self._retry_later(share, key, now.monotonic_ns)
             note_removal(state, version)
+            note_unjudged(state, version)
         else:
             self.judge(share, key, state, version)
             if stored is not None and stored.is_due and version.is_new and not state.is_due:
@@ -372,7 +394,8 @@ class Reactions(Feeder[Share]):
             self._partitions.change(share.partition)
         if is_collected and state.has_failed:
             is_collected = not (has_failed or self._partitions.has(state.task, share.partition))
-        is_needed = state.is_due or state.is_running or (stored is not None and not is_collected)
+        is_open = state.is_due or state.is_running or state.merged
+        is_needed = is_open or (stored is not None and not is_collected)
         if (row := state if is_needed else None) != stored:
             self._partitions.change(share.partition)
             share.put(key, row)
@@ -397,7 +420,7 @@ class Reactions(Feeder[Share]):
 
     def _can_wait(self, share: Share, key: str, state: KeyState, may_start: bool, now: int) -> bool:
         """Return whether a large key is read later anyway: after its task, its queue or a pause."""
-        if state.is_running or state.ticket:
+        if (state.is_running or state.ticket) and key not in share.wanted:
             return state.is_running or not may_start
         if (until := share.large.postpone(key, now)) is not None:
             self._retries[share] = min(until, self._retries.get(share, until))
@@ -408,7 +431,9 @@ class Reactions(Feeder[Share]):
         was_due, state.is_rewritten = state.is_due, is_rewritten(state, version)
         observe(state, version, share.terms, share.where)
         state.is_due = state.is_due and share.covers(self._board, key, state, version)
+        earlier = (state.cause,) if was_due else ()
         note_cause(state, version, Link(ENTRY, key, share.terms.name), was_due)
+        note_merged(state, version, earlier)
         note_yield(state, version)
         if share.where and share.terms.above is None and self.has_history:
             note_state(state, version, share.where)
@@ -574,6 +599,12 @@ class Reactions(Feeder[Share]):
         state.is_running, state.has_failed = False, task.state == DEAD
         share.held_runs.pop(task.id, None)
         may_have_changed = self._note_end(share, task, event, state)
+        if state.carried:
+            is_cancelled = self._partitions.by_number[task.partition].chains.cancelled
+            is_superseded = task.error_kind == SUPERSEDED
+            if is_superseded or (task.state == CANCELLED and is_cancelled(task.envelope.cause)):
+                hand_on(state, is_superseded, is_cancelled)
+            state.carried = ()
         share.put(event.key, state)
         if may_have_changed:
             share.note_changed(event.key)

@@ -22,7 +22,9 @@ from protocols.tasks.causes import without_seen
 from protocols.tasks.ids import partition_of_name
 from protocols.tasks.reactions.key_state import KeyState
 from protocols.tasks.reactions.large_keys import LargeKeys
+from protocols.tasks.reactions.merged_changes import waiting_chains
 from protocols.tasks.reactions.start import Start
+from protocols.tasks.rows.chain_rows import KEY, ChainRows
 from protocols.tasks.rows.index import NUMBER_LENGTH, number_key
 from protocols.tasks.rows.rows import PartitionRows
 from protocols.tasks.rows.tables import end_of
@@ -93,7 +95,10 @@ class Share:
         held_runs: What the begun runs wait for that another agent could get, by task.
         led_since: When this leader took it over.
         whole_since: Since when it has seen no peer away, or None if it saw one last.
-        changed: The keys that the change feed has named, oldest first.
+        noted: How often it has been told where to look. This orders the notes.
+        changed: The keys that the change feed has named, oldest first, with their first notes.
+        unread: The same for large keys whose reading was put off.
+        wanted: Those of them that a wave waits for.
         behind: The keys that this peer's copy or clock cannot judge yet, since `behind_since`.
         misses: How often in a row each key has lost its place (`late_reads`).
     """
@@ -102,6 +107,7 @@ class Share:
         self,
         partition: int,
         rows: PartitionRows,
+        chains: ChainRows,
         progress: ReactionProgress,
         now: int,
         terms: ReactionTerms | None = None,
@@ -112,6 +118,7 @@ class Share:
         self.progress = progress
         self.prefix = SHARES + number_key(progress.number)
         self._rows = rows
+        self._chains = chains
         self.terms = terms or msgspec.msgpack.decode(
             rows.value(self.prefix + b"t"), type=ReactionTerms
         )
@@ -128,7 +135,10 @@ class Share:
         self.refusal = ""
         self.led_since = now
         self.whole_since: int | None = now
-        self.changed: OrderedDict[str, None] = OrderedDict()
+        self.noted = self._looking_at = 0
+        self.changed: OrderedDict[str, int] = OrderedDict()
+        self.unread: dict[str, int] = {}
+        self.wanted: set[str] = set()
         self.behind: dict[str, None] = {}
         self.behind_since: int | None = None
         self.misses: dict[str, int] = {}
@@ -136,6 +146,7 @@ class Share:
         self._scanned: list[str] = []
         self._scan_after: str | None = None
         self._must_scan = True
+        self._next_scan_noted = self._scan_noted = 0
         self._is_more_behind = False
         self._key = REACTIONS + self.origin.encode()
 
@@ -230,8 +241,22 @@ class Share:
         return None if value is None else _state.decode(value)
 
     def put(self, key: str, state: KeyState | None) -> None:
-        """Store or delete the row of a key."""
+        """Store or delete the row of a key, and count it as open in the chains that wait for it."""
+        before = (state or self.get(key) or KeyState()).counted
+        if (after := () if state is None else self.waiting_chains(state)) != before:
+            name = number_key(self.progress.number) + key.encode()
+            for chain in after:
+                self._chains.open(chain, KEY, name, self.origin.encode())
+            for chain in before:
+                if chain not in after:
+                    self._chains.close(chain, KEY, name)
+            if state is not None:
+                state.counted = after
         self._rows.changes[self._row(key)] = None if state is None else encode(state)
+
+    def waiting_chains(self, state: KeyState) -> tuple[bytes, ...]:
+        """Return the posted chains that wait for a key. None waits for a reaction of the house."""
+        return () if self.terms.principal else waiting_chains(state)
 
     def set_queued(self, key: str, state: KeyState, is_queued: bool) -> None:
         """Add a key to the end of the queue unless it is there, or remove it."""
@@ -268,14 +293,45 @@ class Share:
 
     def rescan(self) -> None:
         """Have all its keys looked at."""
-        self._must_scan = True
+        self.noted += 1
+        if not self._must_scan:
+            self._must_scan, self._next_scan_noted = True, self.noted
+
+    def has_looked_at(self, noted: int) -> bool:
+        """Return whether it has followed all the notes up to a number."""
+        is_scanning = self._scan_after is not None or self._scanned
+        return not (
+            (self.changed and next(iter(self.changed.values())) <= noted)
+            or (self._must_scan and self._next_scan_noted <= noted)
+            or (is_scanning and self._scan_noted <= noted)
+            or any(each <= noted for each in self.unread.values())
+        )
+
+    def note_unread(self, key: str) -> None:
+        """Note that the large key which `next_key` has returned is read later."""
+        self.unread.setdefault(key, self._looking_at)
+
+    def note_read(self, key: str) -> None:
+        """Note that a key has been compared with its row."""
+        self.behind.pop(key, None)
+        self.withheld.pop(key, None)
+        if self.unread:
+            self.unread.pop(key, None)
+            self.wanted.discard(key)
+
+    def want_unread(self) -> None:
+        """Have the large keys read even while they have a task, or are queued."""
+        for key in [key for key in self.unread if key not in self.wanted]:
+            self.wanted.add(key)
+            self.note_changed(key)
 
     def note_changed(self, key: str) -> None:
         """Have a key looked at."""
         if len(self.changed) < NOTED_LIMIT:
-            self.changed[key] = None
+            self.noted += 1
+            self.changed.setdefault(key, self.noted)
         elif key not in self.changed:
-            self._must_scan = True
+            self.rescan()
 
     def note_behind(self, key: str) -> None:
         """Have a key looked at after `retry_behind`."""
@@ -292,7 +348,9 @@ class Share:
 
     def retry_behind(self) -> None:
         """Have the keys looked at again that were postponed, or whose versions were lacking."""
-        self._must_scan, self._is_more_behind = self._must_scan or self._is_more_behind, False
+        if self._is_more_behind:
+            self.rescan()
+        self._is_more_behind = False
         for key in (*self.behind, *self.large.postponed):
             self.note_changed(key)
         self.large.postponed.clear()
@@ -300,8 +358,12 @@ class Share:
     def next_key(self, is_scan_first: bool) -> str | None:
         """Remove and return a key that has changed, or that the scan has reached."""
         if self._scanned and (is_scan_first or not self.changed):
+            self._looking_at = self._scan_noted
             return self._scanned.pop()
-        return self.changed.popitem(last=False)[0] if self.changed else None
+        if not self.changed:
+            return None
+        key, self._looking_at = self.changed.popitem(last=False)
+        return key
 
     def scan(self, board: BoardView, partitions: int) -> int:
         """List the next portion of a scan if it needs one, and return how many keys were read."""
@@ -309,6 +371,7 @@ class Share:
             return 0
         if self._scan_after is None:
             self._scan_after, self._must_scan = "", False
+            self._scan_noted = self._next_scan_noted
         table, name = self._row(""), self.origin
         keys = board.keys_under(self.terms.prefix, self._scan_after, SCAN_KEYS)
         end = self._row(keys[-1]) + b"\0" if keys else end_of(table)

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Sequence
 
 from protocols.machine import Now
+from protocols.tasks.causes import chains_in
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import ANY_PARTITION, NOT_HERE, PENDING, UNKNOWN
 from protocols.tasks.parts import Part
@@ -186,6 +187,11 @@ class LedPartitions(Part):
         is_committed = partition is not None and partition.has_committed(task.id)
         return self._leaders.copies(task.partition) if is_committed else 1
 
+    def note_writes(self, task: Task, vector: bytes) -> None:
+        """Add what an attempt may have written to the known writes of its task's posted chains."""
+        if task.partition in self.by_number:
+            self.change(task.partition).chains.note_writes(chains_in(task.envelope.cause), vector)
+
     def write(self) -> list[Task]:
         """Write the rows of the tasks that have changed. Return those that may be idle now."""
         written: list[Task] = []
@@ -197,8 +203,12 @@ class LedPartitions(Part):
             if task is None or task.partition != number:
                 self.change(number).delete_task(task_id)
             else:
-                kept = snapshot_of(task, store, with_steps=False)
-                self.change(number).write_task(task, kept, self._questions.told_at(task))
+                led, kept = self.change(number), snapshot_of(task, store, with_steps=False)
+                if task.envelope.cause:
+                    led.chains.note_task(
+                        task, task_id not in led.in_memory, store.is_named(task_id)
+                    )
+                led.write_task(task, kept, self._questions.told_at(task))
                 written.append(task)
         for task_id, number in stepped.items():
             if task_id not in changed and number in self.by_number:
@@ -207,10 +217,13 @@ class LedPartitions(Part):
         stepped.clear()
         return written
 
-    def commit(self) -> None:
+    def commit(self, now: Now) -> None:
         """Commit what this step has written."""
         for number, must_confirm in self._touched.items():
-            self.by_number[number].commit(must_confirm)
+            led = self.by_number[number]
+            if led.chains.has_changes:
+                led.chains.finish_input(now.wall_ns)
+            led.commit(must_confirm)
         self._touched.clear()
         self.loaded_bytes = 0
 

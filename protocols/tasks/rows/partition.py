@@ -14,6 +14,7 @@ from protocols.tasks.messages import NIL
 from protocols.tasks.records import TaskSnapshot
 from protocols.tasks.rows import tables
 from protocols.tasks.rows.actor_rows import ActorRows
+from protocols.tasks.rows.chain_rows import ChainRows
 from protocols.tasks.rows.deletion import Deletion
 from protocols.tasks.rows.feeds import Feeds, Mark, mark_of
 from protocols.tasks.rows.histories import HistoryReader
@@ -70,6 +71,7 @@ class Partition:
         self.index = Index(self.rows)
         self.feeds = Feeds(self.rows, generation)
         self.actors = ActorRows(self.rows)
+        self.chains = ChainRows(number, self.rows, outbox)
         self.text = TextRows(self.rows)
         self.tombstones = Tombstones(self.rows)
         self.deletion = Deletion(self.rows, self.index, self.feeds, self.text)
@@ -91,6 +93,7 @@ class Partition:
             self.text.load()
             unreadable += self.deletion.load()
         self.tombstones.load()
+        self.chains.load()
         self.has_forwards = bool(rows.first(tables.FORWARDS, 1))
         registers, self._pieces = tables.joined(dict(rows.all_before_step(tables.REGISTERS)))
         for key, value in registers.items():
@@ -279,6 +282,7 @@ class Partition:
 
     def delete_task(self, task: str) -> None:
         """Delete all rows of a task."""
+        self.chains.release(task)
         written = self._written.pop(task, None)
         if written is None:
             return
@@ -295,6 +299,7 @@ class Partition:
         if not self.index.exists:
             self.index.create(self._written)
         self.index.set_resident(task, False)
+        self.chains.release(task)
         written, prefix = self._written.pop(task), tables.prefix_of(task)
         long = [key for key in self._pieces if key.startswith(prefix)] if self._pieces else ()
         for key in long:

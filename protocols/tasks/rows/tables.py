@@ -15,7 +15,8 @@ that it concerns: a step of a workflow is one small row, however long the histor
 
 `index.py` has the tables that say where to find the tasks that are not in memory, `feeds.py` has
 those that number the ends of tasks, `text_rows.py` those in which text is found,
-`tombstones.py` what remains of erased runs, and `deletion.py` how far a deletion has got.
+`tombstones.py` what remains of erased runs, `deletion.py` how far a deletion has got, and
+`chain_rows.py` what is open of each posted chain.
 
 A value of over `PIECE_BYTES` goes on in further rows, whose keys add the byte 255 and a number.
 """

@@ -6,6 +6,7 @@ Invariants:
         sizes.
 """
 
+import re
 from collections.abc import Iterable, Iterator
 from itertools import chain, islice
 
@@ -28,6 +29,7 @@ from protocols.tasks.messages import (
     OPEN,
     RECEIVE,
     RELEASE,
+    REST,
     SLEEP,
     SPEND,
     STEER,
@@ -66,6 +68,7 @@ _BODIES: dict[str, msgspec.msgpack.Decoder[Body]] = {
     SLEEP: msgspec.msgpack.Decoder(int),
     ASK: msgspec.msgpack.Decoder(Question),
     RECEIVE: msgspec.msgpack.Decoder(int),
+    REST: msgspec.msgpack.Decoder(int),
     MEMORY: msgspec.msgpack.Decoder(Operations),
     **dict.fromkeys((CLOSE, RELEASE, ACQUIRE, STEER), msgspec.msgpack.Decoder(None)),
 }
@@ -369,6 +372,8 @@ def body_of(step: Step) -> Body:
         body = _BODIES[step.kind].decode(step.body)
     except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError) as error:
         raise ValueError(f"the data of a {step.kind} step does not decode: {error}") from None
+    if step.kind == REST and not re.fullmatch("[0-9a-f]{32}", step.label):
+        raise Refused("InvalidStep", f"{step.label!r} is not the id of a chain")
     values: tuple[msgspec.Raw, ...] = ()
     duration_ms = 0
     match body:

@@ -40,6 +40,8 @@ FAILED = "failed"
 DEAD = "dead"
 CANCELLED = "cancelled"
 EXPIRED = "expired"
+SUPERSEDED = "Superseded"
+"""The error of a reaction's task that was cancelled because its entry had changed."""
 LEFT = "left"
 """The state of a task that is paged out, or led elsewhere. Timers that remain here ignore it."""
 UNFINISHED = (ACCEPTED, RUNNING, WAITING)

@@ -2,7 +2,7 @@
 
 from itertools import islice
 
-from protocols.tasks.messages import ACQUIRE, ASK, BEGIN, CALL, RECEIVE, SLEEP, UNDO
+from protocols.tasks.messages import ACQUIRE, ASK, BEGIN, CALL, RECEIVE, REST, SLEEP, UNDO
 from protocols.tasks.parameters import CALLS_CHECKED, STEPS_SHOWN
 from protocols.tasks.records import StepSnapshot
 from protocols.tasks.state.steps import is_undo
@@ -14,6 +14,7 @@ AWAITED = {
     SLEEP: "the end of a",
     ASK: "an answer to:",
     RECEIVE: "a message",
+    REST: "the chain",
     ACQUIRE: "its actor's key:",
 }
 """The words that come before its label when an awaited step is described."""

@@ -45,7 +45,7 @@ from protocols.tasks.skill_specs import KnownSkill, fault_of
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.resident_tasks import ResidentTasks
-from protocols.tasks.state.task import DEAD, DONE, FINISHED, Task
+from protocols.tasks.state.task import CANCELLED, DEAD, DONE, FINISHED, Task
 from protocols.tasks.topics.led_topics import LedTopics
 from protocols.tasks.topics.log import Event
 from protocols.tasks.topics.subscription import Subscription, joined
@@ -193,6 +193,16 @@ class Deliveries(Feeder[Subscription]):
             self._outbox.emit(LongChain(subscription.log.topic, subscription.name, text))
 
     # At the gate.
+
+    def stop_if_cancelled(self, task: Task, now: Now) -> bool:
+        """Cancel a task whose chain is cancelled, and return whether it has. Undo steps go on."""
+        led = self._partitions.by_number.get(task.partition)
+        found = led and task.ending is None and led.chains.cancelled(task.envelope.cause)
+        if found:
+            chain, mark = found
+            text = f"its chain {chain.hex()} was cancelled" + f" by {mark.by}" * bool(mark.by)
+            self._attempts.stop(task, CANCELLED, "Cancelled", text, now)
+        return bool(found)
 
     def admits(self, task: Task, event: TopicEvent, now: Now) -> bool:
         """Fit a delivery to its skill's newest version. If that fails, it is a dead letter."""

@@ -9,9 +9,12 @@ from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.actors.cleaning import Cleaning
 from protocols.tasks.bounds import ActorPrefixes, CauseField, Duration
+from protocols.tasks.causes import chains_in
 from protocols.tasks.fingerprints import fingerprint
 from protocols.tasks.options import TRACE_LIMIT
 from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.rows.chain_rows import EVENT
+from protocols.tasks.rows.index import number_key
 from protocols.tasks.rows.partition import Partition
 from protocols.tasks.rows.tables import UNREADABLE
 from protocols.tasks.skill_specs import fault_of
@@ -171,6 +174,9 @@ class TopicRequests:
                 log.head.retention_ms, HANDLERS_IDS_MS if request.is_from_handler else IDS_MS
             )
             ids_until = now.latest_wall_ns + ids_ms * MILLISECOND_NS
+            for chain in chains_in(request.cause):
+                for offset in range(log.head.end, log.head.end + len(new)):
+                    partition.chains.open(chain, EVENT, number_key(offset) + request.topic.encode())
             log.append(new, ids_until)
             _skip_early(topic, time_ms)
             self._topics.save(partition.number, topic)

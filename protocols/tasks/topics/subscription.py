@@ -91,6 +91,11 @@ class Subscription:
         """Whether some event is unread or ready."""
         return bool(self.progress.ready) or self.progress.cursor < self.log.head.end
 
+    def has_yet_to_start(self, offset: int) -> bool:
+        """Return whether an event is unread, held or ready."""
+        rows = (self._rows.get(self._row(table, offset)) for table in (b"h", b"r"))
+        return offset >= self.progress.cursor or any(row is not None for row in rows)
+
     def ready_offsets(self, most: int) -> list[int]:
         """Return the offsets of the oldest ready events."""
         prefix, most = self.prefix + b"r", min(most, self.progress.ready)

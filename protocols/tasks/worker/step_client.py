@@ -17,10 +17,12 @@ from typing import Any
 import msgspec
 
 from mesh.limits import NotAValue, check_value
+from protocols.board_view import BoardView
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.signals import MemberUp
 from protocols.tasks.bounds import Report, TurnWanted
+from protocols.tasks.causes import chains_in
 from protocols.tasks.commands import KeepStep, RecallSteps, SubmitTasks, TaskSpec
 from protocols.tasks.events import (
     ChildrenAccepted,
@@ -49,6 +51,7 @@ from protocols.tasks.messages import (
     OPEN,
     RECEIVE,
     RELEASE,
+    REST,
     SLEEP,
     SPEND,
     STEER,
@@ -105,6 +108,7 @@ _BODIES: dict[str, msgspec.msgpack.Decoder[Any]] = {
     ASK: msgspec.msgpack.Decoder(Question),
     SLEEP: msgspec.msgpack.Decoder(CountField),
     RECEIVE: msgspec.msgpack.Decoder(CountField),
+    REST: msgspec.msgpack.Decoder(CountField),
     SPEND: msgspec.msgpack.Decoder(Report),
     LIMIT: msgspec.msgpack.Decoder(TurnWanted),
     WARN: msgspec.msgpack.Decoder(TextField),
@@ -142,13 +146,14 @@ class _Attempt:
     """One attempt at this peer, and its requests to its leader."""
 
     __slots__ = (
-        "asked", "children", "counts", "custodian", "key", "look_at", "origin", "pause", "spare",
-        "waiting", "worker_version",
+        "asked", "children", "counts", "custodian", "is_in_chain", "key", "look_at", "origin",
+        "pause", "spare", "waiting", "worker_version",
     )  # fmt: skip
 
     def __init__(self, job: HeldJob) -> None:
         self.custodian, self.origin = job.custodian, job.origin
         self.key = job.key
+        self.is_in_chain = job.job is not None and bool(chains_in(job.job.cause))
         self.worker_version: int | None = None
         self.asked: dict[int, _Request] = {}
         self.waiting: dict[str, list[_Request]] = {}
@@ -173,7 +178,9 @@ class StepClient(Part):
         outbox: TaskOutbox,
         watches: ResultWatches,
         version: ActiveVersion,
+        board: BoardView | None = None,
     ) -> None:
+        self._board = board
         self._version = version
         self._parameters = parameters
         self._outbox = outbox
@@ -304,7 +311,8 @@ class StepClient(Part):
         now: int,
     ) -> None:
         self._counter += 1
-        message = StepsWanted(*attempt.key, self._counter, steps, attempt.worker_version)
+        writes = self._board.own_writes() if attempt.is_in_chain and self._board else b""
+        message = StepsWanted(*attempt.key, self._counter, steps, attempt.worker_version, writes)
         self._send(attempt, _Request(command, command_number, message, size, counted), now)
 
     def _send(self, attempt: _Attempt, request: _Request, now: int) -> None:

@@ -30,7 +30,7 @@ from protocols.signals import (
     VectorAwaited,
 )
 from protocols.tasks import commands
-from protocols.tasks.causes import awaited_by
+from protocols.tasks.causes import awaited_by, chains_in
 from protocols.tasks.events import (
     AttemptsRan,
     JobBrought,
@@ -618,6 +618,8 @@ class Worker(Part):
             is_passed_on = job.lease_until < NEVER or passes_writes_on(job.job, outcome)
             if is_passed_on and self._copy is not None and job.job is not None:
                 outcome = msgspec.structs.replace(outcome, seen=self._copy.seen(job.job.inherits))
+            if job.job is not None and job.job.cause and self._board and chains_in(job.job.cause):
+                outcome = msgspec.structs.replace(outcome, writes=self._board.own_writes())
             # An attempt that was cancelled, or ended with its worker, shows no duration.
             if outcome.status == "ok" or (outcome.elapsed_us and outcome.status != "cancelled"):
                 entry = sums.setdefault(job.hosted, [0, 0])

@@ -27,8 +27,7 @@ from protocols.tasks.messages import (
     AWAY,
     DONE,
     OPEN,
-    RECEIVE,
-    SLEEP,
+    WAITING_KINDS,
     Step,
 )
 from protocols.tasks.parameters import NEVER, TaskParameters
@@ -215,7 +214,7 @@ class Consequences(Part):
         """Close the open questions, sleeps and receives of a task."""
         for place in steps.open:
             step = steps.by_place[place]
-            if step.kind in (ASK, SLEEP, RECEIVE):
+            if step.kind in WAITING_KINDS:
                 self._open_steps.close(task, step, CANCELLED)
 
     def _clear(self, task: Task, state: msgspec.Raw | None, now: Now) -> None:

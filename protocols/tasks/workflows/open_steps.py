@@ -1,14 +1,15 @@
 """Tracks what open steps wait for, and resumes their tasks when they end.
 
-A question, a receive or a sleep ends by outside input or by a timer, and a call ends with its
-child. The current attempt is then notified, or the task resumes if it was suspended.
+A question, a receive, a sleep or a wait for a chain ends by outside input or by a timer, and a
+call ends with its child.
+The current attempt is then notified, or the task resumes if it was suspended.
 
 Invariants:
     awaited-step-wakes: a task that waits for steps waits only for open ones.
 """
 
 import heapq
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 
 import msgspec
 
@@ -17,7 +18,19 @@ from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.events import StepEnded
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.outcomes import Outcomes
-from protocols.tasks.messages import ASK, CLOSE, DONE, NIL, OPEN, RECEIVE, SLEEP, Question, Step
+from protocols.tasks.messages import (
+    ASK,
+    CLOSE,
+    DONE,
+    NIL,
+    OPEN,
+    RECEIVE,
+    REST,
+    SLEEP,
+    WAITING_KINDS,
+    Question,
+    Step,
+)
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER, TaskParameters
 from protocols.tasks.parts import Part
 from protocols.tasks.records import StepSnapshot, StepsRecorded
@@ -35,6 +48,9 @@ from protocols.tasks.workflows.step_replies import StepReplies
 
 class OpenSteps(Part):
     """The open steps of one leader's tasks."""
+
+    await_chain: Callable[[Task, StepSnapshot, Now], None]
+    """An upcall: has a `REST` step ended when its chain is at rest."""
 
     def __init__(
         self,
@@ -127,7 +143,9 @@ class OpenSteps(Part):
             self._questions.opened(task, step)
 
     def _time(self, task: Task, step: StepSnapshot, now: Now) -> None:
-        """Set the timer of a step that has a due time."""
+        """Set the timer of a step that has a due time, and begin to wait for its chain."""
+        if step.kind == REST:
+            self.await_chain(task, step, now)
         if step.due_wall_ns:
             self._order += 1
             due, left = step.due_wall_ns, max(0, step.due_wall_ns - now.wall_ns)
@@ -207,7 +225,7 @@ class OpenSteps(Part):
         """
         there = self._undecided(task)
         step = there.steps.by_place.get(place) if there.steps is not None else None
-        if step is None or step.kind not in (ASK, SLEEP, RECEIVE):
+        if step is None or step.kind not in WAITING_KINDS:
             raise Refused(
                 "UnknownStep",
                 f"there is no question, sleep or wait for a message at step {place[:128]!r}",

@@ -17,6 +17,7 @@ from mesh.limits import UNDECODABLE, merged_tags
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.actors.turn_steps import TurnSteps
+from protocols.tasks.chain_messages import CHAINS
 from protocols.tasks.commands import TaskSpec
 from protocols.tasks.ids import keyed_id
 from protocols.tasks.lifecycle.fork_groups import ForkGroups
@@ -37,6 +38,7 @@ from protocols.tasks.messages import (
     NOTE,
     OPEN,
     PENDING,
+    REST,
     SHARED,
     SPEND,
     TURN_KINDS,
@@ -145,6 +147,8 @@ class StepRequests(Part):
             self._parked.pop(key, None)
             self._supersede(link, message, now)
             return
+        if message.writes:
+            self._submissions.partitions.note_writes(task, message.writes)
         places: list[str] | None
         try:
             if len(message.steps) == 1 and message.steps[0].kind in (SPEND, LIMIT):
@@ -324,6 +328,8 @@ class StepRequests(Part):
                     raise ValueError(f"a {step.kind} step has to be requested on its own")
                 if step.kind == CLOSE and not task.envelope.is_workflow:
                     raise Refused("InvalidStep", "only a workflow can close its mailbox")
+                if step.kind == REST and not self._store.version.allows(CHAINS):
+                    raise Refused("OlderPeer", "chains work only after `mesh upgrade finalize`")
                 if isinstance(body, Question):
                     self._submissions.checks.question(index, body)
                 fresh[step.place] = (index, step, body)

@@ -16,7 +16,7 @@ from protocols.machine import Now
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.fork_groups import ForkGroups
 from protocols.tasks.lifecycle.stopping import WHY, Stopping
-from protocols.tasks.messages import ASK, BEGIN, NIL, OPEN, RECEIVE, SLEEP, UNDO
+from protocols.tasks.messages import BEGIN, NIL, OPEN, UNDO, WAITING_KINDS
 from protocols.tasks.records import StepSnapshot, StepsRecorded
 from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.mailbox import taken_by
@@ -87,7 +87,7 @@ class Withdrawals:
             due_wall_ns=0,
         )  # fmt: skip
         self._open_steps.end(task, withdrawn, now)
-        if was_open and step.kind in (ASK, SLEEP, RECEIVE):
+        if was_open and step.kind in WAITING_KINDS:
             self._open_steps.close(task, withdrawn, CANCELLED)
         return withdrawn
 

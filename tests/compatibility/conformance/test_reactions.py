@@ -14,7 +14,7 @@ from protocols.tasks.rows.rows import PartitionRows
 def test_a_reaction_has_its_frozen_rows():
     rows, terms = PartitionRows(0, None, None), ReactionTerms("r", "a/")
     share = Share(
-        0, rows, ReactionProgress(1, "s", ticket=5, started=2, done=3, failed=4), 0, terms
+        0, rows, None, ReactionProgress(1, "s", ticket=5, started=2, done=3, failed=4), 0, terms
     )
     state = KeyState(Extent(b"o", b"c", 7), handled=b"h", recent=(b"r",), task="t", is_due=True)
     share.set_queued("a/k", state, is_queued=True)
@@ -23,7 +23,7 @@ def test_a_reaction_has_its_frozen_rows():
     assert {key: value.hex() for key, value in rows.changes.items()} == {
         b"U/r": "9801a173060102030400",
         b"V/0000000000000001ka/k": (
-            "dc001293c4016fc4016307c4016891c40172a174c2c30600c400c2c2c200c400c2c290c2"
+            "dc001593c4016fc4016307c4016891c40172a174c2c30600c400c2c2c200c400c2c290c2909090"
         ),
         b"V/0000000000000001q0000000000000006": "612f6b",
     }
@@ -38,7 +38,7 @@ def test_a_key_has_its_frozen_partition_and_digest():
 
 def test_names_a_start_and_failed_entries_have_their_frozen_rows():
     rows, terms = PartitionRows(0, None, None), ReactionTerms("n", "a/", renamed_from="r")
-    share = Share(0, rows, ReactionProgress(1, "s"), 0, terms, origin="r")
+    share = Share(0, rows, None, ReactionProgress(1, "s"), 0, terms, origin="r")
     share.history.start = Start(7, b"v")
     share.declare("s", terms)
     share.set_failed("a/k", is_failed=True)

@@ -1,0 +1,238 @@
+"""What peers ask and tell each other about posted chains. See docs/internals/chains.md."""
+
+from typing import Annotated, Final, Literal
+
+import msgspec
+
+from protocols.tasks.bounds import NOTHING, Amounts
+from protocols.wire import CountField, Message, NameField, TextField
+
+CHAINS = "tasks.chains-wanted"
+"""The entry in `protocols/versions.py`."""
+QUERIES_LIMIT = 64
+HOLDS_LIMIT = 64
+WRITTEN_LIMIT, FAILED_LIMIT, PENDING_LIMIT = 1024, 64, 32
+"""How many of each one partition lists for a report."""
+POSTED_LIMIT = 100_000
+RUNNING: Final = "running"
+DONE: Final = "done"
+FAILED: Final = "failed"
+CANCELLED: Final = "cancelled"
+UNKNOWN: Final = "unknown"
+
+Digest = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
+Writes = Annotated[bytes, msgspec.Meta(max_length=512 * 1024)]
+"""A version vector of all the known writes of a chain (`board_view.joined`)."""
+PartitionNumber = Annotated[int, msgspec.Meta(ge=0, lt=256)]
+Partitions = Annotated[tuple[PartitionNumber, ...], msgspec.Meta(max_length=256)]
+Target = tuple[Literal["entry", "topic"], TextField]
+
+
+def chain_id(key: bytes, drawn: bytes) -> bytes:
+    """Return an id for the chain of a key. The two have the same home partition."""
+    return key[:4] + drawn[:12]
+
+
+def home_of(chain: bytes, count: int) -> int:
+    """Return the partition that stores a chain's head."""
+    return int.from_bytes(chain[:4]) % count
+
+
+class ChainHead(msgspec.Struct, frozen=True, array_like=True):
+    """A post, as its chain's home partition stores it.
+
+    Attributes:
+        fingerprint: Identifies the entries and options.
+        claim: The id that its last poster has proposed, at the time `posted_ms`.
+        is_written: That poster has reported that the entries are written.
+    """
+
+    key: Digest
+    owner: NameField
+    fingerprint: Annotated[bytes, msgspec.Meta(max_length=32)]
+    claim: Digest
+    posted_ms: CountField
+    is_written: bool = False
+
+
+class ChainFailure(msgspec.Struct, frozen=True, array_like=True):
+    """A task of a chain that has ended without a result, and the key or topic that started it.
+
+    Without a task, a write was lost or the post was interrupted, and `source` says which.
+    """
+
+    task: NameField
+    skill: NameField
+    source: TextField
+    error_kind: NameField
+
+
+class ChainPending(msgspec.Struct, frozen=True, array_like=True):
+    """Something that a chain waits for.
+
+    Attributes:
+        name: The skill, the reaction or the subscription.
+        source: The key or the topic.
+        why: What it waits for in turn, or "" if it is running.
+    """
+
+    kind: Literal["task", "entry", "event", "post", "partition", "writes"]
+    name: NameField
+    source: TextField
+    why: TextField
+    task: NameField = ""
+
+
+class ChainLists(msgspec.Struct, frozen=True, array_like=True):
+    """One partition's part of a report. With `is_cut`, there is more than it lists."""
+
+    written: Annotated[tuple[Target, ...], msgspec.Meta(max_length=WRITTEN_LIMIT)] = ()
+    failed: Annotated[tuple[ChainFailure, ...], msgspec.Meta(max_length=FAILED_LIMIT)] = ()
+    pending: Annotated[tuple[ChainPending, ...], msgspec.Meta(max_length=PENDING_LIMIT)] = ()
+    is_cut: bool = False
+
+
+class ChainMark(msgspec.Struct, frozen=True, array_like=True):
+    """Says that a chain is cancelled. One that was not posted is known by `Cause.chain`."""
+
+    by: NameField
+    is_posted: bool = True
+
+
+class ChainQuery(msgspec.Struct, frozen=True, array_like=True):
+    """What one waiter asks of the partitions.
+
+    Attributes:
+        vector: In a confirming wave, the writes at which the leaders must have looked.
+        holds: Digests of the keys and turns that the waiter holds.
+        mark: Stored by every partition that does not have it yet.
+    """
+
+    chain: Digest
+    vector: Writes | None = None
+    holds: Annotated[tuple[Digest, ...], msgspec.Meta(max_length=HOLDS_LIMIT)] = ()
+    wants_lists: bool = False
+    mark: ChainMark | None = None
+
+
+class ChainReading(msgspec.Struct, frozen=True, array_like=True):
+    """What one partition has of a chain.
+
+    Attributes:
+        changes: A count that grows whenever something opens or closes, or a write becomes known.
+        work: "open" if something is left that will announce its end, "ending" if that needs another
+            look soon, "held" if it all needs what the waiter holds or waits for other tasks, and
+            "calls" if it only waits for other tasks.
+        copy: In a confirming wave, "looking" if the leader has yet to look at some changes, and
+            "lacking" if it has done so, but misses writes that it is not fetching either.
+        is_cut_short: One of its tasks was cancelled with an enclosing chain.
+    """
+
+    partition: PartitionNumber
+    changes: CountField = 0
+    work: Literal["", "open", "ending", "held", "calls"] = ""
+    copy: Literal["", "looking", "lacking"] = ""
+    vector: Writes = b""
+    changed_ms: CountField = 0
+    tasks: CountField = 0
+    failed: CountField = 0
+    spent: Amounts = NOTHING
+    head: ChainHead | None = None
+    mark: ChainMark | None = None
+    is_cut_short: bool = False
+    lists: ChainLists | None = None
+
+
+class ChainsWanted(Message, frozen=True, array_like=True, tag=CHAINS):
+    """One leader's part of a wave."""
+
+    request: CountField
+    partitions: Partitions
+    queries: Annotated[tuple[ChainQuery, ...], msgspec.Meta(max_length=QUERIES_LIMIT)]
+
+
+class ChainsTold(Message, frozen=True, array_like=True, tag="tasks.chains-told"):
+    """Answers the first queries, for the asked partitions that the sender leads.
+
+    A partition that has nothing to say of a chain has no reading.
+    """
+
+    request: CountField
+    partitions: Partitions
+    readings: Annotated[
+        tuple[Annotated[tuple[ChainReading, ...], msgspec.Meta(max_length=256)], ...],
+        msgspec.Meta(max_length=QUERIES_LIMIT),
+    ]
+
+
+class ChainStirred(Message, frozen=True, array_like=True, tag="tasks.chain-stirred"):
+    """A partition that had open work at the last wave has no open task now."""
+
+    chain: Digest
+    partition: PartitionNumber
+
+
+KINDS = (ChainsWanted, ChainsTold, ChainStirred)
+
+
+class PostChain(msgspec.Struct, frozen=True, array_like=True, tag="chains.post"):
+    """Claims a post at its home partition or, with a vector, says that its entries are written."""
+
+    chain: Digest
+    key: Digest
+    owner: NameField
+    fingerprint: Annotated[bytes, msgspec.Meta(max_length=32)]
+    vector: Writes | None = None
+    keys: Annotated[tuple[TextField, ...], msgspec.Meta(max_length=POSTED_LIMIT)] = ()
+
+
+class Posted(msgspec.Struct, frozen=True, array_like=True):
+    """The chain of a post's key, and whether its entries are written."""
+
+    chain: Digest
+    is_written: bool
+
+
+class ListChainTasks(msgspec.Struct, frozen=True, array_like=True, tag="chains.tasks"):
+    """Asks for the next ids of a partition's tasks in a posted chain."""
+
+    chain: Digest
+    after: NameField = ""
+
+
+class ChainTasks(msgspec.Struct, frozen=True, array_like=True):
+    """The answer to `ListChainTasks`, which is empty at the end, and to `ForgetChain`."""
+
+    tasks: tuple[str, ...] = ()
+
+
+class ForgetChain(msgspec.Struct, frozen=True, array_like=True, tag="chains.forget"):
+    """Deletes what a partition has stored for a chain's report."""
+
+    chain: Digest
+
+
+class ChainView(msgspec.Struct, frozen=True):
+    """The report of a chain.
+
+    Attributes:
+        vector: A peer whose copy of the blackboard includes it shows all that the chain wrote.
+        tasks: How many tasks the chain has had.
+        is_cut: One of the lists is incomplete.
+        is_cancelling: It is cancelled, but that is not complete yet.
+    """
+
+    chain: bytes
+    state: Literal["running", "done", "failed", "cancelled", "unknown"]
+    owner: str = ""
+    posted_ms: int = 0
+    changed_ms: int = 0
+    vector: bytes = b""
+    spent: Amounts = NOTHING
+    tasks: int = 0
+    written: tuple[Target, ...] = ()
+    failed: tuple[ChainFailure, ...] = ()
+    pending: tuple[ChainPending, ...] = ()
+    is_cut: bool = False
+    is_cancelling: bool = False
+    cancelled_by: str = ""

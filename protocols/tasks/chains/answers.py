@@ -1,0 +1,262 @@
+"""A leader's answers about chains: its part of each wave, and the requests of posts and erasures.
+
+An answer leaves once the counts in it are committed. In a confirming wave, a majority must also
+have confirmed the leadership of each partition.
+"""
+
+from typing import Literal
+
+import msgspec
+
+from protocols.board_view import BoardView
+from protocols.errors import Refused
+from protocols.machine import MILLISECOND_NS, Now
+from protocols.tasks.actors.cleaning import Cleaning
+from protocols.tasks.chain_messages import (
+    CHAINS,
+    FAILED_LIMIT,
+    PENDING_LIMIT,
+    WRITTEN_LIMIT,
+    ChainFailure,
+    ChainHead,
+    ChainLists,
+    ChainQuery,
+    ChainReading,
+    ChainsTold,
+    ChainsWanted,
+    ChainTasks,
+    ForgetChain,
+    ListChainTasks,
+    PostChain,
+    Posted,
+    Target,
+    home_of,
+)
+from protocols.tasks.chains.cancels import ChainCancels
+from protocols.tasks.chains.open_work import Item, OpenWork
+from protocols.tasks.reactions.reactions import Reactions
+from protocols.tasks.reactions.share import Share
+from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.rows.chain_rows import FAILURES, STOPPING, TASK, TASKS, WRITTEN, Tally
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.rows.partition import Partition
+from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.versions import ActiveVersion
+
+CLAIM_MS = 5000
+"""How long a post keeps a repetition waiting, before that may write the entries itself."""
+ROWS_PER_ANSWER = 2048
+"""An answer ends with the query that has read this many rows. The waiter asks for the rest."""
+TASKS_PER_PAGE = 1024
+BARRIERS_LIMIT = 4096
+
+Work = Literal["", "open", "ending", "held", "calls"]
+_failure = msgspec.msgpack.Decoder(ChainFailure)
+
+
+class ChainAnswers:
+    """Answers for the partitions that are led here."""
+
+    def __init__(
+        self,
+        leaders: Leaders,
+        partitions: LedPartitions,
+        cleaning: Cleaning,
+        reactions: Reactions,
+        open_work: OpenWork,
+        cancels: ChainCancels,
+        board: BoardView | None,
+        outbox: CommitOutbox,
+        version: ActiveVersion,
+    ) -> None:
+        self._leaders = leaders
+        self._partitions = partitions
+        self._cleaning = cleaning
+        self._reactions = reactions
+        self._open_work = open_work
+        self._cancels = cancels
+        self._board = board
+        self._outbox = outbox
+        self._version = version
+        self._rows_left = 0
+        self._barriers: dict[tuple[bytes, int, int, bytes], dict[Share, int]] = {}
+        """What the busy shares had noted when this copy first included a chain's writes. Later
+        changes do not hold up that chain, so it can come to rest while others never do."""
+
+    # Waves.
+
+    def wanted(self, link: bytes, message: ChainsWanted, now: Now) -> None:
+        """Answer this leader's part of a wave."""
+        by_number, outbox = self._partitions.by_number, self._outbox
+        numbers = [each for each in dict.fromkeys(message.partitions) if each in by_number]
+        numbers = [each for each in numbers if not outbox.is_full_for(each)]
+        shares = None
+        if any(query.vector is not None for query in message.queries):
+            shares = self._reactions.still_looking()
+            for number in numbers:
+                self._partitions.confirm(number)
+        self._rows_left, readings = ROWS_PER_ANSWER, []
+        for query in message.queries:
+            if self._rows_left <= 0:
+                break
+            found = [self._read(link, by_number[it], query, shares or {}, now) for it in numbers]
+            readings.append(tuple([each for each in found if each is not None]))
+        mark = outbox.mark()
+        outbox.send(link, ChainsTold(message.request, tuple(numbers), tuple(readings)))
+        outbox.rests_on(mark, *numbers)
+
+    def _read(
+        self, link: bytes, led: Partition, query: ChainQuery, shares: dict[int, list[Share]],
+        now: Now,
+    ) -> ChainReading | None:  # fmt: skip
+        chain = query.chain
+        if query.mark is not None:
+            self._cancels.mark(led, chain, query.mark, now)
+        tally, items, has_more = led.chains.get(chain), list[Item](), False
+        self._rows_left -= 1
+        if tally is not None and tally.open:
+            is_listed = query.wants_lists or (query.holds and _count(tally) <= PENDING_LIMIT)
+            most = PENDING_LIMIT if is_listed else 1
+            items, has_more = self._open_work.first(led, chain, most, now)
+            self._rows_left -= 4 * len(items)
+            tally = led.chains.get(chain)
+        copy = self._copy(led.number, query, tally, shares.get(led.number, []), now)
+        if tally is None:
+            return ChainReading(led.number, copy=copy) if copy else None
+        if tally.mark is not None and TASK not in tally.open and STOPPING not in tally.open:
+            items, has_more = [], False  # The tasks of its keys and events will end at the gate.
+        if work := _work(items, has_more, query.holds):
+            led.chains.watch(chain, link)
+        lists = self._lists(led, chain, tally, items, has_more) if query.wants_lists else None
+        return ChainReading(
+            led.number, changes=tally.changes, work=work, copy=copy, vector=tally.vector,
+            changed_ms=tally.changed_ms, tasks=tally.tasks, failed=tally.failed, spent=tally.spent,
+            head=tally.head, mark=tally.mark, is_cut_short=tally.is_cut_short, lists=lists,
+        )  # fmt: skip
+
+    def _copy(
+        self, partition: int, query: ChainQuery, tally: Tally | None, shares: list[Share], now: Now
+    ) -> Literal["", "looking", "lacking"]:
+        """Say whether a partition's reactions have looked at all the writes of a chain."""
+        board, mono = self._board, now.monotonic_ns
+        if query.vector is None or board is None:
+            return ""
+        is_included = board.includes(query.vector)
+        if self._reactions.is_declaring or board.must_wait(mono):
+            return "looking"
+        if shares:
+            changes = 0 if tally is None else tally.changes
+            key = (query.chain, partition, changes, query.vector if is_included else b"")
+            if key not in self._barriers:
+                self._barriers[key] = {share: share.noted for share in shares}
+                if len(self._barriers) > BARRIERS_LIMIT:
+                    del self._barriers[next(iter(self._barriers))]
+            barrier = self._barriers[key]
+            if not all(share.has_looked_at(barrier.get(share, share.noted)) for share in shares):
+                self._reactions.hurry(shares)
+                return "looking"
+        return "" if is_included else "looking" if board.is_catching_up(mono) else "lacking"
+
+    def _lists(
+        self, led: Partition, chain: bytes, tally: Tally, items: list[Item], has_more: bool
+    ) -> ChainLists:
+        rows = led.chains.page(chain, WRITTEN, WRITTEN_LIMIT + 1)
+        failures = led.chains.page(chain, FAILURES, FAILED_LIMIT) if tally.failed else ()
+        self._rows_left -= len(rows) + len(failures)
+        return ChainLists(
+            tuple([_target(name) for name, _ in rows[:WRITTEN_LIMIT]]),
+            tuple([_failure.decode(value) for _, value in failures]),
+            tuple([item.pending for item in items]),
+            tally.is_cut or has_more or len(rows) > WRITTEN_LIMIT or tally.failed > FAILED_LIMIT,
+        )
+
+    # Requests to one partition.
+
+    def post(self, led: Partition, request: PostChain, now: Now) -> Posted | None:
+        """Claim or finish a post. Return None while another peer may be writing its entries."""
+        if not self._version.allows(CHAINS):
+            raise Refused(
+                "OlderPeer",
+                "posting needs a newer mesh version: upgrade all hosts, and run `mesh upgrade "
+                "finalize`",
+            )
+        count, wall_ms = self._leaders.count, now.wall_ns // MILLISECOND_NS
+        if not home_of(request.chain, count) == home_of(request.key, count) == led.number:
+            raise Refused("InvalidInput", "a post was sent to another partition than its own")
+        chain = led.chains.chain_of(request.key) or request.chain
+        head = (led.chains.get(chain) or Tally()).head
+        if head is not None:
+            if (head.key, head.owner, head.fingerprint) != (
+                request.key, request.owner, request.fingerprint,
+            ):  # fmt: skip
+                raise Refused(
+                    "KeyConflict",
+                    "this key belongs to a post with other entries or options, so nothing was "
+                    "written; give each post, and each edit, a key of its own",
+                )
+            if head.is_written and request.vector is None:
+                return Posted(chain, True)
+            is_claimed = head.claim != request.chain and 0 <= wall_ms - head.posted_ms < CLAIM_MS
+            if request.vector is None and is_claimed:
+                return None
+        else:
+            self._leaders.require_space((led.number,))
+        is_written = request.vector is not None
+        posted_ms = head.posted_ms if head is not None and is_written else wall_ms
+        led.chains.set_head(
+            chain,
+            ChainHead(
+                request.key, request.owner, request.fingerprint, request.chain, posted_ms,
+                is_written,
+            ),
+        )  # fmt: skip
+        led.chains.note_writes((chain,), request.vector or b"")
+        led.chains.note_written(chain, [("entry", key) for key in request.keys])
+        return Posted(chain, is_written)
+
+    def list_tasks(self, led: Partition, request: ListChainTasks) -> ChainTasks:
+        """Answer a `ListChainTasks`."""
+        rows = led.chains.page(request.chain, TASKS, TASKS_PER_PAGE, request.after.encode())
+        return ChainTasks(tuple([name.decode() for name, _ in rows]))
+
+    def erase(self, led: Partition, request: ForgetChain, now: Now) -> ChainTasks:
+        """Delete a chain's report. A mark stays while keys or events of the chain are waiting."""
+        chain = request.chain
+        items, has_more = self._open_work.first(led, chain, 1, now)
+        tally = led.chains.get(chain)
+        if tally is not None and tally.mark is not None and TASK not in tally.open and items:
+            self._discard(led, led.chains.written_prefix(chain), now)
+        elif items or has_more:
+            raise Refused(
+                "NotEnded",
+                f"the chain {chain.hex()} is still at work; wait for it, or cancel it first",
+            )
+        elif tally is not None:
+            self.forget(led, chain, now)
+        return ChainTasks()
+
+    def forget(self, led: Partition, chain: bytes, now: Now) -> None:
+        """Delete all that a partition has of a chain."""
+        self._discard(led, self._partitions.change(led.number).chains.forget(chain), now)
+
+    def _discard(self, led: Partition, prefix: bytes, now: Now) -> None:
+        led.actors.discard(prefix)
+        self._cleaning.watch(led.actors, now)
+
+
+def _count(tally: Tally) -> int:
+    return sum(tally.open.values())
+
+
+def _work(items: list[Item], has_more: bool, holds: tuple[bytes, ...]) -> Work:
+    if not items:
+        return "ending" if has_more else ""
+    if items[0].kind == STOPPING:
+        return "ending"
+    if has_more or not holds or not all(it.need == "calls" or it.need in holds for it in items):
+        return "open"
+    return "calls" if all(it.need == "calls" for it in items) else "held"
+
+
+def _target(name: bytes) -> Target:
+    return "entry" if name.startswith(b"e") else "topic", name[1:].decode()

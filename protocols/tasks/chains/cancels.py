@@ -1,0 +1,86 @@
+"""Stops the tasks of cancelled chains, in portions. The gate stops those that come later."""
+
+from collections import deque
+
+from protocols.machine import Now
+from protocols.tasks.chain_messages import ChainMark
+from protocols.tasks.lifecycle.stopping import Stopping
+from protocols.tasks.parameters import NEVER
+from protocols.tasks.parts import TimedPart
+from protocols.tasks.rows.chain_rows import OPEN, TASK
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.rows.partition import Partition
+from protocols.tasks.state.resident_tasks import ResidentTasks
+from protocols.tasks.state.task import UNFINISHED, Task
+from protocols.tasks.topics.deliveries import Deliveries
+
+TASKS_PER_STEP = 64
+
+
+class ChainCancels(TimedPart):
+    """Nothing of it is stored. After a failover, the next wave brings the mark again."""
+
+    def __init__(
+        self,
+        store: ResidentTasks,
+        partitions: LedPartitions,
+        stopping: Stopping,
+        deliveries: Deliveries,
+    ) -> None:
+        self._store = store
+        self._partitions = partitions
+        self._stopping = stopping
+        self._deliveries = deliveries
+        self._sweeps: dict[tuple[int, bytes], bytes] = {}
+        """By partition and chain, the last open task that has been listed."""
+        self._listed: deque[tuple[int, str]] = deque()
+        self.due = NEVER
+
+    def mark(self, led: Partition, chain: bytes, mark: ChainMark, now: Now) -> None:
+        """Store a mark unless it is there, and have the chain's open tasks stopped."""
+        tally = led.chains.get(chain)
+        if tally is None or tally.mark is None:
+            self._partitions.change(led.number).chains.set_mark(chain, mark)
+            if not mark.is_posted:  # It has no index. Its paged-out tasks end at the gate.
+                tasks = [it for it in self._store.tasks.values() if chain in it.envelope.cause]
+                self._listed += [(led.number, it.id) for it in tasks if it.partition == led.number]
+        if tally is not None and TASK in tally.open:
+            self._sweeps.setdefault((led.number, chain), b"")
+        if self._sweeps or self._listed:
+            self.due = now.monotonic_ns
+
+    def wake(self, now: Now) -> None:
+        """Stop one portion of tasks."""
+        if self.due > now.monotonic_ns:
+            return
+        if not self._listed:
+            self._list_more()
+        for _ in range(min(len(self._listed), TASKS_PER_STEP)):
+            partition, task_id = self._listed.popleft()
+            if partition not in self._partitions.by_number:
+                continue
+            if not self._partitions.page_in(task_id, partition, now, can_wait=True):
+                self._listed.append((partition, task_id))
+            elif (task := self._store.tasks.get(task_id)) and task.state in UNFINISHED:
+                self._stop(task, now)
+        self.due = now.monotonic_ns if self._sweeps or self._listed else NEVER
+
+    def _list_more(self) -> None:
+        partition, chain = sweep = next(iter(self._sweeps))
+        after, led = self._sweeps.pop(sweep), self._partitions.by_number.get(partition)
+        table = OPEN + TASK.encode()
+        if rows := led and led.chains.page(chain, table, TASKS_PER_STEP, after):
+            self._listed += [(partition, name.decode()) for name, _ in rows]
+            self._sweeps[sweep] = rows[-1][0]
+
+    def _stop(self, task: Task, now: Now) -> None:
+        """Stop a task, unless the end of its caller will."""
+        envelope = task.envelope
+        if not envelope.parent:
+            if envelope.stands_for or not task.turn.callers:
+                self._deliveries.stop_if_cancelled(task, now)
+            return
+        parent = self._store.tasks.get(envelope.parent)
+        is_alone = parent is None or parent.state not in UNFINISHED
+        if is_alone and self._partitions.by_number[task.partition].chains.cancelled(envelope.cause):
+            self._stopping.stop_below(envelope.parent, "its chain was cancelled", [task.id])

@@ -1,0 +1,89 @@
+"""Deletes the rows of chains that have been at rest for as long as workflow runs are kept.
+
+A partition cannot judge that alone, because a chain may wait elsewhere for months. So it asks with
+a wave. The home partition forgets a chain first, and the others once it is unknown there. No report
+is therefore ever made from some of the rows.
+"""
+
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.tasks.chain_messages import RUNNING, UNKNOWN, ChainView
+from protocols.tasks.chains.answers import ChainAnswers
+from protocols.tasks.chains.open_work import OpenWork
+from protocols.tasks.chains.waits import ChainWaits
+from protocols.tasks.parameters import NEVER, TaskParameters
+from protocols.tasks.parts import TimedPart
+from protocols.tasks.rows.chain_rows import EXPIRIES, expiry_key
+from protocols.tasks.rows.index import NUMBER_LENGTH, number_key
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.state.commit_outbox import CommitOutbox
+
+CHAINS_PER_STEP = 64
+SWEEP_NS = 300 * SECOND_NS
+AGAIN_SHARE = 16
+"""A chain that has to stay is looked at again after the retention, divided by this."""
+
+
+class ChainExpiry(TimedPart):
+    """Sweeps the partitions that one peer leads. A portion waits for the last one's answers."""
+
+    def __init__(
+        self,
+        parameters: TaskParameters,
+        partitions: LedPartitions,
+        open_work: OpenWork,
+        answers: ChainAnswers,
+        waits: ChainWaits,
+        outbox: CommitOutbox,
+    ) -> None:
+        self._age_ms = parameters.runs_age_ns // MILLISECOND_NS
+        self._partitions = partitions
+        self._open_work = open_work
+        self._answers = answers
+        self._waits = waits
+        self._outbox = outbox
+        self._asked = self._partition = 0
+        """How many answers this portion still waits for, and its partition."""
+        self.due = NEVER
+
+    def leadership_started(self, partition: int, now: Now) -> None:
+        """Begin to sweep."""
+        if not self._asked:
+            self.due = min(self.due, now.monotonic_ns + SWEEP_NS)
+
+    def wake(self, now: Now) -> None:
+        """Ask about one portion of the chains that are old enough."""
+        if self.due > now.monotonic_ns:
+            return
+        self.due = now.monotonic_ns + SWEEP_NS if self._partitions.by_number else NEVER
+        old_ms = now.certain_wall_ns // MILLISECOND_NS - self._age_ms
+        for number, led in self._partitions.by_number.items():
+            rows = led.rows.scan(EXPIRIES, EXPIRIES + number_key(old_ms), CHAINS_PER_STEP)
+            if not rows or self._outbox.is_full_for(number):
+                continue
+            changes, self._partition = self._partitions.change(number).rows.changes, number
+            for key, _ in rows:
+                chain = bytes.fromhex(key[len(EXPIRIES) + NUMBER_LENGTH :].decode())
+                changes[key] = None
+                if (tally := led.chains.get(chain)) is None:
+                    continue
+                again_ms = max(old_ms + self._age_ms // AGAIN_SHARE, tally.changed_ms)
+                changes[expiry_key(again_ms, chain)] = b""
+                if tally.changed_ms <= old_ms:
+                    self._asked += 1
+                    self._waits.look_up(chain, self._judge, now)
+            self.due = NEVER if self._asked else now.monotonic_ns + MILLISECOND_NS
+            return
+
+    def _judge(self, report: ChainView, now: Now) -> None:
+        self._asked -= 1
+        if not self._asked:
+            self.due = now.monotonic_ns
+        led = self._partitions.by_number.get(self._partition)
+        if led is None or (tally := led.chains.get(report.chain)) is None:
+            return
+        is_old = report.changed_ms <= now.certain_wall_ns // MILLISECOND_NS - self._age_ms
+        is_over = report.state != RUNNING and is_old and tally.head is not None
+        if is_over or report.state == UNKNOWN:
+            items, has_more = self._open_work.first(led, report.chain, 1, now)
+            if not (items or has_more):
+                self._answers.forget(led, report.chain, now)

@@ -1,0 +1,170 @@
+"""Describes what is still open of a chain in one partition, and closes what has ended silently."""
+
+from hashlib import blake2b
+from typing import Literal, NamedTuple
+
+from mesh.topic_format import BOARD_TOPIC
+from protocols.machine import Now
+from protocols.tasks.chain_messages import HOLDS_LIMIT, ChainPending
+from protocols.tasks.messages import CALL, REST
+from protocols.tasks.operations.wait_reasons import WaitReasons
+from protocols.tasks.placement.lingering import Lingering
+from protocols.tasks.reactions.reactions import Reactions
+from protocols.tasks.rows.chain_rows import KEY, OPEN, STOPPING, TASK, source_of
+from protocols.tasks.rows.index import NUMBER_LENGTH
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.rows.partition import Partition
+from protocols.tasks.state.resident_tasks import ResidentTasks
+from protocols.tasks.state.task import UNFINISHED, WAITING, Task
+from protocols.tasks.state.waiting import awaited_steps
+from protocols.tasks.stored.reading import peek
+from protocols.tasks.topics.deliveries import Deliveries
+from protocols.tasks.topics.led_topics import LedTopics
+from protocols.wire import TEXT_LIMIT, encode
+
+CLOSED_LIMIT = 256
+"""How many things one reading closes. The next wave goes on."""
+Need = bytes | Literal["calls", ""]
+"""The digest of the key or turn that something waits for, or "calls" if it waits for tasks."""
+
+
+class Item(NamedTuple):
+    """Something that is open."""
+
+    kind: str
+    pending: ChainPending
+    need: Need = ""
+
+
+class OpenWork:
+    """Looks at the open rows of the chains of one leader."""
+
+    def __init__(
+        self,
+        store: ResidentTasks,
+        partitions: LedPartitions,
+        lingering: Lingering,
+        reasons: WaitReasons,
+        reactions: Reactions,
+        topics: LedTopics,
+        deliveries: Deliveries,
+    ) -> None:
+        self._store = store
+        self._partitions = partitions
+        self._lingering = lingering
+        self._reasons = reasons
+        self._reactions = reactions
+        self._topics = topics
+        self._deliveries = deliveries
+
+    def first(self, led: Partition, chain: bytes, most: int, now: Now) -> tuple[list[Item], bool]:
+        """Return the first open things, tasks before all others, and whether there may be more."""
+        items: list[Item] = []
+        after, closed = b"", 0
+        while rows := led.chains.page(chain, OPEN, most + 1 + closed, after):
+            for after, value in rows:
+                if len(items) >= most or closed >= CLOSED_LIMIT:
+                    return items, True
+                kind, name = after[:1].decode(), after[1:]
+                if (item := self._item(led, chain, kind, name, value, now)) is not None:
+                    items.append(item)
+                else:
+                    self._partitions.change(led.number).chains.close(chain, kind, name)
+                    closed += 1
+        return items, False
+
+    def _item(
+        self, led: Partition, chain: bytes, kind: str, name: bytes, value: bytes, now: Now
+    ) -> Item | None:
+        if kind == TASK:
+            return self._task(led, name.decode(), now)
+        if kind == STOPPING:
+            why = "its handler, which was told to stop"
+            item = Item(kind, ChainPending("task", "", "", why, name.decode()))
+            return item if self._lingering.is_below(name.decode()) else None
+        number, source = int(name[:NUMBER_LENGTH], 16), name[NUMBER_LENGTH:].decode()
+        if kind == KEY:
+            return self._key(led, chain, value.decode(), number, source)
+        return self._event(led, kind, source, number)
+
+    def _task(self, led: Partition, task_id: str, now: Now) -> Item | None:
+        task, paged_out = self._store.tasks.get(task_id), None
+        if task is None:
+            if (peeked := peek(led, task_id, with_steps=False)) is None:
+                return None
+            task, paged_out = peeked.task, peeked.paged_out
+        if task.state not in UNFINISHED:
+            # One in memory is closed with its outcome when this step writes it.
+            return None if paged_out else Item(STOPPING, _pending(task, "its end to be stored"))
+        why = self._reasons.of(task, paged_out, now)
+        why = why or ("" if task.current else "a free slot")
+        return Item(TASK, _pending(task, why), _need_of(task, paged_out is not None))
+
+    def _key(self, led: Partition, chain: bytes, origin: str, number: int, key: str) -> Item | None:
+        share = self._reactions.shares.get(origin, {}).get(led.number)
+        if share is None or share.progress.number != number:
+            return None
+        if (state := share.get(key)) is None or chain not in share.waiting_chains(state):
+            return None
+        if state.is_running:
+            why, need = f"the task {state.task}, which has its key", _hold(BOARD_TOPIC, origin, key)
+            return Item(KEY, ChainPending("entry", share.terms.name, key, why, state.task), need)
+        stalled = self._reactions.why_stalled(share, {})
+        why = f"its reaction to go on: {stalled}" if stalled else "its turn in the reaction's queue"
+        return Item(KEY, ChainPending("entry", share.terms.name, key, why[:TEXT_LIMIT]))
+
+    def _event(self, led: Partition, kind: str, name: str, offset: int) -> Item | None:
+        topic = self._topics.by_partition.get(led.number, {}).get(name)
+        item = None
+        for subscription in () if topic is None else topic.subscriptions.values():
+            _, terms = self._topics.declared.get((name, subscription.name), ("", None))
+            if (terms and terms.principal) or not subscription.has_yet_to_start(offset):
+                continue
+            need: Need = ""
+            if stalled := self._deliveries.why_stalled(subscription):
+                why = f"its subscription to go on: {stalled}"
+            elif offset < subscription.progress.cursor:
+                why = "the earlier events with its key"
+                need = _hold(name, subscription.name, subscription.log.read(offset).key)
+            else:
+                why = "its turn in the subscription"
+            if item is None or not need:
+                pending = ChainPending("event", subscription.name, name, why[:TEXT_LIMIT])
+                item = Item(kind, pending, need)
+        return item
+
+
+def _pending(task: Task, why: str) -> ChainPending:
+    return ChainPending("task", task.envelope.skill, source_of(task), why[:TEXT_LIMIT], task.id)
+
+
+def _need_of(task: Task, is_paged_out: bool) -> Need:
+    envelope, turn = task.envelope, task.bounds.turn
+    if envelope.stands_for:
+        return "calls"
+    if turn is not None and task.turn.ticket:
+        return _hold(*turn.address)
+    if envelope.exclusive and task.current is None and task.is_aside:
+        return _hold(envelope.space, envelope.exclusive)
+    is_idle = task.state == WAITING or (task.current is not None and task.current.is_parked)
+    steps = awaited_steps(task) if is_idle and not is_paged_out else ()
+    return "calls" if steps and all(step.kind in (CALL, REST) for step in steps) else ""
+
+
+def holds_of(lineage: dict[Task, None]) -> tuple[bytes, ...]:
+    """Return the digests of the keys and turns that a task and those that wait for it hold."""
+    holds: list[bytes] = []
+    for task in lineage:
+        bounds, envelope = task.bounds, task.envelope
+        holds += [_hold(*address) for address in bounds.chain]
+        if bounds.turn is not None and task.turn.holds_key:
+            holds.append(_hold(*bounds.turn.address))
+        if bounds.event is not None and bounds.event.key and task.state in UNFINISHED:
+            holds.append(_hold(bounds.event.topic, bounds.event.subscription, bounds.event.key))
+        if envelope.exclusive and task.lease is not None:
+            holds.append(_hold(envelope.space, envelope.exclusive))
+    return tuple(dict.fromkeys(holds))[:HOLDS_LIMIT]
+
+
+def _hold(*names: str) -> bytes:
+    return blake2b(encode(names), digest_size=16, person=b"mesh hold").digest()

@@ -1,0 +1,140 @@
+"""What two successive waves say of a chain. This is Mattern's four-counter method.
+
+The counts of a partition only grow. If a wave finds them as the one before it did, then nothing
+opened or closed anywhere at some moment between the two. If nothing was open then, every write of
+the chain is in the first wave's vector. If each leader has looked at these writes before its second
+answer, and its count is still the same, none of them has started anything.
+
+Only the second wave has to be confirmed: a deposed leader's old count cannot equal a newer one.
+See F. Mattern, "Algorithms for distributed termination detection", 1987, section 4.
+"""
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from protocols.board_view import joined
+from protocols.machine import MILLISECOND_NS
+from protocols.tasks import chain_messages as states
+from protocols.tasks.bounds import total
+from protocols.tasks.chain_messages import (
+    ChainFailure,
+    ChainLists,
+    ChainPending,
+    ChainReading,
+    ChainView,
+)
+from protocols.tasks.reactions.reactions import AWAY_NS, LOST_NS
+
+POSTING_MS = 60_000
+"""A post whose entries have not been reported as written for this long was interrupted."""
+INTERRUPTED = "its post was interrupted, so entries may be missing; repeat it with the same key"
+LOST = (
+    "a write of this chain was lost with the peer that took it, or that peer is still away; "
+    "start that peer, or post the entries again"
+)
+
+
+class Snapshot:
+    """What one wave has found of one chain.
+
+    Attributes:
+        missing: The partitions that have not answered.
+        is_confirmed: Whether it was a confirming wave.
+        counts: The counts of the partitions, or None if some are missing.
+    """
+
+    def __init__(
+        self, readings: Iterable[ChainReading], missing: tuple[int, ...], is_confirmed: bool,
+        count: int, wall_ms: int,
+    ) -> None:  # fmt: skip
+        self.readings = sorted(readings, key=lambda each: each.partition)
+        self.missing = missing
+        self.is_confirmed = is_confirmed
+        self._count = count
+        self._wall_ms = wall_ms
+        found = self.readings
+        self.counts = None if missing else {it.partition: it.changes for it in found if it.changes}
+        self.head = next((each.head for each in found if each.head is not None), None)
+        self.mark = next((each.mark for each in found if each.mark is not None), None)
+        self.vector = joined(*[each.vector for each in found])
+        self.changed_ms = max((each.changed_ms for each in found), default=0)
+        self._work = {each.work for each in found} - {""}
+
+    @property
+    def is_marked_everywhere(self) -> bool:
+        """Whether every partition has stored that the chain is cancelled."""
+        return sum(each.mark is not None for each in self.readings) == self._count
+
+    @property
+    def is_held(self) -> bool:
+        """Whether all that is left needs a key or a turn of the waiter."""
+        return "held" in self._work and self._work <= {"held", "calls"}
+
+    @property
+    def is_ending(self) -> bool:
+        """Whether something is about to end that will not announce it."""
+        return "ending" in self._work
+
+    @property
+    def _is_posting(self) -> bool:
+        return self.head is not None and not self.head.is_written and self.mark is None
+
+    @property
+    def _is_interrupted(self) -> bool:
+        head = self.head
+        return self._is_posting and head is not None and self._wall_ms - head.posted_ms > POSTING_MS
+
+    @property
+    def is_quiet(self) -> bool:
+        """Whether a confirming wave could end the wait."""
+        if self.missing or (self._is_posting and not self._is_interrupted):
+            return False
+        if self.mark is not None and not self.is_marked_everywhere:
+            return False
+        return not self._work or self.is_held
+
+    def confirms(self, before: "Snapshot | None", is_anyone_away: bool) -> bool:
+        """Return whether this wave and the one before it end the wait."""
+        if not (self.is_confirmed and self.is_quiet and before and before.counts == self.counts):
+            return False
+        copies = [each.copy for each in self.readings if each.copy]
+        if not copies or self.mark is not None:
+            return True
+        age_ns = (self._wall_ms - self.changed_ms) * MILLISECOND_NS
+        return self._is_lacked_by_all and age_ns >= (AWAY_NS if is_anyone_away else LOST_NS)
+
+    @property
+    def _is_lacked_by_all(self) -> bool:
+        return sum(each.copy == "lacking" for each in self.readings) == self._count
+
+    def report(self, chain: bytes, is_at_rest: bool, unavailable: dict[int, str]) -> ChainView:
+        """Return the report. `unavailable` says why the missing partitions have not answered."""
+        found, head = self.readings, self.head
+        lists = [each.lists or ChainLists() for each in found]
+        failed = [failure for each in lists for failure in each.failed]
+        pending = [item for each in lists for item in each.pending]
+        pending += [ChainPending("partition", "", str(it), unavailable[it]) for it in self.missing]
+        if self._is_interrupted:
+            failed.append(ChainFailure("", "", INTERRUPTED, "Interrupted"))
+        elif self._is_posting:
+            pending.append(ChainPending("post", "", "", "its entries to be written"))
+        if is_at_rest and self.mark is None and self._is_lacked_by_all:
+            failed.append(ChainFailure("", "", LOST, "WriteLost"))
+        if not (is_at_rest or pending):
+            why = "its writes to reach the leaders of all partitions, and to be looked at there"
+            pending.append(ChainPending("writes", "", "", why))
+        view = ChainView(
+            chain, states.RUNNING, "" if head is None else head.owner,
+            0 if head is None else head.posted_ms, self.changed_ms, self.vector,
+            total(each.spent for each in found), sum(each.tasks for each in found),
+            tuple(sorted({target for each in lists for target in each.written})), tuple(failed),
+            tuple(pending), any(each.is_cut for each in lists),
+            cancelled_by="" if self.mark is None else self.mark.by,
+        )  # fmt: skip
+        if not is_at_rest:
+            return view
+        if self.mark is not None or any(each.is_cut_short for each in found):
+            return replace(view, state=states.CANCELLED)
+        has_failed = failed or any(each.failed for each in found)
+        return replace(view, state=states.FAILED if has_failed else states.DONE)

@@ -1,0 +1,375 @@
+"""Runs the waves for those who wait for chains at this peer: clients, steps and expiries.
+
+A wave asks each leader once, for many waiters. It is not repeated: a partition that does not answer
+means "not yet", and the waiter joins a later wave. That is at once if the chain seems to be at rest
+or its busy partitions have all announced an end, and otherwise after a growing pause.
+
+Nothing is stored. A client asks again at another peer, and a new leader finds the open steps.
+
+Invariants:
+    waiter-has-a-wave: each waiter is in a wave, or has a time for its next one.
+"""
+
+import heapq
+from collections.abc import Callable
+
+import msgspec
+
+from protocols.errors import Refused
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.tasks.chain_messages import (
+    CHAINS,
+    QUERIES_LIMIT,
+    RUNNING,
+    UNKNOWN,
+    ChainMark,
+    ChainQuery,
+    ChainReading,
+    ChainStirred,
+    ChainsTold,
+    ChainsWanted,
+    ChainView,
+    home_of,
+)
+from protocols.tasks.chains.open_work import holds_of
+from protocols.tasks.chains.verdicts import Snapshot
+from protocols.tasks.commands import AwaitChain
+from protocols.tasks.events import ChainReported
+from protocols.tasks.messages import DONE
+from protocols.tasks.outbox import TaskOutbox
+from protocols.tasks.parameters import NEVER
+from protocols.tasks.parts import TimedPart
+from protocols.tasks.records import StepSnapshot
+from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.state.resident_tasks import ResidentTasks
+from protocols.tasks.state.task import UNFINISHED, Task
+from protocols.tasks.workflows.open_steps import OpenSteps
+from protocols.wire import NAME_LIMIT, encode
+
+WAITS_LIMIT = 65_536
+WAVE_NS = 2 * SECOND_NS
+"""How long a wave waits for a leader."""
+OVERLAP_NS = 100 * MILLISECOND_NS
+"""A wave begins when the last one has ended, or is this old. Waiters gather meanwhile."""
+GRACE_NS = 2 * SECOND_NS
+"""How long a wait may go on after its time, if its chain seems to be at rest."""
+SOON_NS, SOON_MOST_NS = 2 * MILLISECOND_NS, 2 * SECOND_NS
+"""The first and the longest pause while a leader is missing or behind, or a handler is stopping."""
+SLOW_NS, SLOW_MOST_NS = SECOND_NS, 30 * SECOND_NS
+"""The same while work is open, whose end will be announced."""
+
+
+class _Waiter:
+    """One wait for one chain.
+
+    Attributes:
+        tell: Takes the report. A cancellation goes on without it after the time is up.
+        step: The task and the place of the step that waits, if a step does.
+        busy: The partitions that had open work in the last wave, and have announced no end since.
+        stirred: Those that have announced one since the present wave began.
+        due: When it joins a wave, or `NEVER` while it is in one.
+    """
+
+    def __init__(self, chain: bytes, ends: int = NEVER) -> None:
+        self.chain = chain
+        self.ends = ends
+        self.tell: Callable[[ChainView, Now], None] | None = None
+        self.request: int | None = None
+        self.step: tuple[Task, str] | None = None
+        self.owner: str | None = None
+        self.cancel_by: str | None = None
+        self.mark: ChainMark | None = None
+        self.last: Snapshot | None = None
+        self.busy: set[int] = set()
+        self.stirred: set[int] = set()
+        self.due = NEVER
+        self.soon, self.slow = 0, SLOW_NS
+
+
+class _Wave(msgspec.Struct):
+    """A wave that is under way. Only its first `answered` waiters are in every answer so far."""
+
+    begun: int
+    waiters: list[_Waiter]
+    queries: tuple[ChainQuery, ...]
+    asked: dict[bytes, tuple[int, ...]]
+    missing: set[int]
+    readings: list[dict[int, ChainReading]]
+    answered: int
+
+
+class ChainWaits(TimedPart):
+    """The waits of one peer."""
+
+    def __init__(
+        self, leaders: Leaders, store: ResidentTasks, open_steps: OpenSteps, outbox: TaskOutbox
+    ) -> None:
+        self._leaders = leaders
+        self._store = store
+        self._open_steps = open_steps
+        self._outbox = outbox
+        self._waiters: dict[bytes, dict[_Waiter, None]] = {}
+        self._count = 0
+        self._timers: list[tuple[int, int, _Waiter]] = []
+        """A heap with lazy deletion."""
+        self._order = 0
+        self._waves: dict[int, _Wave] = {}
+        self.due = NEVER
+
+    # Who waits.
+
+    def want(self, command: AwaitChain, now: Now) -> None:
+        """Begin a client's wait.
+
+        Raises:
+            Refused: InvalidInput, OlderPeer or Busy.
+        """
+        if len(command.chain) != 16:
+            raise Refused("InvalidInput", "the id of a chain has 32 hexadecimal digits")
+        if not self._store.version.allows(CHAINS):
+            raise Refused(
+                "OlderPeer",
+                "chains need a newer mesh version: upgrade all hosts, and run `mesh upgrade "
+                "finalize`",
+            )
+        if self._count >= WAITS_LIMIT:
+            text = f"this peer has {WAITS_LIMIT} waits for chains, which is the limit; use another"
+            raise Refused("Busy", text, SECOND_NS)
+        waiter = _Waiter(command.chain, now.monotonic_ns + command.wait_ms * MILLISECOND_NS)
+        waiter.request, waiter.owner = command.request, command.owner
+        waiter.cancel_by = command.cancel_by and command.cancel_by[:NAME_LIMIT]
+        self._add(waiter, now)
+
+    def await_step(self, task: Task, step: StepSnapshot, now: Now) -> None:
+        """Have an open `REST` step ended when its chain is at rest."""
+        waiter = _Waiter(bytes.fromhex(step.label))
+        waiter.step = (task, step.place)
+        if all(each.step != waiter.step for each in self._waiters.get(waiter.chain, ())):
+            self._add(waiter, now)
+
+    def look_up(self, chain: bytes, tell: Callable[[ChainView, Now], None], now: Now) -> None:
+        """Find the present state of a chain for another part of this machine."""
+        waiter = _Waiter(chain, now.monotonic_ns)
+        waiter.tell = tell
+        self._add(waiter, now)
+
+    def _add(self, waiter: _Waiter, now: Now) -> None:
+        self._waiters.setdefault(waiter.chain, {})[waiter] = None
+        self._count += 1
+        self._schedule(waiter, now.monotonic_ns)
+        self._set_due()
+
+    def _remove(self, waiter: _Waiter) -> None:
+        del self._waiters[waiter.chain][waiter]
+        self._count -= 1
+        if not self._waiters[waiter.chain]:
+            del self._waiters[waiter.chain]
+
+    def _is_abandoned(self, waiter: _Waiter) -> bool:
+        if waiter.step is None:
+            return False
+        task, place = waiter.step
+        is_here = self._store.tasks.get(task.id) is task and task.state in UNFINISHED
+        if not (is_here and task.steps is not None and place in task.steps.open):
+            return True
+        return task.steps.by_place[place].label != waiter.chain.hex()
+
+    # When waves begin.
+
+    def _schedule(self, waiter: _Waiter, at: int) -> None:
+        waiter.due, self._order = at, self._order + 1
+        heapq.heappush(self._timers, (at, self._order, waiter))
+
+    def _hasten(self, waiter: _Waiter, at: int) -> None:
+        if at < waiter.due < NEVER:
+            self._schedule(waiter, at)
+
+    def _next_wave(self) -> int:
+        while self._timers and self._timers[0][2].due != self._timers[0][0]:
+            heapq.heappop(self._timers)
+        if not self._timers:
+            return NEVER
+        newest = next(reversed(self._waves.values()), None)
+        return max(self._timers[0][0], 0 if newest is None else newest.begun + OVERLAP_NS)
+
+    def _set_due(self) -> None:
+        oldest = next(iter(self._waves.values()), None)
+        self.due = min(self._next_wave(), NEVER if oldest is None else oldest.begun + WAVE_NS)
+
+    def stirred(self, message: ChainStirred, now: Now) -> None:
+        """Note that a partition has no open task of a chain any more."""
+        for waiter in self._waiters.get(message.chain, ()):
+            waiter.stirred.add(message.partition)
+            if waiter.busy <= waiter.stirred:
+                waiter.slow = SLOW_NS
+                self._hasten(waiter, now.monotonic_ns)
+        self._set_due()
+
+    def leaders_changed(self, peer: bytes, partition: int, now: Now) -> None:
+        """Look again soon, because a new leader does not know whom to tell of ends."""
+        if self._waiters:
+            for waiters in self._waiters.values():
+                for waiter in waiters:
+                    self._hasten(waiter, now.monotonic_ns + OVERLAP_NS)
+            self._set_due()
+
+    def wake(self, now: Now) -> None:
+        """End the waves that have waited long enough, and begin one if it is due."""
+        mono = now.monotonic_ns
+        if self.due > mono:
+            return
+        for number in [n for n, wave in self._waves.items() if wave.begun + WAVE_NS <= mono]:
+            self._finish(self._waves.pop(number), now)
+        waiters: list[_Waiter] = []
+        while len(waiters) < QUERIES_LIMIT and self._next_wave() <= mono:
+            waiter = heapq.heappop(self._timers)[2]
+            waiter.due = NEVER
+            if self._is_abandoned(waiter):
+                self._remove(waiter)
+            else:
+                waiters.append(waiter)
+        if waiters:
+            self._begin(waiters, now)
+        self._set_due()
+
+    # A wave.
+
+    def _begin(self, waiters: list[_Waiter], now: Now) -> None:
+        mono, every = now.monotonic_ns, range(self._leaders.count or 1)
+        asked: dict[bytes, tuple[int, ...]] = {}
+        for partition in every if self._leaders.count else ():
+            if leader := self._leaders.of(partition, mono):
+                asked[leader] = (*asked.get(leader, ()), partition)
+        queries = tuple([self._query(waiter, mono) for waiter in waiters])
+        wave = _Wave(mono, waiters, queries, asked, set(every), [{} for _ in waiters], len(waiters))
+        if not asked:
+            self._finish(wave, now)
+            return
+        number = self._outbox.next_request()
+        self._waves[number] = wave
+        for leader, partitions in asked.items():
+            self._outbox.send(leader, ChainsWanted(number, partitions, queries), prompt=True)
+
+    def _query(self, waiter: _Waiter, now: int) -> ChainQuery:
+        last = waiter.last
+        waiter.stirred = set()
+        is_confirming = last is not None and (last.is_quiet or self._is_unknown(waiter, last))
+        return ChainQuery(
+            waiter.chain,
+            last.vector if last is not None and is_confirming else None,
+            () if waiter.step is None else holds_of(self._store.lineage(waiter.step[0])),
+            waiter.request is not None and (is_confirming or now >= waiter.ends),
+            waiter.mark,
+        )
+
+    def told(self, link: bytes, message: ChainsTold, now: Now) -> None:
+        """Take a leader's answer."""
+        wave = self._waves.get(message.request)
+        if wave is None or link not in wave.asked:
+            return
+        if partitions := set(wave.asked.pop(link)).intersection(message.partitions):
+            wave.missing -= partitions
+            wave.answered = min(wave.answered, len(message.readings))
+            for found, readings in zip(wave.readings, message.readings, strict=False):
+                found |= {each.partition: each for each in readings if each.partition in partitions}
+        if not wave.asked:
+            self._finish(self._waves.pop(message.request), now)
+            self._set_due()
+
+    def _finish(self, wave: _Wave, now: Now) -> None:
+        count, wall_ms = self._leaders.count or 1, now.wall_ns // MILLISECOND_NS
+        missing = tuple(sorted(wave.missing))
+        for at, waiter in enumerate(wave.waiters):
+            if at >= wave.answered:
+                self._schedule(waiter, now.monotonic_ns + (0 if wave.answered else SLOW_NS))
+                continue
+            is_confirmed = wave.queries[at].vector is not None
+            found = Snapshot(wave.readings[at].values(), missing, is_confirmed, count, wall_ms)
+            before, waiter.last = waiter.last, found
+            self._judge(waiter, before, found, wave.begun >= waiter.ends, now)
+
+    # What a wave means for a waiter.
+
+    def _is_unknown(self, waiter: _Waiter, found: Snapshot) -> bool:
+        """Return whether a chain's home has no post of it that this waiter may see."""
+        if found.head is not None:
+            return waiter.owner not in (None, found.head.owner)
+        has_answered = home_of(waiter.chain, self._leaders.count or 1) not in found.missing
+        return has_answered and waiter.mark is None
+
+    def _judge(
+        self, waiter: _Waiter, before: Snapshot | None, found: Snapshot, is_late: bool, now: Now
+    ) -> None:
+        mono = now.monotonic_ns
+        if self._is_unknown(waiter, found):
+            if found.is_confirmed and waiter.cancel_by is not None and waiter.owner is None:
+                waiter.mark = ChainMark(waiter.cancel_by, is_posted=False)
+            elif found.is_confirmed:
+                self._end(waiter, ChainView(waiter.chain, UNKNOWN), now)
+                return
+            self._schedule(waiter, mono)
+            return
+        if found.confirms(before, bool(self._leaders.away())):
+            self._end(waiter, self._report(waiter, found, not found.is_held), now)
+            return
+        is_newly_marked = waiter.mark is None and self._take_mark(waiter, found)
+        is_worth_more = (found.is_quiet or is_newly_marked) and mono < waiter.ends + GRACE_NS
+        if is_late and not is_worth_more:
+            self._tell(waiter, self._report(waiter, found, is_at_rest=False), now)
+            if waiter.mark is None or waiter.cancel_by is None:
+                self._remove(waiter)
+                return
+        waiter.busy = {each.partition for each in found.readings if each.work}
+        if is_newly_marked or (found.is_quiet and not found.is_confirmed):
+            pause = waiter.soon = 0
+        elif found.is_quiet or found.is_ending or not waiter.busy:
+            pause = waiter.soon = min(max(2 * waiter.soon, SOON_NS), SOON_MOST_NS)
+        elif waiter.busy <= waiter.stirred:
+            pause = waiter.soon = 0
+        else:
+            pause, waiter.slow = waiter.slow, min(2 * waiter.slow, SLOW_MOST_NS)
+            waiter.soon = 0
+        at = mono + pause
+        self._schedule(waiter, at if is_late else min(at, max(mono, waiter.ends)))
+
+    def _take_mark(self, waiter: _Waiter, found: Snapshot) -> bool:
+        """Have a waiter spread a mark: its own, unless the chain has ended, or one that it met."""
+        if found.head is None:
+            return False
+        may_have_ended = found.is_quiet and not found.is_confirmed
+        if found.mark is not None:
+            waiter.mark = found.mark
+        elif waiter.cancel_by is not None and not may_have_ended:
+            waiter.mark = ChainMark(waiter.cancel_by)
+        return waiter.mark is not None
+
+    def _report(self, waiter: _Waiter, found: Snapshot, is_at_rest: bool) -> ChainView:
+        why = self._leaders.why_unavailable
+        reasons = {each: f"an answer: {why(each)}" for each in found.missing}
+        if found.head is None and waiter.owner is not None:  # It may be somebody else's.
+            found = Snapshot((), found.missing, False, self._leaders.count or 1, 0)
+        report = found.report(waiter.chain, is_at_rest, reasons)
+        is_cancelling = waiter.mark is not None and not is_at_rest
+        return msgspec.structs.replace(report, is_cancelling=is_cancelling)
+
+    def _tell(self, waiter: _Waiter, report: ChainView, now: Now) -> None:
+        if waiter.request is not None:
+            self._outbox.emit(ChainReported(waiter.request, report))
+        elif waiter.tell is not None:
+            waiter.tell(report, now)
+        elif waiter.step is not None and not self._is_abandoned(waiter):
+            (task, place), is_over = waiter.step, msgspec.Raw(encode(report.state != RUNNING))
+            self._open_steps.end_step(task.id, place, DONE, is_over, now=now)
+        waiter.request, waiter.ends = None, NEVER
+
+    def _end(self, waiter: _Waiter, report: ChainView, now: Now) -> None:
+        self._remove(waiter)
+        self._tell(waiter, report, now)
+
+    def check(self) -> None:
+        """Check the invariant in the module docstring."""
+        placed = {waiter for wave in self._waves.values() for waiter in wave.waiters}
+        placed |= {waiter for at, _, waiter in self._timers if waiter.due == at}
+        waiters = [waiter for each in self._waiters.values() for waiter in each]
+        assert len(waiters) == self._count, "waiter-has-a-wave: they are counted wrongly"
+        assert placed == set(waiters), "waiter-has-a-wave"

@@ -1,0 +1,45 @@
+"""One task for the changes of several posted chains, such as the items that they add to one log.
+
+The task belongs to the chain of the newest change, which pays for it. The others wait until it has
+ended. If that chain is cancelled, the key becomes due again in one of the others, so that their
+changes are not dropped. A put or a delete replaces the earlier changes, and their chains go on.
+"""
+
+from collections.abc import Callable
+
+from protocols.board_view import KeyVersion
+from protocols.tasks.causes import chains_in
+from protocols.tasks.reactions.key_state import KeyState, distinct, take_back
+
+
+def note_merged(state: KeyState, version: KeyVersion, was_due: tuple[bytes, ...]) -> None:
+    """Update the other waiting changes, after `note_cause`. `was_due` has the cause before it."""
+    if state.is_due and version.merges:
+        state.merged = distinct((state.cause, *version.added_causes, *was_due, *state.merged))[1:]
+    else:
+        state.merged = ()
+
+
+def note_unjudged(state: KeyState, version: KeyVersion) -> None:
+    """Let the chains of new changes wait for a key that this copy cannot judge yet."""
+    if version.is_new:
+        causes = distinct((version.cause, *version.added_causes, *state.merged))
+        state.merged = tuple([cause for cause in causes if chains_in(cause)])
+
+
+def hand_on(state: KeyState, is_superseded: bool, is_cancelled: Callable[[bytes], object]) -> None:
+    """Have the changes handled again whose task was superseded, or cancelled with its chain."""
+    if left := [cause for cause in state.carried if not is_cancelled(cause)]:
+        if not (state.is_due or is_superseded):
+            take_back(state)
+            state.is_due, state.cause = True, left[0]
+        first = (state.cause,) if state.is_due else ()
+        state.merged = distinct((*first, *state.merged, *left))[len(first) :]
+
+
+def waiting_chains(state: KeyState) -> tuple[bytes, ...]:
+    """Return the posted chains that have a change at a key which still needs its task."""
+    if not (state.cause or state.merged or state.carried):
+        return ()
+    causes = (state.cause if state.is_due else b"", *state.merged, *state.carried[1:])
+    return tuple(dict.fromkeys(chain for cause in causes for chain in chains_in(cause)))

@@ -1,0 +1,332 @@
+"""What one partition stores of each posted chain. It is committed with the work that it counts.
+
+    C/cID         a `Tally`
+    C/rID oKNAME  something of the kind K that is open
+    C/rID tTASK   a task of the chain, with what it has spent
+    C/rID fTASK   a `ChainFailure`
+    C/rID wKNAME  an entry or a topic that was written
+    C/kKEY        at the home partition, the id of a key's chain
+    C/mID         the `ChainMark` of a cancelled chain that was not posted
+    C/xTIME ID    when to ask whether the chain can be forgotten
+
+Tasks and keys are closed when they end. The other kinds are closed by the next wave that finds them
+over (`chains/open_work.py`).
+"""
+
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+import msgspec
+
+from mesh.limits import WRITTEN_LIMIT
+from protocols.board_view import joined
+from protocols.machine import MILLISECOND_NS
+from protocols.tasks.bounds import NOTHING, Account, Amounts, minus, plus
+from protocols.tasks.causes import chains_in, decode_cause
+from protocols.tasks.chain_messages import ChainFailure, ChainHead, ChainMark, ChainStirred
+from protocols.tasks.rows.index import number_key
+from protocols.tasks.rows.rows import PartitionRows
+from protocols.tasks.rows.tables import Row, end_of
+from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.tasks.state.task import CANCELLED, DEAD, DONE, FINISHED, SUPERSEDED, UNFINISHED, Task
+from protocols.wire import encode
+
+TALLIES, DETAILS, KEYS, MARKS, EXPIRIES = b"C/c", b"C/r", b"C/k", b"C/m", b"C/x"
+OPEN, TASKS, FAILURES, WRITTEN = b"o", b"t", b"f", b"w"
+TASK: Final = "a"
+STOPPING: Final = "b"
+"""A task that has ended, whose handler may still be running."""
+KEY: Final = "c"
+EVENT: Final = "d"
+WATCHED_LIMIT = 65_536
+"""Beyond this many chains, waiters are not told of ends, and rely on their timers."""
+
+
+class Tally(msgspec.Struct, array_like=True):
+    """The counts of one chain in one partition. See `ChainReading` for most of them.
+
+    Attributes:
+        open: How many things of each kind are open.
+        is_cut: A task has written more entries than it could list.
+    """
+
+    changes: int = 0
+    open: dict[str, int] = {}
+    vector: bytes = b""
+    changed_ms: int = 0
+    tasks: int = 0
+    failed: int = 0
+    spent: Amounts = NOTHING
+    head: ChainHead | None = None
+    mark: ChainMark | None = None
+    is_cut_short: bool = False
+    is_cut: bool = False
+
+
+class _Noted(NamedTuple):
+    """A task in memory, as the rows of its chains have it."""
+
+    task: Task
+    is_open: bool
+    account: Account
+
+
+_tally = msgspec.msgpack.Decoder(Tally)
+_mark = msgspec.msgpack.Decoder(ChainMark)
+_amounts: msgspec.msgpack.Decoder[Amounts] = msgspec.msgpack.Decoder(Amounts)
+
+
+class ChainRows:
+    """The chains of one partition during one leadership.
+
+    Attributes:
+        unposted: The marks of the cancelled chains that were not posted.
+    """
+
+    def __init__(self, number: int, rows: PartitionRows, outbox: CommitOutbox) -> None:
+        self._number = number
+        self._rows = rows
+        self._outbox = outbox
+        self._changed: dict[bytes, Tally] = {}
+        self._closed: dict[bytes, None] = {}
+        self._noted: dict[str, _Noted] = {}
+        self._watchers: dict[bytes, dict[bytes, None]] = {}
+        self.unposted: dict[bytes, ChainMark] = {}
+
+    def load(self) -> None:
+        """Read the marks that are kept in memory."""
+        for key, value in self._rows.all_before_step(MARKS):
+            self.unposted[bytes.fromhex(key.removeprefix(MARKS).decode())] = _mark.decode(value)
+
+    # Tallies.
+
+    def get(self, chain: bytes) -> Tally | None:
+        """Return the tally of a chain, for reading."""
+        if (tally := self._changed.get(chain)) is not None:
+            return tally
+        value = self._rows.get(_key(TALLIES, chain))
+        return None if value is None else _tally.decode(value)
+
+    def change(self, chain: bytes) -> Tally:
+        """Return the tally of a chain, which is written when this step ends."""
+        tally = self._changed[chain] = self.get(chain) or Tally()
+        return tally
+
+    def finish_input(self, wall_ns: int) -> None:
+        """Write the changed tallies, and tell the waiters of chains that may have come to rest."""
+        for chain, tally in self._changed.items():
+            wall_ms = max(wall_ns // MILLISECOND_NS, tally.changed_ms, 1)
+            if not tally.changed_ms:
+                self._rows.changes[expiry_key(wall_ms, chain)] = b""
+            tally.changed_ms = wall_ms
+            self._rows.changes[_key(TALLIES, chain)] = encode(tally)
+            if chain in self._closed and TASK not in tally.open:
+                for peer in self._watchers.pop(chain, ()):
+                    self._outbox.send_for(self._number, peer, ChainStirred(chain, self._number))
+        self._changed.clear()
+        self._closed.clear()
+
+    @property
+    def has_changes(self) -> bool:
+        """Whether `finish_input` has anything to do."""
+        return bool(self._changed)
+
+    def watch(self, chain: bytes, peer: bytes) -> None:
+        """Tell a peer once when a chain has no open task here any more."""
+        if len(self._watchers) < WATCHED_LIMIT:
+            self._watchers.setdefault(chain, {})[peer] = None
+
+    def forget(self, chain: bytes) -> bytes:
+        """Delete a chain's tally, and return the prefix of the rows that the caller discards."""
+        tally, changes = self.get(chain), self._rows.changes
+        if tally is not None and tally.head is not None:
+            changes[_key(KEYS, tally.head.key)] = None
+        if self.unposted.pop(chain, None) is not None:
+            changes[_key(MARKS, chain)] = None
+        changes[_key(TALLIES, chain)] = None
+        self._changed.pop(chain, None)
+        self._watchers.pop(chain, None)
+        return _key(DETAILS, chain)
+
+    # Posts and marks.
+
+    def chain_of(self, key: bytes) -> bytes | None:
+        """Return the chain that was posted with a key."""
+        return self._rows.get(_key(KEYS, key))
+
+    def set_head(self, chain: bytes, head: ChainHead) -> None:
+        """Store a post."""
+        tally = self.change(chain)
+        tally.head, tally.changes = head, tally.changes + 1
+        self._rows.changes[_key(KEYS, head.key)] = chain
+
+    def set_mark(self, chain: bytes, mark: ChainMark) -> None:
+        """Store that a chain is cancelled."""
+        tally = self.change(chain)
+        tally.mark, tally.changes = mark, tally.changes + 1
+        if not mark.is_posted:
+            self.unposted[chain] = mark
+            self._rows.changes[_key(MARKS, chain)] = encode(mark)
+
+    def cancelled(self, cause: bytes) -> tuple[bytes, ChainMark] | None:
+        """Return the outermost cancelled chain that a cause belongs to, and its mark."""
+        if self.unposted and (hop := decode_cause(cause)) and hop.chain in self.unposted:
+            return hop.chain, self.unposted[hop.chain]
+        for chain in chains_in(cause):
+            if (tally := self.get(chain)) is not None and tally.mark is not None:
+                return chain, tally.mark
+        return None
+
+    # Open work.
+
+    def open(self, chain: bytes, kind: str, name: bytes, value: bytes = b"") -> None:
+        """Count something as open, unless it is already."""
+        row = _key(DETAILS, chain) + OPEN + kind.encode() + name
+        if self._rows.get(row) is None:
+            self._rows.changes[row] = value
+            tally = self.change(chain)
+            tally.open[kind] = tally.open.get(kind, 0) + 1
+            tally.changes += 1
+
+    def close(self, chain: bytes, kind: str, name: bytes) -> bool:
+        """Count something as over, and return whether it was open."""
+        row = _key(DETAILS, chain) + OPEN + kind.encode() + name
+        if self.get(chain) is None or self._rows.get(row) is None:
+            return False
+        self._rows.changes[row] = None
+        tally = self.change(chain)
+        if (left := tally.open.pop(kind, 0) - 1) > 0:
+            tally.open[kind] = left
+        tally.changes += 1
+        self._closed[chain] = None
+        return True
+
+    def page(self, chain: bytes, table: bytes, most: int, after: bytes = b"") -> list[Row]:
+        """Return the next rows of one of a chain's tables, with the keys that follow its prefix."""
+        prefix = _key(DETAILS, chain) + table
+        rows = self._rows.scan(prefix + after + b"\0" * bool(after), end_of(prefix), most)
+        return [(key.removeprefix(prefix), value) for key, value in rows]
+
+    # Writes.
+
+    def note_writes(self, chains: Iterable[bytes], vector: bytes) -> None:
+        """Add to the known writes of chains."""
+        for chain in chains:
+            before = (self.get(chain) or Tally()).vector
+            if (after := joined(before, vector)) != before:
+                tally = self.change(chain)
+                tally.vector, tally.changes = after, tally.changes + 1
+
+    def note_written(self, chain: bytes, written: Iterable[tuple[str, str]]) -> None:
+        """List entries and topics in a chain's report."""
+        table = self.written_prefix(chain)
+        for kind, name in written:
+            if kind != "yielded":
+                self._rows.changes[table + f"{kind[0]}{name}".encode()] = b""
+
+    @staticmethod
+    def written_prefix(chain: bytes) -> bytes:
+        """Return the prefix of the rows that name what a chain has written."""
+        return _key(DETAILS, chain) + WRITTEN
+
+    # Tasks.
+
+    def note_task(self, task: Task, is_new: bool, is_awaited: bool) -> None:
+        """Bring the rows of a task's chains up to date. `is_awaited` if a step refers to it."""
+        before, is_open = self._noted.get(task.id), task.state in UNFINISHED
+        now = _Noted(task, is_open, task.account)
+        if before == now or not (chains := chains_in(task.envelope.cause)):
+            return
+        self._noted[task.id] = now
+        if before is not None and before.task is not task:
+            self._end(before.task, chains_in(before.task.envelope.cause), is_awaited=True)
+            before, is_new = None, True
+        if not (is_open or is_new):
+            chains = tuple([chain for chain in chains if self.get(chain) is not None])
+        name, account = task.id.encode(), task.account
+        for chain in chains:
+            if before is None or before.account.spent_by != account.spent_by:
+                self._note_spent(chain, task)
+            if account.written and (before is None or before.account.written != account.written):
+                self.note_written(chain, account.written)
+                self.change(chain).is_cut |= len(account.written) >= WRITTEN_LIMIT
+            if is_new or (is_open and (before is None or not before.is_open)):
+                self.open(chain, TASK, name)
+                if task.redriven_wall:
+                    self._set_failure(chain, task.id, None)
+        if not is_open and (before is None or before.is_open):
+            self._end(task, chains, is_awaited)
+
+    def release(self, task_id: str) -> None:
+        """Note that a task has left memory. It may have ended in the same step."""
+        noted = self._noted.pop(task_id, None) if self._noted else None
+        if noted is not None and noted.is_open and noted.task.state in FINISHED:
+            self._end(noted.task, chains_in(noted.task.envelope.cause), is_awaited=True)
+
+    def _note_spent(self, chain: bytes, task: Task) -> None:
+        row = _key(DETAILS, chain) + TASKS + task.id.encode()
+        stored = self._rows.get(row)
+        # The account of a run's first task includes its descendants and the turns that it calls.
+        spent = task.account.spent if _is_first_of_run(task) else NOTHING
+        before = NOTHING if stored is None else _amounts.decode(stored)
+        if stored is None or spent != before:
+            self._rows.changes[row] = encode(spent)
+            tally = self.change(chain)
+            tally.tasks += stored is None and not task.envelope.stands_for
+            tally.spent = minus(plus(tally.spent, spent), before)
+
+    def _end(self, task: Task, chains: tuple[bytes, ...], is_awaited: bool) -> None:
+        name = task.id.encode()
+        cancelled = self.cancelled(task.envelope.cause) if task.state == CANCELLED else None
+        if _is_first_of_run(task):
+            has_failed = task.state != DONE and task.error_kind != SUPERSEDED and not cancelled
+        else:
+            has_failed = task.state == DEAD and bool(task.envelope.parent) and not is_awaited
+        is_inside = cancelled is not None and cancelled[0] not in chains
+        for chain in chains:
+            if not self.close(chain, TASK, name):
+                continue
+            if task.history and task.history[-1].status == "cancelled":
+                self.open(chain, STOPPING, name)
+            if has_failed:
+                self._set_failure(chain, task.id, _failure_of(task))
+            self.change(chain).is_cut_short |= is_inside
+            is_inside = is_inside or (cancelled is not None and cancelled[0] == chain)
+
+    def _set_failure(self, chain: bytes, task: str, failure: ChainFailure | None) -> None:
+        row = _key(DETAILS, chain) + FAILURES + task.encode()
+        if step := (failure is not None) - (self._rows.get(row) is not None):
+            self.change(chain).failed += step
+            self._rows.changes[row] = None if failure is None else encode(failure)
+
+
+def _is_first_of_run(task: Task) -> bool:
+    """Return whether a task is a hop or a fork, and neither a child nor the turn of an actor."""
+    envelope = task.envelope
+    return not envelope.parent and (task.bounds.turn is None or bool(envelope.stands_for))
+
+
+def source_of(task: Task) -> str:
+    """Return the key or the topic that has started a task, or ""."""
+    event = task.bounds.event
+    return "" if event is None else event.topic if event.change is None else event.key
+
+
+def _failure_of(task: Task) -> ChainFailure:
+    return ChainFailure(task.id, task.envelope.skill, source_of(task), task.error_kind)
+
+
+def _key(table: bytes, chain: bytes) -> bytes:
+    return table + chain.hex().encode()
+
+
+def expiry_key(wall_ms: int, chain: bytes) -> bytes:
+    """Return the row that has a chain looked at once the retention has passed since a time."""
+    return _key(EXPIRIES + number_key(wall_ms), chain)
+
+
+def restored_tally(key: bytes, value: bytes) -> bytes:
+    """Return any row as a restored mesh needs it, in which all ops have other writers."""
+    if not key.startswith(TALLIES):
+        return value
+    return encode(msgspec.structs.replace(_tally.decode(value), vector=b""))
