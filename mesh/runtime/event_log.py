@@ -48,6 +48,7 @@ from protocols.tasks.events import (
     AttemptsRan,
     AttemptsStarted,
     CancelAnswered,
+    ChainReported,
     ChildrenAccepted,
     ChildrenSettled,
     EndsRead,
@@ -94,7 +95,7 @@ ANSWERS = frozenset(
         PartsRead, RegisterSwapped, RunAnswered, Committed, LeaderReported, ReplicasSurveyed,
         EndsRead, LeaderAnswered, ReloadReceived, RosterReceived, BackupReceived,
         CopiesCounted, EventSearchReceived,
-        CopyMessageReceived,
+        CopyMessageReceived, ChainReported,
     }
 )  # fmt: skip
 """What only answers one client or handler: whoever looks shall not fill the log with it."""

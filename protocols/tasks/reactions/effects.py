@@ -3,7 +3,7 @@
 import msgspec
 
 from mesh.limits import BOARD_READS, REQUEST_FINGERPRINT, STALE_LABEL, UNDECODABLE
-from protocols.tasks.messages import ASK, NIL, NOTE, SLEEP, UNDO
+from protocols.tasks.messages import ASK, NIL, NOTE, REST, SLEEP, UNDO
 from protocols.tasks.records import StepSnapshot
 from protocols.tasks.state.steps import Steps
 
@@ -35,7 +35,7 @@ def may_have_had_effects(steps: Steps) -> bool:
 
 def _is_harmless(step: StepSnapshot) -> bool:
     if step.kind != NOTE:
-        return step.kind in (SLEEP, ASK) or step.place == UNDO
+        return step.kind in (SLEEP, ASK, REST) or step.place == UNDO
     is_function = bool(step.fingerprint) and not step.fingerprint.startswith(REQUEST_FINGERPRINT)
     is_namesake = is_function and step.label.isidentifier()
     if (step.label in HARMLESS and not is_namesake) or "#turn" in step.place:
