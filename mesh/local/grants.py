@@ -2,12 +2,13 @@
 
 import re
 import unicodedata
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import msgspec
 
 from mesh.limits import AMOUNT_LIMIT, UNITS
-from mesh.local.amounts import REQUESTS, by_unit, rate_of
+from mesh.local.amounts import REQUESTS, budget_of, by_unit, rate_of
 
 ANY = "*"
 TOKEN_PREFIX = "mesh_token_"  # noqa: S105
@@ -15,6 +16,7 @@ TOKEN_LIMIT = 4096
 """The characters of a token, which has to fit into an HTTP header."""
 NAME_LIMIT, PATTERN_LIMIT = 128, 512
 DEFAULT_LIFETIME, LIFETIME_LIMIT_S = "30d", 3650 * 86_400
+WORKERS_LIFETIME = "365d"
 BOARD_FIELDS, BOARD_PREFIXES_LIMIT = ("board_read", "board_write"), 64
 _PATTERN = (r"[^*]*\*?", "a name, or a prefix followed by *")
 _FORMS = {
@@ -52,6 +54,8 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         board_read: The prefixes of the blackboard under which it may read, watch and search. Each
             ends with a slash. It is unset if there are none.
         board_write: The same for writing and deleting, which does not include reading.
+        restricted: Set for a worker token whose handlers may do only what the other fields grant.
+            Its `roles` are those that they may ask.
     """
 
     id: str = ""
@@ -71,6 +75,7 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     workers: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     board_read: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     board_write: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    restricted: bool | msgspec.UnsetType = msgspec.UNSET
 
     def __post_init__(self) -> None:
         """Fill in the principal and the person from the name."""
@@ -93,6 +98,8 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                     raise ValueError(f"{pattern!r} is not valid in a token's {field}: use {advice}")
         for field in BOARD_FIELDS:
             _check_prefixes(field, getattr(self, field) or ())
+        if self.restricted and (not self.workers or self.all_runs or self.read_only):
+            raise ValueError("a restricted worker token must name the skills that it may host")
         if self.rate is not None and rate_of(self.rate).unit != REQUESTS:
             raise ValueError("a token's rate counts requests; use a budget to limit model tokens")
         limits = (0,) * len(UNITS) if self.budget is None else self.budget
@@ -122,6 +129,31 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         """Returns the grant as a JSON-compatible dict, with the budget in units such as dollars."""
         budget = None if self.budget is None else by_unit(self.budget)
         return {**msgspec.json.decode(msgspec.json.encode(self)), "budget": budget}
+
+
+def restricted_grant(
+    name: str,
+    hosting_limit: tuple[str, ...],
+    *,
+    principal: str | None = None,
+    budget: Mapping[str, Any] | None = None,
+    **lists: Sequence[str],
+) -> Grant:
+    """Returns the grant of a restricted worker token. `lists` are fields of `Grant`.
+
+    Raises:
+        ValueError: It is not valid.
+    """
+    if principal == "":
+        raise ValueError("a token's principal must not be empty")
+    limits, asks = (None, False) if budget is None else budget_of(budget)
+    given: dict[str, Any] = {field: tuple(names) for field, names in lists.items() if names}
+    grant = Grant(
+        name=name, principal=principal or name, workers=hosting_limit, restricted=True,
+        budget=limits, budget_asks=asks, **({"skills": ()} | given),
+    )  # fmt: skip
+    grant.check()
+    return grant
 
 
 class NewToken(msgspec.Struct, frozen=True):

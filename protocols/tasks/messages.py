@@ -22,7 +22,7 @@ from mesh.limits import (
 from mesh.sensitive_spans import SPANS_BYTES
 from mesh.topic_format import TopicEvent
 from protocols.signals import LabelsField, PriorityField, VectorField
-from protocols.tasks.bounds import Amount, Amounts, CauseField, Duration, Written
+from protocols.tasks.bounds import ActorPrefixes, Amount, Amounts, Budget, CauseField, Duration, Written
 from protocols.tasks.chain_messages import KINDS as CHAIN_KINDS
 from protocols.tasks.pause_table import PauseTable
 from protocols.tasks.rosters import ListWorkers, WorkersListed
@@ -616,6 +616,10 @@ class StepsWanted(Message, frozen=True, array_like=True, tag="tasks.steps"):
     """The newest mesh version that the worker supports, if that is an older one."""
     writes: VectorField = b""
     """See `Outcome.writes`. The next attempt does not repeat a write whose step is recorded."""
+    actors: ActorPrefixes | None = None
+    """The only actors that these calls may address, if their worker is a restricted one."""
+    token_budget: Budget | None = None
+    """That worker's budget, from which they draw in addition to their parent's."""
 
 
 class HistoryWanted(Message, frozen=True, array_like=True, tag="tasks.history"):

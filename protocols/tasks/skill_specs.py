@@ -312,6 +312,22 @@ def reactions_in(spec: SkillSpec) -> tuple[ReactionTerms, ...]:
         return ()
 
 
+def subscriptions_in(spec: SkillSpec) -> tuple[SubscriptionTerms, ...]:
+    """Return the subscriptions that a skill declares, or none if they are invalid."""
+    try:
+        return _subscriptions_of(json.loads(spec.input_schema)) if KIND in spec.input_schema else ()
+    except (ValueError, RecursionError):
+        return ()
+
+
+def actor_in(spec: SkillSpec) -> ActorTerms | None:
+    """Return the actor that a skill belongs to, or None if it has none or that is invalid."""
+    try:
+        return _actor_of(json.loads(spec.input_schema)) if KIND in spec.input_schema else None
+    except (ValueError, RecursionError):
+        return None
+
+
 def _input_names_of(schema: object) -> tuple[str, ...] | None:
     match schema:
         case {"additionalProperties": False, "properties": dict(properties), **others}:

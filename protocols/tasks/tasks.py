@@ -380,6 +380,10 @@ class Tasks:
         spec = self._catalogue.spec(skill, version)
         return None if spec is None else spec.input_schema or b"{}"
 
+    def input_schemas(self, skill: str, version: str) -> list[bytes]:
+        """Return the input schemas with which the hosts of a skill are known to declare it."""
+        return [spec.input_schema for spec in self._catalogue.specs(skill, version)]
+
     def spec(self, skill: str, version: str) -> SkillSpec | None:
         """Return the spec of a skill, or None if it is not known here."""
         return self._catalogue.spec(skill, version)

@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from mesh.local.requests.task_search import MeshList
 
 COLUMNS = ["id", "name", "principal", "state", "expires", "permits"]
+FLAGS = ("read_only", "all_runs", "restricted")
 WhichArgument = Annotated[
     str | None, typer.Argument(metavar="[ID|NAME]", help="One token, or all tokens of a name.")
 ]
@@ -170,13 +171,14 @@ def _time(seconds: int) -> str:
 
 
 def _permits(row: dict[str, Any]) -> str:
-    if "workers" in row:
-        return f"workers={','.join(row['workers']) or '*'}"
+    words = [f"workers={','.join(row['workers']) or '*'}"] if "workers" in row else []
+    if words and not row.get("restricted"):
+        return words[0]
     lists = ("skills", "topics", "actors", "roles", "board_read", "board_write")
-    words = [f"{field}={','.join(row[field])}" for field in lists if row.get(field)]
+    words += [f"{field}={','.join(row[field])}" for field in lists if row.get(field)]
     words += [f"{unit}={amount}" for unit, amount in (row["budget"] or {}).items()]
     words += [f"rate={row['rate']}"] if row["rate"] else []
-    words += [flag.replace("_", "-") for flag in ("read_only", "all_runs") if row[flag]]
+    words += [flag.replace("_", "-") for flag in FLAGS if row.get(flag)]
     return " ".join(words)
 
 

@@ -12,6 +12,7 @@ from typing import Annotated, Any
 
 import typer
 
+from mesh.cli.access import worker_grants as grants
 from mesh.cli.cluster.electors import RootKey
 from mesh.cli.cluster.invite_roles import (
     ElectorOption,
@@ -180,6 +181,15 @@ def invite(
     skills: SkillsOption = None,
     actor_types: ActorTypesOption = None,
     subscriptions: SubscriptionsOption = None,
+    restricted: grants.RestrictedOption = False,
+    calls: grants.CallsOption = None,
+    topics: grants.TopicsOption = None,
+    actors: grants.ActorsOption = None,
+    asks: grants.AsksOption = None,
+    board_read: grants.BoardReadOption = None,
+    board_write: grants.BoardWriteOption = None,
+    principal: grants.WorkersPrincipalOption = None,
+    budget: grants.WorkersBudgetOption = None,
     peer: Annotated[
         str | None,
         typer.Option("--peer", metavar="NAME", help="The local peer that issues the invitation."),
@@ -210,6 +220,10 @@ def invite(
     )
 
     limit = requested_limit(skills, actor_types, subscriptions)
+    grant = grants.requested_grant(
+        name if workers else None, limit, restricted, principal, budget, skills=calls,
+        topics=topics, actors=actors, roles=asks, board_read=board_read, board_write=board_write,
+    )  # fmt: skip
     if workers:
         from mesh.cli.cluster.worker import invite_workers
 
@@ -217,7 +231,7 @@ def invite(
             raise typer.BadParameter("a worker is not a member, so --workers can grant no role")
         folder = open_folder(at)
         entry = _inviting_peer(folder, peer)
-        invite_workers(folder, entry, name, valid, limit, doors or [], as_json)
+        invite_workers(folder, entry, name, valid, limit, grant, doors or [], as_json)
         return
     if name is not None:
         raise typer.BadParameter("--name needs --workers; a peer is named by `mesh join --name`")

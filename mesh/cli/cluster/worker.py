@@ -204,10 +204,13 @@ def invite_workers(
     name: str | None,
     valid: str | None,
     limit: list[str],
+    grant: Any,
     doors: list[str],
     as_json: bool,
 ) -> None:
     """Have a local peer register a worker token, and print it."""
+    import msgspec
+
     from mesh.cli.terminal.hosting_limits import limit_words
     from mesh.cli.terminal.local_peers import ask_peer
     from mesh.runtime.access.worker_token import DOORS_LIMIT, WorkerToken
@@ -219,6 +222,7 @@ def invite_workers(
     mesh, seed = peer_of_text(folder.read().mesh), os.urandom(32)
     key = Ed25519Keyring(seed, mesh).peer
     wanted = {"name": name, "key": key, "valid_s": parse_seconds(valid), "hosting_limit": limit}
+    wanted |= {} if grant is None else {"grant": msgspec.to_builtins(grant)}
     told = ask_peer(entry, "invite-workers", wanted, INVITING_S)
     known = dict.fromkeys(given, told["doors"][0][1]) | dict(told["doors"])
     token = WorkerToken(mesh, told["proof"], seed, tuple(known.items())[:DOORS_LIMIT])
@@ -236,5 +240,7 @@ def invite_workers(
         return
     workers = "any number of workers" + (f" that {limit_words(limit)}" if limit else "")
     say(f"valid for {valid}, for {workers}; on their hosts:  mesh worker TOKEN --agents FILE")
+    if limit and grant is None:
+        say("their handlers may use the whole mesh; --restricted limits that")
     say(f"to withdraw it:  mesh token revoke {told['id']}")
     print(token.text())

@@ -9,7 +9,15 @@ import msgspec
 
 from mesh.local.amounts import budget_of
 from mesh.local.errors import Refused
-from mesh.local.grants import ANY, DEFAULT_LIFETIME, LIFETIME_LIMIT_S, Grant, NewToken
+from mesh.local.grants import (
+    ANY,
+    DEFAULT_LIFETIME,
+    LIFETIME_LIMIT_S,
+    WORKERS_LIFETIME,
+    Grant,
+    NewToken,
+    restricted_grant,
+)
 from mesh.local.parsing.durations import seconds_of
 from mesh.local.requests.board_requests import BoardAsked
 from mesh.local.requests.partition_status import unheard
@@ -74,11 +82,7 @@ class Tokens:
         if "" in (principal, person):
             # Falling back to the name would let users with a missing id share their runs.
             raise ValueError("a token's principal and person must not be empty")
-        if isinstance(expires, timedelta):
-            expires = expires.total_seconds()
-        seconds = seconds_of(str(expires))
-        if not 0 < seconds <= LIFETIME_LIMIT_S:
-            raise ValueError(f"a token must expire in the next ten years, not after {expires}")
+        seconds = _lifetime_s(expires)
         limits, asks = (None, False) if budget is None else budget_of(budget)
         grant = Grant(
             name=name, principal=name if principal is None else principal,
@@ -90,6 +94,64 @@ class Tokens:
         grant.check()
         wanted = {"grant": msgspec.to_builtins(grant), "expires_s": seconds}
         return msgspec.convert(self._request("token-create", wanted), NewToken)
+
+    def invite_workers(
+        self,
+        name: str,
+        *,
+        skills: Iterable[str],
+        actor_types: Iterable[str] = (),
+        subscriptions: Iterable[str] = (),
+        calls: Iterable[str] = (),
+        topics: Iterable[str] = (),
+        actors: Iterable[str] = (),
+        asks: Iterable[str] = (),
+        board_read: Iterable[str] = (),
+        board_write: Iterable[str] = (),
+        principal: str | None = None,
+        budget: Mapping[str, Any] | None = None,
+        expires: float | str | timedelta = WORKERS_LIFETIME,
+    ) -> NewToken:
+        """Creates a restricted token for `mesh worker`. Whatever it does not grant is refused.
+
+        Args:
+            name: Whose workers it is for.
+            skills: The skills and reactions that they may host: names, or prefixes followed by
+                ``*``.
+            actor_types: The actor types that those skills may belong to.
+            subscriptions: The subscriptions that they may declare, as ``TOPIC:NAME``.
+            calls: The skills that their handlers may call or vote on.
+            topics: The topics to which they may publish.
+            actors: The actors that they may address, as in `create`.
+            asks: The roles that their questions may be for.
+            board_read: The prefixes of the blackboard under which they may read, watch, search
+                and react.
+            board_write: The prefixes under which they may write and delete.
+            principal: The only principal that they may name. It owns their blobs and keys, and
+                has the budget. The default is `name`.
+            budget: The limits on all that their calls, votes, events and writes cause.
+            expires: How long it is valid: seconds, a `timedelta`, or a text such as ``"90d"``.
+
+        Returns:
+            The secret text as `token`, which cannot be shown again, and its `grant`.
+
+        Raises:
+            ValueError: An argument is not valid.
+            Refused: As for `create`, or ``OlderPeer`` before `mesh upgrade finalize`.
+        """
+        limit = (
+            *_names(skills),
+            *[f"actor={each}" for each in _names(actor_types)],
+            *[f"subscription={each}" for each in _names(subscriptions)],
+        )
+        grant = restricted_grant(
+            name, limit, principal=principal, budget=budget, skills=_names(calls),
+            topics=_names(topics), actors=_names(actors), roles=_names(asks),
+            board_read=_names(board_read), board_write=_names(board_write),
+        )  # fmt: skip
+        wanted = {"name": name, "valid_s": _lifetime_s(expires), "hosting_limit": limit}
+        told = self._request("invite-workers", wanted | {"grant": msgspec.to_builtins(grant)})
+        return msgspec.convert(told, NewToken)
 
     def list(self, which: str | None = None) -> MeshList:
         """Lists all tokens, or those with an id or a name, by name and then by age.
@@ -159,6 +221,15 @@ class Tokens:
 
     def _request(self, verb: str, arguments: dict[str, Any]) -> Any:
         return self._ask(BoardAsked(verb, arguments, dict))
+
+
+def _lifetime_s(expires: float | str | timedelta) -> float:
+    if isinstance(expires, timedelta):
+        expires = expires.total_seconds()
+    seconds = seconds_of(str(expires))
+    if not 0 < seconds <= LIFETIME_LIMIT_S:
+        raise ValueError(f"a token must expire in the next ten years, not after {expires}")
+    return seconds
 
 
 def _names(given: Iterable[str]) -> tuple[str, ...]:

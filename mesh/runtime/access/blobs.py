@@ -44,7 +44,7 @@ def references_in(values: Iterable[msgspec.Raw]) -> list[str]:
     return [each[1].decode().lower() for each in islice(found, REFERENCES_LIMIT + 1)]
 
 
-def _references_given(values: Iterable[msgspec.Raw]) -> list[str]:
+def references_given(values: Iterable[msgspec.Raw]) -> list[str]:
     """Return the blobs to which encoded values do refer, up to the limit.
 
     `references_in` also matches two neighbours in a list, which may be a caller's own texts.
@@ -68,7 +68,9 @@ async def require_readable(caller: Caller, blobs: Sequence[str], kind: str = "Un
         return
     if len(blobs) > REFERENCES_LIMIT:
         raise Refused("TooLarge", f"a request can refer to at most {REFERENCES_LIMIT} blobs")
-    others = [blob for blob in blobs if not _was_put_here(caller, blob)]
+    others = [
+        blob for blob in blobs if not (blob in caller.readable or _was_put_here(caller, blob))
+    ]
     for blob in await _ask_leader(caller, "check", others):
         text = f"there is no blob {blob} for this token: put it, or read the result that names it"
         raise Refused(kind, text)
@@ -77,8 +79,13 @@ async def require_readable(caller: Caller, blobs: Sequence[str], kind: str = "Un
 async def hand_over(caller: Caller, *values: msgspec.Raw) -> None:
     """Let a caller read the blobs in values that it is about to get."""
     if not caller.grant.all_runs:
-        with suppress(Refused):  # The value is still delivered, and reading it again retries this.
-            await _ask_leader(caller, "allow", _references_given(values))
+        await allow(caller, references_given(values))
+
+
+async def allow(caller: Caller, blobs: Sequence[str]) -> None:
+    """Let a caller read some blobs."""
+    with suppress(Refused):  # The value is still delivered, and reading it again retries this.
+        await _ask_leader(caller, "allow", blobs)
 
 
 async def _ask_leader(caller: Caller, action: Action, blobs: Sequence[str]) -> list[str]:
@@ -208,6 +215,7 @@ async def remove(request: Request) -> Any:
     readable = [] if await _ask_leader(caller, "check", [blob]) else [blob]
     # Access ends first, because a repeated removal is refused once the upload is gone.
     await _ask_leader(caller, "forget", readable)
+    caller.readable.pop(blob, None)
     try:
         answer = await request.pass_on(holder=_holder_of(caller))
     except Refused as refused:

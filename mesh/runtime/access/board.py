@@ -4,6 +4,7 @@ The services apply the token's prefixes before they page or rank, so other entri
 in an answer.
 """
 
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -45,13 +46,15 @@ def _allowed(request: Request, action: str) -> tuple[str, ...]:
     """Return the prefixes under which a token may ``read`` or ``write``, in all spellings."""
     grant = request.grant
     if not (prefixes := grant.board_write if action == "write" else grant.board_read):
-        flag = "--board-write PREFIX" if action == "write" else "--board-read PREFIX or --all-runs"
+        flag = f"--board-{action} PREFIX"
+        flag += "" if action == "write" or grant.restricted else " or --all-runs"
         raise forbidden(f"{action} the blackboard", f"use a token that was created with {flag}")
     return tuple(each for prefix in prefixes for each in spellings(prefix))
 
 
 def _outside(action: str, what: str, allowed: tuple[str, ...]) -> Refused:
-    return forbidden(f"{action} {what[:80]!r}", f"it may {action} under {', '.join(allowed)}")
+    advice = f"it may {action} under {', '.join(allowed)}, as --board-{action} has granted"
+    return forbidden(f"{action} {what[:80]!r}", advice)
 
 
 async def _read(request: Request, **changes: Any) -> msgspec.Raw:
@@ -121,8 +124,11 @@ async def changes(request: Request) -> Any:
             del watches[principal]
 
 
-async def write(request: Request) -> Any:
-    """Answer ``board.write``. If one edit is forbidden, none is made."""
+async def write(request: Request, own_turn: Turn | None = None) -> Any:
+    """Answer ``board.write``. If one edit is forbidden, none is made.
+
+    A handler keeps `own_turn`, which orders it among the tasks of its reaction at all hosts.
+    """
     allowed = _allowed(request, "write")
     if len(request.argument("edits", list)) > EDITS_LIMIT:
         raise Refused("TooLarge", f"one request must make 1 to {EDITS_LIMIT} changes")
@@ -137,8 +143,10 @@ async def write(request: Request) -> Any:
     once = asked.once
     if once is not None:
         wall_ms = request.access.tokens.host.clock().own_wall_ns // MILLISECOND_NS
-        once = Once(scoped(request.grant.principal, once.id, ID_LIMIT), min(once.begun_ms, wall_ms))
-    if (turn := asked.turn) is not None:  # A token must not overtake anybody else's writes.
+        own = partial(scoped, request.grant.principal, limit=ID_LIMIT)
+        once = Once(own(once.id), min(once.begun_ms, wall_ms), once.attempt, own(once.settled))
+    if (turn := asked.turn) is not None and turn != own_turn:
+        # A token must not overtake anybody else's writes.
         source = source_of("token", request.grant.principal, turn.source.hex())
         turn = msgspec.structs.replace(turn, source=source)
     step = asked.step and source_of("token", request.grant.principal, asked.step.hex())

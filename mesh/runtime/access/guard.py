@@ -6,7 +6,7 @@ keep their order among themselves, and other requests run side by side, as they 
 """
 
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import Any
 
@@ -59,27 +59,114 @@ OPENING_S = 2.5
 """How long a token's check may take. After 3 s, a client would take the peer for dead."""
 
 
-class Guard:
-    """Restricts one connection to what its token grants.
+class Gate:
+    """Passes the requests of a token to the services, within the limits, and brings back replies.
 
     Attributes:
         caller: None until the token has been accepted.
     """
 
-    def __init__(
-        self, access: Access, services: Services, connection: ClientConnection, token: str
-    ) -> None:
+    def __init__(self, access: Access, services: Services, connection: ClientConnection) -> None:
         self._access = access
         self._services = services
         self._connection = connection
         self._spawn = access.tokens.host.spawn
         self.caller: Caller | None = None
+        self._reading: dict[int, Request] = {}
+        self._pending = self._bytes = 0
+
+    def _hold(self, message: LocalMessage) -> int:
+        """Count a message as pending, and return the size to release."""
+        size, access = len(encode(message)) + REQUEST_BYTES, self._access
+        if size > PENDING_BYTES:
+            raise Refused(
+                "TooLarge", f"a request with a token can have at most {PENDING_BYTES} bytes"
+            )
+        is_full = self._pending >= PENDING_LIMIT or self._bytes + size > PENDING_BYTES
+        # Whatever others do, each connection can have one small request.
+        is_minimal = not self._pending and size <= 2 * REQUEST_BYTES
+        if is_full or (access.pending_bytes + size > ALL_PENDING_BYTES and not is_minimal):
+            raise busy("too many requests are waiting for their answers")
+        self._pending += 1
+        self._bytes += size
+        access.pending_bytes += size
+        return size
+
+    def _release(self, size: int) -> None:
+        self._pending -= 1
+        self._bytes -= size
+        self._access.pending_bytes -= size
+
+    def _begin(
+        self,
+        request: Request,
+        message: Ask | Cancel | Attach,
+        rule: Callable[[Request, Any], Awaitable[LocalMessage]],
+        rules: Mapping[str, verbs.Rule] = verbs.RULES,
+    ) -> None:
+        size, number = self._hold(message), message.request
+        if isinstance(message, Ask) and not verbs.writes(message.verb, rules):
+            self._reading[number] = request
+
+        async def answer() -> None:
+            try:
+                self._reply(number, await rule(request, message))
+            except Refused as refused:
+                self._refuse(number, refused)
+            except Exception as error:  # noqa: BLE001  # A caller must not be able to end the peer.
+                get_logger("mesh.local").warning("local-question-failed", error=repr(error))
+                text = "the peer failed while it answered this request: its log says why"
+                self._refuse(number, Refused("OutcomeUnknown", text))
+            finally:
+                self._release(size)
+                request.release_answer()
+                self._reading.pop(number, None)
+
+        self._spawn(answer)
+
+    def _withdraw(self, ask: Ask) -> None:
+        number = verbs.arguments_of(ask, "request").get("request")
+        found = self._reading.pop(number, None) if isinstance(number, int) else None
+        if found is not None:
+            found.withdraw()
+        value = encode_value({"withdrawn": found is not None})
+        self._connection.send(Answer(request=ask.request, value=value))
+
+    def _pass_on(self, caller: Caller, submit: Submit) -> None:
+        number, known, is_awaited = submit.request, KnownTask(submit.skill), submit.awaited
+
+        def take(reply: LocalMessage) -> None:
+            if not isinstance(reply, Accepted):
+                self._reply(number, reply)
+                return
+            for task in reply.tasks:
+                self._access.remember(caller.grant.id, task, known)
+            self._connection.send(replace(reply, request=number), may_linger=is_awaited)
+
+        caller.use.charge(len(submit.inputs))
+        caller.forward(submit, take)
+
+    def _refuse(self, number: int, refused: Refused) -> None:
+        self._reply(number, refusal_message(number, refused))
+
+    def _reply(self, number: int, reply: LocalMessage) -> None:
+        if isinstance(reply, RefusedMessage) and self.caller is not None:
+            reply = discreet(self.caller.grant, reply)
+        self._connection.send(replace(reply, request=number))
+
+
+class Guard(Gate):
+    """Restricts one client's connection to what its token grants."""
+
+    def __init__(
+        self, access: Access, services: Services, connection: ClientConnection, token: str
+    ) -> None:
+        super().__init__(access, services, connection)
         self._is_closed = False
         self._early: list[tuple[LocalMessage, int]] = []
         self._submissions: deque[tuple[Submit, list[str], int]] = deque()
         """Those that wait for the check of their blobs, or of an earlier one's."""
-        self._reading: dict[int, Request] = {}
-        self._pending = self._bytes = self._watches = 0
+        self._watches = 0
         access.connection_count += 1
         self._decided = access.waits.event()
         self._spawn(partial(self._open, token))
@@ -147,28 +234,6 @@ class Guard:
             caller.link.closed = True
             self._services.forget(caller.link)
 
-    def _hold(self, message: LocalMessage) -> int:
-        """Count a message as pending, and return the size to release."""
-        size, access = len(encode(message)) + REQUEST_BYTES, self._access
-        if size > PENDING_BYTES:
-            raise Refused(
-                "TooLarge", f"a request with a token can have at most {PENDING_BYTES} bytes"
-            )
-        is_full = self._pending >= PENDING_LIMIT or self._bytes + size > PENDING_BYTES
-        # Whatever others do, each connection can have one small request.
-        is_minimal = not self._pending and size <= 2 * REQUEST_BYTES
-        if is_full or (access.pending_bytes + size > ALL_PENDING_BYTES and not is_minimal):
-            raise busy("too many requests are waiting for their answers")
-        self._pending += 1
-        self._bytes += size
-        access.pending_bytes += size
-        return size
-
-    def _release(self, size: int) -> None:
-        self._pending -= 1
-        self._bytes -= size
-        self._access.pending_bytes -= size
-
     # From the client.
 
     def receive(self, message: LocalMessage) -> None:
@@ -192,51 +257,17 @@ class Guard:
             case Ask() if message.verb == WITHDRAW:
                 self._withdraw(message)
             case Ask():
-                self._begin(caller, message, verbs.answer)
+                self._begin(Request(caller), message, verbs.answer)
             case Cancel():
-                self._begin(caller, message, runs.cancel)
+                self._begin(Request(caller), message, runs.cancel)
             case Attach():
-                self._begin(caller, message, runs.attach)
+                self._begin(Request(caller), message, runs.attach)
             case Watch():
                 self._watch(caller, message)
             case RefusedMessage():  # The reader could not decode a request, and says why.
                 self._connection.send(message)
             case _:
                 self._end(forbidden("send that message", "send only a client's requests"))
-
-    def _begin(
-        self,
-        caller: Caller,
-        message: Ask | Cancel | Attach,
-        rule: Callable[[Request, Any], Awaitable[LocalMessage]],
-    ) -> None:
-        size, number, request = self._hold(message), message.request, Request(caller)
-        if isinstance(message, Ask) and not verbs.writes(message.verb):
-            self._reading[number] = request
-
-        async def answer() -> None:
-            try:
-                self._reply(number, await rule(request, message))
-            except Refused as refused:
-                self._refuse(number, refused)
-            except Exception as error:  # noqa: BLE001  # A caller must not be able to end the peer.
-                get_logger("mesh.local").warning("local-question-failed", error=repr(error))
-                text = "the peer failed while it answered this request: its log says why"
-                self._refuse(number, Refused("OutcomeUnknown", text))
-            finally:
-                self._release(size)
-                request.release_answer()
-                self._reading.pop(number, None)
-
-        self._spawn(answer)
-
-    def _withdraw(self, ask: Ask) -> None:
-        number = verbs.arguments_of(ask, "request").get("request")
-        found = self._reading.pop(number, None) if isinstance(number, int) else None
-        if found is not None:
-            found.withdraw()
-        value = encode_value({"withdrawn": found is not None})
-        self._connection.send(Answer(request=ask.request, value=value))
 
     def _watch(self, caller: Caller, watch: Watch) -> None:
         if not caller.grant.all_runs:
@@ -271,20 +302,6 @@ class Guard:
             self._submissions.popleft()
             self._release(size)
 
-    def _pass_on(self, caller: Caller, submit: Submit) -> None:
-        number, known, is_awaited = submit.request, KnownTask(submit.skill), submit.awaited
-
-        def take(reply: LocalMessage) -> None:
-            if not isinstance(reply, Accepted):
-                self._reply(number, reply)
-                return
-            for task in reply.tasks:
-                self._access.remember(caller.grant.id, task, known)
-            self._connection.send(replace(reply, request=number), may_linger=is_awaited)
-
-        caller.use.charge(len(submit.inputs))
-        caller.forward(submit, take)
-
     # To the client.
 
     def _refuse(self, number: int, refused: Refused) -> None:
@@ -293,12 +310,7 @@ class Guard:
         if self.caller is None or refused.kind == "Unauthorized" or has_lapsed:
             self._end(refused)
         else:
-            self._reply(number, refusal_message(number, refused))
-
-    def _reply(self, number: int, reply: LocalMessage) -> None:
-        if isinstance(reply, RefusedMessage) and self.caller is not None:
-            reply = discreet(self.caller.grant, reply)
-        self._connection.send(replace(reply, request=number))
+            super()._refuse(number, refused)
 
     def _take_reply(self, reply: Any) -> None:
         caller = self.caller

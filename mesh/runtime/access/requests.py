@@ -27,7 +27,7 @@ Numbered = Submit | Attach | Cancel | Ask | Watch
 
 ACTIVE_LIMIT, ALL_ACTIVE_LIMIT = 32, 512
 """The requests that are worked on at once, for one connection and for all that have tokens."""
-LONG_POLLS = frozenset({"outcome", "parts", "blob.fetch", "board.changes"})
+LONG_POLLS = frozenset({"outcome", "parts", "blob.fetch", "board.changes", "decide"})
 """The verbs that mostly wait, and so do not count as being worked on."""
 LARGE_READS = frozenset(
     {"outcome", "parts", "task", "why", "steps", "tasks", "questions", "actors.show", "blob.read"}
@@ -46,6 +46,11 @@ BUSY_RETRY_NS = 200 * MILLISECOND_NS
 def forbidden(what: str, advice: str = "use a token that allows it") -> Refused:
     """Return the refusal of something that a token does not allow."""
     return Refused("Forbidden", f"this token may not {what}: {advice}")
+
+
+def ungranted(what: str, option: str) -> Refused:
+    """Return the refusal of something that a worker's token would allow with this option."""
+    return forbidden(what, f"create a worker token with `{option}`")
 
 
 def busy(what: str) -> Refused:
@@ -131,6 +136,7 @@ class Caller:
     Attributes:
         room_queue: Orders the reads that wait until the client has caught up.
         replies: Who takes the reply to each request that was passed to the services.
+        readable: Blobs that it is known to be allowed to read, the newest last.
     """
 
     def __init__(self, access: Access, services: Services, use: TokenUse, link: TokenLink) -> None:
@@ -142,6 +148,7 @@ class Caller:
         self.slots = Slots(ACTIVE_LIMIT, access.waits)
         self.room_queue = Slots(1, access.waits)
         self.replies: dict[int, Callable[[Any], None]] = {}
+        self.readable = OrderedDict[str, None]()
         self._numbers = itertools.count(1)
 
     def forward(self, message: Numbered, take: Callable[[Any], None]) -> int:
@@ -164,6 +171,8 @@ class Request:
     Attributes:
         outlives_caller: It is carried out even if the connection closes meanwhile.
         about: What its rule adds to the logged record of a change.
+        job_number: The job whose handler has made it, or 0.
+        is_board_stale: It has read a copy of the blackboard that may be behind.
     """
 
     def __init__(self, caller: Caller) -> None:
@@ -173,8 +182,8 @@ class Request:
         self.verb = ""
         self.arguments: dict[str, Any] = {}
         self.about: dict[str, Any] = {}
-        self.outlives_caller = self._is_withdrawn = False
-        self._forwarded = self._answer_bytes = 0
+        self.outlives_caller = self.is_board_stale = self._is_withdrawn = False
+        self.job_number = self._forwarded = self._answer_bytes = 0
 
     def argument(self, name: str, kind: type[T], default: T | None = None) -> T:
         """Return an argument, after checking its type."""
@@ -236,10 +245,11 @@ class Request:
 
     async def ask_raw(self, verb: str, arguments: Any) -> msgspec.Raw:
         """Ask the services, and return the encoded answer."""
-        ask = Ask(request=0, verb=verb, arguments=encode_value(arguments))
+        ask = Ask(request=0, verb=verb, arguments=encode_value(arguments), job=self.job_number)
         exchange = self._reply_to if verb in LONG_POLLS else self.send
         while isinstance(answer := await exchange(ask), _NoRoom):
             await self._reserve_room(answer.size)
+        self.is_board_stale |= answer.is_board_stale
         value: msgspec.Raw = answer.value
         return value
 

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from mesh.local.grants import Grant
 from mesh.local.messages import INPUT_LIMIT, Submit
 from mesh.local.messages import Refused as RefusedMessage
-from mesh.runtime.access.requests import forbidden
+from mesh.runtime.access.requests import forbidden, ungranted
 from mesh.runtime.access.scopes import prefix_of, scoped
 from protocols.errors import Refused
 from protocols.tasks.lifecycle.submission import KEY_LIMIT, InputRefused
@@ -47,7 +47,10 @@ def require_skill(grant: Grant, skill: str) -> None:
     if skill == SCHEDULE:
         raise forbidden("set up schedules, because they would outlive it", "ask an operator")
     if skill == PEOPLE or not grant.may_call(skill):
-        raise forbidden(f"use the skill {skill[:64]!r}", "use a token that names it")
+        what = f"use the skill {skill[:64]!r}"
+        if grant.restricted and skill != PEOPLE:
+            raise ungranted(what, f"--calls {skill[:64]}")
+        raise forbidden(what, "use a token that names it")
 
 
 def restricted(grant: Grant, submit: Submit) -> Submit:

@@ -1,6 +1,6 @@
 """The verbs and arguments that a token may use. Whatever is not in `RULES` is forbidden."""
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, NamedTuple
 
 import msgspec
@@ -35,6 +35,7 @@ LOGGED = (
 )
 """The arguments and results that say what a change was about. None of them is a user's value."""
 ON_A_HOST = "it can only be done on a peer's host, without a token"
+NO_GRANT = "no grant allows that to a restricted worker"
 OPERATORS = "use a token that was created with --all-runs"
 
 
@@ -74,7 +75,8 @@ async def _budget(request: Request) -> Any:
 async def _publish(request: Request) -> Any:
     asked, grant = checked(request.arguments, Publish), request.grant
     if not grant.may_publish(asked.topic):
-        raise forbidden(f"publish to {asked.topic!r}", "use a token that names this topic")
+        advice = f"use a token that was created with --topics {asked.topic}"
+        raise forbidden(f"publish to {asked.topic!r}", advice)
     # This gives the publisher an error. Deliveries check again, for subscribers that come later.
     tasks = request.access.core.tasks
     actors = list(filter(None, map(tasks.actor_of, tasks.subscribers(asked.topic))))
@@ -82,7 +84,8 @@ async def _publish(request: Request) -> Any:
         for actor in actors:
             key = event.data.get(actor.key)
             if isinstance(key, str | int) and not grant.may_address(actor.type, str(key)):
-                raise forbidden(f"publish an event for the actor {actor.type}({str(key)[:64]!r})")
+                what = f"publish an event for the actor {actor.type}({str(key)[:64]!r})"
+                raise forbidden(what, "use a token that names it in --actors")
         event.id = scoped(grant.principal, event.id, LABEL_LIMIT)
     request.caller.use.charge(len(asked.events))
     return await request.pass_on(events=asked.events, actors=request.caller.link.actors)
@@ -200,11 +203,11 @@ def arguments_of(ask: Ask, only: str) -> dict[str, Any]:
     return checked({only: given} if isinstance(given, str | int) else given, dict[str, Any])
 
 
-async def answer(request: Request, ask: Ask) -> Answer:
+async def answer(request: Request, ask: Ask, rules: Mapping[str, Rule] = RULES) -> Answer:
     """Answer a request by its rule."""
-    rule, what = RULES.get(ask.verb), f"make the request {ask.verb[:64]!r}"
+    rule, what = rules.get(ask.verb), f"make the request {ask.verb[:64]!r}"
     if rule is None:
-        raise forbidden(what, ON_A_HOST)
+        raise forbidden(what, NO_GRANT if request.grant.restricted else ON_A_HOST)
     if rule.needs_all_runs and not request.grant.all_runs:
         raise forbidden(what, OPERATORS)
     if rule.writes:
@@ -218,7 +221,7 @@ async def answer(request: Request, ask: Ask) -> Answer:
     value = await rule.answer(request)
     if rule.writes:
         _log_change(request, value if isinstance(value, dict) else {})
-    return Answer(request=0, value=encode_value(value))
+    return Answer(request=0, value=encode_value(value), is_board_stale=request.is_board_stale)
 
 
 def _log_change(request: Request, told: dict[str, Any]) -> None:
@@ -231,6 +234,6 @@ def _log_change(request: Request, told: dict[str, Any]) -> None:
     request.access.log({"event": "access.changed", "verb": request.verb, **who, "about": about})
 
 
-def writes(verb: str) -> bool:
+def writes(verb: str, rules: Mapping[str, Rule] = RULES) -> bool:
     """Return whether a verb changes something, so that it cannot be withdrawn."""
-    return verb in RULES and RULES[verb].writes
+    return verb in rules and rules[verb].writes

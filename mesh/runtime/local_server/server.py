@@ -353,6 +353,10 @@ class LocalServer:
         for question in self._reading.pop(link, ()):
             question.cancel()
 
+    def tell_more(self, link: LocalConnection | TokenLink) -> None:
+        """Reports further ends of tasks to a connection that has caught up."""
+        self._tasks.tell_more(link)
+
     def flush(self) -> None:
         """Starts on the requests that have been received."""
         with self.flusher:

@@ -28,6 +28,7 @@ class TokenLink:
         user: The person and the token, as histories record them.
         budget: The principal's budget, from which its tasks draw.
         actors: The actors that it may call.
+        is_worker: Its requests are those of a restricted worker's handlers.
         withheld: The bytes of replies that have not been passed on yet.
     """
 
@@ -45,6 +46,7 @@ class TokenLink:
         limits = grant.budget
         self.budget = None if limits is None else Budget(limits, grant.budget_asks, grant.principal)
         self.actors = _prefixes_of(grant)
+        self.is_worker = bool(grant.restricted)
 
     @property
     def unsent(self) -> int:

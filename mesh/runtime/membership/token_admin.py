@@ -100,6 +100,9 @@ class TokenAdmin:
             grant.check()
         except ValueError as error:
             raise Refused("InvalidInput", str(error)) from None
+        if grant.restricted and not self._version.allows("restricted workers"):
+            text = "a restricted worker token needs mesh version 10: run `mesh upgrade finalize`"
+            raise Refused("OlderPeer", text)
         if grant != grant.without_board() and not self._version.allows("tokens for the blackboard"):
             text = "a token for the blackboard needs mesh version 9: run `mesh upgrade finalize`"
             raise Refused("OlderPeer", text)

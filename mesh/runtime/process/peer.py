@@ -552,6 +552,7 @@ class PeerProcess:
         self._event_search = EventSearchService(
             self._driver, self._core.version, self._place.events
         )
+        self._access = Access(self._core, self._tokens, TrioWaits(), self._show)
         self._server = self._make_server(boot)
         self._remote = WorkerService(
             Host(
@@ -559,6 +560,7 @@ class PeerProcess:
                 lambda: self._membership.credential, self._doors, self._is_leaving,
                 self._core.trust, self._core.tasks.lease_until, self._core.tasks.may_move,
                 lambda: self._core.version.allows(MOVES), self._core.board.catch_up.seen,
+                self._access, self._core.tasks.input_schemas,
             )
         )  # fmt: skip
         self._transport.door.accept_workers(self._remote, self._material.root)
@@ -877,7 +879,7 @@ class PeerProcess:
                 **self._questions.verbs(),
                 **self._queue.verbs(),
                 **tokens.verbs(),
-                "invite-workers": partial(invite_workers, tokens, self._doors),
+                "invite-workers": partial(invite_workers, tokens, self._material.root, self._doors),
             },
             lookups={
                 "task": self._views.task,
@@ -888,7 +890,7 @@ class PeerProcess:
             name_of=self._views.name_of,
             agents_are_up=lambda: self._ballots.agents_are_up and rejoining.is_over,
             hints=self._core.tasks,
-            guard=partial(Guard, Access(self._core, self._tokens, TrioWaits(), self._show)),
+            guard=partial(Guard, self._access),
         )
 
     async def _reload(self, arguments: Any) -> list[dict[str, Any]]:

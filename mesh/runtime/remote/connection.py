@@ -7,6 +7,7 @@ import trio
 from msgspec.structs import replace
 
 from mesh.local import messages as local
+from mesh.runtime.access.worker_requests import WorkerGate
 from mesh.runtime.local_server.connection import (
     CAUGHT_UP_BYTES,
     OUTGOING_LIMIT,
@@ -35,9 +36,14 @@ class RemoteConnection(LocalConnection):
         transmit: Callable[[wire.Message], None],
         end: Callable[[wire.Closed], None],
         renew: Callable[[], None],
+        give_back: Callable[[local.Ended], None],
     ) -> None:
         self._begin(flusher, OUTGOING_LIMIT, os.geteuid())
         self.guard = guard
+        self.gate: WorkerGate | None = None
+        """What takes all messages of a worker whose token is restricted."""
+        self._give_back = give_back
+        """Ends jobs that the worker is not sent."""
         self._transmit = transmit
         self._end = end
         self._renew = renew
@@ -62,6 +68,13 @@ class RemoteConnection(LocalConnection):
             self._end(wire.Closed("the worker sent more data than its flow-control window allows"))
 
     def screen(self, message: local.LocalMessage) -> local.LocalMessage | None:
+        """Return what the services may take as it is."""
+        if self.gate is None:
+            return self.allowed(message)
+        self.gate.receive(message)
+        return None
+
+    def allowed(self, message: local.LocalMessage) -> local.LocalMessage | None:
         """Return what the guard lets through, and answer the rest."""
         leases = len(self.guard.exclusive)
         try:
@@ -77,6 +90,16 @@ class RemoteConnection(LocalConnection):
 
     def send(self, message: local.LocalMessage, *, may_linger: bool = False) -> None:
         """Send a message of the peer's services."""
+        if isinstance(message, local.Run | local.Brought) and (
+            ends := self.guard.withheld(message.jobs)
+        ):
+            self._give_back(local.Ended(ends=ends))
+            numbers = {end.job for end in ends}
+            message = replace(message, jobs=[it for it in message.jobs if it.job not in numbers])
+            if isinstance(message, local.Run) and not message.jobs:
+                return
+        if self.gate is not None:
+            self.gate.sending(message)
         leases = len(self.guard.exclusive)
         self.guard.sent(message)
         if len(self.guard.exclusive) > leases:
@@ -100,6 +123,8 @@ class RemoteConnection(LocalConnection):
             self._transmit(chunk)
         if len(self._outgoing) <= CAUGHT_UP_BYTES:
             self.caught_up()
+            if self.gate is not None:
+                self.gate.caught_up()
 
     def close(self) -> None:
         """End the link, which makes the worker kill its handlers."""

@@ -1,26 +1,29 @@
 """Decides which messages of a remote worker reach the peer's services. It does no I/O.
 
 Whatever is not named here is forbidden. A worker may offer the skills that its token allows, and
-do what `ctx` does for the attempts that it was given.
+do what `ctx` does for the attempts that it was given. A restricted token narrows that further:
+here by `access.worker_rights`, and for calls and requests by `access.worker_requests`.
 """
-
-from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
 from mesh.limits import DURATION_LIMIT_MS
 from mesh.local import messages as local
+from mesh.local.grants import Grant
 from mesh.local.ipc.codec import WITHDRAW
 from mesh.local.requests.streams import PARTS
 from mesh.local.store_keys import WRITING_HANDLERS, store_root
 from mesh.runtime import builtin_agent
+from mesh.runtime.access import worker_rights
+from mesh.runtime.remote.limited_quotes import LimitedQuotes
 from mesh.runtime.workers.hosted_skills import skill_spec
 from protocols.errors import Refused
-from protocols.hosting import HostingLimit
 from protocols.machine import SECOND_NS
+from protocols.tasks.bounds import Amounts
 from protocols.tasks.rows.tables import UNREADABLE
-from protocols.tasks.skill_specs import forbidden_part
+from protocols.tasks.skill_specs import actor_in, forbidden_part
+from protocols.tasks.state.schedule import SCHEDULE
 from protocols.wire import NAME_LIMIT
 
 CONTEXT_VERBS = frozenset({
@@ -36,16 +39,9 @@ AGENTS_LIMIT, SKILLS_LIMIT, SLOTS_LIMIT = 256, 1024, 65_536
 REQUESTS_LIMIT = 4096
 """The requests of one worker that wait for their answers, not counting steps and calls."""
 REASON_LIMIT = 4096
+STOPPED_QUOTES_LIMIT = 8192
 COUNT_LIMIT = 2**31
 """Keeps the numbers that this peer passes on within what other peers accept."""
-
-
-class _Attempt(NamedTuple):
-    """What the children of an attempt inherit, whatever its worker says."""
-
-    principal: str
-    space: str
-    depth: int
 
 
 class _Edit(msgspec.Struct):
@@ -60,6 +56,8 @@ class _Arguments(msgspec.Struct):
     """The arguments of a request that the guard looks at."""
 
     task: str = ""
+    name: str = ""
+    value: msgspec.Raw = local.NIL
     holder: str | None = None
     edits: tuple[_Edit, ...] = ()
     actions: tuple[_Action, ...] = ()
@@ -72,11 +70,17 @@ class _Arguments(msgspec.Struct):
 class WorkerGuard:
     """Sees the messages of one worker in both directions."""
 
-    def __init__(self, name: str, limit: HostingLimit) -> None:
+    def __init__(self, name: str, grant: Grant, limited_quotes: LimitedQuotes) -> None:
         self._name = name
-        self._limit = limit
-        self._jobs: dict[int, tuple[str, int]] = {}
-        self._attempts: dict[tuple[str, int], dict[int, _Attempt]] = {}
+        self._grant = grant
+        self._limit = grant.workers or ()
+        self._limited_quotes = limited_quotes
+        self._actors_skills: set[tuple[str, str]] = set()
+        self._failures: dict[int, Refused] = {}
+        """By job, why it ends with an error, whatever the worker reports."""
+        self._jobs: dict[int, local.LocalJob] = {}
+        """The running attempts, without their inputs."""
+        self._attempts: dict[tuple[str, int], dict[int, local.LocalJob]] = {}
         """By task and attempt, and then by job: two leaders may have assigned the same attempt."""
         self._children: dict[str, set[str]] = {}
         """The calls that have not ended, with the names under which their ends will be reported."""
@@ -88,8 +92,9 @@ class WorkerGuard:
         self._stores: dict[int, str] = {}
         """By job, the prefix of the entries of the store whose items it writes."""
         self._replays: dict[int, str] = {}
-        self._quotes: set[int] = set()
+        self._quotes: dict[int, local.LocalJob] = {}
         """The jobs that ask for quotes. They give no rights but to read and to reserve."""
+        self._stopped_quotes: dict[int, local.LocalJob] = {}
         self._requests: set[int] = set()
         self._agents: set[str] = set()
         self._declared = 0
@@ -104,23 +109,55 @@ class WorkerGuard:
         """The task and the number of each attempt that the worker runs."""
         return list(self._attempts)
 
+    def job(self, number: int) -> local.LocalJob | None:
+        """Return a running attempt, without its input."""
+        return self._jobs.get(number)
+
+    def is_own(self, task: str) -> bool:
+        """Return whether the worker runs a task, or waits for it as a child."""
+        return self._is_child(task) or any(task == each for each, _ in self._attempts)
+
+    def withheld(self, jobs: list[local.LocalJob]) -> list[local.JobEnd]:
+        """Return the ends of those jobs that the worker may not be given."""
+        ends = []
+        for job in jobs if self._limit else ():
+            try:
+                if job.job < 0:
+                    self._limited_quotes.check_inputs(job)
+                elif self._grant.restricted:
+                    worker_rights.check_job(self._grant, job, is_actor=self._is_actors(job))
+            except Refused as refused:
+                ends.append(_failed(job.job, refused))
+        return ends
+
+    def fail(self, message: local.Part | local.Ended, refused: Refused) -> None:
+        """Have attempts end with an error instead of what the worker has reported of them."""
+        if isinstance(message, local.Part):
+            jobs = list(self._attempts.get((message.task, message.attempt), ()))
+        else:
+            jobs = [it.job for it in message.ends if it.job in self._jobs or it.job in self._quotes]
+        self._failures |= dict.fromkeys(jobs, refused)
+
+    def _is_actors(self, job: local.LocalJob) -> bool:
+        return (job.skill, job.version) in self._actors_skills
+
     def sent(self, message: local.LocalMessage) -> None:
         """Take note of what the peer tells the worker."""
         match message:
             case local.Run() | local.Brought():
                 for job in message.jobs:
+                    known = replace(job, input=local.NIL, state=local.NIL, workflow=None)
                     if job.job < 0:
-                        self._quotes.add(job.job)
+                        self._quotes[job.job] = known
                         continue
-                    key = self._jobs[job.job] = (job.task, job.attempt)
-                    inherited = _Attempt(job.principal, job.space, job.depth + 1)
-                    self._attempts.setdefault(key, {})[job.job] = inherited
+                    key, self._jobs[job.job] = (job.task, job.attempt), known
+                    self._attempts.setdefault(key, {})[job.job] = known
                     if job.fencing_token:
                         self.exclusive[job.job] = key
                     if job.skill.endswith(WRITING_HANDLERS):
                         self._stores[job.job] = store_root(job.space, job.skill.rpartition(".")[0])
             case local.Stop():
-                self._quotes.difference_update(message.jobs)
+                self._stop_quotes(message.jobs)
             case local.Kept():
                 self._recalled(message)
             case local.Accepted():
@@ -135,6 +172,12 @@ class WorkerGuard:
                 self._recalls.pop(message.request, None)
             case local.Replay():
                 self._replays[message.request] = message.task
+
+    def _stop_quotes(self, jobs: list[int]) -> None:
+        """A stopped quote has no rights, but may still report what it has spent."""
+        self._stopped_quotes |= {job: self._quotes.pop(job) for job in jobs if job in self._quotes}
+        while len(self._stopped_quotes) > STOPPED_QUOTES_LIMIT:
+            del self._stopped_quotes[next(iter(self._stopped_quotes))]
 
     def _recalled(self, kept: local.Kept) -> None:
         key = self._recalls.pop(kept.request, None)
@@ -153,20 +196,18 @@ class WorkerGuard:
         """
         match message:
             case local.Ended():
-                for end in message.ends:
-                    self._ended(end.job)
+                return local.Ended(ends=[self._ended(end) for end in message.ends])
             case local.Recall():
                 self._recall(message)
             case local.Keep():
-                if message.attempt not in self._quotes:
-                    self._attempt(message.task, message.attempt)
+                return self._step(message)
             case local.Submit():
-                inherited = self._attempt(message.parent, message.attempt)
-                return replace(message, **inherited._asdict(), local=False, again=False, homes=[])
+                return self._call(message)
             case local.Ask():
                 return self._ask(message)
             case local.Part():
-                return message if (message.task, message.attempt) in self._attempts else None
+                jobs = self._attempts.get((message.task, message.attempt), {})
+                return message if jobs and self._failures.keys().isdisjoint(jobs) else None
             case local.Cancel() if self._is_child(message.task) and not message.force:
                 pass
             case local.Replayed():
@@ -203,17 +244,59 @@ class WorkerGuard:
         self._attempt(recall.task, recall.attempt)
         self._recalls[recall.request] = (recall.task, recall.attempt)
 
-    def _ended(self, job: int) -> None:
-        self.exclusive.pop(job, None)
-        self._stores.pop(job, None)
-        self._quotes.discard(job)
-        if (key := self._jobs.pop(job, None)) is not None:
-            del self._attempts[key][job]
+    def _step(self, step: local.Keep) -> local.Keep:
+        if (quote := self._quotes.get(step.attempt)) is not None:
+            if self._limit:
+                self._limited_quotes.charge(self._grant.principal, quote, _amounts_in(step))
+            return step
+        job = self._attempt(step.task, step.attempt)
+        if not self._grant.restricted:
+            return step
+        return worker_rights.restricted_step(self._grant, step, is_actor=self._is_actors(job))
+
+    def _call(self, call: local.Submit) -> local.Submit:
+        """Return a call with what it inherits from its attempt, whatever the worker says."""
+        job = self._attempt(call.parent, call.attempt)
+        for fields in call.inputs if call.skill == SCHEDULE else ():
+            worker_rights.check_schedule(self._grant, fields)
+        return replace(
+            call, principal=job.principal, space=job.space, depth=job.depth + 1, local=False,
+            again=False, homes=[],
+        )  # fmt: skip
+
+    def _ended(self, end: local.JobEnd) -> local.JobEnd:
+        number, failure = end.job, self._failures.pop(end.job, None)
+        self.exclusive.pop(number, None)
+        self._stores.pop(number, None)
+        if (job := self._jobs.pop(number, None)) is not None:
+            key, report = (job.task, job.attempt), end.workflow
+            del self._attempts[key][number]
             if not self._attempts[key]:
                 del self._attempts[key]
                 self._open_calls.pop(key, None)
+            uses_memory = report is not None and (report.deferred or report.partial)
+            if uses_memory and self._grant.restricted and not self._is_actors(job):
+                failure = worker_rights.not_its_actor()
+        if failure is not None:
+            end = _failed(number, failure, end.spent)
+        return self._quote_ended(end) if number < 0 else end
 
-    def _attempt(self, task: str, attempt: int) -> _Attempt:
+    def _quote_ended(self, end: local.JobEnd) -> local.JobEnd:
+        quote = self._quotes.pop(end.job, None) or self._stopped_quotes.pop(end.job, None)
+        if not self._limit or end.spent is None:
+            return end
+        if quote is None:
+            return replace(end, spent=None)
+        quotes, principal = self._limited_quotes, self._grant.principal
+        try:
+            quotes.charge(principal, quote, end.spent)
+        except Refused as refused:
+            share = tuple(map(min, end.spent, quotes.left_for(principal, quote) or end.spent))
+            quotes.charge(principal, quote, share)
+            return _failed(end.job, refused, share)
+        return end
+
+    def _attempt(self, task: str, attempt: int) -> local.LocalJob:
         if (task, attempt) not in self._attempts:
             raise _forbidden("act for an attempt that it is not running")
         return next(iter(self._attempts[task, attempt].values()))
@@ -229,14 +312,18 @@ class WorkerGuard:
     def _allowed(self, skill: local.SkillDeclaration) -> local.SkillDeclaration:
         if not (0 <= skill.timeout_ms <= DURATION_LIMIT_MS and 0 <= skill.retries <= COUNT_LIMIT):
             raise _forbidden(f"give {skill.name[:NAME_LIMIT]} this timeout or number of retries")
-        if part := forbidden_part(self._limit, skill_spec(skill)):
+        spec = skill_spec(skill)
+        if part := forbidden_part(self._limit, spec):
             raise Refused(
                 "Forbidden",
                 f"the worker token does not allow {part}: remove it from the agents, or create a "
                 "token that allows it with `mesh invite --workers --skills …`",
             )
+        worker_rights.check_declaration(self._grant, spec)
+        if self._grant.restricted and actor_in(spec) is not None:
+            self._actors_skills.add((skill.name, skill.version))
         built_in = BUILT_IN.get(skill.name)
-        if built_in is not None and skill_spec(built_in.declaration()) != skill_spec(skill):
+        if built_in is not None and skill_spec(built_in.declaration()) != spec:
             # Any peer may host it later, and would answer its calls while the workers are away.
             raise Refused(
                 "SkillConflict",
@@ -263,6 +350,8 @@ class WorkerGuard:
             raise _forbidden("use the mesh while it runs no attempt")
         if ask.verb == "export" and arguments.task not in self._replays.values():
             raise _forbidden("read a history that it was not asked to replay")
+        if ask.verb == "send" and arguments.name == "edit":
+            worker_rights.check_schedule(self._grant, arguments.value)
         if arguments.holder is not None:
             raise _forbidden("store or remove a blob for somebody else")
         written = arguments.written_keys(but_under=tuple(self._stores.values()))
@@ -276,3 +365,16 @@ class WorkerGuard:
 
 def _forbidden(what: str) -> Refused:
     return Refused("Forbidden", f"a worker may not {what}")
+
+
+def _failed(job: int, refused: Refused, spent: Amounts | None = None) -> local.JobEnd:
+    kind, text = refused.kind, refused.message
+    return local.JobEnd(job=job, status="failed", error_kind=kind, error_message=text, spent=spent)
+
+
+def _amounts_in(step: local.Keep) -> Amounts:
+    try:
+        amounts: Amounts = msgspec.msgpack.decode(step.body, type=Amounts)
+    except UNREADABLE as error:
+        raise Refused("InvalidStep", f"a quote can only reserve amounts: {error}") from None
+    return amounts

@@ -14,16 +14,20 @@ import trio
 from msgspec.structs import replace
 
 from mesh.core.peer import PeerCore
+from mesh.local.messages import Ended
+from mesh.runtime.access.requests import Access
 from mesh.runtime.access.token_text import text_of
 from mesh.runtime.access.tokens import LEASE_NS, TokenService, TokenUse
+from mesh.runtime.access.worker_requests import WorkerGate
 from mesh.runtime.local_server.server import LocalServer
 from mesh.runtime.log import get_logger
 from mesh.runtime.remote import wire
 from mesh.runtime.remote.connection import RemoteConnection
 from mesh.runtime.remote.guard import WorkerGuard
+from mesh.runtime.remote.limited_quotes import LimitedQuotes
 from mesh.runtime.transport.handshake import HandshakeServer
 from protocols.errors import Refused
-from protocols.hosting import HostingLimit, limit_of
+from protocols.hosting import limit_of
 from protocols.invitations.messages import Seed
 from protocols.machine import SECOND_NS
 from protocols.statements import IssuerNamed
@@ -67,6 +71,9 @@ class Host(NamedTuple):
     allows_moves: Callable[[], bool]
     seen: Callable[[], bytes]
     """The version vector of its blackboard."""
+    access: Access
+    input_schemas: Callable[[str, str], list[bytes]]
+    """How the hosts of a skill declare its inputs."""
 
 
 def doors_of(core: PeerCore, me: Seed) -> wire.Doors:
@@ -84,8 +91,8 @@ class _Link:
         self.key = key
         self.route = route
         self.name = name
-        self.limit: HostingLimit | None = None
-        """What it may host, once its token has been accepted."""
+        self.use: TokenUse | None = None
+        """The latest use of its token, once that has been accepted."""
         self.connection: RemoteConnection | None = None
         self.doors: wire.Doors = ()
         self.credential = b""
@@ -112,13 +119,14 @@ class WorkerService:
         self._host = host
         self._spawn = host.tokens.host.spawn
         self._links: dict[str, _Link] = {}
+        self._limited_quotes = LimitedQuotes(host.input_schemas)
         self._load = self._spread_beats = 0
         self._is_watching = False
         self._log = get_logger("mesh.workers")
 
     def is_attached(self, key: str) -> bool:
         """Return whether a token has been accepted for this key."""
-        return key in self._links and self._links[key].limit is not None
+        return key in self._links and self._links[key].use is not None
 
     def disconnected(self, key: str) -> None:
         """Forget a worker whose connection has ended."""
@@ -132,7 +140,7 @@ class WorkerService:
             link = self._links[key] = _Link(key, route, message.name)
             self._identify(link)
             self._spawn(partial(self._serve, link, message))
-        if link is None or link.limit is None or route != link.route:
+        if link is None or link.use is None or route != link.route:
             return
         link.silent_beats = 0
         if isinstance(message, wire.Beat):
@@ -141,14 +149,26 @@ class WorkerService:
             self._renew(link)
         elif isinstance(message, wire.Data | wire.Taken | wire.Closed):
             if link.connection is None:
-                link.connection = RemoteConnection(
-                    self._host.server.flusher, WorkerGuard(link.name, link.limit),
-                    partial(self._transmit, link), partial(self._end, link),
-                    partial(self._renew, link),
-                )  # fmt: skip
+                link.connection = self._connect(link, link.use)
                 self._spawn(partial(self._work, link.connection))
                 self._load += 1
             link.connection.take(message)
+
+    def _connect(self, link: _Link, use: TokenUse) -> RemoteConnection:
+        server, guard = self._host.server, WorkerGuard(link.name, use.grant, self._limited_quotes)
+
+        async def give_back(ended: Ended) -> None:
+            if not connection.closed:  # Otherwise its jobs have ended with it.
+                server.receive(connection, ended)
+                server.flush()
+
+        connection = RemoteConnection(
+            server.flusher, guard, partial(self._transmit, link), partial(self._end, link),
+            partial(self._renew, link), lambda ended: self._spawn(partial(give_back, ended)),
+        )  # fmt: skip
+        if use.grant.restricted:
+            connection.gate = WorkerGate(self._host.access, server, use, connection, guard)
+        return connection
 
     def _renew(self, link: _Link) -> None:
         """Answer the last heartbeat. A worker that is cut off must not outlast an exclusive key."""
@@ -169,6 +189,9 @@ class WorkerService:
         except (Refused, ArithmeticError, LookupError, TypeError, ValueError) as error:
             # The services were written for trusted workers. A bad value ends only this link.
             self._log.warning("worker-message-failed", worker=connection.name, error=repr(error))
+        finally:
+            if connection.gate is not None:
+                connection.gate.close()
 
     # The credential.
 
@@ -210,7 +233,7 @@ class WorkerService:
             try:
                 await self._use(link, token)
             except Refused as refused:
-                if link.limit is None or refused.kind == "Unauthorized":
+                if link.use is None or refused.kind == "Unauthorized":
                     raise
             ends = trio.current_time() + CREDENTIAL_S - LEASE_NS / SECOND_NS
             link.life.deadline = min(link.life.deadline, ends)
@@ -222,14 +245,17 @@ class WorkerService:
         use = await self._host.tokens.open(token, report.send_nowait, by_worker=True)
         try:
             link.life.deadline = float("inf")
-            if link.limit is None:
-                self._accept(link, use)
+            is_new, link.use = link.use is None, use
+            if is_new:
+                self._accept(link)
+            elif link.connection is not None and link.connection.gate is not None:
+                link.connection.gate.confirmed(use)
             raise await ended.receive()
         finally:
             use.close()
 
-    def _accept(self, link: _Link, use: TokenUse) -> None:
-        link.limit, link.doors = use.grant.workers or (), self._host.doors()
+    def _accept(self, link: _Link) -> None:
+        link.doors = self._host.doors()
         self._tell_statements(link, self._statements())
         self._transmit(link, wire.Attached(self._host.me()[0], self._load, link.doors))
 
@@ -263,7 +289,7 @@ class WorkerService:
                     self._end(link, wire.Closed("the worker's heartbeats did not arrive"))
                 elif why and link.is_idle:
                     self._end(link, wire.Closed(why, is_moving=True))
-                elif link.limit is not None:
+                elif link.use is not None:
                     self._identify(link)
                     self._tell_statements(link, statements)
                     if link.doors != doors:

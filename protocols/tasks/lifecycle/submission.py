@@ -251,6 +251,7 @@ class Submissions:
             address = address_of(spec, actor)
             if not address.is_among(allowed):
                 text = f"this token may not address the actor {address.name}: use one that names it"
+                text += " in --actors"
                 raise _refused(index, "Forbidden", text)
 
     def accept_checked(
@@ -751,8 +752,9 @@ class Checks:
                 above = msgspec.structs.replace(above, inside=parent.bounds.actor)
         if spec.skill in (PEOPLE, SCHEDULE):
             return Bounds(inside=above.inside)
-        if spec.token_budget is not None:
-            above = Bounds(budgets=(spec.token_budget,))
+        token = spec.token_budget
+        if token is not None and all(each.principal != token.principal for each in above.budgets):
+            above = msgspec.structs.replace(above, budgets=(*above.budgets, token))
         if spec.terms is None and known.terms == NO_SKILL_TERMS and above == UNBOUND:
             return None
         terms, skill, budgets = spec.terms or NO_TERMS, known.terms, above.budgets

@@ -538,6 +538,11 @@ class Catalogue(Part):
         digest = self.digest_of(name, version) or self._latest.get((name, version), b"")
         return self._specs.get(digest)
 
+    def specs(self, name: str, version: str) -> list[SkillSpec]:
+        """Return the known specs of a skill, which its hosts may declare differently."""
+        digests = dict.fromkeys(self._hosts.get((name, version), {}).values())
+        return [self._specs[digest] for digest in digests if digest in self._specs]
+
     def output_schema(self, name: str, version: str) -> bytes:
         """Return a skill's output schema, or ``{}`` if it is not known. This changes no state."""
         spec = self.spec(name, version)

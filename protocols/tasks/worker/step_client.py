@@ -239,7 +239,7 @@ class StepClient(Part):
                 place += f"!{job.key[1]}"
             body = msgspec.Raw(encode(call))
             steps.append(Step(place, CALL, spec.skill, body, spec.fingerprint))
-        self._want(attempt, SubmitTasks, command.request, tuple(steps), size, tuple(counted), now)
+        self._want(attempt, command, tuple(steps), size, tuple(counted), now)
 
     def keep(self, job: HeldJob, command: KeepStep, now: int) -> None:
         """Ask a job's leader to record a step that is not a call. The answer is `StepAnswered`.
@@ -264,7 +264,7 @@ class StepClient(Part):
             stem = _likeness(step.kind, step.label, step.body)
             counted = ((stem, _count(attempt, stem)),)
             step = msgspec.structs.replace(step, place=f"~{stem}.{counted[0][1]}")
-        self._want(attempt, KeepStep, command.request, (step,), len(step.body), counted, now)
+        self._want(attempt, command, (step,), len(step.body), counted, now)
 
     def recall(self, job: HeldJob, command: RecallSteps, now: int) -> None:
         """Ask a job's leader for the recorded steps. The answer is `StepsRecalled`.
@@ -303,8 +303,7 @@ class StepClient(Part):
     def _want(
         self,
         attempt: _Attempt,
-        command: type[msgspec.Struct],
-        command_number: int,
+        command: SubmitTasks | KeepStep,
         steps: tuple[Step, ...],
         size: int,
         counted: tuple[tuple[str, int], ...],
@@ -313,7 +312,10 @@ class StepClient(Part):
         self._counter += 1
         writes = self._board.own_writes() if attempt.is_in_chain and self._board else b""
         message = StepsWanted(*attempt.key, self._counter, steps, attempt.worker_version, writes)
-        self._send(attempt, _Request(command, command_number, message, size, counted), now)
+        if isinstance(command, SubmitTasks) and command.actors is not None:
+            budget = command.tasks[0].token_budget
+            message = msgspec.structs.replace(message, actors=command.actors, token_budget=budget)
+        self._send(attempt, _Request(type(command), command.request, message, size, counted), now)
 
     def _send(self, attempt: _Attempt, request: _Request, now: int) -> None:
         attempt.asked[request.message.number] = request

@@ -335,7 +335,7 @@ class StepRequests(Part):
                 fresh[step.place] = (index, step, body)
         if fresh:
             self._check_room(task, steps, fresh)
-            children = self._call(task, fresh, now)
+            children = self._call(task, fresh, message, now)
             if children is None:
                 return None
             self._begin(task, steps, fresh, children, now)
@@ -435,7 +435,7 @@ class StepRequests(Part):
             raise Refused("TooLong", text)
 
     def _call(
-        self, task: Task, fresh: dict[str, tuple[int, Step, Body]], now: Now
+        self, task: Task, fresh: dict[str, tuple[int, Step, Body]], message: StepsWanted, now: Now
     ) -> list[str] | None:
         """Accept the children of new calls, after the same checks as any submission.
 
@@ -450,6 +450,8 @@ class StepRequests(Part):
         if pending:
             raise _KeysUndecided(pending[-1].wanted.task)
         specs = [_spec_of(task, step, call, self._store.version) for _, step, call in calls]
+        if (budget := message.token_budget) is not None:
+            specs = [msgspec.structs.replace(spec, token_budget=budget) for spec in specs]
         for at, claim in enumerate(claims):
             if claim is not None and claim.verdict == SHARED:
                 shared, stand_in = claim.wanted.task, claim.wanted.stand_in
@@ -457,6 +459,8 @@ class StepRequests(Part):
                     specs[at], key="", id=stand_in, stands_for=shared
                 )
         try:
+            if message.actors is not None:
+                self._submissions.check_actors(specs, message.actors)
             children = self._submissions.call(task, tuple(specs), now)
         except InputRefused as refused:
             self._release(task, claims)

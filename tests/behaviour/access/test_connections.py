@@ -1,19 +1,17 @@
 """What one connection with a token may send, in which order it is handled, and its limits."""
 
-import ast
-from pathlib import Path
 from typing import get_args
 
 import msgspec
 import pytest
 
-from mesh import runtime
 from mesh.local import messages
 from mesh.local.ipc.codec import encode_value, pack, withdrawal
 from mesh.local.messages import Ask, Attach, Hello, Ping, Submit, Watch
 from mesh.runtime.access import guard, requests, submissions, verbs
 from mesh.testing.client import ClientLink
 from tests.behaviour.access.refusals import kind
+from tests.behaviour.access.served import served_verbs
 
 NEVER = {
     "backup.cut", "backup.end", "backup.keep", "backup.read", "events.search",
@@ -56,16 +54,6 @@ def submit(request=1, skill="echo", inputs=None, **fields):
 
 def kinds(heard):
     return [getattr(each, "kind", type(each).__name__) for each in heard]
-
-
-def served_verbs():
-    """Yields the keys of the tables from which a real peer puts its verbs together."""
-    for path in Path(runtime.__file__).parent.rglob("*.py"):
-        for node in ast.walk(ast.parse(path.read_text())):
-            if getattr(node, "name", "") in ("verbs", "_make_server", "LocalServer"):
-                for table in (each for each in ast.walk(node) if isinstance(each, ast.Dict)):
-                    for key in filter(None, table.keys):
-                        yield key.value if isinstance(key, ast.Constant) else ast.unparse(key)
 
 
 def test_every_verb_field_and_message_has_been_classified():

@@ -1,14 +1,20 @@
 """What a remote worker may send to its peer."""
 
+import json
+
 import pytest
 from msgspec.structs import replace
 
 from mesh.local import messages as local
+from mesh.local.grants import Grant
 from mesh.local.ipc.codec import encode_value
 from mesh.local.store_keys import store_root
 from mesh.runtime import builtin_agent
 from mesh.runtime.remote import guard as limits
+from mesh.runtime.remote import limited_quotes
 from mesh.runtime.remote.guard import WorkerGuard
+from mesh.runtime.remote.limited_quotes import LimitedQuotes
+from mesh.sensitive_spans import WHOLE
 from protocols.errors import Refused
 
 JOB = local.LocalJob(
@@ -16,9 +22,13 @@ JOB = local.LocalJob(
 )
 
 
+def guard_of(*limit, schemas=()):
+    return WorkerGuard("w1", Grant(name="w", workers=limit), LimitedQuotes(lambda *_: schemas))
+
+
 @pytest.fixture
 def guard():
-    guard = WorkerGuard("w1", ("a*",))
+    guard = guard_of("a*")
     guard.sent(local.Run(jobs=[JOB]))
     return guard
 
@@ -120,7 +130,7 @@ def test_the_open_calls_in_its_history_can_be_cancelled_while_an_attempt_runs(gu
 
 
 def test_only_the_built_in_skills_may_have_their_names():
-    guard = WorkerGuard("w1", ())
+    guard = guard_of()
     assert refusal(guard, register(name="echo")) == "SkillConflict"
     assert refusal(guard, register(name="crash", version="2")) == "SkillConflict"
     skills = [skill.declaration() for skill in builtin_agent.agent.skills.values()]
@@ -143,3 +153,74 @@ def test_requests_and_agents_are_limited(guard):
     for number in range(limits.AGENTS_LIMIT):
         guard.screen(local.Health(agent=str(number)))
     assert refusal(guard, local.Health(agent="one more")) == "Forbidden"
+
+
+def declaring(**options):
+    return register(input_schema=json.dumps({"x-mesh": options}))
+
+
+def test_a_worker_with_limited_skills_names_no_principal_but_its_own():
+    def naming(principal):
+        schedule = encode_value({"principal": principal})
+        return [
+            declaring(reactions=[{"name": "a", "prefix": "hr/", "principal": principal}]),
+            declaring(subscriptions=[{"topic": "t", "name": "a", "principal": principal}]),
+            local.Submit(1, "mesh.schedule", [schedule], parent="mine", attempt=2),
+            ask("send", task="any", name="edit", value={"principal": principal}),
+        ]
+
+    def running(*limit):
+        guard = guard_of(*limit)
+        guard.sent(local.Run(jobs=[JOB]))
+        return guard
+
+    limit = ("a*", "subscription=t:a")
+    for message in naming("ada"):
+        with pytest.raises(Refused, match="--principal ada"):
+            running(*limit).screen(message)
+        assert running().screen(message)
+    assert all(running(*limit).screen(message) for message in (*naming("w"), *naming("")))
+
+
+def quote(number=-1, budget=(100, 0, 0, 0), **fields):
+    fields = {"input": encode_value({"text": "hi", "card": "4111"})} | fields
+    return replace(JOB, job=number, attempt=0, budget=budget, agent="x", **fields)
+
+
+def test_the_quote_of_a_limited_worker_gets_no_sensitive_input():
+    marked = b'{"properties": {"text": {}, "card": {"sensitive": true}}}'
+    guard = guard_of("a", schemas=[b"{}", marked])
+    (end,) = guard.withheld([quote(), quote(-2, input=encode_value({"text": "hi"}))])
+    assert (end.job, end.status, "'card'" in end.error_message) == (-1, "failed", True)
+    assert guard_of("a").withheld([quote(sensitive=WHOLE)])
+    assert not guard_of("a").withheld([quote(), quote(sensitive=WHOLE, input=encode_value({}))])
+    assert not guard_of(schemas=[marked]).withheld([quote(sensitive=WHOLE)])
+
+
+@pytest.mark.parametrize("is_stopped", [False, True])
+def test_all_quotes_of_a_limited_worker_spend_at_most_one_share(is_stopped):
+    def reported(guard, number, tokens):
+        guard.sent(local.Run(jobs=[quote(number)]))
+        guard.sent(local.Stop(jobs=[number] * is_stopped, reason="timeout"))
+        said = local.JobEnd(job=number, status="ok", spent=(tokens, 0, 0, 0))
+        (end,) = guard.screen(local.Ended(ends=[said])).ends
+        return end.status, end.spent[0]
+
+    guard = guard_of("a")
+    ends = [reported(guard, number, 60) for number in (-1, -2, -3)]
+    assert ends == [("ok", 60), ("failed", 40), ("failed", 0)]
+    assert reported(guard_of(), -1, 1000) == ("ok", 1000)
+
+
+def test_a_reservation_of_such_a_quote_counts_until_its_cost_is_reported(monkeypatch):
+    def reserve(number, tokens, task="mine"):
+        guard.sent(local.Run(jobs=[quote(number, task=task)]))
+        return local.Keep(1, task, number, "", "spend", "", encode_value([tokens, 0, 0, 0]))
+
+    monkeypatch.setattr(limited_quotes, "TASKS_LIMIT", 1)
+    guard = guard_of("a")
+    assert refusal(guard, reserve(-1, 101)) == "BudgetExceeded"
+    assert guard.screen(reserve(-1, 100))
+    assert refusal(guard, reserve(-2, 1)) == "BudgetExceeded"
+    assert guard.screen(reserve(-3, 100, "other"))
+    assert guard.screen(reserve(-2, 1)), "the oldest task was forgotten"

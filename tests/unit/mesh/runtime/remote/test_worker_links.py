@@ -47,6 +47,7 @@ class Peer:
             lambda: self.is_leaving,
             self.trust, lambda task, attempt: self.leases[task],
             lambda task, attempt: task != "bound", lambda: self.allows_moves, lambda: b"vector",
+            None, lambda skill, version: [],
         )  # fmt: skip
         self.service = service.WorkerService(host)
 

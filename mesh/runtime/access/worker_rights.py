@@ -1,0 +1,135 @@
+"""What a worker's token lets it declare, record, call and be given. There is no I/O here.
+
+Its requests have the rules of `worker_requests`. See docs/internals/workers.md.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+
+import msgspec
+from msgspec.structs import replace
+
+from mesh.local import messages as local
+from mesh.local.grants import Grant
+from mesh.runtime.access.requests import forbidden, ungranted
+from mesh.runtime.access.scopes import scoped
+from mesh.runtime.access.submissions import CLOSED_FIELDS, restricted
+from mesh.runtime.local_server.data.board import spellings
+from protocols.errors import Refused
+from protocols.hosting import allows_subscription
+from protocols.tasks import messages as steps
+from protocols.tasks.rows.tables import UNREADABLE
+from protocols.tasks.skill_specs import SkillSpec, reactions_in, subscriptions_in
+from protocols.wire import NAME_LIMIT
+
+HANDLERS_FIELDS = (
+    "parent", "attempt", "depth", "space", "places", "fresh", "fingerprints", "is_one_way", "spans",
+    "states_priority", "own_entry",
+)  # fmt: skip
+"""The fields of a call that a restricted worker may set, although a caller's token may not."""
+
+
+class _Named(msgspec.Struct):
+    principal: str = ""
+
+
+def check_declaration(grant: Grant, spec: SkillSpec) -> None:
+    """Refuse a skill whose reactions or subscriptions need more than a hosting limit allows."""
+    reactions = reactions_in(spec)
+    for each in (*reactions, *subscriptions_in(spec)):
+        require_principal(grant, each.principal, f"declare {each.name}")
+    for reaction in reactions if grant.restricted else ():
+        if not _may_read(grant, reaction.prefix):
+            what = f"declare {reaction.name}, which reacts to {reaction.prefix!r}"
+            raise ungranted(what, f"--board-read {reaction.prefix.rpartition('/')[0]}/")
+
+
+def require_principal(grant: Grant, principal: str, what: str) -> None:
+    """Refuse a worker with limited skills any principal but its own."""
+    if grant.workers and principal not in ("", grant.principal):
+        raise ungranted(f"{what} for the principal {principal!r}", f"--principal {principal}")
+
+
+def check_schedule(grant: Grant, fields: msgspec.Raw) -> None:
+    """Apply `require_principal` to the fields of a schedule, or of an edit of one."""
+    with suppress(*UNREADABLE):  # The leader refuses those.
+        principal = msgspec.msgpack.decode(fields, type=_Named).principal
+        require_principal(grant, principal[:NAME_LIMIT], "run a schedule")
+
+
+def restricted_call(grant: Grant, call: local.Submit) -> local.Submit:
+    """Check a handler's call like a caller's. It keeps the principal of its parent."""
+    as_callers = replace(call, principal="", **{it: CLOSED_FIELDS[it] for it in HANDLERS_FIELDS})
+    kept = {name: getattr(call, name) for name in ("principal", *HANDLERS_FIELDS)}
+    return replace(restricted(grant, as_callers), **kept)
+
+
+def _of_its_run(grant: Grant, step: local.Keep, is_actor: bool) -> local.Keep:
+    return step
+
+
+def _of_its_actor(grant: Grant, step: local.Keep, is_actor: bool) -> local.Keep:
+    if not is_actor:
+        raise not_its_actor()
+    return step
+
+
+def _question(grant: Grant, step: local.Keep, is_actor: bool) -> local.Keep:
+    try:
+        role = msgspec.msgpack.decode(step.body, type=steps.Question).who
+    except UNREADABLE as error:
+        raise Refused("InvalidStep", f"the question cannot be read: {error}") from None
+    if role and role not in grant.roles:
+        raise ungranted(f"ask the role {role!r}", f"--asks {role}")
+    return step
+
+
+def _rate_limit(grant: Grant, step: local.Keep, is_actor: bool) -> local.Keep:
+    """Give it rate limits of its own, so that it cannot use up those of others."""
+    return replace(step, label=scoped(grant.principal, step.label, NAME_LIMIT))
+
+
+STEP_RULES: dict[str, Callable[[Grant, local.Keep, bool], local.Keep]] = {
+    **dict.fromkeys(
+        (steps.NOTE, steps.BEGIN, steps.SLEEP, steps.RECEIVE, steps.CLOSE), _of_its_run
+    ),
+    **dict.fromkeys((steps.SPEND, steps.WITHDRAW, steps.AWAIT, steps.WARN), _of_its_run),
+    **dict.fromkeys((steps.MEMORY, steps.RELEASE, steps.ACQUIRE, steps.STEER), _of_its_actor),
+    steps.ASK: _question,
+    steps.LIMIT: _rate_limit,
+}
+"""The kinds of steps that a restricted worker may record. Any other is forbidden."""
+
+
+def restricted_step(grant: Grant, step: local.Keep, *, is_actor: bool) -> local.Keep:
+    """Check a step. `is_actor` says whether the worker has declared the skill as an actor's."""
+    if (rule := STEP_RULES.get(step.kind)) is None:
+        raise forbidden(f"record a step of the kind {step.kind[:32]!r}", "no grant allows that")
+    return rule(grant, step, is_actor)
+
+
+def check_job(grant: Grant, job: local.LocalJob, *, is_actor: bool) -> None:
+    """Refuse a job whose input comes from where a restricted worker may not read.
+
+    Another host, or an earlier one, may have declared the same skill with more.
+    """
+    if job.workflow is not None and job.workflow.memory and not is_actor:
+        raise not_its_actor()
+    if (event := job.event) is None:
+        return
+    if event.change is not None:
+        if not _may_read(grant, key := event.change.key):
+            # The refusal is sent to the task's readers, and not to the worker.
+            raise ungranted(f"be given the entry {key!r}", f"--board-read {key.partition('/')[0]}/")
+    elif not allows_subscription(grant.workers or (), event.topic, event.subscription):
+        option = f"--subscriptions {event.topic}:{event.subscription}"
+        raise ungranted(f"be given the events of {event.topic!r}", option)
+
+
+def not_its_actor() -> Refused:
+    """Return the refusal of an actor's memory to a worker that has not declared that actor."""
+    return ungranted("use the memory of an actor that it has not declared", "--actor-types TYPE")
+
+
+def _may_read(grant: Grant, key: str) -> bool:
+    return any(key.startswith(spellings(prefix)) for prefix in grant.board_read or ())
