@@ -57,7 +57,7 @@ INTRODUCED: dict[str, int] = {
     "protocols.blackboard.log.ops.Turn": 9,
     "tokens for the blackboard": 9,
     "restricted workers": 10,
-    "tasks.steps:actors": 10,
+    "protocols.tasks.messages.StepsWanted:actors": 10,
     "protocols.blackboard.values.resets.Reset": 9,
     "board.passed-vectors": 9,
     "voting.request-2": 10,

@@ -62,7 +62,7 @@ async def partner_works(ctx: Context, file: BlobRef) -> list:
     return [
         await ctx.call("whoami"),
         await ctx.call("chat", customer="bob"),
-        (await ctx.decide("partner_opinion")).answer,
+        (await ctx.decide("partner_opinion")).outcome,
         [each.key for each in await ctx.board.search(text="salary")],
         await child.result(),
         await ctx.blobs.put(await ctx.blobs.get(file) + b"!"),
