@@ -58,6 +58,7 @@ INTRODUCED: dict[str, int] = {
     "tokens for the blackboard": 9,
     "restricted workers": 10,
     "protocols.tasks.messages.StepsWanted:actors": 10,
+    "protocols.tasks.messages.StepsWanted:token_budget": 10,
     "protocols.blackboard.values.resets.Reset": 9,
     "board.passed-vectors": 9,
     "voting.request-2": 10,

@@ -22,7 +22,15 @@ from mesh.limits import (
 from mesh.sensitive_spans import SPANS_BYTES
 from mesh.topic_format import TopicEvent
 from protocols.signals import LabelsField, PriorityField, VectorField
-from protocols.tasks.bounds import ActorPrefixes, Amount, Amounts, Budget, CauseField, Duration, Written
+from protocols.tasks.bounds import (
+    ActorPrefixes,
+    Amount,
+    Amounts,
+    Budget,
+    CauseField,
+    Duration,
+    Written,
+)
 from protocols.tasks.chain_messages import KINDS as CHAIN_KINDS
 from protocols.tasks.pause_table import PauseTable
 from protocols.tasks.rosters import ListWorkers, WorkersListed

@@ -22,6 +22,14 @@ def whoami(ctx: Context) -> str:
 
 @agent.skill
 def refund() -> None: ...
+
+@agent.skill
+async def spend(ctx: Context) -> None:
+    await ctx.spend(usd=1)
+
+@support.handler
+async def spend_turn(ctx: Context, customer: str) -> None:
+    await ctx.spend(usd=1)
 """
 PARTNER = """
 from typing import Annotated
@@ -161,3 +169,30 @@ def test_the_command_line_makes_such_a_token(mesh, house, files):
     assert (ran.status, "--board-read inbox/" in ran.err) == (NEEDS_REPAIR, True)
     (row,) = house.tokens.list("other")
     assert (row["restricted"], row["skills"], row["board_read"]) == (True, [], ["docs/"])
+
+
+SPENDER = """
+from mesh import Agent, Context
+agent = Agent("spender")
+
+@agent.skill(retries=0)
+async def spender(ctx: Context, way: str) -> None:
+    if way == "call":
+        await ctx.call("spend")
+    elif way == "actor":
+        await ctx.call("spend_turn", customer="bob")
+"""
+
+
+@pytest.mark.parametrize("way", ["call", "actor"])
+def test_its_budget_covers_what_its_requests_cause(house, tmp_path, way):
+    (tmp_path / "spender.py").write_text(SPENDER)
+    made = house.tokens.invite_workers(
+        way, skills="spender", calls="spend*", actors="support:bob", budget={"usd": 1},
+    )  # fmt: skip
+    with started(made.token, agents=str(tmp_path / "spender.py")) as worker:
+        first_line(worker)
+        house.call("spender", way=way)
+        until(lambda: house.budget(way)["spent"]["usd"] == 1, "the bill")
+        with pytest.raises(TaskFailed, match="budget"):
+            house.call("spender", way=way)
