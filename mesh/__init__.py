@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from mesh.client import AsyncClient as AsyncClient
     from mesh.client import Client as Client
     from mesh.embedded_mesh import embedded as embedded
+    from mesh.local.api.async_chain import AsyncChain as AsyncChain
     from mesh.local.blob_requests import BlobRef as BlobRef
     from mesh.local.errors import BatchRefused as BatchRefused
     from mesh.local.errors import BudgetExceeded as BudgetExceeded
@@ -45,8 +46,10 @@ if TYPE_CHECKING:
     from mesh.local.errors import TaskFailed as TaskFailed
     from mesh.local.errors import Unauthorized as Unauthorized
     from mesh.local.escalating import Escalate as Escalate
+    from mesh.local.generated.chain import Chain as Chain
     from mesh.local.options import Backoff as Backoff
     from mesh.local.requests.board_requests import Edits as Edits
+    from mesh.local.requests.chains import ChainReport as ChainReport
     from mesh.local.requests.resumed_streams import Rewind as Rewind
     from mesh.local.requests.resumed_streams import StreamPart as StreamPart
     from mesh.local.requests.streams import Restart as Restart
@@ -59,12 +62,15 @@ _HOMES = {
     "Best": "mesh.agent",
     "Deliberate": "mesh.agent",
     "Vote": "mesh.agent",
+    "AsyncChain": "mesh.local.api.async_chain",
     "AsyncClient": "mesh.client",
     "Backoff": "mesh.local.options",
     "BatchRefused": "mesh.local.errors",
     "Bid": "mesh.agent",
     "BlobRef": "mesh.local.blob_requests",
     "Cancelled": "mesh.agent",
+    "Chain": "mesh.local.generated.chain",
+    "ChainReport": "mesh.local.requests.chains",
     "Client": "mesh.client",
     "Context": "mesh.agent",
     "Edits": "mesh.local.requests.board_requests",

@@ -207,6 +207,8 @@ INTRODUCED: dict[str, int] = {
     "protocols.tasks.reactions.key_state.KeyState:counted": 10,
     "reactions.retry": 10,
     "reactions.await": 10,
+    "reactions.due": 10,
+    "protocols.tasks.reactions.requests.DueList": 10,
     "limits by concurrency or value": 9,
     "priorities between leaders at a rate limit": 9,
     "protocols.tasks.limits.rates._Claimed": 9,

@@ -32,7 +32,8 @@ PAGES = {
         "Shared data",
         """mesh.local.generated.board.* mesh.Edits mesh.local.requests.board_requests.Entry
         mesh.local.requests.board_requests.Change mesh.local.requests.board_requests.Written
-        mesh.local.requests.board_requests.BoardStatus
+        mesh.local.requests.board_requests.BoardStatus mesh.Chain mesh.AsyncChain mesh.ChainReport
+        mesh.local.requests.chains.PendingWork mesh.local.requests.chains.FailedWork
         mesh.local.requests.board_requests.Found mesh.local.requests.board_requests.Answer
         mesh.local.generated.strong.StrongBoard mesh.local.requests.strong_requests.Transaction
         mesh.local.requests.strong_requests.Grant mesh.local.requests.strong_requests.Holding

@@ -105,6 +105,14 @@ _TOPICS = _group(
     },
     default="ls",
 )
+_CHAIN = _group(
+    "Show, await or cancel a chain: all that follows from the entries of a `mesh board post`.",
+    {
+        "show": Verb("data.chains:show", remote=True),
+        "wait": Verb("data.chains:wait", remote=True),
+        "cancel": Verb("data.chains:cancel", remote=True),
+    },
+)
 _REACTIONS = _group(
     "List, retry and remove reactions. `mesh reactions` is short for `mesh reactions ls`.",
     {
@@ -187,6 +195,7 @@ _BOARD = _group(
     "Use the blackboard, a key-value store that is replicated to every peer's disk.",
     {
         "put": Verb("data.board:put", takes_numbers=True, remote="prefixes"),
+        "post": Verb("data.chains:post", remote=True),
         "get": Verb("data.board:get", remote=True),
         "delete": Verb("data.board:delete", remote="prefixes"),
         "ls": Verb("data.board:ls", remote=True),
@@ -304,6 +313,7 @@ MESH = Group(
             "publish": Verb("data.topics:publish", remote=True),
             "topics": _TOPICS,
             "reactions": _REACTIONS,
+            "chain": _CHAIN,
             "schedule": _SCHEDULE,
             "history": _HISTORY,
         },

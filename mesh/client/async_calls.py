@@ -58,7 +58,15 @@ from mesh.local.grants import Grant
 from mesh.local.ipc.codec import encode_arguments
 from mesh.local.ipc.value_encoding import decode_answer, encode_inputs
 from mesh.local.messages import Ask, Cancel, LocalMessage, Ping, SettledTask
-from mesh.local.options import Backoff, Options, SkillLike, refuse_unnamed, skill_named, typed
+from mesh.local.options import (
+    Backoff,
+    Options,
+    SkillLike,
+    milliseconds,
+    refuse_unnamed,
+    skill_named,
+    typed,
+)
 from mesh.local.requests import chain_trace
 from mesh.local.requests.actor_pages import ActorPage, page_wanted
 from mesh.local.requests.chain_trace import ChainTrace
@@ -94,6 +102,8 @@ if TYPE_CHECKING:
 
 BUSY_S = 30.0
 """How long the blackboard may be busy, before that is told."""
+CHAIN_WAIT_MS = 10_000
+"""How long a peer is asked to wait for a chain, before it is asked again."""
 LOOK_S = 0.05
 """After so long it is asked again what was not known yet."""
 TASK_ID_LIMIT = 64
@@ -1287,11 +1297,14 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls):
                 ``Unavailable``, or ``OutcomeUnknown``, after which erasing it again is safe.
         """
         wanted = {"task": typed("task", task, str), "dry_run": typed("dry_run", dry_run, bool)}
+        return await self._erase(wanted)
+
+    async def _erase(self, wanted: dict[str, Any]) -> dict[str, Any]:
         ask = Ask(request=0, verb="erase", arguments=encode_arguments(wanted))
         patience = self._patience and max(self._patience, ERASE_S)
         return dict(
             await self._request_patiently(
-                ask, ERASE_BUSY_S, "Busy", patience, is_repeatable=dry_run
+                ask, ERASE_BUSY_S, "Busy", patience, is_repeatable=wanted["dry_run"]
             )
         )
 
@@ -1394,7 +1407,9 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls):
         Returns:
             The nodes of a tree, depth first. Each has a ``kind`` (``entry``, ``topic`` or ``run``),
             a ``name`` and a ``depth``. A run also has its ``task``, ``hop``, ``state`` and
-            ``error``. The list is empty if no stored run has reacted to the entry or written it.
+            ``error``. A reaction or subscription that has yet to begin is of the kind ``pending``,
+            and has ``why``. The list is empty if no run has handled or written the entry, and none
+            is pending.
         """
         unanswered: list[str] = []
         if typed("key", key, str) or not typed("chain", chain, str):
@@ -1406,11 +1421,27 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls):
             chain = next((each["chain"] for each in causes if each["source"] == key), "")
             unanswered = runs.unanswered
         if not chain:
-            return ChainTrace((), unanswered)
+            return await self._with_pending([], key, unanswered)
         page = await self._listed({"limit": chain_trace.TASKS_LIMIT, "only": {"chain": chain}})
-        trace = ChainTrace(chain_trace.nodes_of(page, key), page.unanswered or unanswered)
+        nodes = chain_trace.nodes_of(page, key)
+        trace = await self._with_pending(nodes, key, page.unanswered or unanswered)
         trace.is_cut_short = bool(page.next)
         return trace
+
+    async def _with_pending(
+        self, nodes: list[dict[str, Any]], key: str, unanswered: list[str]
+    ) -> ChainTrace:
+        keys = {node["name"] for node in nodes if node["kind"] == "entry"} | {key} - {""}
+        try:
+            told = await self.ask("reactions.due", {"keys": sorted(keys)})
+        except Refused as error:
+            if error.kind not in ("UnknownVerb", "Forbidden"):  # The peer is of an older release.
+                raise
+            return ChainTrace(nodes, unanswered)
+        has_topics = any(node["kind"] == "topic" for node in nodes)
+        lagging = await self.topics() if has_topics else MeshList((), [])
+        shown = chain_trace.with_pending(nodes, key, told["due"], lagging)
+        return ChainTrace(shown, unanswered or unheard(told) or lagging.unanswered)
 
     async def _listed(self, wanted: dict[str, Any]) -> TaskPage:
         told = await self.ask("tasks", {**wanted, "everywhere": True})
@@ -1686,11 +1717,22 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls):
         """The access tokens, with which others may use a part of the mesh."""
         return local.AsyncTokens(self._ask_board)
 
+    def chain(self, id: str) -> "local.AsyncChain":
+        """Returns the handle of a chain by its id, without checking that the chain exists."""
+        return self.board.chain(id)
+
     async def _ask_board(self, asked: "BoardAsked") -> Any:
-        if asked.verb != "board.write":
+        if asked.verb in ("chain.wait", "chain.cancel"):
+            return await self._await_chain(asked)
+        if asked.verb == "erase":
+            return await self._erase(asked.arguments)
+        if asked.verb not in ("board.write", "chain.post"):
             return asked.read(await self._send_asked(asked))
-        for _ in range(2 if asked.is_repeatable else 1):
-            answer = await self._send_asked(asked, turn=self._core.next_turn())
+        is_post = asked.verb == "chain.post"
+        for _ in range(2 if asked.is_repeatable and not is_post else 1):
+            turn = self._core.next_turn()
+            named = {"nonce": f"{self._core.run}/{turn[1]}"} if is_post else {}
+            answer = await self._send_asked(asked, turn=turn, **named)
             if not self._core.disowns_turn(answer.pop("overtaken_by", 0)):
                 return asked.read(answer)
         raise Refused(
@@ -1698,6 +1740,18 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls):
             "a part of this write was skipped, because somebody else has written under this "
             "client's name: read the values before you repeat it",
         )
+
+    async def _await_chain(self, asked: "BoardAsked") -> Any:
+        """Waits in short requests, because one that is resent after a failover begins afresh."""
+        left = asked.arguments["wait_ms"]
+        ends = self._core.clock() + (left or 0) / 1000
+        while True:
+            wait_ms = CHAIN_WAIT_MS if left is None else min(left, CHAIN_WAIT_MS)
+            report = asked.read(await self._send_asked(asked, wait_ms=wait_ms))
+            if left is not None:
+                left = 0 if left == wait_ms else max(0, milliseconds(ends - self._core.clock()))
+            if report.is_at_rest or left == 0:
+                return report
 
     async def _send_asked(self, asked: "BoardAsked", **more: Any) -> Any:
         arguments = encode_arguments({**asked.arguments, **more})

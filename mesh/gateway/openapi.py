@@ -19,6 +19,7 @@ from mesh.gateway.routes import (
     backlog,
     blobs,
     board,
+    chains,
     questions,
     queue,
     skills,
@@ -44,7 +45,8 @@ HEADERS = {
     PREFER: "`respond-async` answers a call with 202 once the task is stored, even if its key "
     "belongs to a task that has ended. `wait=SECONDS` says how long to wait for the task's "
     "end,"
-    f" up to {limits.WAIT_LIMIT_S}. The default is {limits.WAIT_S}, but 0 for a task's details. "
+    f" up to {limits.WAIT_LIMIT_S}. The default is {limits.WAIT_S}, but 0 for a task's details "
+    "and a chain's report. "
     "Storing the task can take longer during a failover.",
     TRACE: "The W3C trace context that the work belongs to. An invalid one is ignored. "
     "A call also takes `tracestate`.",
@@ -53,7 +55,7 @@ HEADERS = {
 READ_ERRORS = (400, 401, 403, 404, 408, 413, 422, 429, 431, 503)
 WRITE_ERRORS = (*READ_ERRORS, 409, 415, 504, 507)
 MEANINGS = {
-    202: "The task was accepted, and has not ended yet.",
+    202: "The task or chain was accepted, and may not have ended yet.",
     401: "The token is missing, invalid, expired or revoked.",
     404: "Not found. Another caller's tasks, questions and blobs get the same answer.",
     422: "Any other refusal, such as `InvalidInput`, `InvalidAnswer` or `KeyConflict`.",
@@ -84,6 +86,7 @@ OPERATIONS = (
     *queue.OPERATIONS,
     *blobs.OPERATIONS,
     *board.OPERATIONS,
+    *chains.OPERATIONS,
     Operation("GET", "/openapi.json", get_openapi, {200: dict[str, Any]}),
 )
 
@@ -169,7 +172,7 @@ def _described(operation: Operation, components: Components) -> dict[str, Any]:
     if operation.body is not None:
         content = _content(operation.body, components)
         described["requestBody"] = {
-            "required": operation.body in (questions.Answer, *board.BODIES),
+            "required": operation.body in (questions.Answer, chains.NewChain, *board.BODIES),
             "content": content,
         }
     return described

@@ -26,7 +26,7 @@ _KINDS = {
     401: "Unauthorized",
     403: "Forbidden NotAllowed NotAuthorised BudgetExceeded Reserved",
     404: "NotFound UnknownSkill UnknownTask UnknownQuestion UnknownBlob NoHolder UnknownActor "
-    "UnknownSubscription",
+    "UnknownSubscription UnknownChain",
     405: "MethodNotAllowed",
     408: "RequestTimeout",
     409: "ActorBusy AnsweredAlready Conflict Ended MailboxClosed NotRedrivable QuestionEnded "

@@ -9,17 +9,21 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from mesh.local.api.async_blobs import AsyncBlobs as AsyncBlobs
     from mesh.local.api.async_board import AsyncBoard as AsyncBoard
+    from mesh.local.api.async_chain import AsyncChain as AsyncChain
     from mesh.local.api.async_tokens import AsyncTokens as AsyncTokens
     from mesh.local.generated.blobs import Blobs as Blobs
     from mesh.local.generated.board import Board as Board
+    from mesh.local.generated.chain import Chain as Chain
     from mesh.local.generated.tokens import Tokens as Tokens
 
 _HOMES = {
     "AsyncBlobs": "mesh.local.api.async_blobs",
     "AsyncBoard": "mesh.local.api.async_board",
+    "AsyncChain": "mesh.local.api.async_chain",
     "AsyncTokens": "mesh.local.api.async_tokens",
     "Blobs": "mesh.local.generated.blobs",
     "Board": "mesh.local.generated.board",
+    "Chain": "mesh.local.generated.chain",
     "Tokens": "mesh.local.generated.tokens",
 }
 """What most clients never use; by these names, hints can say it before it is loaded."""

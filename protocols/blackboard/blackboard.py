@@ -381,6 +381,10 @@ class Blackboard:
         """Return the roles in a writer's credentials, also if it is no longer a member."""
         return self._writers.roles_of(writer)
 
+    def rehearse(self, command: WriteBoard, wall_ms: int) -> None:
+        """Raises `Refused` if a write could not be made now. It changes nothing."""
+        self._local_writes.rehearse(command, self._shared(wall_ms))
+
     def read(self, key: str, wall_ms: int) -> Entry | None:
         """What a full key reads as at a time by this peer's clock; None where it is absent."""
         entry = self.replica.read(key, self._shared(wall_ms))

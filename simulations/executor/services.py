@@ -20,6 +20,7 @@ from mesh.runtime.local_server.data.actors import ActorService
 from mesh.runtime.local_server.data.ballots import BallotService
 from mesh.runtime.local_server.data.board import BoardService
 from mesh.runtime.local_server.data.board_gate import BoardGate, answer_of
+from mesh.runtime.local_server.data.chains import ChainService
 from mesh.runtime.local_server.data.reactions import ReactionService
 from mesh.runtime.local_server.data.registers import RegisterService
 from mesh.runtime.local_server.data.topics import TopicService
@@ -85,9 +86,11 @@ class VirtualServices:
         self._personal = self._people.verbs() | admin.verbs() | queue.verbs()
         gate = BoardGate(core.board.freshness, peer.clock, waits)
         board = BoardService(core.board, driver, peer.clock, views, waits)
+        chains = ChainService(core, driver, leaders, board, gate, waits)
         self._verbs: dict[str, Callable[[Any], Any]] = {
             **gate.verbs(),
             **gate.before(board.verbs()),
+            **chains.verbs(),
             **BacklogService(core, driver, leaders).verbs(),
             **TopicService(core, leaders).verbs(),
             **ReactionService(core, leaders).verbs(),
@@ -100,6 +103,7 @@ class VirtualServices:
             self._people.notify,
             queue.notify,
             leaders.notify,
+            chains.notify,
         ]
         if files is None:
             return
@@ -123,7 +127,7 @@ class VirtualServices:
         self._listeners = [
             board.notify, blobs.notify, self._people.notify, outcomes.notify, queries.notify,
             runs.notify, registers.notify, self._notify_ballots, leaders.notify, queue.notify,
-            gate.notify,
+            gate.notify, chains.notify,
         ]  # fmt: skip
 
         def begin() -> None:

@@ -41,8 +41,8 @@ from typing import (
 import msgspec
 
 from mesh.agent.combining import ALL, Answer, How, combine, consult, require_confidence
+from mesh.agent.context.chains import Chains
 from mesh.agent.context.own_entry import OwnEntry
-from mesh.agent.context.publishing import Publishing
 from mesh.agent.context.shared import Asking, VoteAsked
 from mesh.agent.context.spending import Meter
 from mesh.agent.context.steps import step_runner_of
@@ -169,7 +169,7 @@ class ChildHandle(Generic[ValueT]):
         self._context.cancel_child(self._child)
 
 
-class Context(Publishing):
+class Context(Chains):
     """The ``ctx`` argument of a handler: its interface to the mesh during one attempt at a task.
 
     A handler uses it to call other skills, ask people, report progress and share state. A workflow
@@ -241,6 +241,7 @@ class Context(Publishing):
         self.written_to = {}
         self._own_entry = OwnEntry.of(job)
         self._stale_reads = set()
+        self._awaited_writes = {}
         self.meter = Meter()
         self.missing: list[str] = []
         self._is_rated = [False]  # It is shared with the copies that `options` makes.

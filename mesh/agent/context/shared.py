@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
+WRITES = ("board.write", "chain.post")
+
 
 class VoteAsked(BoardAsked, frozen=True, kw_only=True):
     """A request for a vote, with the arguments of `mesh.local.deciding.timing` apart."""
@@ -64,6 +66,8 @@ class Shared:
     _own_entry: OwnEntry | None
     _stale_reads: set[bool]
     """Not empty after a read from a stale copy. All copies of a context share it."""
+    _awaited_writes: dict[bytes, None]
+    """The version vectors of the chains that it has waited for, until its peer has them."""
     written_to: dict[tuple[str, str], None]
     """The first keys and topics that this task of a chain has written to. Internal."""
 
@@ -111,6 +115,8 @@ class Shared:
 
     async def _ask_peer(self, asked: BoardAsked) -> Any:
         """Send a request. A write gets its cause and turn only here, so no fingerprint has them."""
+        if self._awaited_writes:
+            await self._await_writes()
         asked = msgspec.structs.replace(asked, on_stale=self._note_stale)
         if self._job.is_board_stale and asked.verb in BOARD_READS:
             self._note_stale_read()
@@ -119,7 +125,7 @@ class Shared:
         if not self._job.cause:
             return await self._port.children.ask(asked, job=self._job.job)
         more = {} if self._own_entry is None else self._own_entry.arguments_for(asked)
-        if asked.verb in ("board.write", "publish"):
+        if asked.verb in (*WRITES, "publish"):
             more["cause"] = self._job.cause
 
         def read(answer: Any) -> Any:
@@ -129,10 +135,19 @@ class Shared:
         noted = msgspec.structs.replace(asked, arguments=asked.arguments | more, read=read)
         return await self._port.children.ask(noted, job=self._job.job)
 
+    async def _await_writes(self) -> None:
+        """A replay may run at another peer than the one that has reported on a chain."""
+        seen = list(self._awaited_writes)
+        asked = BoardAsked("chain.catch-up", {"seen": seen}, dict)
+        if (await self._port.children.ask(asked, job=self._job.job))["stale"]:
+            self._note_stale_read()
+        for vector in seen:
+            self._awaited_writes.pop(vector, None)
+
     def _turn_for(self, asked: BoardAsked) -> tuple[bytes, int, bool] | None:
         """Return the turn of a reaction's write. A fork has the event of another task, and none."""
         event = self._job.event
-        if asked.verb != "board.write" or event is None or event.id != self._job.task:
+        if asked.verb not in WRITES or event is None or event.id != self._job.task:
             return None
         if (change := event.change) is None:
             return None
@@ -152,7 +167,7 @@ class Shared:
     def _note_answer(self, asked: BoardAsked, answer: Any) -> None:
         own = self._own_entry
         targets = [("topic", asked.arguments["topic"])] if asked.verb == "publish" else []
-        if asked.verb == "board.write" and answer["replicated"] is not None:
+        if asked.verb in WRITES and answer.get("replicated", True) is not None:
             targets = [("entry", edit["key"]) for edit in asked.arguments["edits"]]
         if own is not None:
             own.note(asked, answer)

@@ -56,6 +56,7 @@ from mesh.agent.records.step_records import (
     NOTE,
     NOWHERE,
     RECEIVE,
+    REST,
     SLEEP,
     UNAWAITED,
     UNKNOWN_OUTCOME,
@@ -908,7 +909,7 @@ class Steps(Shared):
                 return await keep(self._job, "", kind, label, body, fingerprint.text)
         what = f"receive {label}" if kind == RECEIVE else label
         with step_runner.step(
-            what, options.key, options.name, is_harmless=kind in (ASK, SLEEP), may_retry=True
+            what, options.key, options.name, is_harmless=kind in (ASK, SLEEP, REST), may_retry=True
         ) as place:
             request = Request(place, kind, label, fingerprint, is_exact=True)
             return await step_runner.kept(request, body, patience, seconds)

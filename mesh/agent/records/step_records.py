@@ -12,7 +12,7 @@ from mesh.local.ipc.value_encoding import decode_value
 from mesh.local.messages import NIL, KeptStep
 
 CALL, NOTE, BEGIN, SLEEP, ASK, RECEIVE = "call", "note", "begin", "sleep", "ask", "receive"
-CLOSE = "close"
+CLOSE, REST = "close", "rest"
 MEMORY, RELEASE, ACQUIRE, STEER = "memory", "release", "acquire", "steer"
 """The steps that only the turns of actors take."""
 WITHDRAW, AWAIT = "withdraw", "await"

@@ -46,6 +46,8 @@ def drawn(nodes: list[Row]) -> Iterator[str]:
 
 
 def _label(node: Row) -> str:
+    if node["kind"] == "pending":
+        return f"pending {node['name']} ({node['why']})"
     if node["kind"] != "run":
         return f"{node['kind']} {node['name']}"
     facts = f"hop {node['hop']}", node["state"], node["error"] and node["error"]["kind"]

@@ -47,7 +47,8 @@ def trace(
         "submitted_by", "custodian", "state", "at_ms", "ms", "attempts", "steps"}`.
 
         With a key, it prints a line for each node: `{"kind", "name", "depth"}`, and for a run
-        `{"task", "hop", "state", "error"}` too.
+        `{"task", "hop", "state", "error"}` too. What has yet to begin has the kind `pending`, and
+        `why`.
     """
     from mesh.cli.observe.entry_trace import trace_entry
     from mesh.local.ipc.discovery import find_folder

@@ -12,6 +12,7 @@ from typing import Any, Generic, TypeVar
 
 from msgspec import UNSET, UnsetType
 
+from mesh.local.api.async_chain import AsyncChain
 from mesh.local.api.async_strong import AsyncStrongBoard
 from mesh.local.errors import Refused
 from mesh.local.requests.board_requests import (
@@ -43,6 +44,7 @@ from mesh.local.requests.board_requests import (
     status_asked,
     typed,
 )
+from mesh.local.requests.chains import post_asked
 from mesh.local.requests.embedding import Embedder, Vector, async_vector_of
 
 T = TypeVar("T")
@@ -318,6 +320,37 @@ class AsyncBoard:
         for key, value in values.items():
             edits.put(key, value, ttl=ttl)
         return await self.write(edits)
+
+    async def post(
+        self,
+        entries: Mapping[str, Any],
+        *,
+        budget: Mapping[str, Any] | None = None,
+        priority: int | None = None,
+        key: str | None = None,
+        max_tasks: int | None = None,
+    ) -> AsyncChain:
+        """Sets the values of up to 4,096 keys atomically, and returns the chain that they start.
+
+        The chain has all the reactions to these entries, and whatever those cause in turn. You can
+        wait for it and cancel it. A chain that a handler posts is also part of the handler's own
+        chain, and is the same one in every attempt.
+
+        Args:
+            entries: The values by their keys.
+            budget: What all tasks of the chain may spend together, such as ``{"usd": 2}``.
+            priority: The priority of its tasks.
+            key: An idempotency key. A repeated post writes nothing, and returns the same chain.
+            max_tasks: The number of tasks after which the chain stops and asks a person.
+
+        Raises:
+            Refused: As for `put`, or ``KeyConflict`` if `key` was used for another post.
+        """
+        return self.chain(await self._ask(post_asked(entries, budget, priority, key, max_tasks)))
+
+    def chain(self, id: str) -> AsyncChain:
+        """Returns the handle of the chain with this id, without checking that it exists."""
+        return AsyncChain(self._ask, id)
 
     async def delete(self, key: str) -> Written:
         """Deletes a key of any type. Concurrent writes by others survive the deletion."""

@@ -14,6 +14,7 @@ from typing import Any, Generic, TypeVar
 from msgspec import UNSET, UnsetType
 
 from mesh.local.errors import Refused
+from mesh.local.generated.chain import Chain
 from mesh.local.generated.strong import StrongBoard
 from mesh.local.requests.board_requests import (
     EVENTS_WAIT_MS,
@@ -44,6 +45,7 @@ from mesh.local.requests.board_requests import (
     status_asked,
     typed,
 )
+from mesh.local.requests.chains import post_asked
 from mesh.local.requests.embedding import Embedder, Vector, vector_of
 
 T = TypeVar("T")
@@ -312,6 +314,37 @@ class Board:
         for key, value in values.items():
             edits.put(key, value, ttl=ttl)
         return self.write(edits)
+
+    def post(
+        self,
+        entries: Mapping[str, Any],
+        *,
+        budget: Mapping[str, Any] | None = None,
+        priority: int | None = None,
+        key: str | None = None,
+        max_tasks: int | None = None,
+    ) -> Chain:
+        """Sets the values of up to 4,096 keys atomically, and returns the chain that they start.
+
+        The chain has all the reactions to these entries, and whatever those cause in turn. You can
+        wait for it and cancel it. A chain that a handler posts is also part of the handler's own
+        chain, and is the same one in every attempt.
+
+        Args:
+            entries: The values by their keys.
+            budget: What all tasks of the chain may spend together, such as ``{"usd": 2}``.
+            priority: The priority of its tasks.
+            key: An idempotency key. A repeated post writes nothing, and returns the same chain.
+            max_tasks: The number of tasks after which the chain stops and asks a person.
+
+        Raises:
+            Refused: As for `put`, or ``KeyConflict`` if `key` was used for another post.
+        """
+        return self.chain(self._ask(post_asked(entries, budget, priority, key, max_tasks)))
+
+    def chain(self, id: str) -> Chain:
+        """Returns the handle of the chain with this id, without checking that it exists."""
+        return Chain(self._ask, id)
 
     def delete(self, key: str) -> Written:
         """Deletes a key of any type. Concurrent writes by others survive the deletion."""

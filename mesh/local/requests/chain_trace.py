@@ -49,6 +49,39 @@ def nodes_of(tasks: Iterable[Row], key: str = "") -> list[Row]:
     return _around(nodes, _target("entry", key)) if key else nodes
 
 
+def with_pending(nodes: list[Row], key: str, due: list[Row], lagging: list[Row]) -> list[Row]:
+    """Return the nodes with those of the reactions and subscriptions that have yet to begin.
+
+    Args:
+        nodes: A trace.
+        key: The entry that it is about, which may have had no run yet.
+        due: The rows of ``reactions.due`` for its entries.
+        lagging: The rows of ``topics``. They do not say which events a subscription lags by, so
+            it counts as pending unless the trace has its run.
+    """
+    pending: dict[Target, dict[str, str]] = {}
+    for row in due:
+        pending.setdefault(("entry", row["key"]), {})[row["reaction"]] = row["why"]
+    for row in (each for each in lagging if each["subscription"] and each["lag"]):
+        why = f"it has yet to handle {row['lag']:,} of this topic's events"
+        pending.setdefault(("topic", row["topic"]), {})[row["subscription"]] = why
+    if not nodes and ("entry", key) in pending:
+        nodes = [{"kind": "entry", "name": key, "depth": 0}]
+    for node, parent in zip(nodes, parents_of(nodes), strict=True):
+        if node["kind"] == "run" and nodes[parent]["kind"] == "topic":
+            pending.get(("topic", nodes[parent]["name"]), {}).pop(node["name"], None)
+    last = {(node["kind"], node["name"]): at for at, node in enumerate(nodes)}
+    shown = []
+    for at, node in enumerate(nodes):
+        shown.append(node)
+        if last[target := (node["kind"], node["name"])] == at:
+            shown += [
+                {"kind": "pending", "name": name, "depth": node["depth"] + 1, "why": why}
+                for name, why in pending.get(target, {}).items()
+            ]
+    return shown
+
+
 def _target(kind: str, name: str) -> Target:
     from mesh.local.requests.board_requests import full_prefix  # Most clients never load it.
 

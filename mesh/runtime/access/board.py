@@ -125,7 +125,12 @@ async def changes(request: Request) -> Any:
 
 
 async def write(request: Request, own_turn: Turn | None = None) -> Any:
-    """Answer ``board.write``. If one edit is forbidden, none is made.
+    """Answer ``board.write``. If one edit is forbidden, none is made."""
+    return await request.pass_on(**await admit_write(request, own_turn))
+
+
+async def admit_write(request: Request, own_turn: Turn | None = None) -> dict[str, Any]:
+    """Check the edits of a request, and return the arguments that have to be replaced.
 
     A handler keeps `own_turn`, which orders it among the tasks of its reaction at all hosts.
     """
@@ -152,4 +157,4 @@ async def write(request: Request, own_turn: Turn | None = None) -> Any:
     step = asked.step and source_of("token", request.grant.principal, asked.step.hex())
     request.caller.use.charge(1)
     request.about = {"keys": keys[:LOGGED_KEYS], "edits": len(asked.edits)}
-    return await request.pass_on(once=once, turn=turn, step=step)
+    return {"once": once, "turn": turn, "step": step}

@@ -27,11 +27,13 @@ Numbered = Submit | Attach | Cancel | Ask | Watch
 
 ACTIVE_LIMIT, ALL_ACTIVE_LIMIT = 32, 512
 """The requests that are worked on at once, for one connection and for all that have tokens."""
-LONG_POLLS = frozenset({"outcome", "parts", "blob.fetch", "board.changes", "decide"})
+LONG_POLLS = frozenset(
+    {"outcome", "parts", "blob.fetch", "board.changes", "decide", "chain.wait", "chain.cancel"}
+)
 """The verbs that mostly wait, and so do not count as being worked on."""
 LARGE_READS = frozenset(
     {"outcome", "parts", "task", "why", "steps", "tasks", "questions", "actors.show", "blob.read"}
-    | {"actors.items", "board.get", "board.scan", "board.search"}
+    | {"actors.items", "board.get", "board.scan", "board.search", "chain.wait"}
 )
 """The verbs whose answer is dropped if its connection has no room, and is asked for again later.
 

@@ -8,7 +8,7 @@ import msgspec
 from mesh.limits import NotAValue, check_value
 from mesh.local.ipc.codec import ARGUMENTS_DEPTH, encode_value
 from mesh.local.messages import Answer, Ask
-from mesh.runtime.access import blobs, board, masking, questions, runs
+from mesh.runtime.access import blobs, board, chains, masking, questions, runs
 from mesh.runtime.access.requests import Request, forbidden
 from mesh.runtime.access.scopes import scoped
 from mesh.runtime.access.submissions import require_writer
@@ -20,6 +20,7 @@ from protocols.tasks.rows.tables import UNREADABLE
 
 LOGGED = (
     "task",
+    "chain",
     "redriven",
     "id",
     "name",
@@ -135,7 +136,7 @@ class Rule(NamedTuple):
 
 
 OPERATORS_VIEWS = (
-    "board.chain",
+    "board.chain", "reactions.due",
     "status", "peers", "partitions", "replication", "topics", "reactions", "electorate",
     "board.sql", "board.events",
     "workers",
@@ -165,6 +166,11 @@ RULES = {
     "board.changes": Rule(board.changes, None),
     "board.search": Rule(board.search, None),
     "board.write": Rule(board.write, "edits durability once turn", writes=True),
+    "chain.post": Rule(
+        chains.post, "edits nonce key budget ask priority max_tasks turn", writes=True
+    ),
+    "chain.wait": Rule(chains.wait, "chain wait_ms"),
+    "chain.cancel": Rule(chains.cancel, "chain wait_ms", writes=True),
     "blob.put": Rule(blobs.put, "upload offset data size last", writes=True),
     "blob.fetch": Rule(blobs.read, "blob at wait_ms"),
     "blob.read": Rule(blobs.read, "blob offset bytes"),

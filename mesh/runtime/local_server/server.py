@@ -122,7 +122,9 @@ class Guard(Protocol):
 
 
 PEER_STOPS = "the peer is stopping"
-READING = frozenset({"board.sql", "board.search", "board.events", "board.changes", "outcome"})
+READING = frozenset(
+    {"board.sql", "board.search", "board.events", "board.changes", "outcome", "chain.wait"}
+)
 """Verbs that change nothing, and may take long."""
 TURN_S = 0.015
 """After this long, the remaining messages of one read wait until other work has had its turn."""

@@ -82,6 +82,7 @@ from mesh.runtime.local_server.data.ballots import BallotService
 from mesh.runtime.local_server.data.blobs import BlobService
 from mesh.runtime.local_server.data.board import BoardService
 from mesh.runtime.local_server.data.board_gate import BoardGate
+from mesh.runtime.local_server.data.chains import ChainService
 from mesh.runtime.local_server.data.reactions import ReactionService
 from mesh.runtime.local_server.data.topics import TopicService
 from mesh.runtime.local_server.leaders import LeaderClient
@@ -499,6 +500,9 @@ class PeerProcess:
         self._ended_runs = EndedRunService(self._core, self._driver, self._views)
         self._leaders = LeaderClient(self._core, self._driver)
         self._queue = QueueService(self._core, self._leaders, self._driver, self._views.name_of)
+        self._chains = ChainService(
+            self._core, self._driver, self._leaders, self._board, self._board_gate, TrioWaits()
+        )
         self._tokens = TokenService(
             TokenHost(
                 self._core.trust, self._keyring, self._leaders,
@@ -579,7 +583,7 @@ class PeerProcess:
             self._addresses, self._member_keys, self._blobs, self._queries, self._questions,
             self._disk,
             self._teller, self._leaderships, self._departures, self._surveys, self._reports,
-            self._queue,
+            self._queue, self._chains,
             self._activity, self._ended_runs, self._leaders, self._versions, self._reloads,
             self._listing, self._search, self._event_search, self._board_gate,
             self._backup_source, self._backups, self._blobs.copies,
@@ -849,6 +853,7 @@ class PeerProcess:
                 **self._ballots.verbs(),
                 **self._board_gate.verbs(),
                 **self._board_gate.before(board),
+                **self._chains.verbs(),
                 **self._membership.verbs(),
                 **self._appointments.verbs(),
                 **self._queries.verbs(),

@@ -31,6 +31,7 @@ CONTEXT_VERBS = frozenset({
     "board.status",
     "board.events", "strong", "blob.put", "blob.fetch", "blob.read", "blob.ls", "blob.rm",
     "decide", "publish", "send",
+    "chain.post", "chain.wait", "chain.cancel", "chain.catch-up",
 })  # fmt: skip
 RESERVED_SPACE = "mesh/"
 """The keys of both boards that configure the mesh, such as its policies and budgets."""

@@ -19,7 +19,7 @@ KEPT_BYTES, KEPT_LIMIT = 64 * 1024 * 1024, 4096
 cannot move. Parts may take half the size, and readers get any further ones with the result."""
 READS = frozenset(
     {"board.get", "board.scan", "board.changes", "board.sql", "board.search", "board.events", PARTS}
-    | {"board.status"}
+    | {"board.status", "chain.wait", "chain.catch-up"}
 )
 BLOB_S = 1.0
 """A blob is transferred in several requests to one peer, with less than this between them."""

@@ -65,7 +65,7 @@ class ChainView:
 
 def _note(node: Row) -> str:
     if node["kind"] != "run":
-        return str(node["kind"])
+        return ": ".join(filter(None, (node["kind"], node.get("why"))))
     outcome = (node["error"] and node["error"]["kind"]) or node["state"]
     return " · ".join(filter(None, (f"hop {node['hop']}", outcome)))
 
@@ -73,4 +73,6 @@ def _note(node: Row) -> str:
 def _url(node: Row) -> str:
     if node["kind"] == "entry":
         return f"/blackboard?{urlencode({'prefix': node['name']})}"
+    if node["kind"] == "pending":
+        return "/blackboard"
     return run_url(node["task"]) if node["kind"] == "run" else "/topics"

@@ -272,8 +272,21 @@ class LocalWrites:
         if not ops:
             self._confirm_again(command, later[0], now, overtaken_by)
             return
-        size = sum(len(encoded) for _, encoded in ops)
-        if size > SEGMENT_BYTES_LIMIT:
+        self._admit(ops)
+        header, part = self._sign(generation, ops, sync=command.durability == "disk")
+        self._replicate(command.request, header, part, now, overtaken_by)
+
+    def rehearse(self, command: WriteBoard, wall_ms: int) -> None:
+        """Raises `Refused` if the edits of a request could not be made now. It changes nothing."""
+        generation = self.generation or wall_ms << GENERATION_RANDOM_BITS
+        ops = make_ops(
+            self._store.replica, command.edits, self._keyring.peer, generation, self._next, wall_ms,
+            self._policies, cause=command.cause,
+        )  # fmt: skip
+        self._admit(ops)
+
+    def _admit(self, ops: list[EncodedOp]) -> None:
+        if sum(len(encoded) for _, encoded in ops) > SEGMENT_BYTES_LIMIT:
             raise Refused(
                 "TooLarge",
                 f"one request can change at most {SEGMENT_BYTES_LIMIT >> 20} MiB: split the "
@@ -281,8 +294,6 @@ class LocalWrites:
                 "time",
             )
         self._quota.admit_local(ops)
-        header, part = self._sign(generation, ops, sync=command.durability == "disk")
-        self._replicate(command.request, header, part, now, overtaken_by)
 
     def _earlier_try(self, command: WriteBoard, once: Once, wall_ms: int) -> Op | None:
         """Returns one receipt of a write if all of them are here.

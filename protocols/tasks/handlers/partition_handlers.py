@@ -39,6 +39,7 @@ from protocols.tasks.placement import pause
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.reactions.requests import (
     AwaitReactions,
+    ListDue,
     ListReactions,
     ReactionRequests,
     RemoveReaction,
@@ -79,6 +80,7 @@ Request = (
     | ListReactions
     | RemoveReaction
     | RetryFailed
+    | ListDue
     | AwaitReactions
     | PostChain
     | ListChainTasks
@@ -200,6 +202,8 @@ class PartitionHandlers:
                 return self._chains.erase(partition, request, now)
             case ListReactions():
                 return self._reaction_requests.list_reactions(partition)
+            case ListDue():
+                return self._reaction_requests.list_due(partition, request)
             case AwaitReactions():
                 return self._reaction_requests.await_reactions(partition, request)
             case RetryFailed():

@@ -1,5 +1,7 @@
 """The requests about reactions that each leader answers; see `handlers/partition_handlers.py`."""
 
+from typing import Annotated
+
 import msgspec
 from msgspec.structs import replace
 
@@ -16,6 +18,8 @@ from protocols.tasks.skills.catalogue import Catalogue
 
 FAILED_PAGE = 128
 """The most failed entries that one request covers."""
+DUE_KEYS_LIMIT = 256
+"""The most keys that one `ListDue` asks about."""
 
 
 class ListReactions(msgspec.Struct, frozen=True, array_like=True, tag="reactions.list"):
@@ -44,6 +48,18 @@ class RetryFailed(msgspec.Struct, frozen=True, array_like=True, tag="reactions.r
     origin: Name
     after: EventKey
     is_dry_run: bool
+
+
+class ListDue(msgspec.Struct, frozen=True, array_like=True, tag="reactions.due"):
+    """Say which of these keys still wait for a task of the partition's shares."""
+
+    keys: Annotated[tuple[EventKey, ...], msgspec.Meta(max_length=DUE_KEYS_LIMIT)]
+
+
+class DueList(msgspec.Struct, frozen=True, array_like=True):
+    """The answer to `ListDue`: each key with a reaction, and the reason why it waits."""
+
+    entries: tuple[tuple[str, str, str], ...]
 
 
 class FailedEntry(msgspec.Struct, frozen=True, array_like=True):
@@ -122,6 +138,17 @@ class ReactionRequests:
             if name in refusals and name not in stored
         ]
         return ShareList(tuple(views))
+
+    def list_due(self, partition: Partition, request: ListDue) -> DueList:
+        """Answer a `ListDue`."""
+        entries, stranded = [], self._reactions.stranded()
+        for share in self._reactions.of_partition(partition.number):
+            for key in (each for each in request.keys if each.startswith(share.terms.prefix)):
+                state = share.get(key)
+                if (state and state.is_due) or key in share.changed or key in share.behind:
+                    why = self._reactions.why_stalled(share, stranded) or "it waits for its turn"
+                    entries.append((key, share.terms.name, why))
+        return DueList(tuple(entries))
 
     def await_reactions(self, partition: Partition, request: AwaitReactions) -> ShareList | None:
         """Answer an `AwaitReactions`, or return None if it is too early."""

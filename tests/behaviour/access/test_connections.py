@@ -22,6 +22,7 @@ NEVER = {
     "ready",
     "recover", "reload", "renew", "replay", "revocation", "schedule.owner", "stop", "strong",
     "token-create", "token-list", "token-resume", "token-revoke", "topics.ready", "topics.retain",
+    "chain.catch-up",
     "reactions.declared", "reactions.remove", "reactions.retry",
     "topics.unsubscribe", "trust", "reload.member", "upgrade.finalize", "upgrade.status",
     "restore.resume", "restore.status", "revocation.confirm", "importing",

@@ -16,13 +16,14 @@ from tests.system.gateway.events import ASYNC, go, open_question, refusal, start
 
 OF_NOBODY = {
     "task": "a" * 20, "question": "a" * 12, "blob": "a" * 64,
-    "name": "go", "skill": "charge", "topic": "orders", "key": "docs/a",
+    "name": "go", "skill": "charge", "topic": "orders", "key": "docs/a", "chain": "a" * 32,
 }  # fmt: skip
-RESTRICTED = ("/v1/queue/", "/v1/board/")
+RESTRICTED = ("/v1/queue/", "/v1/board/", "/v1/chains")
 """These routes need a token for all runs, or one with prefixes of the blackboard."""
 BODIES = {
     "put_entry": {"value": 1},
     "edit_entries": {"edits": [{"action": "delete", "key": "docs/a"}]},
+    "post_chain": {"entries": {"docs/a": 1}},
     "search_entries": {"text": "a"},
 }
 
@@ -85,7 +86,7 @@ def test_what_is_another_callers_looks_as_if_it_did_not_exist(http, connect, min
     names, other = belongings(http), connect(mint(skills=["add"]))
     for operation in OPERATIONS:
         response = request(other, operation, names)
-        if re.search(r"\{(task|question|blob)\}", operation.path):
+        if re.search(r"\{(task|question|blob|chain)\}", operation.path):
             absent = request(other, operation, OF_NOBODY)
             assert refusal(response) == (404, refusal(absent)[1]), operation.path
         elif "{" in operation.path or operation.path.startswith(RESTRICTED):
@@ -108,7 +109,9 @@ def test_a_read_only_token_reads_and_changes_nothing(connect, mint):
     names = belongings(connect(mint("writer")))
     reader = connect(mint(principal="writer", read_only=True))
     for operation in OPERATIONS:
-        if operation.method == "POST" or operation.path.startswith(RESTRICTED):
+        if operation.handler.__name__ == "get_chain":
+            assert refusal(request(reader, operation, names)) == (404, "UnknownChain")
+        elif operation.method == "POST" or operation.path.startswith(RESTRICTED):
             assert refusal(request(reader, operation, names)) == (403, "Forbidden"), operation.path
         elif not operation.path.endswith("/stream"):
             request(reader, operation, names).raise_for_status()

@@ -21,6 +21,7 @@ SOURCES = (
     "mesh/client/async_waiting.py",
     "mesh/local/api/async_blobs.py",
     "mesh/local/api/async_board.py",
+    "mesh/local/api/async_chain.py",
     "mesh/local/api/async_exports.py",
     "mesh/local/api/async_strong.py",
     "mesh/local/api/async_tokens.py",

@@ -67,6 +67,9 @@ class Board(Protocol):
     def key_versions(self) -> KeyVersions:
         """The versions of single keys."""
 
+    def rehearse(self, command: WriteBoard, wall_ms: int) -> None:
+        """Raises `Refused` if a write could not be made now."""
+
     def read(self, key: str, wall_ms: int) -> Entry | None:
         """What a key reads as."""
 
@@ -294,6 +297,17 @@ class BoardService:
         if waiting.overtaken_by and wanted.turn is not None and wanted.turn.is_one_write:
             return {"replicated": waiting.is_replicated, "overtaken_by": waiting.overtaken_by}
         return {"replicated": waiting.is_replicated}
+
+    def check(self, arguments: Any) -> tuple[str, ...]:
+        """Returns the full keys of a ``board.write``, or raises its refusal. It writes nothing."""
+        wanted, wall_ms = checked(arguments, _Write), self._wall_ms()
+        edits = tuple(_edit(each, self._spelled(each.key), wall_ms) for each in wanted.edits)
+        self._board.rehearse(WriteBoard(0, edits, cause=wanted.cause), wall_ms)
+        return tuple(dict.fromkeys(full_key(edit.key) for edit in edits))
+
+    def latest_cause(self, key: str) -> bytes:
+        """Returns the cause of the newest write or delete of a key that is still known."""
+        return self._board.key_versions.version(self._spelled(key), Extent(), self._wall_ms()).cause
 
     def _submit(self, command: WriteBoard) -> None:
         """Each op repeats the cause and the turn. A write leaves out what it does not fit with."""

@@ -13,8 +13,11 @@ from mesh.topic_format import Count, EventKey, Name
 from protocols.errors import Refused
 from protocols.tasks.bounds import REACTION_HISTORY, REACTIONS_FORMAT
 from protocols.tasks.reactions.requests import (
+    DUE_KEYS_LIMIT,
     AwaitReactions,
+    DueList,
     FailedPage,
+    ListDue,
     ListReactions,
     RemoveReaction,
     RetryFailed,
@@ -34,6 +37,10 @@ class _Retry(msgspec.Struct, forbid_unknown_fields=True):
     """The reaction's origin, a partition, and the last key that was covered in it."""
 
 
+class _Due(msgspec.Struct, forbid_unknown_fields=True):
+    keys: list[EventKey]
+
+
 class ReactionService:
     """Asks the leaders of all partitions, each of which has a share of every reaction."""
 
@@ -48,6 +55,7 @@ class ReactionService:
             "reactions": self.reactions,
             "reactions.remove": self.remove,
             "reactions.retry": self.retry,
+            "reactions.due": self.due,
             "reactions.declared": self.declared,
         }
 
@@ -61,6 +69,18 @@ class ReactionService:
         shares, missing = await self._shares()
         rows = [_row(shares[name].values()) for name in sorted(shares)]
         return {"reactions": rows, "unavailable": missing}
+
+    async def due(self, arguments: Any) -> dict[str, Any]:
+        """Return the reactions that have yet to begin a task for some keys, and why."""
+        keys, rows, missing = checked(arguments, _Due).keys, [], set[int]()
+        is_known = self._leaders.understand("reactions.due")
+        for start in range(0, len(keys) if is_known else 0, DUE_KEYS_LIMIT):
+            request = ListDue(tuple(keys[start : start + DUE_KEYS_LIMIT]))
+            lists, silent = await self._leaders.ask_each(request, DueList)
+            rows += [entry for each in lists.values() for entry in each.entries]
+            missing.update(silent)
+        due = [{"key": key, "reaction": name, "why": why} for key, name, why in sorted(rows)]
+        return {"due": due, "unavailable": sorted(missing)}
 
     async def remove(self, arguments: Any) -> dict[str, Any]:
         """Remove a reaction, and return it as it was."""

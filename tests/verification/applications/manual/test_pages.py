@@ -383,6 +383,15 @@ def test_a_loop_ends_at_its_hop_limit(mesh, app):
     assert mesh.client.board.get("drafts/1") == "Hello!!"
 
 
+@example("build/post-and-wait.md", "# study.py")
+def test_one_summary_follows_all_the_parts(mesh, app):
+    for text in ("Ants forage. Bees dance. Wasps sting.", "Moths fly."):
+        report = mesh.client.board.post({"docs/1": text}).wait()
+        words = len(text.split())
+        assert report.state == "done"
+        assert mesh.client.board.get("summaries/1") == {"words": words, "complete": True}
+
+
 @example("build/share-state.md", "# library.py")
 def test_blobs(mesh, app):
     loud = mesh.client.call(app.shout, book=mesh.client.blobs.put(b"quiet"))

@@ -1,0 +1,108 @@
+"""How a handler posts entries as a chain, and waits for it.
+
+A workflow's wait is two steps. The run's leader ends the first one, so the workflow is suspended
+meanwhile. The second records the report.
+"""
+
+import math
+from collections.abc import Awaitable, Callable
+from functools import partial
+from hashlib import blake2b
+from typing import Any
+
+from msgspec.structs import replace
+
+from mesh.agent.context.publishing import Publishing
+from mesh.agent.failures.transient_errors import PAUSES, Retry
+from mesh.agent.records.step_records import DONE, REST, refusal_of
+from mesh.agent.workflow.step_positions import STEP
+from mesh.local.errors import Refused
+from mesh.local.ipc.codec import encode_value
+from mesh.local.ipc.value_encoding import canonical, decode_value
+from mesh.local.requests.board_requests import BoardAsked
+from mesh.local.requests.chains import CANCEL, POST, WAIT
+from mesh.local.requests.topics import PASSING
+
+VERBS = (POST, WAIT, CANCEL)
+
+
+class Chains(Publishing):
+    """The part of `Context` behind ``ctx.board.post`` and the methods of its chains."""
+
+    async def _asked(self, asked: BoardAsked, retry: Retry | None = None) -> Any:
+        if asked.verb not in VERBS:
+            return await super()._asked(asked, retry)
+        plain = replace(asked, read=dict)
+        if asked.verb == POST:
+            answer = await self._post(plain)
+        else:  # A name or key in the options belongs to the post.
+            answer = await Chains._follow(self._without_label(), plain)
+        if seen := answer.get("seen"):
+            self._awaited_writes[seen] = None
+        return asked.read(answer)
+
+    def _ask_on_loop(self, asked: BoardAsked) -> Any:
+        if asked.verb in VERBS and self._step_runner is None:
+            return self._port.run_on_loop(self._job.job, partial(self._asked, asked))
+        return super()._ask_on_loop(asked)
+
+    @property
+    def _records_steps(self) -> bool:
+        return self._step_runner is not None and not STEP.get()
+
+    async def _post(self, asked: BoardAsked) -> dict[str, Any]:
+        """Open a chain under a key that is the same in every attempt."""
+        # Once a key is forgotten, a new task can have the same id, and its chains are new too.
+        name = f"@{self._job.keyed_ms}"
+        if not self._records_steps:
+            name += "/" + blake2b(canonical(asked.arguments), digest_size=12).hexdigest()
+        if self._step_runner is None:
+            self._published[name] = self._published.get(name, 0) + 1
+            name += f"/{self._published[name]}"
+
+        async def send() -> dict[str, Any]:
+            named = asked.arguments | {"nonce": self.idempotency_key + name}
+            return dict(await self._ask_peer(replace(asked, arguments=named)))
+
+        about = ", ".join(edit["key"] for edit in asked.arguments["edits"][:3])
+        answer = await self._once(asked, send, about)
+        if self._job.cause:
+            self._note_answer(asked, answer)  # The attempt that ran the step may have crashed.
+        return answer
+
+    async def _follow(self, asked: BoardAsked) -> dict[str, Any]:
+        """Wait for a chain or cancel it."""
+        chain, wait_ms = asked.arguments["chain"], asked.arguments["wait_ms"]
+        is_in_step = self._step_runner is not None and not self._records_steps
+        if asked.verb == WAIT and wait_ms != 0 and not is_in_step:
+            seconds = math.inf if wait_ms is None else wait_ms / 1000
+            step = await self._kept(REST, chain, encode_value(wait_ms or 0), seconds=seconds)
+            if step.state != DONE:
+                error, runner = refusal_of(step), self._step_runner
+                raise error if runner is None else runner.blame(error, step.place)
+            # A failover may hide for a moment that the chain is at rest.
+            wait_ms = wait_ms if decode_value(step.value) else 0
+            asked = replace(asked, arguments={"chain": chain, "wait_ms": wait_ms})
+
+        async def send() -> Any:
+            if wait_ms == 0:
+                return await self._ask_peer(asked)
+            async with self._port.parking(self._job.job).waiting():
+                return await self._ask_peer(asked)
+
+        return await self._once(asked, send, chain)
+
+    async def _once(
+        self, asked: BoardAsked, send: Callable[[], Awaitable[Any]], about: str
+    ) -> dict[str, Any]:
+        """Make a repeatable request until it is answered. In a workflow, that is a step."""
+        if self._records_steps:
+            retry = Retry(PASSING)
+            return dict(await self._recorded(asked.verb, asked.arguments, send, retry, about))
+        while True:
+            try:
+                return dict(await send())
+            except Refused as refused:
+                if refused.kind not in PASSING:
+                    raise
+            await self._pause(PAUSES.first)

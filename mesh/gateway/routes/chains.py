@@ -1,0 +1,108 @@
+"""Posts entries as a chain, waits for that chain, and cancels it."""
+
+import time
+from collections.abc import Awaitable, Callable
+from typing import Annotated, Any
+
+from msgspec import Meta, Struct
+from starlette.responses import Response
+
+from mesh.gateway import limits
+from mesh.gateway.auth import Caller
+from mesh.gateway.operations import KEY, PREFER, Fields, Operation, checking_arguments, key_of
+from mesh.gateway.problems import json_response
+from mesh.gateway.waiting import CHECK_S, wait_of
+from mesh.local.api.async_chain import AsyncChain
+from mesh.local.errors import Refused
+from mesh.local.options import NUMBER_LIMIT
+from mesh.local.requests.chains import ChainReport
+
+Amount = Annotated[float, Meta(ge=0)]
+
+
+class ChainLimits(Fields):
+    """What all tasks of a chain may spend together. With `ask`, people are asked for more."""
+
+    tokens: Amount | None = None
+    usd: Amount | None = None
+    calls: Amount | None = None
+    seconds: Amount | None = None
+    ask: bool = False
+
+
+class NewChain(Fields):
+    """The values to write by their keys, and the limits of all that follows from them."""
+
+    entries: Annotated[dict[str, Any], Meta(min_length=1, max_length=4096)]
+    budget: ChainLimits | None = None
+    priority: Annotated[int, Meta(ge=-NUMBER_LIMIT, le=NUMBER_LIMIT)] | None = None
+    max_tasks: Annotated[int, Meta(ge=1, le=NUMBER_LIMIT)] | None = None
+
+
+class PostedChain(Struct):
+    """The id of a chain."""
+
+    chain: str
+
+
+async def post_chain(caller: Caller, body: NewChain) -> Response:
+    """Writes entries atomically, and returns the id of the chain of all that follows from them.
+
+    The token must be allowed to write every key, and its principal pays for the chain. A repeat
+    with the same Idempotency-Key writes nothing, and returns the same chain.
+    """
+    budget = None
+    if (given := body.budget) is not None:
+        amounts = {unit: getattr(given, unit) for unit in given.__struct_fields__}
+        budget = {unit: each for unit, each in amounts.items() if each is not None}
+    with checking_arguments():
+        chain = await caller.client.board.post(
+            body.entries, budget=budget, priority=body.priority, max_tasks=body.max_tasks,
+            key=key_of(caller.request),
+        )  # fmt: skip
+    location = f"{caller.gateway.settings.public_url}/v1/chains/{chain.id}"
+    return json_response(PostedChain(chain.id), 202, {"location": location})
+
+
+async def get_chain(caller: Caller, chain: str) -> Response:
+    """Returns the report of a chain. With `Prefer: wait=SECONDS`, it waits for the chain's end.
+
+    The lists name only the keys that the token may read or write.
+    """
+    return await _report(caller, _chain(caller, chain).wait, wait_of(caller.request, 0))
+
+
+async def cancel_chain(caller: Caller, chain: str) -> Response:
+    """Cancels a chain, and waits for its tasks to end. The entries that it has written stay.
+
+    Once the state is `cancelled`, nothing more will start. While it is `running`, repeat this.
+    """
+    return await _report(caller, _chain(caller, chain).cancel, wait_of(caller.request))
+
+
+def _chain(caller: Caller, chain: str) -> AsyncChain:
+    try:
+        return caller.client.chain(chain)
+    except ValueError as error:
+        raise Refused("UnknownChain", str(error)) from None
+
+
+async def _report(
+    caller: Caller, look: Callable[[float], Awaitable[ChainReport]], seconds: float
+) -> Response:
+    until = time.monotonic() + seconds
+    while True:
+        report = await look(min(until - time.monotonic(), CHECK_S))
+        if (since := caller.gateway.stopping_since) is not None:
+            until = min(until, since + limits.DRAIN_S)
+        if report.is_at_rest or time.monotonic() >= until or await caller.request.is_disconnected():
+            return json_response(report)
+
+
+_CHAIN = "/v1/chains/{chain}"
+_WAITS: dict[str, Any] = {"headers": (PREFER,), "may_take_long": True}
+OPERATIONS = (
+    Operation("POST", "/v1/chains", post_chain, {202: PostedChain}, body=NewChain, headers=(KEY,)),
+    Operation("GET", _CHAIN, get_chain, {200: ChainReport}, **_WAITS),
+    Operation("POST", f"{_CHAIN}/cancel", cancel_chain, {200: ChainReport}, **_WAITS),
+)

@@ -1,0 +1,97 @@
+"""The handle of a chain, for coroutines. It does not know how requests travel."""
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from datetime import timedelta
+from typing import Any
+
+from mesh.local.requests.board_requests import BoardAsked
+from mesh.local.requests.chains import (
+    CANCEL_S,
+    ChainReport,
+    cancel_asked,
+    checked_id,
+    erase_asked,
+    wait_asked,
+    wait_ms_of,
+)
+
+
+class AsyncChain:
+    """Everything that follows from some entries of the blackboard, for coroutines.
+
+    `Board.post` returns one, and `Client.chain` finds it again by its id, at any peer. In a
+    workflow, each call is recorded, so a replay gets the same report.
+
+    Every method can raise `Refused` with the kind ``UnknownChain``, if the chain does not exist,
+    has expired, or belongs to the principal of another token.
+    """
+
+    def __init__(self, ask: Callable[[BoardAsked], Awaitable[Any]], id: str) -> None:
+        """Internal. Takes the function that sends a request and returns its reply."""
+        self._ask = ask
+        self._id = checked_id(id)
+
+    def __repr__(self) -> str:
+        return f"<chain {self._id}>"
+
+    @property
+    def id(self) -> str:
+        """The chain's id."""
+        return self._id
+
+    async def wait(self, timeout: float | timedelta | None = None) -> ChainReport:
+        """Waits until the chain is at rest, and returns its report.
+
+        Afterwards, your reads of the blackboard show all that the chain has written. A workflow is
+        suspended while it waits, and any other handler frees its slot.
+
+        Args:
+            timeout: The seconds to wait at most. Then the report's state is ``running``, and the
+                chain goes on. None waits indefinitely.
+        """
+        report: ChainReport = await self._ask(wait_asked(self._id, wait_ms_of(timeout)))
+        return report
+
+    async def status(self) -> ChainReport:
+        """Returns the chain's report as it is now."""
+        return await self.wait(0)
+
+    async def watch(self, interval: float = 1.0) -> AsyncIterator[ChainReport]:
+        """Yields the chain's report now, and whenever it has changed, until the chain is at rest.
+
+        Args:
+            interval: The seconds between two looks. In a workflow, each look adds to the history.
+        """
+        if not wait_ms_of(interval):
+            raise ValueError(f"interval must be above zero, not {interval!r}")
+        report = await self.status()
+        yield report
+        while not report.is_at_rest:
+            before, report = report, await self.wait(interval)
+            if report != before:
+                yield report
+
+    async def cancel(self, timeout: float | timedelta | None = CANCEL_S) -> ChainReport:
+        """Stops the chain, and returns its report. The entries that it has written stay.
+
+        Its open tasks are cancelled and run their undo steps. Once the report's state is
+        ``cancelled``, they have all ended, and nothing more will start.
+
+        Args:
+            timeout: The seconds to wait for that. If the state is still ``running`` then, call
+                this again until it is not.
+        """
+        report: ChainReport = await self._ask(cancel_asked(self._id, wait_ms_of(timeout)))
+        return report
+
+    async def erase(self, *, dry_run: bool = False) -> dict[str, Any]:
+        """Erases all runs of a chain that is at rest, as `Client.erase` does for one.
+
+        The entries that it has written stay. To remove them too, delete the keys in the report's
+        `written`. This cannot be undone.
+
+        Args:
+            dry_run: Whether to say what would be erased, without erasing anything.
+        """
+        told: dict[str, Any] = await self._ask(erase_asked(self._id, dry_run))
+        return told

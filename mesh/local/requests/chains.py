@@ -1,0 +1,179 @@
+"""The reports about chains, and the requests that post, await and cancel one. This does no I/O."""
+
+import re
+from collections.abc import Mapping
+from datetime import timedelta
+from typing import Any, Literal
+
+import msgspec
+
+from mesh.local.amounts import budget_of
+from mesh.local.options import NUMBER_LIMIT, milliseconds, seconds_left, typed
+from mesh.local.requests.board_requests import BoardAsked, Edits
+
+POST, WAIT, CANCEL = "chain.post", "chain.wait", "chain.cancel"
+CHAIN_ID = "[0-9a-f]{32}"
+KEY_LIMIT = 256
+"""The characters in the key of a post."""
+CANCEL_S = 60.0
+"""How long a cancel waits for the running tasks by default."""
+
+
+class PendingWork(msgspec.Struct, frozen=True, kw_only=True):
+    """Something that a chain still waits for.
+
+    Attributes:
+        kind: ``task``; ``entry`` or ``event``, which has no task yet; ``post``, whose entries are
+            being written; a ``partition`` that does not answer; or ``writes`` on their way.
+        why: The reason, for people.
+        name: The reaction, subscription or skill, or "".
+        key: The entry or topic that it has to handle, or "".
+        task: Its task, or "" if it has none yet.
+    """
+
+    kind: str
+    why: str
+    name: str = ""
+    key: str = ""
+    task: str = ""
+
+    def __str__(self) -> str:
+        """Describes it in one line."""
+        return _described(self.name, self.key, self.task, self.why)
+
+
+class FailedWork(msgspec.Struct, frozen=True, kw_only=True):
+    """A dead letter of a chain, or a write of it that was lost.
+
+    Attributes:
+        kind: The kind of the error, such as ``BudgetExceeded``.
+        why: What has happened, if there is no task. `Client.task` has the error of a task.
+        name: The reaction, subscription or skill, or "".
+        key: The entry or topic that it had to handle, or "".
+        task: The task to redrive, or "" if there is none.
+    """
+
+    kind: str
+    why: str = ""
+    name: str = ""
+    key: str = ""
+    task: str = ""
+
+    def __str__(self) -> str:
+        """Describes it in one line."""
+        error = ": ".join(filter(None, (self.kind, self.why)))
+        return _described(self.name, self.key, self.task, error)
+
+
+class ChainReport(msgspec.Struct, frozen=True, kw_only=True):
+    """What a chain has done so far, and what it still waits for.
+
+    Attributes:
+        chain: The chain's id.
+        state: ``running`` until the chain is at rest. Then it is ``done``, ``failed`` if it has
+            dead letters, or ``cancelled``.
+        tasks: How many tasks the chain has had.
+        spent: What they have spent, by the units of a budget.
+        written: The keys that were posted, or that the chain's tasks have written.
+        superseded: Those of the written keys that somebody else has changed or deleted since.
+        failed: The dead letters.
+        pending: What keeps the chain from being at rest.
+        is_cut: Whether any of these lists is incomplete, because it would be too long.
+        is_cancelling: Whether it has been cancelled, and some of its tasks have yet to end.
+    """
+
+    chain: str
+    state: Literal["running", "done", "failed", "cancelled"]
+    tasks: int = 0
+    spent: dict[str, float] = {}
+    written: list[str] = []
+    superseded: list[str] = []
+    failed: list[FailedWork] = []
+    pending: list[PendingWork] = []
+    is_cut: bool = False
+    is_cancelling: bool = False
+
+    @property
+    def is_at_rest(self) -> bool:
+        """Whether nothing of the chain is running or due, so that the report is final."""
+        return self.state != "running"
+
+
+def _described(name: str, key: str, task: str, text: str) -> str:
+    subject = " ".join(filter(None, (name, key and f"for {key}", task and f"(task {task})")))
+    return f"{subject}: {text}" if subject else text
+
+
+def checked_id(chain: str) -> str:
+    """Returns the id of a chain, or raises `ValueError` if the text cannot be one."""
+    if not re.fullmatch(CHAIN_ID, chain := typed("chain", chain, str)):
+        raise ValueError(
+            f"{chain[:80]!r} is not the id of a chain: pass the 32 hexadecimal digits of `Chain.id`"
+        )
+    return chain
+
+
+def post_asked(
+    entries: Mapping[str, Any],
+    budget: Mapping[str, Any] | None,
+    priority: int | None,
+    key: str | None,
+    max_tasks: int | None,
+) -> BoardAsked:
+    """Returns the request that opens a chain, whose answer is read as the chain's id.
+
+    Raises:
+        TypeError, ValueError: An argument is not valid.
+    """
+    if not isinstance(entries, Mapping):
+        raise TypeError(
+            f'post takes a dict from keys to values, such as {{"docs/1": text}}, and not a '
+            f"{type(entries).__name__}"
+        )
+    edits = Edits()
+    for name, value in entries.items():
+        edits.put(typed("key", name, str), value)
+    arguments: dict[str, Any] = {"edits": edits.edits}
+    if budget is not None:
+        arguments["budget"], arguments["ask"] = budget_of(budget)
+    if priority is not None:
+        arguments["priority"] = _number("priority", priority, -NUMBER_LIMIT)
+    if max_tasks is not None:
+        arguments["max_tasks"] = _number("max_tasks", max_tasks, 1)
+    if key is not None:
+        if not 0 < len(key := typed("key", key, str)) <= KEY_LIMIT:
+            raise ValueError(f"the key of a post must have 1 to {KEY_LIMIT} characters")
+        arguments["key"] = key
+    return BoardAsked(POST, arguments, lambda answer: answer["chain"])
+
+
+def _number(name: str, given: int, least: int) -> int:
+    if not least <= (number := typed(name, given, int)) <= NUMBER_LIMIT:
+        raise ValueError(f"{name} must be from {least:,} to {NUMBER_LIMIT:,}, not {number}")
+    return number
+
+
+def wait_ms_of(timeout: float | timedelta | None) -> int | None:
+    """Returns a timeout as it travels, where None means no limit."""
+    return None if timeout is None else milliseconds(seconds_left("timeout", timeout))
+
+
+def wait_asked(chain: str, wait_ms: int | None) -> BoardAsked:
+    """Returns the request for a report, once a chain is at rest or the time is up."""
+    return BoardAsked(WAIT, {"chain": chain, "wait_ms": wait_ms}, report_of)
+
+
+def report_of(answer: Any) -> ChainReport:
+    """Returns the report in a peer's answer."""
+    return msgspec.convert(answer, ChainReport)
+
+
+def cancel_asked(chain: str, wait_ms: int | None) -> BoardAsked:
+    """Returns the request that cancels a chain, and waits for it in the same way."""
+    return BoardAsked(CANCEL, {"chain": chain, "wait_ms": wait_ms}, report_of)
+
+
+def erase_asked(chain: str, dry_run: bool) -> BoardAsked:
+    """Returns the request that erases the runs of a chain."""
+    arguments = {"chain": chain, "dry_run": typed("dry_run", dry_run, bool)}
+    return BoardAsked("erase", arguments, dict, is_repeatable=dry_run)

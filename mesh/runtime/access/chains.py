@@ -1,0 +1,63 @@
+"""Which chains a token may post, see and cancel, and what their reports tell it.
+
+A token owns what it posts, but gains no rights through that. So a report names only the keys that
+the token may read or write, and does not repeat the reasons for which other agents' tasks wait.
+"""
+
+from typing import Any
+
+from mesh.local.grants import Grant
+from mesh.local.requests.board_requests import full_prefix
+from mesh.runtime.access import board
+from mesh.runtime.access.requests import Request, forbidden
+from mesh.runtime.local_server.arguments import checked
+from mesh.runtime.local_server.data.board import spellings
+from mesh.runtime.local_server.data.chains import Post
+from protocols.tasks.causes import of_token
+
+REASONS = {
+    "task": "its task has not ended",
+    "entry": "the entry waits for a task",
+    "event": "an event waits for a task",
+}
+"""What stands for the reasons that may quote a question, an error, or an operator's note."""
+
+
+async def post(request: Request) -> Any:
+    """Answer ``chain.post``. Its entries are checked as those of any other write."""
+    asked, grant = checked(request.arguments, Post), request.grant
+    if (asked.priority or 0) > 0 and not grant.all_runs:
+        raise forbidden("raise a chain's priority", "leave `priority` out")
+    turn = (await board.admit_write(request))["turn"]
+    cause = of_token(grant.principal, request.caller.link.budget)
+    return await request.pass_on(turn=turn, cause=cause)
+
+
+def _owner(request: Request) -> str | None:
+    return None if request.grant.all_runs else request.grant.principal
+
+
+async def cancel(request: Request) -> Any:
+    """Answer ``chain.cancel``. Another principal's chain looks like an unknown one."""
+    user = request.caller.link.user
+    return _shown(await request.pass_on(owner=_owner(request), user=user), request.grant)
+
+
+async def wait(request: Request) -> Any:
+    """Answer ``chain.wait``."""
+    return _shown(await request.pass_on(owner=_owner(request)), request.grant)
+
+
+def _shown(report: dict[str, Any], grant: Grant) -> dict[str, Any]:
+    if grant.all_runs:
+        return report
+    granted = (*(grant.board_read or ()), *(grant.board_write or ()))
+    prefixes = tuple(each for prefix in granted for each in spellings(prefix))
+    for name in ("written", "superseded"):
+        report[name] = [key for key in report[name] if key.startswith(prefixes)]
+    for item in (*report["failed"], *report["pending"]):
+        if not full_prefix(item["key"]).startswith(prefixes):
+            item["key"] = ""
+    for item in report["pending"]:
+        item["why"] = REASONS.get(item["kind"], item["why"])
+    return report

@@ -1,0 +1,273 @@
+"""The verbs that post entries as a chain, wait for it, and cancel it.
+
+A post claims the chain's row, writes the entries, and then commits what it has written. Each of
+these may be repeated at any peer. See docs/internals/chains.md.
+"""
+
+import math
+from collections.abc import Callable
+from functools import partial
+from hashlib import blake2b
+from typing import Annotated, Any
+
+import msgspec
+from msgspec.structs import replace
+
+from mesh.core.peer import PeerCore
+from mesh.limits import CAUSE_BYTES, DURATION_LIMIT_MS, SOURCE_BYTES
+from mesh.local.amounts import by_unit
+from mesh.local.options import NUMBER_LIMIT
+from mesh.local.requests.board_requests import full_prefix
+from mesh.local.requests.chains import CHAIN_ID, KEY_LIMIT, ChainReport, FailedWork, PendingWork
+from mesh.runtime.driver import CommandSink
+from mesh.runtime.local_server.arguments import checked
+from mesh.runtime.local_server.data.board import BoardService
+from mesh.runtime.local_server.data.board_gate import BoardGate
+from mesh.runtime.local_server.leaders import LeaderClient
+from mesh.runtime.local_server.pending import PendingRequests
+from mesh.runtime.local_server.waits import Happening, Waits
+from protocols.blackboard.log.ops import Turn
+from protocols.blackboard.writes.local_writes import EDITS_LIMIT
+from protocols.errors import Refused
+from protocols.signals import AwaitVector, VectorAwaited
+from protocols.tasks.bounds import Amounts
+from protocols.tasks.causes import ENTRY, chains_in, opened, owner_in
+from protocols.tasks.chain_messages import (
+    CHAINS,
+    AwaitChain,
+    ChainFailure,
+    ChainPending,
+    ChainReported,
+    ChainView,
+    PostChain,
+    Posted,
+    chain_id,
+    home_of,
+)
+from protocols.wire import NameField
+
+SLICE_MS = 30_000
+"""How long the core is asked to wait, which it goes on doing if the client leaves."""
+CATCH_UP_S = 5.0
+"""How long a request waits for a chain's writes to reach this peer."""
+TURN_KEYS = 256
+"""How many entries a report looks at before the peer's other work has a turn."""
+BEHIND = "this peer has not received all of its writes yet"
+
+ChainId = Annotated[str, msgspec.Meta(pattern=f"^{CHAIN_ID}$", max_length=32)]
+
+
+class _Entry(msgspec.Struct, forbid_unknown_fields=True):
+    key: str
+    value: Any
+    action: Annotated[str, msgspec.Meta(pattern="^put$")] = "put"
+
+
+class Post(msgspec.Struct, forbid_unknown_fields=True):
+    """The arguments of ``chain.post``. `nonce` is the same in all tries of one post."""
+
+    edits: Annotated[list[_Entry], msgspec.Meta(min_length=1, max_length=EDITS_LIMIT)]
+    nonce: Annotated[str, msgspec.Meta(min_length=1, max_length=1024)]
+    key: Annotated[str, msgspec.Meta(max_length=KEY_LIMIT)] = ""
+    budget: Amounts | None = None
+    ask: bool = False
+    priority: Annotated[int, msgspec.Meta(ge=-NUMBER_LIMIT, le=NUMBER_LIMIT)] | None = None
+    max_tasks: Annotated[int, msgspec.Meta(ge=0, le=NUMBER_LIMIT)] = 0
+    cause: Annotated[bytes, msgspec.Meta(max_length=CAUSE_BYTES)] = b""
+    turn: Turn | None = None
+
+
+class _Wait(msgspec.Struct, forbid_unknown_fields=True):
+    chain: ChainId
+    wait_ms: Annotated[int, msgspec.Meta(ge=0, le=DURATION_LIMIT_MS)] | None = 0
+    owner: NameField | None = None
+
+
+class _Cancel(_Wait, forbid_unknown_fields=True):
+    user: NameField = ""
+
+
+class _Seen(msgspec.Struct, forbid_unknown_fields=True):
+    seen: list[bytes]
+
+
+class ChainService:
+    """Answers what clients and handlers ask about chains."""
+
+    hears = (ChainReported, VectorAwaited)
+
+    def __init__(
+        self,
+        core: PeerCore,
+        driver: CommandSink,
+        leaders: LeaderClient,
+        board: BoardService,
+        gate: BoardGate,
+        waits: Waits,
+    ) -> None:
+        """Take the core, which is only read, and the services that a chain is made with."""
+        self._core = core
+        self._driver = driver
+        self._leaders = leaders
+        self._board = board
+        self._gate = gate
+        self._waits = waits
+        self._reports = PendingRequests[ChainView](driver, waits)
+        self._awaited: dict[bytes, Happening] = {}
+
+    def verbs(self) -> dict[str, Callable[[Any], Any]]:
+        """Return the verbs of this service."""
+        return {
+            "chain.post": self.post,
+            "chain.wait": self.wait,
+            "chain.cancel": self.cancel,
+            "chain.catch-up": self.catch_up,
+        }
+
+    def notify(self, event: msgspec.Struct) -> None:
+        """Take an event of the core."""
+        if isinstance(event, ChainReported):
+            self._reports.answer(event.request, event.report)
+        elif isinstance(event, VectorAwaited) and event.vector in self._awaited:
+            self._awaited.pop(event.vector).set()
+
+    async def post(self, arguments: Any) -> dict[str, Any]:
+        """Answer ``chain.post``, once the entries and the chain's row are stored."""
+        asked = checked(arguments, Post)
+        await self._gate.wait()
+        self._require_version()
+        owner, edits = (
+            owner_in(asked.cause),
+            msgspec.to_builtins(asked.edits, builtin_types=[bytes]),
+        )
+        key = _digest(owner, asked.key, "" if asked.key else asked.nonce)
+        terms = asked.budget, asked.ask, asked.priority, asked.max_tasks
+        fingerprint = _digest(sorted(edits, key=lambda edit: edit["key"]), terms)
+        # The leader holds back another peer's proposal while the first one may still be writing.
+        proposed = chain_id(key, _digest(key, asked.nonce, self._core.peer))
+        claim = PostChain(proposed, key, owner, fingerprint)
+
+        def write_of(chain: bytes) -> dict[str, Any]:
+            cause = opened(
+                asked.cause, chain, budget=asked.budget, asks=asked.ask, priority=asked.priority,
+                max_tasks=asked.max_tasks,
+            )  # fmt: skip
+            step = _digest(chain)[:SOURCE_BYTES]
+            return {"edits": edits, "cause": cause, "turn": asked.turn, "step": step}
+
+        # A post that is refused must not use up its key.
+        keys = self._board.check(write_of(claim.chain))
+        posted = await self._store(claim)
+        answer: dict[str, Any] = {"chain": posted.chain.hex()}
+        if posted.is_written:
+            return answer
+        written = await self._board.write(write_of(posted.chain))
+        vector = self._core.board.key_versions.own_writes()
+        await self._store(replace(claim, chain=posted.chain, vector=vector, keys=keys))
+        return answer | {name: written[name] for name in ("overtaken_by",) if name in written}
+
+    async def _store(self, request: PostChain) -> Posted:
+        home = home_of(request.chain, await self._leaders.count())
+        return await self._leaders.ask(home, request, Posted, is_write=True)
+
+    async def cancel(self, arguments: Any) -> dict[str, Any]:
+        """Answer ``chain.cancel``, once the cancellation is complete or the time is up."""
+        asked = checked(arguments, _Cancel)
+        return await self._follow(asked, asked.user or "a client")
+
+    async def wait(self, arguments: Any) -> dict[str, Any]:
+        """Answer ``chain.wait``, once the chain is at rest or the time is up."""
+        return await self._follow(checked(arguments, _Wait), None)
+
+    async def _follow(self, asked: _Wait, cancel_by: str | None) -> dict[str, Any]:
+        left_ms = math.inf if asked.wait_ms is None else asked.wait_ms
+        ends = self._waits.time() + left_ms / 1000
+        while True:
+            wait_ms = int(min(left_ms, SLICE_MS))
+            view = await self._view(asked.chain, wait_ms, asked.owner, cancel_by)
+            left_ms = max(0, (ends - self._waits.time()) * 1000)
+            if view.state == "running" and left_ms >= 1:
+                continue
+            is_here = await self._has(view.vector, CATCH_UP_S)
+            if not is_here and view.state == "done":
+                # A chain with other states may have writes that are lost.
+                pending = (ChainPending("writes", "", "", BEHIND),)
+                view = replace(view, state="running", pending=pending)
+                if (left_ms := max(0, (ends - self._waits.time()) * 1000)) >= 1:
+                    continue
+            report = await self._report(asked.chain, view, is_here)
+            return msgspec.structs.asdict(report) | {"seen": view.vector}
+
+    async def catch_up(self, arguments: Any) -> dict[str, Any]:
+        """Answer ``chain.catch-up``, once this peer has the writes of some reports."""
+        ends, is_stale = self._waits.time() + CATCH_UP_S, False
+        for vector in checked(arguments, _Seen).seen:
+            is_stale |= not await self._has(vector, ends - self._waits.time())
+        return {"stale": is_stale}
+
+    def _require_version(self) -> None:
+        if not self._core.version.allows(CHAINS):
+            raise Refused("OlderPeer", "chains can be posted only after `mesh upgrade finalize`")
+
+    async def _view(
+        self, chain: str, wait_ms: int, owner: str | None, cancel_by: str | None = None
+    ) -> ChainView:
+        self._require_version()
+        await self._leaders.count()
+        command = partial(
+            AwaitChain, chain=bytes.fromhex(chain), wait_ms=wait_ms, owner=owner,
+            cancel_by=cancel_by,
+        )  # fmt: skip
+        view = await self._reports.ask(command)
+        if view.state == "unknown":
+            raise Refused(
+                "UnknownChain",
+                f"no chain {chain} has been posted, or it has expired or was erased; `mesh trace "
+                "KEY` shows what has followed from any other write",
+            )
+        return view
+
+    async def _has(self, vector: bytes, seconds: float) -> bool:
+        """Fetch what this peer lacks of a version vector, and return whether that is all here."""
+        copy = self._core.board.catch_up
+        if not copy.includes(vector) and seconds > 0:
+            over = self._awaited.setdefault(vector, self._waits.event())
+            self._driver.submit(AwaitVector(vector))
+            self._driver.flush()
+            await self._waits.at_most(over, seconds)
+        return copy.includes(vector)
+
+    async def _report(self, chain: str, view: ChainView, is_here: bool) -> ChainReport:
+        written = sorted({full_prefix(key) for kind, key in view.written if kind == ENTRY})
+        superseded = []
+        for number, key in enumerate(written if is_here else (), 1):
+            if bytes.fromhex(chain) not in chains_in(self._board.latest_cause(key)):
+                superseded.append(key)
+            if not number % TURN_KEYS:
+                await self._waits.sleep(0)
+        return ChainReport(
+            chain=chain, state=view.state, tasks=view.tasks, spent=by_unit(view.spent),
+            written=written, superseded=superseded, failed=list(map(_failed, view.failed)),
+            pending=list(map(_pending, view.pending)), is_cut=view.is_cut,
+            is_cancelling=view.is_cancelling,
+        )  # fmt: skip
+
+
+def _failed(failure: ChainFailure) -> FailedWork:
+    if not failure.task:
+        return FailedWork(kind=failure.error_kind, why=failure.source)
+    return FailedWork(
+        kind=failure.error_kind, name=failure.skill, key=failure.source, task=failure.task
+    )
+
+
+def _pending(pending: ChainPending) -> PendingWork:
+    return PendingWork(
+        kind=pending.kind, why=pending.why or "it is running", name=pending.name,
+        key=pending.source, task=pending.task,
+    )  # fmt: skip
+
+
+def _digest(*parts: object) -> bytes:
+    encoded = msgspec.msgpack.encode(parts, order="deterministic")
+    return blake2b(encoded, digest_size=16, person=b"mesh post").digest()

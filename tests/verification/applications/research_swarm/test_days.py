@@ -1,0 +1,78 @@
+"""The research swarm gives its tenants the right results and bills, on real peers."""
+
+import random
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from itertools import count
+from pathlib import Path
+
+import pytest
+
+from mesh import Client
+from tests.support.frameworks.scripted_model import Reply, ScriptedModel
+from tests.support.releases.release import at_hand, mesh_folder
+from tests.verification.applications.research_swarm.judge import Request, answer_to, judge
+from tests.verification.applications.research_swarm.tenants import Tenant, token_for
+
+pytestmark = [pytest.mark.slow, pytest.mark.processes]
+SWARM = Path(__file__).with_name("swarm.py")
+AT_ONCE = 8
+"""The most requests that one tenant has under way."""
+LEAST_DOCUMENTS = 6
+
+
+def work(tenant, rng, closing):
+    """Study one document after another. Edit one in three meanwhile, and cancel one in three."""
+    for number in count():
+        if closing.is_set() and number >= LEAST_DOCUMENTS:
+            return
+        first = tenant.post(str(number), rng.randint(2, 4))
+        time.sleep(rng.uniform(0, 1.5))
+        if number % 3 == 1:
+            tenant.cancel(first)
+        second = number % 3 and tenant.post(str(number), rng.randint(1, 3))
+        for posting in filter(None, (first, second)):
+            if posting.report is None:
+                tenant.wait(posting)
+
+
+@pytest.mark.parametrize("victims", [(), ("peer-1", "peer-2")], ids=["calm", "with kills"])
+def test_a_day(victims, rng, monkeypatch):
+    requests, closing = [], threading.Event()
+
+    def provide(body):
+        prompt = body["messages"][-1]["content"]
+        requests.append(Request(time.monotonic(), prompt, 30))
+        time.sleep(0.3)
+        return Reply(answer_to(prompt), usage=(20, 10))
+
+    with ScriptedModel(provide) as model, mesh_folder() as folder:
+        monkeypatch.setenv("SWARM_MODEL_URL", model.url)
+        version = at_hand(folder)
+        version.mesh("up", "-n", "3", "--agents", str(SWARM), "--detach")
+        with (
+            Client(dir=folder) as operator,
+            Client(dir=folder, token=token_for(operator, "ada")) as one,
+            Client(dir=folder, token=token_for(operator, "bob")) as other,
+            ThreadPoolExecutor() as threads,
+        ):
+            tenants = Tenant("ada", one), Tenant("bob", other)
+            days = [
+                threads.submit(work, it, random.Random(rng.random()), closing) for it in tenants
+            ]
+            try:
+                for victim in victims:
+                    time.sleep(5)
+                    version.mesh("kill", victim)
+                    time.sleep(8)
+                    version.mesh("up", "--detach")
+            finally:
+                closing.set()
+            for day in days:
+                day.result()
+            time.sleep(5)
+            bills = {each.name: each.bill() for each in tenants}
+    postings = [posting for tenant in tenants for posting in tenant.postings]
+    print(f"{len(postings)} chains, {len(requests)} requests, bills {bills}")
+    assert judge(postings, requests, bills, AT_ONCE * len(victims)) == {}

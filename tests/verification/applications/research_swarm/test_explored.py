@@ -1,0 +1,61 @@
+"""The research swarm gives its tenants the right results and bills, wherever a fault strikes."""
+
+import json
+import time
+from pathlib import Path
+
+import pytest
+
+from mesh.testing import ScriptedModel, explore
+from mesh.testing.model_formats import CHARACTERS_PER_TOKEN
+from tests.verification.applications.research_swarm.judge import Request, answer_to, judge
+from tests.verification.applications.research_swarm.tenants import Tenant, token_for
+
+SWARM = Path(__file__).with_name("swarm.py")
+INTERRUPTING = [
+    "crash-before", "crash-after", "crash-during", "freeze", "absence", "split", "restart",
+    "cut-off",
+]  # fmt: skip
+AT_ONCE = 8
+"""The most requests that one tenant has under way."""
+
+
+@pytest.mark.parametrize("has_kills", [False, True], ids=["without kills", "with kills"])
+@pytest.mark.parametrize("change", ["edit", "cancel"])
+def test_two_tenants(change, has_kills, tmp_path, monkeypatch, run_seed):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("SWARM_MODEL_URL", "http://127.0.0.1:0/v1")
+    swarm, requests = {"__name__": __name__, "__file__": str(SWARM)}, []
+    exec(compile(SWARM.read_text(), SWARM, "exec"), swarm)
+
+    def script(request):
+        answer = answer_to(request.prompt)
+        sizes = len(json.dumps(request.body)), len(answer)
+        tokens = sum(1 + size // CHARACTERS_PER_TOKEN for size in sizes)
+        requests.append(Request(time.monotonic(), request.prompt, tokens))
+        return answer
+
+    @explore(
+        agents=swarm["agent"], model=ScriptedModel(script, takes=0.5), runs=3, seed=run_seed,
+        without=[] if has_kills else INTERRUPTING,
+    )  # fmt: skip
+    def test_two_tenants(mesh):
+        requests.clear()
+        ada, bob = (
+            Tenant(name, mesh.connect(home, token=token_for(mesh.client, name)))
+            for name, home in (("ada", "peer-2"), ("bob", "peer-3"))
+        )
+        first, other = ada.post("0", 2), bob.post("0", 1)
+        mesh.run_until(lambda: any(" ada/" in each.prompt for each in requests))
+        if change == "cancel":
+            ada.cancel(first)
+        second = ada.post("0", 1)
+        if change == "edit":
+            ada.wait(first)
+        ada.wait(second)
+        bob.wait(other)
+        mesh.run(20)
+        bills = {each.name: each.bill() for each in (ada, bob)}
+        assert judge([first, second, other], requests, bills, AT_ONCE * has_kills) == {}
+
+    test_two_tenants()
