@@ -33,7 +33,7 @@ class ChainLimits(Fields):
 class NewChain(Fields):
     """The values to write by their keys, and the limits of all that follows from them."""
 
-    entries: Annotated[dict[str, Any], Meta(min_length=1, max_length=4096)]
+    entries: Annotated[dict[str, Any], Meta(max_length=4096)]
     budget: ChainLimits | None = None
     priority: Annotated[int, Meta(ge=-NUMBER_LIMIT, le=NUMBER_LIMIT)] | None = None
     max_tasks: Annotated[int, Meta(ge=1, le=NUMBER_LIMIT)] | None = None

@@ -12,7 +12,8 @@ began = []
 @agent.on("docs/")
 async def split(ctx: Context, key: str, value: int) -> None:
     began.append(key)
-    await ctx.board.put_many({f"parts/{n}": n for n in range(value)})
+    if value:
+        await ctx.board.put_many({f"parts/{n}": n for n in range(value)})
 
 
 @agent.on("parts/")
@@ -119,7 +120,6 @@ def test_bad_input_writes_nothing_and_does_not_use_up_the_key(mesh):
         ({"": 1}, "BadKey"),
     ):
         assert refusal(board.post, {"docs/1": 0} | bad, key="one") == kind
-    assert refusal(board.post, {}) == "InvalidInput"
     for options in ({"budget": {"euro": 1}}, {"max_tasks": 0}, {"key": ""}, {"priority": 10**10}):
         with pytest.raises(ValueError, match=r"euro|max_tasks|key|priority"):
             board.post({"docs/1": 0}, **options)
@@ -128,6 +128,16 @@ def test_bad_input_writes_nothing_and_does_not_use_up_the_key(mesh):
     assert refusal(mesh.client.chain("a" * 32).status) == "UnknownChain"
     assert board.get("docs/1") is None
     assert board.post({"docs/1": 0}, key="one").wait().state == "done"
+
+
+def test_a_post_without_entries_is_done(mesh):
+    assert mesh.client.board.post({}).wait().state == "done"
+
+
+def test_a_report_has_all_that_one_task_wrote_or_says_that_it_is_cut(mesh):
+    mesh.client.pause(reaction="analyse")
+    report = mesh.client.board.post({"docs/1": 40}).wait(5)
+    assert len(report.written) == 41 or report.is_cut
 
 
 def test_a_failed_chain_names_its_dead_letters(mesh):

@@ -17,5 +17,5 @@ def test_a_chain_is_posted_once_awaited_and_cancelled_by_its_owner_alone(connect
         assert refusal(response) == (404, "UnknownChain")
     assert http.post(f"{path}/cancel").json()["state"] in ("done", "cancelled")
     assert refusal(http.post("/v1/chains", json={"entries": {"a/b": 1}})) == (403, "Forbidden")
-    for bad in ({"entries": {}}, body | {"budget": {}}, body | {"max_tasks": 0}):
+    for bad in ({"entries": []}, body | {"budget": {}}, body | {"max_tasks": 0}):
         assert refusal(http.post("/v1/chains", json=bad)) == (422, "InvalidInput")

@@ -161,8 +161,7 @@ class _Waiting:
 
     def __init__(self, done: Happening) -> None:
         self.done = done
-        self.is_replicated = False
-        self.overtaken_by = 0
+        self.written: BoardWritten | None = None
 
 
 class BoardService:
@@ -205,8 +204,7 @@ class BoardService:
         if isinstance(event, BoardWritten):
             waiting = self._waiting.get(event.request)
             if waiting is not None:
-                waiting.is_replicated = event.replicated
-                waiting.overtaken_by = event.overtaken_by
+                waiting.written = event
                 waiting.done.set()
         elif isinstance(event, EntriesChanged):
             self._changed.set()
@@ -274,6 +272,19 @@ class BoardService:
     async def write(self, arguments: Any) -> dict[str, Any]:
         """Answers ``board.write``, when it is stored."""
         wanted = checked(arguments, _Write)
+        if (written := await self._store(wanted)) is None:
+            return {"replicated": None}
+        if written.overtaken_by and wanted.turn is not None and wanted.turn.is_one_write:
+            return {"replicated": written.replicated, "overtaken_by": written.overtaken_by}
+        return {"replicated": written.replicated}
+
+    async def post(self, arguments: Any) -> BoardWritten:
+        """Makes a write that cannot yield, and says which ops it has made, or an earlier try."""
+        written = await self._store(checked(arguments, _Write))
+        assert written is not None, "only a write-back yields"
+        return written
+
+    async def _store(self, wanted: _Write) -> BoardWritten | None:
         self._number += 1
         number = self._number
         wall_ms = self._wall_ms()
@@ -291,12 +302,9 @@ class BoardService:
         except Refused as refused:
             if refused.kind != YIELDED:
                 raise
-            return {"replicated": None}
         finally:
             del self._waiting[number]
-        if waiting.overtaken_by and wanted.turn is not None and wanted.turn.is_one_write:
-            return {"replicated": waiting.is_replicated, "overtaken_by": waiting.overtaken_by}
-        return {"replicated": waiting.is_replicated}
+        return waiting.written
 
     def check(self, arguments: Any) -> tuple[str, ...]:
         """Returns the full keys of a ``board.write``, or raises its refusal. It writes nothing."""

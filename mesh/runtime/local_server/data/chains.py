@@ -28,23 +28,24 @@ from mesh.runtime.local_server.pending import PendingRequests
 from mesh.runtime.local_server.waits import Happening, Waits
 from protocols.blackboard.log.ops import Turn
 from protocols.blackboard.writes.local_writes import EDITS_LIMIT
+from protocols.board_view import joined
 from protocols.errors import Refused
 from protocols.signals import AwaitVector, VectorAwaited
 from protocols.tasks.bounds import Amounts
 from protocols.tasks.causes import ENTRY, chains_in, opened, owner_in
 from protocols.tasks.chain_messages import (
     CHAINS,
-    AwaitChain,
     ChainFailure,
     ChainPending,
-    ChainReported,
     ChainView,
     PostChain,
     Posted,
     chain_id,
     home_of,
 )
-from protocols.wire import NameField
+from protocols.tasks.commands import AwaitChain
+from protocols.tasks.events import ChainReported
+from protocols.wire import NameField, encode
 
 SLICE_MS = 30_000
 """How long the core is asked to wait, which it goes on doing if the client leaves."""
@@ -66,7 +67,7 @@ class _Entry(msgspec.Struct, forbid_unknown_fields=True):
 class Post(msgspec.Struct, forbid_unknown_fields=True):
     """The arguments of ``chain.post``. `nonce` is the same in all tries of one post."""
 
-    edits: Annotated[list[_Entry], msgspec.Meta(min_length=1, max_length=EDITS_LIMIT)]
+    edits: Annotated[list[_Entry], msgspec.Meta(max_length=EDITS_LIMIT)]
     nonce: Annotated[str, msgspec.Meta(min_length=1, max_length=1024)]
     key: Annotated[str, msgspec.Meta(max_length=KEY_LIMIT)] = ""
     budget: Amounts | None = None
@@ -156,15 +157,17 @@ class ChainService:
             return {"edits": edits, "cause": cause, "turn": asked.turn, "step": step}
 
         # A post that is refused must not use up its key.
-        keys = self._board.check(write_of(claim.chain))
-        posted = await self._store(claim)
+        keys = self._board.check(write_of(claim.chain)) if edits else ()
+        posted = await self._store(claim if edits else replace(claim, vector=b""))
         answer: dict[str, Any] = {"chain": posted.chain.hex()}
-        if posted.is_written:
+        if posted.is_written or not edits:
             return answer
-        written = await self._board.write(write_of(posted.chain))
-        vector = self._core.board.key_versions.own_writes()
+        written = await self._board.post(write_of(posted.chain))
+        # The ops may be those of an earlier try at another peer.
+        ops = encode([(written.writer, written.generation, written.first + written.count - 1)])
+        vector = joined(self._core.board.key_versions.own_writes(), ops)
         await self._store(replace(claim, chain=posted.chain, vector=vector, keys=keys))
-        return answer | {name: written[name] for name in ("overtaken_by",) if name in written}
+        return answer | ({"overtaken_by": written.overtaken_by} if written.overtaken_by else {})
 
     async def _store(self, request: PostChain) -> Posted:
         home = home_of(request.chain, await self._leaders.count())
