@@ -68,6 +68,7 @@ VERBS = {
     "blob.ls": ({"all": True}, "leave that out"),
     "export": ({"task": "other"}, "not asked to replay"),
     **dict.fromkeys(("board.sql", "board.events", "strong"), ({}, NEVER)),
+    **dict.fromkeys(("chain.post", "chain.wait", "chain.cancel", "chain.catch-up"), ({}, NEVER)),
 }
 CALLS = [
     ({"skill": "refund"}, "--calls refund"),
