@@ -86,6 +86,8 @@ SOURCE_BYTES = 8
 CAUSE_BYTES = 2048
 """The most bytes in the cause that a task, a blackboard write or an event carries."""
 DEFAULT_HOPS, HOPS_LIMIT = 32, 10**9
+CHAIN_TASKS = 10_000
+"""The number of tasks at which a posted chain stops and asks, by default."""
 WRITTEN_LIMIT = 32
 """How many of the entries and topics that a task of a chain has written to are recorded."""
 TAGS_LIMIT, TAG_NAME_LIMIT, TAG_VALUE_LIMIT = 16, 64, 256

@@ -497,6 +497,8 @@ class LocalJob(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """The peer's blackboard lacks something that the last holder of its exclusive key had seen."""
     own_entry: bytes = b""
     """Below a reaction, the encoded `SeenEntry` of the calling task."""
+    caused_by: str = ""
+    """The owner: the principal of the token or the post that has led to it."""
 
 
 class Run(LocalMessage, frozen=True, tag="run"):

@@ -354,6 +354,7 @@ class MeshFolder:
         retention_ms: int | None = None,
         disk_quota: int | None = None,
         board_quota: int | None = None,
+        chain_tasks: int | None = None,
     ) -> PeerEntry:
         """Changes what is said of a peer; None leaves as it is, and no change writes nothing.
 
@@ -378,6 +379,7 @@ class MeshFolder:
                 retention_ms=old.retention_ms if retention_ms is None else retention_ms,
                 disk_quota=old.disk_quota if disk_quota is None else disk_quota,
                 board_quota=old.board_quota if board_quota is None else board_quota,
+                chain_tasks=old.chain_tasks if chain_tasks is None else chain_tasks,
             )
             if new not in read_mesh(self.path, as_stored=True).peers:
                 peers = [new if each.name == name else each for each in mesh.peers]

@@ -43,6 +43,7 @@ GAUGES = {
     "mesh_backlog_queued_tasks": "Number of the skill's tasks in the mesh that are queued.",
     "mesh_backlog_oldest_seconds": "Age of the skill's oldest queued task, or 0 if it has none.",
     "mesh_backlog_missing_partitions": "Number of partitions that the backlog leaves out.",
+    "mesh_runaway_chain_runs": "Runs at the peer of a chain that keeps growing without a limit.",
     "mesh_backup_last_success_timestamp_seconds": "When this host's last whole backup began, or 0.",
 }
 
@@ -71,6 +72,8 @@ def of_peer(status: Row, ready: Row, trust: Row) -> Iterator[Sample]:
     if copy := status.get("blackboard", {}).get("copy"):
         yield "mesh_board_stale", {}, copy["state"] == "stale"
         yield "mesh_board_catching_up", {}, copy["state"] == "catching-up"
+    for each in status.get("runaway_chains", ()):
+        yield "mesh_runaway_chain_runs", {"chain": each["chain"]}, each["hops"]
     if disk := status.get("disk"):
         yield "mesh_disk_damage_timestamp_seconds", {}, disk["damaged_at"]
         if disk["sync_seconds"] is not None:

@@ -33,8 +33,10 @@ CALLS, SECONDS = 2, 3
 Amount = Annotated[int, msgspec.Meta(ge=0, le=AMOUNT_LIMIT)]
 Amounts = Annotated[tuple[Amount, ...], msgspec.Meta(min_length=len(UNITS), max_length=len(UNITS))]
 """A number for each of `mesh.limits.UNITS`. As a limit, `AMOUNT_LIMIT` means unlimited."""
+Priority = Annotated[int, msgspec.Meta(ge=-DURATION_LIMIT_MS, le=DURATION_LIMIT_MS)]
 Duration = Annotated[int, msgspec.Meta(ge=0, le=DURATION_LIMIT_MS)]
 NOTHING: Amounts = (0,) * len(UNITS)
+UNLIMITED: Amounts = (AMOUNT_LIMIT,) * len(UNITS)
 UNDO_LEAST: Amounts = (100_000, UNITS["usd"], 1_000, 600 * UNITS["seconds"])
 """The least allowance for undo steps, so that a caller cannot block them with a small budget."""
 _sorted = msgspec.msgpack.Encoder(order="deterministic")
@@ -183,6 +185,8 @@ Written = Annotated[
 """The first keys and topics that a task of a chain has written to, or has yielded at."""
 CHAIN_ACCOUNTS = "mesh.chain/"
 """The budget of a chain is that of a principal whose name begins with this."""
+VOTE_ACCOUNTS = CHAIN_ACCOUNTS + "votes/"
+"""Voters draw from a run's budget through an account of this kind (`limits/voters.py`)."""
 
 
 class ChainTerms(msgspec.Struct, frozen=True):
@@ -193,12 +197,14 @@ class ChainTerms(msgspec.Struct, frozen=True):
         budget: The most that one of its runs, and all that follows from it, may spend.
         ask: Whether people are asked for more when that budget is used up.
         is_relative: `hops` counts from its own first run in a chain, so only its loops are ended.
+        priority: That of its tasks, instead of their chain's.
     """
 
     hops: Annotated[int, msgspec.Meta(ge=0, le=HOPS_LIMIT)] = 0
     budget: Amounts | None = None
     ask: bool = False
     is_relative: bool = False
+    priority: Priority | msgspec.UnsetType = msgspec.UNSET
 
 
 class SubscriptionTerms(msgspec.Struct, frozen=True):
@@ -342,6 +348,8 @@ class Budget(msgspec.Struct, frozen=True, array_like=True):
     """It stands for the budgets of the payer's caller, which is in another partition."""
     is_undoing: bool = False
     """The task does the work of an undo step, and so may use the allowance too."""
+    asks_for_calls: bool = False
+    """People are asked when its calls are used up, even if it does not ask for other units."""
 
     @property
     def is_of_chain(self) -> bool:
@@ -351,7 +359,11 @@ class Budget(msgspec.Struct, frozen=True, array_like=True):
     def limit(self, unit: int, raised: int) -> int:
         """Return a limit after answers or redrives have added its amount `raised` times."""
         amount = self.limits[unit] + (self.allowance(unit) if self.is_undoing else 0)
-        return amount * (1 + raised if self.asks or not self.principal else 1)
+        return amount * (1 + raised if self.asks_for(unit) or not self.principal else 1)
+
+    def asks_for(self, unit: int) -> bool:
+        """Return whether people are asked for more of a unit."""
+        return self.asks or (self.asks_for_calls and unit == CALLS)
 
     def allowance(self, unit: int) -> int:
         """Return how much all the undo steps under this budget may spend in addition to it."""
@@ -430,6 +442,7 @@ class Tab(msgspec.Struct, frozen=True, array_like=True):
         floor: what its skill reserves for each attempt; it spends and reserves out of that first.
         reported: the number of its newest `Report`.
         holds: its reservations, by number. Those of the quotes for it have negative numbers.
+        voted: what its voters have spent.
     """
 
     attempt: CountField
@@ -437,6 +450,7 @@ class Tab(msgspec.Struct, frozen=True, array_like=True):
     reported: CountField = 0
     spent: Amounts = NOTHING
     holds: dict[int, Amounts] = {}
+    voted: Amounts = NOTHING
 
     @property
     def held(self) -> Amounts:
@@ -518,6 +532,7 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
         redrive_nonce: The nonce of its last redrive, by which a repetition is recognised.
         undo_spent: The part of its spending that undo steps have caused under a budget.
         quoted: The part of its spending that the quotes for it have caused.
+        voted: The part of its spending that voters have caused.
     """
 
     spent_by: tuple[tuple[str, Amounts], ...] = ()
@@ -546,6 +561,7 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
     quoted: Amounts = NOTHING
     permit: Permit | None = None
     written: Written = ()
+    voted: Amounts = NOTHING
 
     @property
     def spent(self) -> Amounts:
@@ -560,13 +576,14 @@ class Report(msgspec.Struct, frozen=True, array_like=True):
     """An attempt's total spending, and the reservations that it holds or waits for.
 
     If `most` is set, it asks to reserve that amount under this report's number. The number grows
-    with each report.
+    with each report. A peer's report about a vote has only `voted`, the total of its voters.
     """
 
     number: CountField
     spent: Amounts
     open: Annotated[tuple[CountField, ...], msgspec.Meta(max_length=HOLDS_LIMIT)]
     most: Amounts | None = None
+    voted: Amounts | None = None
 
 
 class TurnWanted(msgspec.Struct, frozen=True, array_like=True):

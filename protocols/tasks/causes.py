@@ -1,10 +1,10 @@
 """Causes: where a piece of work comes from, and what it inherits from there.
 
-Each reaction and each delivery is a *hop*, and gets a `Cause` when it is created. Its children and
-the turns of the actors that it calls inherit that cause, and all their writes and events carry it.
-The next hop extends it. Work that a token or a post has started has a cause before its first hop,
-which holds only its `Origin`. Everywhere but here a cause is opaque bytes, and one that cannot be
-read counts as none. See docs/decisions/0057-causes-travel-with-the-data.md.
+Each reaction and each delivery is a *hop*, and gets a `Cause` when it is created. Work that a token
+or a post has started has a cause before its first hop, which holds only its `Origin`. `passed_on`
+says what of a cause each way of starting work carries, and `caused` makes the next hop of that.
+Everywhere but here a cause is opaque bytes, and one that cannot be read counts as none. See
+docs/decisions/0057-causes-travel-with-the-data.md.
 """
 
 from collections.abc import Callable
@@ -15,10 +15,19 @@ from zlib import crc32
 import msgspec
 from msgspec.structs import astuple, replace
 
-from mesh.limits import CAUSE_BYTES, HOPS_LIMIT
+from mesh.limits import AMOUNT_LIMIT, CAUSE_BYTES, CHAIN_TASKS, HOPS_LIMIT
 from mesh.topic_format import SeenEntry
 from protocols.errors import Refused
-from protocols.tasks.bounds import CHAIN_ACCOUNTS, UNBOUND, Amount, Amounts, Budget, ChainTerms
+from protocols.tasks.bounds import (
+    CALLS,
+    CHAIN_ACCOUNTS,
+    UNBOUND,
+    UNLIMITED,
+    Amount,
+    Amounts,
+    Budget,
+    ChainTerms,
+)
 from protocols.tasks.options import NUMBER_LIMIT, Envelope
 from protocols.wire import NameField, encode
 
@@ -35,7 +44,10 @@ REACHED_LIMIT = 32
 SEEN_BYTES = 1400
 """The room for a version vector in a cause, which is enough for 20 writers."""
 NO_CHAIN = bytes(16)
+ORIGIN_BYTES = 1100
+"""The room for an origin, beside which the rest of a cause can always be made to fit."""
 
+Way = Literal["call", "actor call", "write", "event", "post", "vote", "quote", "message"]
 Digest = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
 RunId = Annotated[str, msgspec.Meta(max_length=64)]
 Hop = Annotated[int, msgspec.Meta(ge=0, le=HOPS_LIMIT + 1)]
@@ -65,19 +77,20 @@ class ChainBudget(NamedTuple):
 
 
 class Post(NamedTuple):
-    """A posted chain, with its budget and its limit on tasks (0 for none)."""
+    """A posted chain, with its budget and its limit on tasks (0 for the default)."""
 
     chain: Digest
     limits: Amounts | None = None
     asks: bool = False
     max_tasks: Amount = 0
 
-    @property
-    def budgets(self) -> tuple[Budget, ...]:
-        """What its tasks draw from. The account of its budget is the chain's id."""
-        if self.limits is None:
-            return ()
-        return (ChainBudget(self.chain, self.chain, self.limits, self.asks).budget,)
+    def budget(self, default_tasks: int) -> Budget:
+        """Return what its tasks draw from. The account is the chain's id, and counts them too."""
+        limits, account = self.limits or UNLIMITED, CHAIN_ACCOUNTS + self.chain.hex()
+        if limits[CALLS] < AMOUNT_LIMIT:
+            return Budget(limits, self.asks, account)
+        limits = (*limits[:CALLS], self.max_tasks or default_tasks, *limits[CALLS + 1 :])
+        return Budget(limits, self.asks, account, asks_for_calls=True)
 
 
 class Origin(msgspec.Struct, frozen=True, array_like=True):
@@ -85,21 +98,23 @@ class Origin(msgspec.Struct, frozen=True, array_like=True):
 
     Attributes:
         owner: The principal of the token or of the post that has caused it, or "".
-        budget: That token's budget.
+        budgets: Those of the owner's token, and of the workers' tokens that it has passed through.
         posts: The posted chains that enclose it, outermost first.
         priority: That of the innermost post that states one.
     """
 
     owner: NameField = ""
-    budget: Budget | None = None
+    budgets: tuple[Budget, ...] = ()
     posts: Annotated[tuple[Post, ...], msgspec.Meta(max_length=POSTS_LIMIT)] = ()
     priority: Annotated[int, msgspec.Meta(ge=-NUMBER_LIMIT, le=NUMBER_LIMIT)] = 0
 
-    @property
-    def budgets(self) -> tuple[Budget, ...]:
-        """The owner's budgets, outermost first."""
-        posted = (budget for post in self.posts for budget in post.budgets)
-        return (*posted,) if self.budget is None else (self.budget, *posted)
+
+class Place(NamedTuple):
+    """A place in a chain, which is all that a message carries. The fields are those of `Cause`."""
+
+    chain: Digest
+    hops: Hop
+    run: RunId
 
 
 HOUSE = Origin()
@@ -121,6 +136,7 @@ class Cause(msgspec.Struct, frozen=True, array_like=True):
             peer had. In a task, it is that of the write or event that started the hop, and the
             task's attempts wait for it.
         own_entry: In a task below a reaction, its caller's `SeenEntry`. Writes omit it.
+        heard: The place of the sender of the last message that its task has received.
     """
 
     chain: Digest
@@ -132,7 +148,15 @@ class Cause(msgspec.Struct, frozen=True, array_like=True):
     reached: Annotated[dict[NameHash, Hop], msgspec.Meta(max_length=REACHED_LIMIT)] = {}
     seen: bytes = b""
     own_entry: bytes = b""
+    heard: Place | None = None
     origin: Origin | None = None
+
+    @property
+    def place(self) -> Place:
+        """Where the next hop follows on. A message adds hops, but a task stays in its chain."""
+        if (heard := self.heard) is None or heard.hops < self.hops:
+            return Place(self.chain, self.hops, self.run)
+        return heard if self.chain == NO_CHAIN else Place(self.chain, heard.hops, self.run)
 
     @property
     def in_words(self) -> str:
@@ -148,6 +172,7 @@ _ALWAYS_ENCODED = Cause.__struct_fields__.index("seen")
 _WITH_ORIGIN = encode(_BEFORE_HOPS)[:1]
 """The first byte of a cause whose last field is encoded."""
 _decoder = msgspec.msgpack.Decoder(Cause)
+_place_decoder = msgspec.msgpack.Decoder(Place)
 
 
 def _whole(encoded: bytes) -> Cause | None:
@@ -163,7 +188,7 @@ def _encoded(cause: Cause) -> bytes:
     fields = astuple(cause)
     while len(fields) > _ALWAYS_ENCODED and not fields[-1]:
         fields = fields[:-1]
-    return encode(fields) if cause.hops or cause.origin else b""
+    return encode(fields) if cause.hops or cause.heard or cause.origin else b""
 
 
 def decode_cause(encoded: bytes) -> Cause | None:
@@ -188,10 +213,67 @@ def owner_in(encoded: bytes) -> str:
     return origin_in(encoded).owner
 
 
-def of_token(owner: str, budget: Budget | None) -> bytes:
-    """Return the cause of what a token starts. Call it only if the mesh allows `ORIGINS`."""
-    origin = Origin(owner, budget)
-    return b"" if origin == HOUSE else _encoded(replace(_BEFORE_HOPS, origin=origin))
+def is_shared(budget: Budget, encoded: bytes) -> bool:
+    """Return whether a task has a budget by its cause, and not by its caller or declaration."""
+    return budget.is_of_chain or any(
+        each.principal == budget.principal for each in origin_in(encoded).budgets
+    )
+
+
+def passed_on(
+    way: Way, encoded: bytes, *, owner: str = "", budget: Budget | None = None,
+    own_entry: bytes = b"",
+) -> bytes:  # fmt: skip
+    """Return the cause that new work carries. Only peers call this, for every way of starting it.
+
+    Args:
+        way: How the work is started.
+        encoded: The cause of the task that starts it, or no bytes for a client.
+        owner: The principal of the client's token, if the mesh allows `ORIGINS`.
+        budget: The budget of the client's or the worker's token, likewise.
+        own_entry: What a caller below a reaction has seen of the reaction's entry.
+
+    Raises:
+        Refused: The origin has become too large.
+    """
+    if not (encoded or owner or budget):
+        return b""
+    cause = before = _whole(encoded) or _BEFORE_HOPS
+    if way == "message":  # Its receiver keeps its own owner, budgets and chains.
+        return encode(cause.place) if cause.place.hops else b""
+    if owner or budget:
+        above = cause.origin or HOUSE
+        is_new = budget and all(each.principal != budget.principal for each in above.budgets)
+        budgets = (*above.budgets, budget) if budget and is_new else above.budgets
+        origin = replace(above, owner=above.owner or owner, budgets=budgets)
+        cause = replace(cause, origin=_checked(origin))
+    # An actor or a voter writes from its own state, and not from what its caller has seen.
+    if way == "call" and own_entry and cause.hops:
+        return _with_entry(cause, own_entry)
+    is_same = cause is before and not cause.own_entry
+    return encoded if is_same else _fitted(replace(cause, own_entry=b""))
+
+
+def after_message(encoded: bytes, carried: bytes) -> bytes:
+    """Return the cause of a task that has received a message with this cause."""
+    try:
+        heard = _place_decoder.decode(carried) if carried else None
+    except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError):
+        heard = None
+    cause = _whole(encoded) or _BEFORE_HOPS
+    if heard == cause.heard:
+        return encoded
+    return _with_entry(replace(cause, heard=heard), cause.own_entry)
+
+
+def _checked(origin: Origin) -> Origin:
+    if len(encode(origin)) > ORIGIN_BYTES:
+        raise Refused(
+            "TooLarge",
+            "this work has passed through more tokens with a budget and posted chains than can be "
+            "recorded; declare principal= on one of its reactions, so that the count begins anew",
+        )
+    return origin
 
 
 def opened(
@@ -207,11 +289,15 @@ def opened(
         budget: The most that it may spend.
         asks: Whether people are asked for more when that is used up.
         priority: That of its tasks, or None for that of the enclosing chain.
-        max_tasks: The number of tasks at which it stops and asks, or 0 for no limit.
+        max_tasks: The number of tasks at which it stops and asks, or 0 for the default. A budget
+            of calls takes its place.
 
     Raises:
-        Refused: Too many chains enclose it.
+        Refused: Too many chains enclose it, or it has two limits on its tasks.
     """
+    if max_tasks and budget is not None and budget[CALLS] < AMOUNT_LIMIT:
+        text = "max_tasks and a budget of calls both limit a chain's tasks: give only one of them"
+        raise Refused("InvalidInput", text)
     cause = _whole(carried) or _BEFORE_HOPS
     above = cause.origin or HOUSE
     posts = above.posts
@@ -224,7 +310,7 @@ def opened(
             "the entries with put(), so that they join the innermost chain",
         )
     priority = above.priority if priority is None else priority
-    origin = Origin(above.owner or owner, above.budget, posts, priority)
+    origin = _checked(Origin(above.owner or owner, above.budgets, posts, priority))
     first = chain if cause.chain == NO_CHAIN else cause.chain
     return _fitted(replace(cause, chain=first, own_entry=b"", origin=origin))
 
@@ -247,20 +333,19 @@ def awaited_by(encoded: bytes) -> tuple[bytes, ...]:
     return (cause.seen,) if entry is None else (cause.seen, entry.clock)
 
 
-def of_child(parents: bytes, own_entry: bytes) -> bytes:
-    """Return the cause of a child. Its path and then its vector make room for `own_entry`."""
-    if (cause := _whole(parents)) is None or cause.own_entry == own_entry:
-        return parents
+def _with_entry(cause: Cause, own_entry: bytes) -> bytes:
+    """Encode a cause, whose path and then its vector make room for `own_entry`."""
     for seen in (cause.seen, b"") if own_entry else ():
         longer = _encoded(_shortened(replace(cause, seen=seen, own_entry=own_entry)))
         if len(longer) <= CAUSE_BYTES:
             return longer
-    return with_seen(parents, cause.seen)
+    return _fitted(replace(cause, own_entry=b""))
 
 
 def without_seen(encoded: bytes) -> bytes:
     """Return a cause without its version vector, whose ops are no longer expected."""
-    return of_child(with_seen(encoded, b""), own_entry_in(encoded)) if seen_in(encoded) else encoded
+    cause = _whole(encoded)
+    return _encoded(replace(cause, seen=b"")) if cause is not None and cause.seen else encoded
 
 
 def with_seen(encoded: bytes, seen: bytes) -> bytes:
@@ -271,7 +356,10 @@ def with_seen(encoded: bytes, seen: bytes) -> bytes:
 
 def stamped(encoded: bytes, seen: Callable[[bytes, int], bytes]) -> bytes:
     """Return the cause of a task's write or event, given `BoardCopy.seen` of its peer."""
-    return encoded and with_seen(encoded, seen(seen_in(encoded), SEEN_BYTES))
+    cause = _whole(encoded)
+    if cause is None or not (cause.hops or (cause.origin or HOUSE).posts):
+        return encoded
+    return _fitted(replace(cause, seen=seen(cause.seen, SEEN_BYTES), own_entry=b""))
 
 
 def is_dispensable(encoded: bytes) -> bool:
@@ -304,8 +392,9 @@ def _fitted(cause: Cause) -> bytes:
 
 
 def caused(
-    envelope: Envelope, task: str, link: Link, version: bytes, carried: bytes, terms: ChainTerms
-) -> Envelope:
+    envelope: Envelope, task: str, link: Link, version: bytes, carried: bytes, terms: ChainTerms,
+    max_tasks: int = 0,
+) -> Envelope:  # fmt: skip
     """Return the envelope of a new hop, with its cause and the limits of its chain.
 
     A hop that declares a principal belongs to the house, and so does not take on the origin.
@@ -317,13 +406,18 @@ def caused(
         version: Identifies the entry's version or the event, alike for all that it starts.
         carried: The cause of that write or event.
         terms: What the reaction or subscription declares.
+        max_tasks: The operator's limit on the tasks of any chain, or 0.
     """
     trigger, fault = _digest(link.kind, link.source, version), ""
     before = _whole(carried) or _BEFORE_HOPS
+    place, origin = before.place, None if envelope.principal else before.origin
+    # A default limit leaves out the hops that a message has added.
+    added = place.hops - before.hops
+    reached = {name: min(hop + added, HOPS_LIMIT) for name, hop in before.reached.items()}
     cause = Cause(
-        trigger if before.chain == NO_CHAIN and not before.hops else before.chain,
-        min(before.hops, HOPS_LIMIT) + 1, task, before.run, (*before.path, link), before.budgets,
-        before.reached, before.seen, origin=None if envelope.principal else before.origin,
+        trigger if place.chain == NO_CHAIN and not place.hops else place.chain,
+        min(place.hops, HOPS_LIMIT) + 1, task, place.run, (*before.path, link), before.budgets,
+        reached, before.seen, origin=origin,
     )  # fmt: skip
     since = 1
     if terms.is_relative:
@@ -343,7 +437,7 @@ def caused(
                     f"its chain has {BUDGETS_LIMIT} budgets already, which is the limit; remove "
                     "chain_budget= from some of its hops"
                 )
-    encoded, origin = _fitted(cause), cause.origin or HOUSE
+    encoded, origin = _fitted(cause), origin or HOUSE
     if 0 < terms.hops <= cause.hops - since:
         limit = f"{terms.hops} hops" + f" from hop {since}, where it first ran" * (since > 1)
         fault = (
@@ -355,11 +449,15 @@ def caused(
         path = _shortened(replace(cause, seen=b"")).in_words
         fault = f"{link.name} was not run, because {fault}. The chain: {path}"
     shared = {each.account: each.budget for each in cause.budgets}
-    if (budgets := (*origin.budgets, *shared.values())) or fault:
+    posted = [post.budget(max_tasks or CHAIN_TASKS) for post in origin.posts]
+    if max_tasks and not posted:
+        # Its account is not that of a post or a chain_budget=, which may have the same id.
+        posted = [Post(_digest("tasks", cause.chain)).budget(max_tasks)]
+    if (budgets := (*origin.budgets, *posted, *shared.values())) or fault:
         bounds = bounds or UNBOUND
         bounds = replace(bounds, budgets=(*budgets, *bounds.budgets), chain_fault=fault)
     trace = envelope.traceparent or f"00-{cause.chain.hex()}-{trigger[:8].hex()}-01"
-    priority = origin.priority or envelope.priority
+    priority = origin.priority if terms.priority is msgspec.UNSET else terms.priority
     return replace(envelope, cause=encoded, bounds=bounds, traceparent=trace, priority=priority)
 
 

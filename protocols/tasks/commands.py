@@ -408,6 +408,7 @@ class SendToTask(msgspec.Struct, frozen=True):
     name: str
     value: msgspec.Raw
     user: str = ""
+    cause: bytes = b""
 
 
 class QuestionsTold(msgspec.Struct, frozen=True):

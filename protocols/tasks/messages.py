@@ -55,6 +55,7 @@ PlaceField = Annotated[str, msgspec.Meta(max_length=128)]
 """The position of a step in its handler; see docs/internals/runs.md."""
 DigestField = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
 SpansField = Annotated[bytes, msgspec.Meta(max_length=SPANS_BYTES)]
+HeardField = Annotated[bytes, msgspec.Meta(max_length=128)]
 KeyField = Annotated[str, msgspec.Meta(max_length=256)]
 TagField = tuple[
     Annotated[str, msgspec.Meta(max_length=TAG_NAME_LIMIT)],
@@ -660,6 +661,8 @@ class StepTold(msgspec.Struct, frozen=True, array_like=True):
     """An operator has paused the workflow, which should be suspended before its next step."""
     confidence: Annotated[int, msgspec.Meta(ge=-1, le=1_000_000)] = -1
     """The confidence that a call's child stated, in millionths, or -1."""
+    heard: HeardField = b""
+    """The cause of the message that it has received."""
 
 
 class ReserveForQuote(Message, frozen=True, array_like=True, tag="tasks.reserve-for-quote"):
@@ -874,6 +877,8 @@ class MessageGiven(Message, frozen=True, array_like=True, tag="tasks.message"):
     partition: AskedField = ANY_PARTITION
     user: NameField = ""
     """Who sends it, which rests on the sender's word."""
+    heard: HeardField = b""
+    """Its cause."""
 
 
 class GivenTaken(Message, frozen=True, array_like=True, tag="tasks.given-taken"):

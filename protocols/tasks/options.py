@@ -33,6 +33,19 @@ NUMBER_LIMIT = DURATION_LIMIT_MS
 """The limit on milliseconds, priorities and weights, far below where arithmetic overflows."""
 
 
+class VoterTerms(msgspec.Struct, frozen=True, array_like=True):
+    """What voters inherit from the task that holds their vote (`limits/voters.py`).
+
+    Attributes:
+        budgets: The accounts that they draw from.
+        meter: The one among them that only counts what the voters of that attempt spend, or "".
+    """
+
+    cause: CauseField = b""
+    budgets: tuple[Budget, ...] = ()
+    meter: NameField = ""
+
+
 class TaskSpec(msgspec.Struct, frozen=True):
     """A task as a client submits it: the envelope without the fields that the leader sets.
 
@@ -98,6 +111,8 @@ class TaskSpec(msgspec.Struct, frozen=True):
     """Set only by peers: the caller named no `version`, and its peer has filled that in."""
     is_version_implied: bool | msgspec.UnsetType = msgspec.UNSET
     """The caller passed a function, whose `version` gives way to a lower current version."""
+    voter: VoterTerms | msgspec.UnsetType = msgspec.UNSET
+    """Set only by peers, for a voter's answer."""
 
 
 class Call(msgspec.Struct, frozen=True, array_like=True):
@@ -285,7 +300,7 @@ def likeness_of(spec: TaskSpec) -> tuple[object, ...]:
         spec.space, spec.principal, spec.requires, spec.submitter, spec.exclusive, spec.tracestate,
         spec.backoff, spec.terms, spec.stands_for, spec.tags, spec.is_one_way, spec.submitted_by,
         spec.token_budget, spec.sensitive, spec.is_version_chosen, spec.own_entry,
-        spec.is_version_implied,
+        spec.is_version_implied, spec.voter,
     )  # fmt: skip
 
 

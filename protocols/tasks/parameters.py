@@ -96,6 +96,7 @@ class TaskParameters(msgspec.Struct, frozen=True, kw_only=True):
     pending_bytes: int = 256 * 1024 * 1024
     batch_tasks: int = 16_384
     depth: int = 32
+    chain_tasks: int | None = None
     units: int = 65_536
     target_us: int = 4_000
     idle_ns: int = 200 * MILLISECOND_NS
@@ -154,7 +155,7 @@ class TaskParameters(msgspec.Struct, frozen=True, kw_only=True):
             ConfigurationError: A value is not above zero.
         """
         for name in self.__struct_fields__:
-            if getattr(self, name) <= 0:
+            if (value := getattr(self, name)) is not None and value <= 0:
                 raise ConfigurationError(f"tasks.{name} must be above zero")
 
 

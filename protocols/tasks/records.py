@@ -179,6 +179,8 @@ class StepSnapshot(msgspec.Struct, frozen=True, array_like=True):
     confidence: int = -1
     """The confidence that a call's child stated, in millionths, or -1."""
     annotation: StoredAnnotation | None = None
+    heard: bytes = b""
+    """The cause of a message, also in the step that has received it."""
 
 
 class OutageWait(msgspec.Struct, frozen=True, array_like=True):

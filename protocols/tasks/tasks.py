@@ -50,6 +50,7 @@ from protocols.tasks.events import BreakerView, RosterReceived, TaskView
 from protocols.tasks.failover import Failover
 from protocols.tasks.handlers.ended_runs import EndedRuns
 from protocols.tasks.limits.cache import Cache
+from protocols.tasks.limits.chain_growth import Runaway
 from protocols.tasks.local_store.imports import Imports
 from protocols.tasks.local_store.replay import JournalReplay
 from protocols.tasks.messages import ANY_PARTITION, AboutAll, AboutOne
@@ -471,6 +472,15 @@ class Tasks:
         """Return when an attempt at this peer must stop because its lease ends, or `NEVER`."""
         job = self._worker.running(task, attempt)
         return NEVER if job is None else job.lease_until
+
+    def running_job(self, task: str, attempt: int) -> messages.Job | None:
+        """Return the job of an attempt that runs at this peer."""
+        held = self._worker.running(task, attempt)
+        return None if held is None else held.job
+
+    def runaway_chains(self, now: int) -> list[Runaway]:
+        """Return the chains that keep growing at this leader."""
+        return self._leader.submissions.growth.runaways(now)
 
     def may_move(self, task: str, attempt: int) -> bool:
         """Return False if an attempt here is being stopped, or may be bound to this peer."""

@@ -371,7 +371,9 @@ class Ballot:
             request, question = self.request, self.asked.question
             times = left_ms, self._extension_ns // MILLISECOND_NS
             self._out.perform(
-                commands.AskVoter(self.id, request.skill, request.version, question, *times)
+                commands.AskVoter(
+                    self.id, request.skill, request.version, question, *times, self.asked.origin
+                )
             )
 
     def cast(self, command: commands.CastAnswer, now: Now) -> None:
@@ -768,7 +770,9 @@ def question_of(
     if fault is not None:
         raise Refused("InvalidBallot", fault)
     signature = keyring.sign(requests.REQUEST_DOMAIN, body)
-    return Question(body, signature, command.question, options), request
+    origin = command.origin
+    signed = origin and keyring.sign(requests.ORIGIN_DOMAIN, requests.ballot_id(body) + origin)
+    return Question(body, signature, command.question, options, origin, signed), request
 
 
 def is_asked(keyring: Keyring, request: Request, asked: Question) -> bool:
@@ -778,6 +782,11 @@ def is_asked(keyring: Keyring, request: Request, asked: Question) -> bool:
     if requests.options_fault(request, asked.options) is not None and request.options:
         return False
     if asked.options and not request.options:
+        return False
+    if asked.origin and not keyring.verify(
+        requests.ORIGIN_DOMAIN, request.opener, requests.ballot_id(asked.request) + asked.origin,
+        asked.origin_signature,
+    ):  # fmt: skip
         return False
     domain = requests.REQUEST_DOMAIN
     return keyring.verify(domain, request.opener, asked.request, asked.signature)

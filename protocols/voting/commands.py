@@ -23,6 +23,7 @@ class OpenBallot(msgspec.Struct, frozen=True):
         close_ms, deadline_ms: when voters stop waiting, and when all give up.
         trace: the W3C trace context that it belongs to.
         grace_ms, extension_ms: as in `Request2`. They have no effect before its mesh version.
+        origin: what the voters' tasks inherit, which is passed on unread.
     """
 
     request: int
@@ -38,6 +39,7 @@ class OpenBallot(msgspec.Struct, frozen=True):
     trace: str = ""
     grace_ms: int = 0
     extension_ms: int = 0
+    origin: bytes = b""
 
 
 class CastAnswer(msgspec.Struct, frozen=True):
@@ -77,6 +79,7 @@ class AskVoter(msgspec.Struct, frozen=True, gc=False):
     question: bytes
     timeout_ms: int
     extension_ms: int = 0
+    origin: bytes = b""
 
 
 class AdoptElectorate(msgspec.Struct, frozen=True):

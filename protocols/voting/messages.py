@@ -24,7 +24,13 @@ from protocols.voting.ledger import (
     RenewWithVector,
 )
 from protocols.voting.normalising import ANSWER_LIMIT
-from protocols.voting.requests import OPTIONS_LIMIT, QUESTION_LIMIT, REQUEST_LIMIT, HashField
+from protocols.voting.requests import (
+    OPTIONS_LIMIT,
+    ORIGIN_LIMIT,
+    QUESTION_LIMIT,
+    REQUEST_LIMIT,
+    HashField,
+)
 from protocols.voting.votes import DigestField, ElectorField, PhaseField, Proof
 from protocols.wire import CountField, Message, PeerIdField, SignatureField
 
@@ -56,12 +62,17 @@ EvidenceField = Annotated[bytes, msgspec.Meta(max_length=EVIDENCE_LIMIT)]
 
 
 class Question(Message, frozen=True, array_like=True, tag="voting.question"):
-    """A request, and what it holds the hashes of. Electors pass it on to those that want it."""
+    """A request, and what it holds the hashes of. Electors pass it on to those that want it.
+
+    `origin` is what the voters' tasks inherit. It is signed apart, so certificates do not show it.
+    """
 
     request: BodyField
     signature: SignatureField
     question: Annotated[bytes, msgspec.Meta(max_length=QUESTION_LIMIT)]
     options: OptionsField
+    origin: Annotated[bytes, msgspec.Meta(max_length=ORIGIN_LIMIT)] = b""
+    origin_signature: Annotated[bytes, msgspec.Meta(max_length=64)] = b""
 
 
 class Want(Message, frozen=True, array_like=True, tag="voting.want"):

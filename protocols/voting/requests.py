@@ -20,6 +20,7 @@ QUESTION_DOMAIN = b"stigmesh/voting.question/1\x00"
 OPTIONS_DOMAIN = b"stigmesh/voting.options/1\x00"
 REQUEST_LIMIT = 1024
 """Bytes of an encoded request."""
+ORIGIN_DOMAIN, ORIGIN_LIMIT = "voting.origin", 16 * 1024
 QUESTION_LIMIT = 48 * 1024
 """Bytes of the input that voters are asked with."""
 OPTIONS_LIMIT = 32

@@ -188,9 +188,15 @@ class HandlerExecutor:
         self._numbers: dict[int, Job] = {}
         self._number = 0
         self.waits = VirtualWaits(world, self.after)
-        self.server = SimulatedLocalServer(world, peer, rng, agents.files, self.after)
+        self.server = SimulatedLocalServer(
+            world, peer, rng, agents.files, self.after, self._attempt_of
+        )
         for key, hosted in self._hosted.items():
             poll_price(hosted, partial(self._running.__getitem__, key), peer.submit, self.after)
+
+    def _attempt_of(self, link: object, number: int) -> tuple[str, int] | None:
+        job = self._numbers.get(number)
+        return None if job is None else job.key[1:]
 
     # From the core.
 

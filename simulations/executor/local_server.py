@@ -28,6 +28,7 @@ from mesh.local.messages import (
 from mesh.local.requests.streams import PARTS
 from mesh.runtime.access.requests import Access
 from mesh.runtime.local_server.connection import Link
+from mesh.runtime.local_server.origins import AttemptOf
 from mesh.runtime.local_server.tasks.tasks import TaskService
 from mesh.runtime.local_server.views.core_views import Views
 from protocols.identity import text_id
@@ -112,6 +113,7 @@ class SimulatedLocalServer:
         rng: random.Random,
         files: EventFiles | None,
         after: After,
+        attempt_of: AttemptOf,
     ) -> None:
         """Creates the server of a running peer. `after` sets timers that end with that peer."""
         assert peer.core is not None, "it belongs to a peer that runs"
@@ -122,7 +124,9 @@ class SimulatedLocalServer:
             self._driver, self._views.find_peer, self._views.name_of, new_trace=self._traceparent,
             user_of=user_of, hints=peer.core.tasks,
         )  # fmt: skip
-        self.questions = VirtualServices(world, peer, self._driver, self._views, files, after)
+        self.questions = VirtualServices(
+            world, peer, self._driver, self._views, files, after, attempt_of
+        )
         self.access = Access(
             peer.core, self.questions.tokens, VirtualWaits(world, after), lambda _: None
         )
@@ -196,7 +200,7 @@ class SimulatedLocalServer:
         elif ask.verb == "redrive":
             self._tasks.redrive(link, ask.request, arguments)
         elif self.questions.knows(ask.verb):
-            self.questions.answer(link, ask.request, ask.verb, arguments)
+            self.questions.answer(link, ask, arguments)
         else:
             text = f"a simulated peer does not support the request {ask.verb!r}"
             self._refuse(link, ask, "UnknownVerb", text)

@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from mesh.local.ipc.codec import WITHDRAW
-from mesh.local.messages import LocalMessage, Refused
+from mesh.local.messages import Ask, LocalMessage, Refused
 from mesh.runtime.access.tokens import TokenHost, TokenService
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.cluster.backlog import BacklogService
@@ -25,6 +25,7 @@ from mesh.runtime.local_server.data.reactions import ReactionService
 from mesh.runtime.local_server.data.registers import RegisterService
 from mesh.runtime.local_server.data.topics import TopicService
 from mesh.runtime.local_server.leaders import LeaderClient
+from mesh.runtime.local_server.origins import AttemptOf, Origins
 from mesh.runtime.local_server.tasks.outcomes import OutcomeService
 from mesh.runtime.local_server.tasks.questions import QuestionService
 from mesh.runtime.local_server.tasks.queue import QueueService
@@ -62,6 +63,7 @@ class VirtualServices:
         views: Views,
         files: EventFiles | None,
         after: After,
+        attempt_of: AttemptOf,
     ) -> None:
         """Takes the peer, its command sink and views, the event files, and a timer function.
 
@@ -87,6 +89,8 @@ class VirtualServices:
         gate = BoardGate(core.board.freshness, peer.clock, waits)
         board = BoardService(core.board, driver, peer.clock, views, waits)
         chains = ChainService(core, driver, leaders, board, gate, waits)
+        registers = RegisterService(driver, waits)
+        self._origins = Origins(core, driver, registers, attempt_of, waits)
         self._verbs: dict[str, Callable[[Any], Any]] = {
             **gate.verbs(),
             **gate.before(board.verbs()),
@@ -121,7 +125,6 @@ class VirtualServices:
             **runs.verbs(),
             "outcome": outcomes.outcome,
         }
-        registers = RegisterService(driver, waits)
         self._verbs = registers.verbs(self._verbs)
         self._verbs["replay"] = VirtualReplays(peer, self._verbs).replay
         self._listeners = [
@@ -140,6 +143,7 @@ class VirtualServices:
 
     def notify(self, event: msgspec.Struct) -> None:
         """Passes an event of the peer's core on to all services."""
+        self._origins.notify(event)
         for listener in self._listeners:
             listener(event)
 
@@ -165,16 +169,19 @@ class VirtualServices:
         """Returns whether this peer answers the command named `verb`."""
         return verb in self._verbs or verb in self._personal
 
-    def answer(self, link: Link, request: int, verb: str, arguments: Any) -> None:
+    def answer(self, link: Link, asked: Ask, arguments: Any) -> None:
         """Answers a question, at once or when what it waits for has happened."""
 
+        def service(arguments: Any) -> Any:
+            if asked.verb in self._personal:
+                return self._personal[asked.verb](arguments, user_of(link))
+            return self._verbs[asked.verb](arguments)
+
         async def ask() -> Any:
-            if verb in self._personal:
-                return await self._personal[verb](arguments, user_of(link))
-            answer = self._verbs[verb](arguments)
+            answer = self._origins.before(link, asked, service)(arguments)
             return await answer if hasattr(answer, "__await__") else answer
 
-        self.run(ask(), lambda ended: link.send(_reply(request, ended)))
+        self.run(ask(), lambda ended: link.send(_reply(asked.request, ended)))
 
     def run(self, work: Coroutine[Any, Any, Any], then: Callable[[DrivenCoroutine], None]) -> None:
         """Runs a service's coroutine in virtual time, and calls `then` when it has ended."""

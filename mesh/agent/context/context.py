@@ -269,6 +269,15 @@ class Context(Chains):
         return self._job.principal
 
     @property
+    def caused_by(self) -> str:
+        """The owner of this work: the principal of the token or the post that has led to it.
+
+        The owner pays for it, but gains no rights by that, so `principal` is unchanged. This is ""
+        if there is no owner, and from a reaction or subscription that declares a principal onwards.
+        """
+        return self._job.caused_by
+
+    @property
     def labels(self) -> tuple[str, ...]:
         """The labels (capability tags such as ``"gpu"``) of the peer that runs this attempt.
 

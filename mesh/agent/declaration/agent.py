@@ -622,7 +622,8 @@ class Agent:
                 kept, at its ``"end"``, or at a time, which is a datetime, ISO 8601 text or seconds
                 since 1970. It has no effect on a subscription that exists.
             budget: The budget of each delivery, as for `Client.options`.
-            principal: The name that deliveries are charged to. They then share the budget.
+            principal: The name that deliveries are charged to. They then share the budget, and
+                the token or post that has led to the event neither pays nor waits for them.
             hops: A delivery becomes a dead letter if this many deliveries and reactions in a row
                 have led to its event. Without it, a chain of more than 32 only causes a warning.
             chain_budget: One budget for a delivery and for all the deliveries and reactions that
@@ -663,6 +664,8 @@ class Agent:
         principal: str = "",
         hops: int | Literal["auto"] | None = "auto",
         chain_budget: Mapping[str, Any] | None = None,
+        priority: int | None = None,
+        max_cost: float | None = None,
         **options: Any,
     ) -> Callable[[F], F]:
         """Registers a reaction: a function that runs when a blackboard entry appears or changes.
@@ -687,24 +690,27 @@ class Agent:
                 no effect if a reaction with the new name exists. If it names none, and another
                 one on these keys is no longer declared, the new one is refused.
             budget: The budget of each task, as for `Client.options`.
-            principal: The name that its tasks are charged to. They then share the budget.
+            principal: The name that its tasks are charged to. They then share the budget, and
+                the token or post that has led to the entry neither pays nor waits for them.
             hops: A task becomes a dead letter if this many reactions and deliveries in a row have
                 led to its entry. None allows any number. ``"auto"`` allows 32, counted from this
                 reaction's own first run in the chain. An equal write-back is then no change.
             chain_budget: One budget for a task and for all the reactions and deliveries that
                 follow from it.
+            priority: The priority of its tasks. By default it is that of their posted chain, or 0.
+            max_cost: The highest cost that a host may bid for one of its tasks.
             **options: The options of `workflow` or `skill`. A plain function has 16 slots.
 
         Raises:
             TypeError: The function needs other inputs, or cannot take the None of a delete.
             ValueError: An argument is invalid, or the agent has this reaction already.
         """
-        terms = selection_of(prefix, where, deletes, above) | charging_of(budget, principal)
-        terms |= beginning_of(start, renamed_from)
+        terms = selection_of(prefix, where, deletes, above)
+        terms |= charging_of(budget, principal, max_cost) | beginning_of(start, renamed_from)
         if hops == "auto":
-            terms["chain"] = chain_of(DEFAULT_HOPS, chain_budget) | {"is_relative": True}
+            terms["chain"] = chain_of(DEFAULT_HOPS, chain_budget, priority) | {"is_relative": True}
         else:
-            terms["chain"] = chain_of(hops, chain_budget)
+            terms["chain"] = chain_of(hops, chain_budget, priority)
 
         def declare(handler: F) -> F:
             skill = self._skill_for(handler, f"reaction to {prefix}", name, options)

@@ -38,18 +38,24 @@ def subscription_of(
     return terms | charging_of(budget, principal)
 
 
-def charging_of(budget: Mapping[str, Any] | None, principal: str) -> dict[str, Any]:
-    """Returns the budget and the principal of a subscription or a reaction, for the schema."""
+def charging_of(
+    budget: Mapping[str, Any] | None, principal: str, max_cost: float | None = None
+) -> dict[str, Any]:
+    """Returns what a subscription or a reaction may cost and who pays, for the schema."""
     terms: dict[str, Any] = {}
     if budget is not None:
         limits, asks = budget_of(budget)
         terms["terms"] = {"budget": limits, "ask": asks}
+    if max_cost is not None and (bids := Options().changed({"max_cost": max_cost}).terms):
+        terms.setdefault("terms", {})["max_cost"] = bids.max_cost
     if principal:
         terms["principal"] = Options().changed({"principal": principal}).principal
     return terms
 
 
-def chain_of(hops: int | None, budget: Mapping[str, Any] | None) -> dict[str, Any]:
+def chain_of(
+    hops: int | None, budget: Mapping[str, Any] | None, priority: int | None = None
+) -> dict[str, Any]:
     """Returns the limits that a subscription or a reaction sets on chains, for the schema.
 
     Raises:
@@ -64,4 +70,6 @@ def chain_of(hops: int | None, budget: Mapping[str, Any] | None) -> dict[str, An
         terms["hops"] = hops
     if budget is not None:
         terms["budget"], terms["ask"] = budget_of(budget)
+    if priority is not None:
+        terms["priority"] = Options().changed({"priority": priority}).priority
     return terms

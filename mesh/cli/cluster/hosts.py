@@ -510,6 +510,7 @@ def serve(
         secrets=wanted.secrets and checked_secrets(Path(wanted.secrets)),
         notify=wanted.notify and checked_target(wanted.notify),
         retention_ms=None if kept_for is None else retention_ms_of(kept_for),
+        chain_tasks=wanted.max_chain_tasks,
     )
     sys.stdout.flush()
     sys.stderr.flush()

@@ -63,6 +63,7 @@ from mesh.runtime.local_server.connection import (
 )
 from mesh.runtime.local_server.data.board_gate import answer_of
 from mesh.runtime.local_server.data.registers import RegisterService
+from mesh.runtime.local_server.origins import Origins
 from mesh.runtime.local_server.tasks.key_hints import Hints
 from mesh.runtime.local_server.tasks.outcomes import OutcomeService
 from mesh.runtime.local_server.tasks.replays import ReplayService
@@ -145,6 +146,7 @@ class LocalServer:
         agents_are_up: whether this peer's agents have come up since its start.
         hints: says what clients are to end their drawn keys with.
         guard: makes the guard of a connection with a token; without it, tokens are refused.
+        origins: makes what stamps requests with their cause.
         outgoing_limit: unsent bytes at which a connection is closed.
         overload: decides whether new tasks are taken.
 
@@ -166,6 +168,7 @@ class LocalServer:
         agents_are_up: Callable[[], bool] = lambda: True,
         hints: Hints | None = None,
         guard: Callable[["LocalServer", LocalConnection, str], Guard] | None = None,
+        origins: Callable[[RegisterService], Origins] | None = None,
         outgoing_limit: int = OUTGOING_LIMIT,
         overload: Overload | None = None,
     ) -> None:
@@ -178,6 +181,7 @@ class LocalServer:
         self._runs = RunService(driver, name_of)
         self._replays = ReplayService(lambda *skill: workers.hosts(*skill), welcome.name)
         self._registers = RegisterService(driver)
+        self._origins = origins and origins(self._registers)
         self._answers = self._registers.verbs(
             {**answers, **self._runs.verbs(), "replay": self._replays.replay}
         )
@@ -262,6 +266,8 @@ class LocalServer:
         self._outcomes.notify(event)
         self._runs.notify(event)
         self._registers.notify(event)
+        if self._origins is not None:
+            self._origins.notify(event)
         if self._watchers and type(event) not in ANSWERS:
             for piece in pieces(event):
                 self._show(public(piece))
@@ -540,6 +546,8 @@ class LocalServer:
         self, nursery: trio.Nursery, link: Link, ask: Ask, answer: Answerer, arguments: Any
     ) -> None:
         """Has a question answered beside all else."""
+        if self._origins is not None:
+            answer = self._origins.before(link, ask, answer)
         if ask.verb not in READING and ask.verb != "decide":  # A queued vote is dropped too.
             nursery.start_soon(self._answer, link, ask.request, answer, arguments)
             return

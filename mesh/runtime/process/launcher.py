@@ -43,7 +43,7 @@ PEERS_LIMIT = 256
 LOCK = "launcher.lock"
 SETTINGS = (
     "agents", "recording_mb", "worker_memory", "blob_quota", "python", "labels", "secrets",
-    "notify", "retention_ms", "disk_quota", "board_quota",
+    "notify", "retention_ms", "disk_quota", "board_quota", "chain_tasks",
 )  # fmt: skip
 """What peers of one folder usually have in common."""
 

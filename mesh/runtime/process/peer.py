@@ -86,6 +86,7 @@ from mesh.runtime.local_server.data.chains import ChainService
 from mesh.runtime.local_server.data.reactions import ReactionService
 from mesh.runtime.local_server.data.topics import TopicService
 from mesh.runtime.local_server.leaders import LeaderClient
+from mesh.runtime.local_server.origins import Origins
 from mesh.runtime.local_server.query.event_search import EventSearchService
 from mesh.runtime.local_server.query.events import EventService
 from mesh.runtime.local_server.query.sql import SideDatabase
@@ -836,6 +837,7 @@ class PeerProcess:
             self._driver,
             self._workers,
             welcome=welcome,
+            origins=partial(Origins, self._core, self._driver, attempt_of=self._workers.attempt_of),
             overload=self._driver.overload,
             answers={
                 "status": lambda _: self._status(),
@@ -917,6 +919,10 @@ class PeerProcess:
         ready = all(agent["state"] in SETTLED_AGENT_STATES for agent in agents)
         own = {"ready": ready, "agents": agents, "ailing": self._workers.ailing}
         own["blobs_lacking_copies"] = self._core.blobs.count_lacking_copies()
+        runaways = self._core.tasks.runaway_chains(self._clock.now().monotonic_ns)
+        own["runaway_chains"] = [
+            {"chain": each.chain, "hops": each.hops, "path": each.path} for each in runaways
+        ]
         own["starved"] = self._driver.overload.is_starved
         own["disk"] = self._disk.status(self._driver.overload.is_starved)
         own["forbidden_skills"] = self._workers.forbidden
@@ -927,9 +933,9 @@ class PeerProcess:
 
 def core_settings(entry: PeerEntry, has_temporary_disk: bool = False) -> CoreSettings:
     """Return the parameters of a core, with the settings that are saved for its peer."""
-    tasks = TaskParameters()
+    tasks = TaskParameters(chain_tasks=entry.chain_tasks or None)
     if entry.retention_ms:
-        tasks = TaskParameters(runs_age_ns=entry.retention_ms * MILLISECOND_NS)
+        tasks = msgspec.structs.replace(tasks, runs_age_ns=entry.retention_ms * MILLISECOND_NS)
     blobs = BlobParameters(quota_bytes=entry.blob_quota, is_temporary=has_temporary_disk)
     board = BoardParameters(total_bytes=entry.board_quota or BOARD_QUOTA)
     return CoreSettings(tasks=tasks, board=board, blobs=blobs)

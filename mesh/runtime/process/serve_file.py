@@ -94,6 +94,7 @@ class ServeFile(msgspec.Struct, frozen=True):
     quota: str | int | None = None
     board_quota: str | int | None = None
     retention: str | float | None = None
+    max_chain_tasks: Annotated[int, msgspec.Meta(ge=0, le=10**9)] | None = None
     recording: Annotated[int, msgspec.Meta(ge=0)] | None = None
     labels: list[str] | None = None
     secrets: str | None = None

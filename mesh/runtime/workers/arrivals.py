@@ -72,6 +72,10 @@ class Arrivals:
             if each.worker is worker and (jobs is None or each.message.job in jobs):
                 del self._open[key]
 
+    def has(self, job: int) -> bool:
+        """Return whether a job is being asked for."""
+        return any(each.message.job == job for each in self._open.values())
+
     def __bool__(self) -> bool:
         """Return whether any attempt is being asked for."""
         return bool(self._open)

@@ -34,7 +34,7 @@ from mesh.runtime.local_server.connection import LocalConnection
 from mesh.runtime.workers.worker_process import WorkerProcess
 from protocols.quotes import agent_of
 from protocols.tasks.bounds import Written
-from protocols.tasks.causes import own_entry_in
+from protocols.tasks.causes import own_entry_in, owner_in
 from protocols.tasks.commands import JobParked, JobProgress, JobsEnded, JobsWaiting, WorkerOutdated
 from protocols.tasks.events import RunJob
 from protocols.tasks.messages import (
@@ -186,6 +186,7 @@ def local_job(number: int, run: RunJob) -> LocalJob:
         sensitive=run.sensitive,
         cause=run.cause,
         own_entry=own_entry_in(run.cause),
+        caused_by=owner_in(run.cause),
         agent=agent_of(run.group) if run.group else "",
     )
 

@@ -40,7 +40,7 @@ from mesh.local.messages import (
 )
 from mesh.local.workers.handler_slot import host_here
 from mesh.runtime.driver import CommandSink
-from mesh.runtime.local_server.connection import LocalConnection
+from mesh.runtime.local_server.connection import Link, LocalConnection
 from mesh.runtime.log import get_logger
 from mesh.runtime.ticks import next_tick
 from mesh.runtime.workers.agent_reports import LOOK_S, AgentReports
@@ -57,6 +57,7 @@ from mesh.runtime.workers.rival_code import RivalCode
 from mesh.runtime.workers.worker_process import WorkerProcess
 from protocols import errors
 from protocols.hosting import HostingLimit
+from protocols.machine import MILLISECOND_NS
 from protocols.quotes import QUOTES_FORMAT, agent_of, is_own
 from protocols.signals import BoardCopy, Group
 from protocols.tasks.bounds import REACTION_HISTORY, REACTIONS_FORMAT, SCOPED_LIMITS
@@ -512,6 +513,19 @@ class WorkerHost:
         """Takes how inline handlers submit tasks."""
         host_here(self._port)
         self._port.connect(send)
+
+    def attempt_of(self, link: Link, number: int) -> tuple[str, int] | None:
+        """The task and the attempt of a job, unless another worker runs it. Guards check tokens.
+
+        Raises:
+            Refused: Busy, while the job is still being brought here from another peer.
+        """
+        if (job := self._attempts.running.get(number)) is None:
+            if self._arrivals.has(number):
+                raise errors.Refused("Busy", "its attempt is moving here", 100 * MILLISECOND_NS)
+            return None
+        is_own = not isinstance(link, LocalConnection) or job.link is self._links.get(link, link)
+        return job.id[1:] if is_own else None
 
     def joined(self, link: LocalConnection) -> None:
         """A worker said hello; its pid tells whether it is one of ours."""

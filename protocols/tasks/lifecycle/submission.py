@@ -23,7 +23,7 @@ from protocols.tasks.bounds import (
     Bounds,
     Budget,
 )
-from protocols.tasks.causes import CHILD_CAUSES, of_child
+from protocols.tasks.causes import CHILD_CAUSES, ORIGINS, passed_on
 from protocols.tasks.commands import NOBODY, SubmitTasks, TaskSpec
 from protocols.tasks.events import SubmissionRefused, TasksAccepted
 from protocols.tasks.fingerprints import fingerprint, matches_unsorted
@@ -43,6 +43,7 @@ from protocols.tasks.lifecycle.addressing import (
 )
 from protocols.tasks.lifecycle.direct import waits_for_peer
 from protocols.tasks.lifecycle.outcomes import Outcomes
+from protocols.tasks.limits.chain_growth import ChainGrowth
 from protocols.tasks.messages import (
     INPUT_LIMIT,
     Question,
@@ -163,6 +164,14 @@ class Submissions:
         self._catalogue = catalogue
         self._outbox = outbox
         self.checks = Checks(parameters, store, catalogue, may_submit, version)
+        self._parameters = parameters
+        self._version = version
+        self.growth = ChainGrowth()
+
+    @property
+    def chain_tasks(self) -> int:
+        """The operator's limit on the tasks of any chain, or 0."""
+        return (self._parameters.chain_tasks or 0) if self._version.allows(ORIGINS) else 0
 
     def call(self, parent: Task, specs: tuple[TaskSpec, ...], now: Now) -> list[str] | None:
         """Accept a handler's calls, or a schedule's runs, in the parent's partition.
@@ -702,14 +711,9 @@ class Checks:
                 tags=spec.tags, sensitive=spans_of(spec, self._version),
             )  # fmt: skip
         deadline = now.wall_ns + spec.deadline_ms * MILLISECOND_NS if spec.deadline_ms else 0
-        parent = self._store.tasks.get(spec.parent)
-        if cause := b"" if parent is None else parent.envelope.cause:
-            # An actor writes from its own state, and not from what its caller has seen.
-            is_passed = known.actor is None and self._version.allows(CHILD_CAUSES)
-            cause = of_child(cause, (spec.own_entry or b"") if is_passed else b"")
         return envelope_of(
             spec,
-            cause=cause,
+            cause=self._cause(spec, known),
             version=version,
             to=to,
             timeout_ms=spec.timeout_ms or known.spec.timeout_ms,
@@ -730,6 +734,21 @@ class Checks:
             mesh_version=version_of_new_history(self._version),
             sensitive=spans_of(spec, self._version),
         )
+
+    def _cause(self, spec: TaskSpec, known: KnownSkill) -> bytes:
+        if spec.voter is not msgspec.UNSET:
+            return spec.voter.cause
+        parent, allows = self._store.tasks.get(spec.parent), self._version.allows
+        cause = b"" if parent is None else parent.envelope.cause
+        if not (cause or spec.submitted_by or spec.token_budget):
+            return b""
+        owner = spec.principal if spec.submitted_by and not spec.parent else ""
+        return passed_on(
+            "call" if known.actor is None else "actor call", cause,
+            owner=owner if allows(ORIGINS) else "",
+            budget=spec.token_budget if allows(ORIGINS) else None,
+            own_entry=(spec.own_entry or b"") if allows(CHILD_CAUSES) else b"",
+        )  # fmt: skip
 
     def _queue_age_ms(self, known: KnownSkill) -> int:
         if not self._version.allows("protocols.tasks.options.Envelope:queue_age_ms"):
@@ -755,6 +774,8 @@ class Checks:
         token = spec.token_budget
         if token is not None and all(each.principal != token.principal for each in above.budgets):
             above = msgspec.structs.replace(above, budgets=(*above.budgets, token))
+        if spec.voter is not msgspec.UNSET:
+            above = Bounds(budgets=spec.voter.budgets)
         if spec.terms is None and known.terms == NO_SKILL_TERMS and above == UNBOUND:
             return None
         terms, skill, budgets = spec.terms or NO_TERMS, known.terms, above.budgets

@@ -37,6 +37,7 @@ from protocols.tasks.bounds import (
     HOLDS_LIMIT,
     NOTHING,
     SECONDS,
+    VOTE_ACCOUNTS,
     Account,
     Amounts,
     Budget,
@@ -56,6 +57,7 @@ from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.submission import Submissions
 from protocols.tasks.limits.principals import PATIENCE_MS, Balance, Draw, Principal, Settlement
 from protocols.tasks.limits.settlements import UncommittedSettlements
+from protocols.tasks.limits.voters import terms_for_voters
 from protocols.tasks.parameters import NEVER, REQUESTS_LIMIT
 from protocols.tasks.placement.gate import Gate, Request
 from protocols.tasks.placement.quote_holds import QuoteHold
@@ -186,6 +188,9 @@ class Budgets:
         """
         task = request.task
         tab = _tab_of(task)
+        if report.voted is not None:
+            self._voted(request, tab, report.voted)
+            return
         if report.number > tab.reported:
             spender = self._spenders.setdefault(task, _Spender())
             spender.open = frozenset(report.open)
@@ -208,6 +213,23 @@ class Budgets:
             want = _Want(task, request, report.number, report.most, now.monotonic_ns)
             self._wants[request.key] = want
             self._try(want, now)
+
+    def _voted(self, request: Request, tab: Tab, total: Amounts) -> None:
+        """Charge a run with its voters, who have paid the registers, and say what they inherit."""
+        task = request.task
+        if (more := minus(total, tab.voted)) != NOTHING:
+            self._gate.note(task, tab=replace(tab, voted=plus(tab.voted, more)))
+            self._add_up(task, more, NOTHING, NOTHING)
+            for each in self._charged(task):
+                self._gate.note(each, voted=plus(each.account.voted, more))
+        budgets: list[tuple[Budget, Task]] = []
+        for budget in self._budgets_of(task):
+            payer = task if budget.principal else self._store.tasks.get(budget.payer or task.id)
+            if payer is None:
+                request.refuse(EXCEEDED, _forgotten(budget))
+                return
+            budgets.append((_with_ceiling(budget, payer), payer))
+        request.answer(terms_for_voters(task, budgets))
 
     def _has_run_away(self, task: Task, now: Now) -> bool:
         """Stop an attempt that overspends a budget for the second time, and return True if so."""
@@ -283,11 +305,7 @@ class Budgets:
         """Return None if a task's budget has room, and otherwise what `_obstacle` returns."""
         payer = self._store.tasks.get(budget.payer or want.task.id)
         if payer is None:
-            text = (
-                f"the budget of task {budget.payer} is no longer stored, because that task ended "
-                "long ago; submit the work as a new task"
-            )
-            self._refuse(want, text, now)
+            self._refuse(want, _forgotten(budget), now)
             return ""
         if budget.is_callers:
             return self._ask_caller(want, budget, payer, need, now)
@@ -329,10 +347,13 @@ class Budgets:
         task, unit = want.task, short.unit
         name = self._name(budget, task, short)
         advice = ADVICE if budget.principal else f"{ADVICE}, or `mesh redrive --raise-budget`"
-        if budget.is_of_chain:
+        if budget.principal.startswith(VOTE_ACCOUNTS):
+            advice = f"{ADVICE} for the run that holds the vote"
+        elif budget.is_of_chain:
             advice = f"run `mesh budget {budget.principal} --reset`, and redrive this task"
-        if budget.asks and budget.limits[unit]:
-            more = [in_words(*it) for it in enumerate(budget.limits) if 0 < it[1] < AMOUNT_LIMIT]
+        if budget.asks_for(unit) and budget.limits[unit]:
+            asked = [it for it in enumerate(budget.limits) if budget.asks_for(it[0])]
+            more = [in_words(*it) for it in asked if 0 < it[1] < AMOUNT_LIMIT]
             text = f"The{name[3:]} is at its end. Allow {' and '.join(more)} more?"
             key = f"budget/{keyed_id(str(since), text)}"
             asking = keyed_id(task.envelope.space, key)  # Its id if it was migrated from a shard.
@@ -383,6 +404,8 @@ class Budgets:
 
     def _name(self, budget: Budget, task: Task, short: Shortage) -> str:
         whose = f"{'the chain' if budget.is_of_chain else 'principal'} {budget.principal!r}"
+        if budget.principal.startswith(VOTE_ACCOUNTS):
+            whose = f"the voters of task {budget.principal.split('/')[2]}"
         if not budget.principal:
             payer = self._store.tasks[budget.payer or task.id]
             whose = f"{payer.envelope.skill} (task {payer.id})"
@@ -605,13 +628,20 @@ class Budgets:
         held: Amounts = NOTHING,
         drawn: dict[str, Amounts] | None = None,
     ) -> None:
-        is_undo = any(budget.is_undoing for budget in self._budgets_of(task))
+        is_undo = self._is_undoing(task)
         for budget in task.bounds.budgets:
             if name := budget.principal:
                 freed = minus(plus(released, (drawn or {}).get(name, NOTHING)), held)
                 self._settle(Settlement(name, task, spent, freed, is_undo))
-        if spent == NOTHING and released == held:
-            return
+        if spent != NOTHING or released != held:
+            self._add_up(task, spent, released, held)
+
+    def _is_undoing(self, task: Task) -> bool:
+        return any(budget.is_undoing for budget in self._budgets_of(task))
+
+    def _add_up(self, task: Task, spent: Amounts, released: Amounts, held: Amounts) -> None:
+        """Change the accounts of a task and of those that pay for it, but no register."""
+        is_undo = self._is_undoing(task)
         for each in self._charged(task):
             by, skill = dict(each.account.spent_by), task.envelope.skill
             if skill not in by and len(by) >= SKILLS_LIMIT:
@@ -748,6 +778,13 @@ class Budgets:
             tab = task.account.tab
             if tab is not None and task not in self._gate.touched:
                 assert _is_open(task, tab), "tabs-close: one has outlived its attempt"
+
+
+def _forgotten(budget: Budget) -> str:
+    return (
+        f"the budget of task {budget.payer} is no longer stored, because that task ended long "
+        "ago; submit the work as a new task"
+    )
 
 
 def _counted(budget: Budget, used: Account | Balance) -> Amounts:

@@ -15,7 +15,7 @@ from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.actors.calls import ActorCalls
 from protocols.tasks.actors.mailboxes import Mailboxes
 from protocols.tasks.bounds import Report, call_digest
-from protocols.tasks.causes import TOO_MANY_HOPS
+from protocols.tasks.causes import TOO_MANY_HOPS, owner_in
 from protocols.tasks.commands import SwapRegister
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.limits.budgets import Budgets
@@ -349,6 +349,8 @@ class Gatekeeper(Part):
         if (bounds.run or bounds.skill.cache_ms) and not task.account.digest:
             # A result may depend on who calls, so callers with tokens share no cached results.
             owner = f"\0{envelope.principal}" if envelope.submitted_by else ""
+            if not owner and (caused_by := owner_in(envelope.cause)):
+                owner = f"\0{envelope.principal}\0by {caused_by}"
             if bounds.skill.cache_ms and (limits := envelope.bid_limits) and limits.min_confidence:
                 owner += f"\0\0{limits.min_confidence}"  # Others may accept a less sure agent.
             digest = call_digest(

@@ -16,6 +16,7 @@ from mesh.limits import TAGS_LIMIT, merged_tags
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.bounds import UNBOUND, Terms
+from protocols.tasks.causes import is_shared
 from protocols.tasks.commands import SubmitTasks, TaskSpec
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.lifecycle.fork_groups import ForkGroups
@@ -225,7 +226,8 @@ def _spec(original: Task, envelope: Envelope, user: str) -> TaskSpec:
         began = original.redriven_wall or original.accepted_wall
         deadline_ms = max(1, (envelope.deadline_wall_ns - began) // MILLISECOND_NS)
     user, shared = user or (envelope.submitted_by and LOCAL_USER), None
-    bounds = replace(bounds, budgets=tuple([it for it in bounds.budgets if not it.is_of_chain]))
+    own = [it for it in bounds.budgets if not is_shared(it, original.envelope.cause)]
+    bounds = replace(bounds, budgets=tuple(own))
     if user and bounds.budgets and bounds.budgets[0].principal:
         shared = replace(bounds.budgets[0], payer="", is_undoing=False)
         bounds = replace(bounds, budgets=bounds.budgets[1:])
@@ -252,7 +254,9 @@ def _as_fork(group: Group, original: Task) -> Group:
     if original.bounds.event is not None:
         bounds = replace(bounds or UNBOUND, event=original.bounds.event)
     if shared := [
-        replace(it, payer="", is_undoing=False) for it in original.bounds.budgets if it.is_of_chain
+        replace(it, payer="", is_undoing=False)
+        for it in original.bounds.budgets
+        if is_shared(it, original.envelope.cause)
     ]:
         bounds = bounds or UNBOUND
         bounds = replace(bounds, budgets=(*shared, *bounds.budgets))

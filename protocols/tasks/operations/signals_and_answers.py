@@ -96,7 +96,15 @@ class SignalsAndAnswers:
         by = f"{text_id(link)} {message.user}" if message.user else ""
         mail = self._open_steps.mail if stored is None else stored.mail
         try:
-            mail(message.task, message.message_id, message.name, message.value, by, now=now)
+            mail(
+                message.task,
+                message.message_id,
+                message.name,
+                message.value,
+                by,
+                now=now,
+                heard=message.heard,
+            )
         except Refused as refused:
             taken = GivenTaken(message.request, refused.kind, refused.message[:TEXT_LIMIT])
         self._outbox.send(link, taken)

@@ -29,7 +29,7 @@ from mesh.topic_format import Basis, BoardChange, TopicEvent
 from protocols.board_view import BoardView, Extent, KeyOutline, KeyVersion, SeenVersion
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.bounds import UNBOUND, ReactionTerms
-from protocols.tasks.causes import chains_in, seen_in, signature_of, with_seen
+from protocols.tasks.causes import chains_in, is_shared, seen_in, signature_of, with_seen
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.messages import REPLACED
 from protocols.tasks.options import Envelope
@@ -213,6 +213,8 @@ class LateReads:
         has_other_budgets = bounds.budgets != task.bounds.budgets
         if may_miss and (has_other_budgets or (is_placed_by_value and inputs != task.input)):
             return False
+        if task.account.priority_changes:
+            fresh = replace(fresh, priority=task.envelope.priority)
         task.input = inputs
         self._partitions.change(task.partition).rewrite_input(task.id)
         self._versions.move(task, _in_own_chain(task, fresh) if has_other_budgets else fresh, now)
@@ -273,7 +275,7 @@ def _fitted(data: msgspec.Raw, task: Task, known: KnownSkill | None) -> msgspec.
 
 def _outside_chain(task: Task) -> Envelope:
     """Return a task's envelope as it was before `causes.caused`."""
-    own = tuple(each for each in task.bounds.budgets if not each.is_of_chain)
+    own = tuple(each for each in task.bounds.budgets if not is_shared(each, task.envelope.cause))
     bounds = replace(task.bounds, budgets=own, chain_fault="")
     return replace(task.envelope, bounds=bounds, cause=b"", traceparent="")
 

@@ -507,7 +507,8 @@ class Reactions(Feeder[Share]):
             tags=(("key", key), ("reaction", name)),
         )  # fmt: skip
         link, identity = Link(ENTRY, key, name), version.digest or version.extent.clock
-        envelope = caused(envelope, task, link, identity, state.cause, share.terms.chain)
+        terms, most = share.terms.chain, self._submissions.chain_tasks
+        envelope = caused(envelope, task, link, identity, state.cause, terms, most)
         return envelope, _data(key, version)
 
     # At the gate.

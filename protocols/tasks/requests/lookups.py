@@ -131,6 +131,7 @@ class Lookups(Part):
                     command.name,
                     command.value,
                     user=command.user,
+                    heard=command.cause,
                 )
         self._begin(command, message.task, message, now.monotonic_ns)
 

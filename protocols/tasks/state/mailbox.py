@@ -51,7 +51,9 @@ def summary_of(steps: Steps) -> Summary:
     return Summary(len(steps.mail), steps.mail_size, steps.status.mailbox_closed_at is not None)
 
 
-def letter_of(message_id: str, name: str, value: msgspec.Raw, by: str, wall: int) -> StepSnapshot:
+def letter_of(
+    message_id: str, name: str, value: msgspec.Raw, by: str, wall: int, heard: bytes
+) -> StepSnapshot:
     """Return a message as it is stored.
 
     Raises:
@@ -70,7 +72,7 @@ def letter_of(message_id: str, name: str, value: msgspec.Raw, by: str, wall: int
         )
     return StepSnapshot(
         message_id, MAIL, name, OPEN, value.copy(), begun_wall_ns=wall,
-        fingerprint=call_digest("", name, "", value), by=by,
+        fingerprint=call_digest("", name, "", value), by=by, heard=heard,
     )  # fmt: skip
 
 

@@ -322,7 +322,7 @@ def told_of(step: StepSnapshot) -> StepTold:
     return StepTold(
         step.place, step.kind, step.label, step.state, value, step.error_kind,
         step.error_message, child, step.attempts, step.fingerprint, step.is_withdrawn,
-        confidence=step.confidence,
+        confidence=step.confidence, heard=step.heard,
     )  # fmt: skip
 
 

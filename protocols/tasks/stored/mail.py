@@ -37,10 +37,18 @@ class StoredMailbox(NamedTuple):
     known: StepSnapshot | None
 
     def mail(
-        self, task: str, message_id: str, name: str, value: msgspec.Raw, by: str = "", *, now: Now
+        self,
+        task: str,
+        message_id: str,
+        name: str,
+        value: msgspec.Raw,
+        by: str = "",
+        *,
+        now: Now,
+        heard: bytes = b"",
     ) -> bool:
         """Store that message, with the results and refusals of `OpenSteps.mail`."""
-        letter = mailbox.letter_of(message_id, name, value, by, now.wall_ns)
+        letter = mailbox.letter_of(message_id, name, value, by, now.wall_ns, heard)
         if mailbox.is_repeat(letter, self.known):
             return False
         paged_out, before = self.paged_out, self.summary

@@ -177,7 +177,8 @@ class Deliveries(Feeder[Subscription]):
         )  # fmt: skip
         if self._store.version.allows(CAUSES):
             link, version = Link(TOPIC, topic, subscription.name), encode((event.id, event.time_ms))
-            envelope = caused(envelope, task, link, version, event.cause, chain)
+            most = self._submissions.chain_tasks
+            envelope = caused(envelope, task, link, version, event.cause, chain, most)
             if chain.hops:
                 subscription.warning = ""
             elif event.cause and not subscription.warning:

@@ -22,7 +22,7 @@ from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.signals import MemberUp
 from protocols.tasks.bounds import Report, TurnWanted
-from protocols.tasks.causes import chains_in
+from protocols.tasks.causes import after_message, chains_in
 from protocols.tasks.commands import KeepStep, RecallSteps, SubmitTasks, TaskSpec
 from protocols.tasks.events import (
     ChildrenAccepted,
@@ -43,6 +43,7 @@ from protocols.tasks.messages import (
     BEGIN,
     CALL,
     CLOSE,
+    DONE,
     INPUT_LIMIT,
     LIMIT,
     MEMORY,
@@ -146,13 +147,13 @@ class _Attempt:
     """One attempt at this peer, and its requests to its leader."""
 
     __slots__ = (
-        "asked", "children", "counts", "custodian", "is_in_chain", "key", "look_at", "origin",
-        "pause", "spare", "waiting", "worker_version",
+        "asked", "children", "counts", "custodian", "held", "is_in_chain", "key", "look_at",
+        "origin", "pause", "spare", "waiting", "worker_version",
     )  # fmt: skip
 
     def __init__(self, job: HeldJob) -> None:
         self.custodian, self.origin = job.custodian, job.origin
-        self.key = job.key
+        self.held, self.key = job, job.key
         self.is_in_chain = job.job is not None and bool(chains_in(job.job.cause))
         self.worker_version: int | None = None
         self.asked: dict[int, _Request] = {}
@@ -334,6 +335,7 @@ class StepClient(Part):
         attempt = self._attempts.get((link, message.task, message.attempt))
         if attempt is None:
             return
+        _hear(attempt.held, message.steps)
         if not message.number:
             self._ended(attempt, message.steps)
             if message.refusal == UNKNOWN_STEP:
@@ -535,6 +537,13 @@ class StepClient(Part):
         assert self._bytes == sum([request.size for request in requests]), (
             "requests-end-with-their-attempt: the bytes are wrong"
         )
+
+
+def _hear(held: HeldJob, steps: tuple[StepTold, ...]) -> None:
+    """Change a running job's cause as its leader has, for the last message that it has received."""
+    last = next((it for it in reversed(steps) if (it.kind, it.state) == (RECEIVE, DONE)), None)
+    if last is not None and (job := held.job) is not None:
+        held.job = msgspec.structs.replace(job, cause=after_message(job.cause, last.heard))
 
 
 def _call_of(index: int, spec: TaskSpec, version: ActiveVersion) -> Call:

@@ -15,6 +15,7 @@ import msgspec
 
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
+from protocols.tasks.causes import after_message
 from protocols.tasks.events import StepEnded
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.outcomes import Outcomes
@@ -95,7 +96,9 @@ class OpenSteps(Part):
                 kept = StepSnapshot(
                     place, kind, label, DONE, letter.value, begun_wall_ns=wall, ended_wall_ns=wall,
                     fingerprint=step.fingerprint, source=letter.place, by=letter.by,
+                    heard=letter.heard,
                 )  # fmt: skip
+                self._hear(task, letter, now)
                 steps.put(kept)
                 taken = taken_of(letter, task)
                 steps.post(taken)
@@ -265,7 +268,15 @@ class OpenSteps(Part):
         return task
 
     def mail(
-        self, task: str, message_id: str, name: str, value: msgspec.Raw, by: str = "", *, now: Now
+        self,
+        task: str,
+        message_id: str,
+        name: str,
+        value: msgspec.Raw,
+        by: str = "",
+        *,
+        now: Now,
+        heard: bytes = b"",
     ) -> bool:
         """Store a message for `RECEIVE`, or deliver it to the oldest open step with its name.
 
@@ -277,6 +288,7 @@ class OpenSteps(Part):
             value: The encoded value.
             by: Who sent it, as for `end_step`.
             now: The time of this step of the machine.
+            heard: Its cause.
 
         Returns:
             False if the message is a duplicate.
@@ -286,7 +298,7 @@ class OpenSteps(Part):
                 if the id was used for another message, or ``Busy`` if the mailbox is full. Nothing
                 has changed.
         """
-        letter = mailbox.letter_of(message_id, name, value, by, now.wall_ns)
+        letter = mailbox.letter_of(message_id, name, value, by, now.wall_ns, heard)
         there = self._known(task)
         steps = steps_of(there)
         if mailbox.is_repeat(letter, steps.letter_by_id(message_id)):
@@ -319,9 +331,16 @@ class OpenSteps(Part):
             return
         ended = msgspec.structs.replace(
             receiver, state=DONE, value=letter.value, ended_wall_ns=now.wall_ns, due_wall_ns=0,
-            source=letter.place, by=letter.by,
+            source=letter.place, by=letter.by, heard=letter.heard,
         )  # fmt: skip
+        self._hear(task, letter, now)
         self._end_outside(task, ended, now, stored)
+
+    def _hear(self, task: Task, letter: StepSnapshot, now: Now) -> None:
+        """Have what a task starts from now on follow from the message that it receives."""
+        if (cause := after_message(task.envelope.cause, letter.heard)) != task.envelope.cause:
+            task.envelope = envelope = msgspec.structs.replace(task.envelope, cause=cause)
+            self._outbox.record(task, StepsRecorded(now.wall_ns, task.id, (), envelope=envelope))
 
     # Time.
 

@@ -31,6 +31,7 @@ from mesh.storage.folder import MeshFolder
 from protocols.errors import Refused
 from protocols.identity import text_id
 from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.tasks.causes import origin_in
 from protocols.tasks.commands import CancelTasks, SubmitTasks, TaskSpec
 from protocols.tasks.events import (
     ChildrenAccepted,
@@ -40,6 +41,8 @@ from protocols.tasks.events import (
     TasksAccepted,
     TasksSettled,
 )
+from protocols.tasks.options import VoterTerms
+from protocols.tasks.routing.registers import decoded
 from protocols.tasks.skill_specs import version_order
 from protocols.voting.ballot import LEFT_NS, REPORT_NS
 from protocols.voting.ballot_history import REMEMBERED_LIMIT
@@ -54,6 +57,7 @@ from protocols.voting.commands import (
 )
 from protocols.voting.electorate import BUNDLE_LIMIT
 from protocols.voting.events import AnswerCast, BallotDecided, BallotEnded
+from protocols.voting.requests import ORIGIN_LIMIT
 from protocols.wire import encode
 
 PEER = "peer"
@@ -117,6 +121,7 @@ class Wanted(msgspec.Struct, forbid_unknown_fields=True):
     total_ms: Annotated[int, msgspec.Meta(ge=0)] = 0
     may_close_early: bool = False
     is_version_implied: bool = False
+    origin: Annotated[bytes, msgspec.Meta(max_length=ORIGIN_LIMIT)] = b""
 
 
 class _Abstention(msgspec.Struct):
@@ -437,6 +442,7 @@ class BallotService:
             close_ms=wanted.close_ms,
             deadline_ms=wanted.deadline_ms or wanted.close_ms + max(30_000, wanted.close_ms // 2),
             grace_ms=GRACE_MS if wanted.may_close_early else 0,
+            origin=wanted.origin,
         )
 
     # From the core.
@@ -450,6 +456,7 @@ class BallotService:
         number = self._number
         self._asked[number] = job
         hint = self._core.tasks.local_hint()
+        terms = decoded(job.origin, VoterTerms, VoterTerms()) if job.origin else None
         task = TaskSpec(
             job.skill,
             msgspec.Raw(job.question),
@@ -461,6 +468,8 @@ class BallotService:
             deadline_ms=job.timeout_ms + job.extension_ms,
             traceparent=_traceparent(job.ballot),
             principal=VOTER_PRINCIPAL,
+            priority=0 if terms is None else origin_in(terms.cause).priority,
+            voter=msgspec.UNSET if terms is None else terms,
         )
         try:
             # Nobody else can answer in this voter's name, so it must not wait for a partition.

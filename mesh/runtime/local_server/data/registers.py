@@ -20,6 +20,8 @@ from mesh.runtime.local_server.waits import Waits
 from protocols.errors import Refused
 from protocols.tasks.commands import SwapRegister
 from protocols.tasks.events import RegisterSwapped
+from protocols.tasks.limits.principals import Balance
+from protocols.tasks.routing.registers import decoded
 from protocols.voting.ledger import Transact
 
 TRIES_LIMIT = 256
@@ -71,6 +73,10 @@ class RegisterService:
         key = BUDGETS_PREFIX + asked.principal
         value = await (self._write(key, None) if asked.reset else self._read(key))
         return {"principal": asked.principal, **balance_of(_decoded(value))}
+
+    async def balance(self, principal: str) -> Balance:
+        """Returns the same for another service."""
+        return decoded(await self._read(BUDGETS_PREFIX + principal), Balance, Balance())
 
     async def schedule_owner(self, arguments: Any) -> dict[str, Any]:
         """Returns which task has the name of a schedule, before the name is freed."""

@@ -22,7 +22,14 @@ from protocols.errors import Malformed, Refused
 from protocols.identity import text_id
 from protocols.tasks.commands import AnswerQuestion, ListQuestions, SendToTask
 from protocols.tasks.events import GivenAnswered, QuestionsListed
-from protocols.tasks.messages import DONE, QUESTIONS_LIMIT, Answered, Audience, QuestionView
+from protocols.tasks.messages import (
+    DONE,
+    QUESTIONS_LIMIT,
+    Answered,
+    Audience,
+    HeardField,
+    QuestionView,
+)
 from protocols.tasks.requests.lookups import ID_LIMIT
 from protocols.tasks.routing.locator import UNKNOWN_KEEPER
 from protocols.wire import Signed, decode_as
@@ -60,6 +67,7 @@ class _MessageSent(msgspec.Struct, forbid_unknown_fields=True):
     name: str
     value: Any = None
     key: str = ""
+    cause: HeardField = b""
 
 
 class QuestionService:
@@ -148,7 +156,9 @@ class QuestionService:
         sent = checked(arguments, _MessageSent)
         key = _message_id(sent.key)
         value = encode_value(sent.value)
-        await self._answer(SendToTask(self._next(), sent.task, key, sent.name, value, user))
+        await self._answer(
+            SendToTask(self._next(), sent.task, key, sent.name, value, user, sent.cause)
+        )
         return {"task": sent.task, "name": sent.name}
 
     # Inside.

@@ -16,12 +16,12 @@ from protocols.tasks.causes import (
     caused,
     chains_in,
     decode_cause,
-    of_child,
-    of_token,
     opened,
     owner_in,
+    passed_on,
     with_seen,
 )
+from protocols.tasks.limits.chain_growth import QUIET_NS, RUNAWAY_HOPS, ChainGrowth
 from protocols.tasks.options import Envelope
 from protocols.wire import encode
 
@@ -74,8 +74,17 @@ def test_a_cause_without_an_origin_has_the_fields_of_mesh_version_9():
 
 def test_a_hop_takes_on_the_origin_unless_it_declares_a_principal():
     tokens, outer, inner = Budget((9, 9, 9, 9), False, "ann"), b"o" * 16, b"i" * 16
-    first = hop(opened(of_token("ann", tokens), outer, budget=(5, 5, 5, 5), priority=3))
-    posted = opened(with_seen(of_child(first.cause, b"entry"), b"seen"), inner, owner="bob")
+    first = hop(
+        opened(
+            passed_on("post", b"", owner="ann", budget=tokens),
+            outer,
+            budget=(5, 5, 5, 5),
+            priority=3,
+        )
+    )
+    posted = opened(
+        with_seen(passed_on("call", first.cause, own_entry=b"entry"), b"seen"), inner, owner="bob"
+    )
     second = hop(posted)
     assert (chains_in(second.cause), owner_in(second.cause)) == ((outer, inner), "ann")
     assert (second.priority, decode_cause(second.cause).hops) == (3, 2)
@@ -85,16 +94,30 @@ def test_a_hop_takes_on_the_origin_unless_it_declares_a_principal():
     link = Link(ENTRY, "a/1", "r")
     house = caused(replace(ENVELOPE, principal="house"), "t", link, b"1", posted, TERMS)
     assert (chains_in(house.cause), owner_in(house.cause), house.priority) == ((), "", 0)
-    assert [each.principal for each in house.bounds.budgets] == payers[2:]
+    assert [each.principal for each in house.bounds.budgets] == payers[3:]
 
 
 def test_the_deepest_nesting_fits_and_one_more_post_is_refused():
     most = (2**50,) * 4
-    cause = of_token("o" * 128, Budget(most, True, "o" * 128))
+    cause = passed_on("post", b"", owner="o" * 128, budget=Budget(most, True, "o" * 128))
     for number in range(POSTS_LIMIT):
-        cause = opened(cause, bytes([number + 1]) * 16, budget=most, max_tasks=2**40)
+        cause = opened(cause, bytes([number + 1]) * 16, budget=most)
         cause = hop(cause, "\N{HONEYBEE}" * 256, str(number) * 128, bytes([number])).cause
         assert len(cause) <= CAUSE_BYTES
     assert len(chains_in(cause)) == POSTS_LIMIT
     with pytest.raises(Refused, match="inside 8 posted chains"):
         opened(cause, b"x" * 16)
+
+
+def test_only_a_chain_without_a_limit_on_its_tasks_is_reported_and_only_while_it_grows():
+    growth = ChainGrowth()
+    limited = hop(hop(opened(b"", b"p" * 16)).cause)
+    link = Link(ENTRY, "a/1", "r")
+    free = caused(ENVELOPE, "t", link, b"1", b"", ChainTerms()).cause
+    endless = caused(ENVELOPE, "t", link, b"2", free, ChainTerms())
+    for _ in range(RUNAWAY_HOPS):
+        assert growth.runaways(0) == []
+        growth.count(limited, 0)
+        growth.count(endless, 0)
+    assert [each.chain for each in growth.runaways(0)] == [decode_cause(free).chain.hex()]
+    assert growth.runaways(QUIET_NS) == []

@@ -1,0 +1,155 @@
+"""Stamps each request that starts work with its cause, from the sender's token or attempt.
+
+This happens behind all guards, and replaces whatever a handler has said. Calls are not stamped
+here, because their parent's leader has the cause. See docs/internals/origins.md.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from inspect import isawaitable
+from typing import Any
+
+import msgspec
+
+from mesh.core.peer import PeerCore
+from mesh.local.messages import Ask
+from mesh.runtime.driver import CommandSink
+from mesh.runtime.local_server.connection import Link, LocalConnection
+from mesh.runtime.local_server.data.registers import RegisterService
+from mesh.runtime.local_server.pending import PendingRequests
+from mesh.runtime.local_server.token_link import TokenLink
+from mesh.runtime.local_server.waits import TrioWaits, Waits
+from protocols.errors import Refused
+from protocols.machine import MILLISECOND_NS
+from protocols.tasks.bounds import NOTHING, Amounts, Budget, Report, plus
+from protocols.tasks.causes import HOUSE, ORIGINS, Way, origin_in, passed_on
+from protocols.tasks.commands import KeepStep
+from protocols.tasks.events import StepAnswered
+from protocols.tasks.messages import SPEND, Job, Step
+from protocols.tasks.options import VoterTerms
+from protocols.wire import encode
+
+WAYS: dict[str, Way] = {
+    "board.write": "write", "chain.post": "post", "publish": "event", "send": "message",
+    "decide": "vote",
+}  # fmt: skip
+"""The verbs that start work."""
+FIRST_REQUEST = 2**52
+"""The task service counts its own requests for steps from 1."""
+SETTLING_S, SETTLING_LOOKS = 0.05, 40
+"""How voters are awaited to settle. What they still hold after that counts as spent."""
+
+Answerer = Callable[[Any], Any]
+AttemptOf = Callable[[Link, int], tuple[str, int] | None]
+"""Returns the task and the attempt of a job, if the worker behind a link runs it."""
+
+
+class Origins:
+    """Stands before the services whose verbs start work."""
+
+    def __init__(
+        self,
+        core: PeerCore,
+        driver: CommandSink,
+        registers: RegisterService,
+        attempt_of: AttemptOf,
+        waits: Waits | None = None,
+    ) -> None:
+        """Take the core, which is only read, and the ways to it and to the workers."""
+        self._core = core
+        self._registers = registers
+        self._attempt_of = attempt_of
+        self._waits = waits or TrioWaits()
+        self._reports = PendingRequests[StepAnswered](driver, waits, FIRST_REQUEST)
+
+    def notify(self, event: msgspec.Struct) -> None:
+        """Take an event of the core."""
+        if type(event) is StepAnswered:
+            self._reports.answer(event.request, event)
+
+    def before(self, link: Link, ask: Ask, answer: Answerer) -> Answerer:
+        """Return what answers a request. The attempt is looked up now, because it may end soon."""
+        token = link if isinstance(link, TokenLink) else None
+        is_remote = isinstance(link, LocalConnection) and link.is_remote
+        way = WAYS.get(ask.verb) if ask.job or token or is_remote else None
+        if way is None or not self._core.version.allows(ORIGINS):
+            return answer
+        try:
+            attempt = self._attempt_of(link, ask.job) if ask.job else None
+            job = attempt and self._core.tasks.running_job(*attempt)
+            if not (job or token):
+                return partial(_unless_owned, answer) if is_remote else answer
+            cause, budget = job.cause if job else b"", token and token.budget
+            owner = token.submitter if token and not job else ""
+            cause = passed_on(way, cause, owner=owner, budget=budget)
+        except Refused as refused:
+            return partial(_refuse, refused)
+        if way == "vote":
+            return partial(self._vote, answer, job, cause, budget)
+        return lambda arguments: answer(_with(arguments, "cause", cause))
+
+    async def _vote(
+        self, answer: Answerer, job: Job | None, cause: bytes, token: Budget | None, arguments: Any
+    ) -> Any:
+        """Hold a vote whose voters draw from the budgets of its task and of its token."""
+        terms = VoterTerms()
+        if job is not None and job.budget is not None:
+            terms = await self._report(job, NOTHING)
+        budgets = terms.budgets
+        if token is not None and all(each.principal != token.principal for each in budgets):
+            budgets = (token, *budgets)
+        origin = encode(VoterTerms(cause, budgets)) if cause or budgets else b""
+        try:
+            value = answer(_with(arguments, "origin", origin))
+            value = await value if isawaitable(value) else value
+        except Refused:
+            await self._charge(job, terms.meter)
+            raise
+        await self._charge(job, terms.meter)
+        return value
+
+    async def _charge(self, job: Job | None, meter: str) -> None:
+        """Charge a run's own budget with its voters. The attempt's next vote makes up for a gap."""
+        if job is None or not meter:
+            return
+        with suppress(Refused):
+            balance = await self._registers.balance(meter)
+            for _ in range(SETTLING_LOOKS):
+                await self._waits.sleep(SETTLING_S)
+                before, balance = balance, await self._registers.balance(meter)
+                if balance == before and balance.held == NOTHING:
+                    break
+            await self._report(job, plus(balance.spent, balance.held))
+
+    async def _report(self, job: Job, voted: Amounts) -> VoterTerms:
+        """Tell a job's leader what its voters have spent, and return what the next ones inherit."""
+        step = Step("vote", SPEND, "", msgspec.Raw(encode(Report(0, NOTHING, (), voted=voted))))
+        told = await self._reports.ask(lambda number: KeepStep(number, job.task, job.attempt, step))
+        if told.step is None:
+            retry_ns = None if told.retry_ms < 0 else told.retry_ms * MILLISECOND_NS
+            raise Refused(told.refusal, told.message, retry_ns)
+        return msgspec.msgpack.decode(told.step.value, type=VoterTerms)
+
+
+def _with(arguments: Any, name: str, value: bytes) -> Any:
+    if not isinstance(arguments, dict) or not (value or name in arguments):
+        return arguments
+    return {**arguments, name: value}
+
+
+def _unless_owned(answer: Answerer, arguments: Any) -> Any:
+    """Answer a remote worker that names none of its jobs, unless it says who is to pay."""
+    said = arguments if isinstance(arguments, dict) else {}
+    cause = said.get("cause")
+    if "origin" in said or (isinstance(cause, bytes) and origin_in(cause) != HOUSE):
+        raise Refused(
+            "Forbidden",
+            "this request is for a task that does not run at this worker, or no longer does; "
+            "await it before the handler returns",
+        )
+    return answer(arguments)
+
+
+def _refuse(refused: Refused, arguments: Any) -> None:
+    raise refused
