@@ -13,7 +13,6 @@ from mesh.runtime.access.requests import Request, forbidden
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.data.board import spellings
 from mesh.runtime.local_server.data.chains import Post
-from protocols.tasks.causes import of_token
 
 REASONS = {
     "task": "its task has not ended",
@@ -29,8 +28,7 @@ async def post(request: Request) -> Any:
     if (asked.priority or 0) > 0 and not grant.all_runs:
         raise forbidden("raise a chain's priority", "leave `priority` out")
     turn = (await board.admit_write(request))["turn"]
-    cause = of_token(grant.principal, request.caller.link.budget)
-    return await request.pass_on(turn=turn, cause=cause)
+    return await request.pass_on(turn=turn)
 
 
 def _owner(request: Request) -> str | None:

@@ -78,6 +78,8 @@ class Origins:
         try:
             attempt = self._attempt_of(link, ask.job) if ask.job else None
             job = attempt and self._core.tasks.running_job(*attempt)
+            if not job and token and token.is_worker:
+                raise _not_running()
             if not (job or token):
                 return partial(_unless_owned, answer) if is_remote else answer
             cause, budget = job.cause if job else b"", token and token.budget
@@ -143,12 +145,16 @@ def _unless_owned(answer: Answerer, arguments: Any) -> Any:
     said = arguments if isinstance(arguments, dict) else {}
     cause = said.get("cause")
     if "origin" in said or (isinstance(cause, bytes) and origin_in(cause) != HOUSE):
-        raise Refused(
-            "Forbidden",
-            "this request is for a task that does not run at this worker, or no longer does; "
-            "await it before the handler returns",
-        )
+        raise _not_running()
     return answer(arguments)
+
+
+def _not_running() -> Refused:
+    return Refused(
+        "Forbidden",
+        "this request is for a task that does not run at this worker, or no longer does; await it "
+        "before the handler returns",
+    )
 
 
 def _refuse(refused: Refused, arguments: Any) -> None:
