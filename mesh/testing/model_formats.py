@@ -1,12 +1,14 @@
 """Reads requests and writes answers for a scripted model, as OpenAI, Anthropic and Gemini do."""
 
 import json
+import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
 Json = dict[str, Any]
 CHARACTERS_PER_TOKEN = 4
+LIMITS = ("max_completion_tokens", "max_tokens", "max_output_tokens", "maxOutputTokens")
 PIECE = 8
 """The characters in each event of a stream."""
 
@@ -85,20 +87,32 @@ def write_answer(
     *,
     is_streamed: bool,
 ) -> bytes:
-    """Returns the body of the HTTP response."""
+    """Returns the body of the HTTP response, with what fits the request's limit of tokens."""
     functions = {
         f"call_{number}_{index}": {"name": call.name, "arguments": json.dumps(dict(call.arguments))}
         for index, call in enumerate(calls)
     }
-    sizes = (
-        len(json.dumps(request.body)),
-        len(text) + sum(len(str(f)) for f in functions.values()),
-    )
-    read, written = (1 + size // CHARACTERS_PER_TOKEN for size in sizes)
-    whole, stream = _APIS[api]
-    answer = whole(number, text, functions, read, written)
+    read, written = _tokens(json.dumps(request.body)), _tokens(text, *functions.values())
+    most = _most_tokens(request.body) or written
+    whole, stream, mark_as_cut = _APIS[api]
+    if written <= most:
+        answer = whole(number, text, functions, read, written)
+    else:
+        while functions and _tokens(*functions.values()) > most:
+            functions.popitem()
+        answer = whole(number, text[: most * CHARACTERS_PER_TOKEN], functions, read, most)
+        mark_as_cut(answer)
     answer["modelVersion" if api == "gemini" else "model"] = request.model
     return ("".join(stream(answer)) if is_streamed else json.dumps(answer)).encode()
+
+
+def _tokens(*parts: object) -> int:
+    return max(1, math.ceil(sum(len(str(each)) for each in parts) / CHARACTERS_PER_TOKEN))
+
+
+def _most_tokens(body: Json) -> int | None:
+    given = body | (body.get("generationConfig") or {})
+    return next((given[name] for name in LIMITS if given.get(name)), None)
 
 
 def _pieces(text: str) -> list[str]:
@@ -170,7 +184,7 @@ def _events(answer: Json) -> Iterator[str]:
                 ("function_call_arguments.delta", at | {"delta": item["arguments"]}),
             ]
         events.append(("output_item.done", at | {"item": item}))
-    for number, (kind, fields) in enumerate([*events, ("completed", {"response": answer})]):
+    for number, (kind, fields) in enumerate([*events, (answer["status"], {"response": answer})]):
         data = json.dumps({"type": f"response.{kind}", "sequence_number": number, **fields})
         yield f"event: response.{kind}\ndata: {data}\n\n"
 
@@ -234,10 +248,27 @@ def _content_chunks(answer: Json) -> Iterator[str]:
     yield f"data: {json.dumps(answer | ended)}\n\n"
 
 
+def _cut_completion(answer: Json) -> None:
+    answer["choices"][0]["finish_reason"] = "length"
+
+
+def _cut_response(answer: Json) -> None:
+    answer.update(status="incomplete", incomplete_details={"reason": "max_output_tokens"})
+    answer["output"][-1]["status"] = "incomplete"
+
+
+def _cut_message(answer: Json) -> None:
+    answer["stop_reason"] = "max_tokens"
+
+
+def _cut_content(answer: Json) -> None:
+    answer["candidates"][0]["finishReason"] = "MAX_TOKENS"
+
+
 _APIS = {
-    "chat": (_completion, _chunks),
-    "responses": (_response, _events),
-    "anthropic": (_message, _message_events),
-    "gemini": (_content, _content_chunks),
+    "chat": (_completion, _chunks, _cut_completion),
+    "responses": (_response, _events, _cut_response),
+    "anthropic": (_message, _message_events, _cut_message),
+    "gemini": (_content, _content_chunks, _cut_content),
 }
-"""For each API, what writes a whole answer, and what turns that into a stream."""
+"""For each API, what writes a whole answer, turns that into a stream, and marks it as cut."""
