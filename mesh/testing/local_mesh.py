@@ -335,10 +335,13 @@ class LocalMesh(Faults):
             if next_at is not None and next_at < wanted and world.now == looked:
                 wanted = next_at
             try:
-                world.run(max(0, wanted - world.now))
+                self._simulate(max(0, wanted - world.now))
             except BaseException as error:
                 self._broken_by = error
                 raise
+
+    def _simulate(self, nanoseconds: int) -> None:
+        self._world.run(nanoseconds)
 
     # The end.
 

@@ -69,6 +69,8 @@ class ScriptedModel:
         self._script, self._takes = script, takes
         self._agents: HostedAgents | None = None
         self._failures: dict[str, _Failure] = {}
+        self._aimed: dict[str, _Failure] = {}
+        self._held_since: float | None = None
         self.requests: list[ModelRequest] = []
 
     def fail(self, fault: str, seconds: float = 1.0, *, task: str = "") -> None:
@@ -85,12 +87,40 @@ class ScriptedModel:
             raise ValueError(f"a model has no fault {fault!r}; use {', '.join(MODEL_FAULTS)}")
         if self._agents is None:
             raise RuntimeError("call fail inside the with block of a LocalMesh(model=…)")
-        self._failures[task] = _Failure(fault, seconds, self._agents.clock() + seconds)
+        self._failures[task] = _Failure(fault, seconds, self._now() + seconds)
+
+    def aim(self, fault: str, seconds: float, task: str) -> None:
+        """Internal. As `fail`, for `explore`. The test's own faults come first."""
+        self._aimed[task] = _Failure(fault, seconds, self._now() + seconds)
+
+    def is_failing(self, task: str) -> bool:
+        """Internal. Returns whether a fault of the test's own awaits a task's next request."""
+        return any(self._holds(self._failures, key) for key in (task, ""))
+
+    @contextmanager
+    def prolonging(self) -> Iterator[bool]:
+        """Internal. Stops the clock of the test's own refusals, and yields whether there is one."""
+        held = {
+            key: each
+            for key, each in self._failures.items()
+            if each.fault in _REFUSALS and self._holds(self._failures, key)
+        }
+        if self._held_since is not None:
+            yield bool(held)
+            return
+        self._held_since = since = self._now()
+        try:
+            yield bool(held)
+        finally:
+            self._held_since = None
+            for key, each in held.items():
+                if self._failures[key] is each:
+                    self._failures[key] = each._replace(until=each.until + self._now() - since)
 
     @contextmanager
     def serving(self, agents: HostedAgents) -> Iterator[None]:
         """Internal. Answers requests during a ``with`` block."""
-        self._agents, self._failures, self.requests = agents, {}, []
+        self._agents, self._failures, self._aimed, self.requests = agents, {}, {}, []
         with ExitStack() as undo:
             undo.callback(setattr, self, "_agents", None)
             for name in filter(find_spec, ("httpx", "httpx2")):
@@ -143,10 +173,10 @@ class ScriptedModel:
         effect = Effect("model", model, "", STEP.get())
         if isinstance(context, VirtualContext):
             yield context.reached(effect, "before")
-        fault, seconds, until = self._take_failure(context.task if context else "", agents.clock())
+        fault, seconds = self._take_failure(context.task if context else "")
         if fault in _REFUSALS:
             status, code = _REFUSALS[fault]
-            left = {"retry-after": f"{until - agents.clock() + 0.001:.3f}"} if status == 429 else {}
+            left = {"retry-after": f"{seconds + 0.001:.3f}"} if status == 429 else {}
             error = {"message": f"an injected {fault}", "type": code, "code": code}
             return http.Response(status, headers=left, json={"error": error})
         try:
@@ -168,14 +198,27 @@ class ScriptedModel:
         kind = "text/event-stream" if is_streamed else "application/json"
         return http.Response(200, headers={"content-type": kind}, content=parts(data, cut))
 
-    def _take_failure(self, task: str, now: float) -> _Failure:
-        for key in (task, ""):
-            failure = self._failures.get(key)
-            if failure is not None and failure.fault not in _REFUSALS:
-                return self._failures.pop(key)
-            if failure is not None and now < failure.until:
-                return failure
-        return _Failure("", 0, 0)
+    def _now(self) -> float:
+        assert self._agents is not None, "it is serving"
+        return self._agents.clock()
+
+    def _left(self, failures: dict[str, _Failure], key: str) -> float:
+        since = self._held_since if failures is self._failures else None
+        return failures[key].until - (self._now() if since is None else since)
+
+    def _holds(self, failures: dict[str, _Failure], key: str) -> bool:
+        if key not in failures:
+            return False
+        return failures[key].fault not in _REFUSALS or self._left(failures, key) > 0
+
+    def _take_failure(self, task: str) -> tuple[str, float]:
+        """Returns a request's fault or "", and its seconds, or those that a refusal has left."""
+        for failures, key in ((self._failures, task), (self._failures, ""), (self._aimed, task)):
+            if self._holds(failures, key):
+                if failures[key].fault in _REFUSALS:
+                    return failures[key].fault, self._left(failures, key)
+                return failures.pop(key)[:2]
+        return "", 0
 
     def _answer(self, api: str, request: ModelRequest, fault: str, is_streamed: bool) -> bytes:
         self.requests.append(request)

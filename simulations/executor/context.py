@@ -2,7 +2,7 @@
 
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Protocol
 
@@ -16,6 +16,7 @@ from mesh.local.messages import LocalJob
 from simulations.executor.framework_threads import FrameworkThread
 from simulations.executor.lockstep_threads import LockstepThread
 from simulations.executor.scripts import Script, ThreadScript
+from simulations.executor.step_threads import StepThread
 from simulations.executor.steps import StepFunctions
 
 POLL_S = 0.01
@@ -96,6 +97,9 @@ class VirtualContext(Context):
         assert isinstance(call, partial), "a function and its arguments"
         return await self._functions.run(call, function, self._options) if start() else NOT_STARTED
 
+    def _registered(self, undo: Callable[[], Awaitable[Any]]) -> Callable[[], Awaitable[Any]]:
+        return self._functions.with_origin(undo)
+
     async def _run_all(self, functions: list[Function], stop: Event | None = None) -> None:
         await self._script.run_all(functions, stop)
 
@@ -114,6 +118,8 @@ def block_thread(seconds: float) -> bool:
     thread = threading.current_thread()
     if isinstance(thread, FrameworkThread):
         threading.Event().wait(seconds)
+    elif isinstance(thread, StepThread):
+        return thread.sleep(seconds)
     elif isinstance(thread, LockstepThread) and isinstance(c := current_context(), VirtualContext):
         c.block(seconds)
     else:

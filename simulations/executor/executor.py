@@ -10,6 +10,8 @@ import random
 import time
 from collections import deque
 from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from contextvars import Context as Variables
 from contextvars import copy_context
 from functools import partial
 from typing import Any
@@ -51,7 +53,7 @@ from simulations.executor.foreign_awaits import RefusingLoop
 from simulations.executor.hosted_agents import HandlerSkill, HostedAgents, LogLine
 from simulations.executor.local_server import SimulatedLocalServer
 from simulations.executor.port import JobPort
-from simulations.executor.probes import HANDLER, RECORDS, Effect, Phase, effect_of
+from simulations.executor.probes import HANDLER, ORIGIN, RECORDS, Effect, Phase, effect_of
 from simulations.executor.real_loops import mixed
 from simulations.executor.recording import Asked, ending_of
 from simulations.executor.scripts import CoroutineScript, Script, ThreadScript
@@ -134,6 +136,11 @@ class _JobStage:
     def raised(self, error: BaseException) -> None:
         self._executor.agents.raised(self._job.skill, error)
 
+    def begun(self, variables: Variables) -> None:
+        if (probe := self._executor.agents.probe) is not None:
+            with suppress(RuntimeError):  # The task shares the context that is running.
+                variables.run(ORIGIN.set, probe.origin())
+
     def check(self) -> None:
         self._executor.agents.check()
 
@@ -158,6 +165,9 @@ class _StepStage:
     def take_slept(self) -> float:
         probe = self._executor.agents.probe
         return 0.0 if probe is None else probe.take_slept()
+
+    def after(self, seconds: float, action: Callable[[], None]) -> None:
+        self._executor.after(seconds, action)
 
     async def sleep(self, seconds: float) -> None:
         await self._executor.waits.sleep(seconds)

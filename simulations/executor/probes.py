@@ -5,6 +5,7 @@ A mesh without a probe makes none of these calls, so its events keep their order
 
 import reprlib
 from collections.abc import Callable, Iterable, Mapping
+from contextvars import ContextVar
 from typing import Any, Literal, NamedTuple, Protocol
 
 import msgspec
@@ -21,6 +22,8 @@ REMOTE = ("strong", "decide", "publish")
 """A peer passes these requests on to others, so a later request of an attempt may overtake them."""
 BOOKKEEPING = (*ORDERING, "chunks", "context changes", "undo steps")
 """The labels of records that stand for none of the application's work."""
+ORIGIN: ContextVar[str] = ContextVar("mesh_origin", default="")
+"""The application's line that started the running branch, or registered the running undo step."""
 
 
 class Effect(NamedTuple):
@@ -69,6 +72,9 @@ class Probe(Protocol):
 
     def take_slept(self) -> float:
         """Returns the seconds that code without a thread has slept, and not yet waited for."""
+
+    def origin(self) -> str:
+        """Returns the application's line that has led to the caller, or ""."""
 
     def ended(self, peer: str, attempt: Attempt, end: JobEnd) -> None:
         """Notes the end of an attempt, as its peer hears it."""

@@ -14,6 +14,7 @@ import contextlib
 import math
 import threading
 from collections.abc import Callable, Coroutine
+from contextvars import Context as Variables
 from contextvars import copy_context
 from typing import Any, Protocol, TypeVar
 
@@ -56,7 +57,10 @@ class Stage(Protocol):
         """Lets go of a script whose leftovers have ended."""
 
     def raised(self, error: BaseException) -> None:
-        """Notes an error of one of the handler's asyncio tasks that nobody has awaited."""
+        """Notes an error of a callback, or of an asyncio task that nobody has awaited."""
+
+    def begun(self, variables: Variables) -> None:
+        """Notes in the context variables of a new branch or task which line has started it."""
 
     def check(self) -> None:
         """Raises the error that must fail the test, if the last step has produced one."""
@@ -83,7 +87,11 @@ class Script:
         self.error: BaseException | None = None
         self._coroutines: dict[DrivenCoroutine, DrivenTask] = {}
         self._callbacks = Callbacks(
-            lambda action: stage.soon(lambda: self._guarded(action)), stage.later, skill.is_workflow
+            lambda action: stage.soon(lambda: self._guarded(action)),
+            stage.later,
+            stage.begun,
+            stage.raised,
+            skill.is_workflow,
         )
         self._is_asyncio = skill.is_async and agent.loop == "asyncio"
         self._is_lingering = False
@@ -97,6 +105,7 @@ class Script:
         """Begins a branch of the handler."""
         driven = DrivenCoroutine(coroutine, copy_context(), self._wake)
         driven.variables.run(CALLBACKS.set, self._callbacks if self._is_asyncio else None)
+        self._stage.begun(driven.variables)
         self._coroutines[driven] = DrivenTask(driven)
         driven.wake()
         return driven

@@ -2,13 +2,13 @@
 
 In production, a synchronous function runs in a thread. Here it is simply called, and the duration
 that the test sets for it passes before its result is recorded. If the peer dies meanwhile, the
-result is lost.
+result is lost. Under a probe `time.sleep` is virtual, so the function gets a thread here too.
 """
 
 import inspect
 import time
 import types
-from collections.abc import Callable, Coroutine, Generator, Hashable
+from collections.abc import Awaitable, Callable, Coroutine, Generator, Hashable
 from functools import partial
 from typing import Any, Protocol
 
@@ -27,9 +27,10 @@ from simulations.executor.coroutines import DrivenCoroutine, VirtualEvent
 from simulations.executor.errors import BadRecording, NotRecorded
 from simulations.executor.foreign_awaits import without_loop
 from simulations.executor.hosted_agents import HostedAgents
-from simulations.executor.probes import Effect, Phase, shown
+from simulations.executor.probes import ORIGIN, Effect, Phase, shown
 from simulations.executor.real_loops import mixed
 from simulations.executor.recording import Asked, Ending
+from simulations.executor.step_threads import StepThread
 
 
 class Stage(Protocol):
@@ -46,6 +47,9 @@ class Stage(Protocol):
 
     def take_slept(self) -> float:
         """As `Probe.take_slept`, or 0 without a probe."""
+
+    def after(self, seconds: float, action: Callable[[], None]) -> None:
+        """Calls `action` after some virtual seconds, unless the peer is dead by then."""
 
     async def sleep(self, seconds: float) -> None:
         """Waits in virtual time."""
@@ -66,7 +70,20 @@ class StepFunctions:
         self._skill = skill
         self._call = call
         self._stage = stage
+        self._threads: dict[str, StepThread] = {}
         self.reached = stage.reached
+
+    def with_origin(self, undo: Callable[[], Awaitable[Any]]) -> Callable[[], Awaitable[Any]]:
+        """Returns an undo step whose effects the probe puts at the line that is registering it."""
+        if self._agents.probe is None:
+            return undo
+        line = self._agents.probe.origin()
+
+        async def run() -> Any:
+            ORIGIN.set(line)
+            return await undo()
+
+        return run
 
     async def run(self, call: "partial[Any]", function: Callable[..., Any], how: Options) -> Any:
         """Runs a function with its arguments.
@@ -115,17 +132,47 @@ class StepFunctions:
             return await self._recorded(name, call, function, how, must=must)
         if inspect.iscoroutinefunction(function):
             value, slept = await self._awaited(call, how), 0.0
+        elif agents.probe is None:
+            with without_loop():
+                value, slept = call(), 0.0
         else:
+            value, slept = await self._in_thread(call, how)
+        await self._pass(self._stage.takes(None, function), how, slept)
+        return value
+
+    async def _in_thread(self, call: "partial[Any]", how: Options) -> tuple[Any, float]:
+        """Returns a plain function's value, and for how long it has slept."""
+
+        def run() -> Any:
             try:
-                with without_loop():
-                    value = call()
+                return call()
             except Exception as error:
                 self._agents.raised(self._skill, error)  # A timeout must not hide an assertion.
-                await self._pass(self._stage.take_slept(), how)
                 raise
-            slept = self._stage.take_slept()
-        await self._pass(slept + self._stage.takes(None, function), how)
-        return value
+
+        earlier = self._threads.get(STEP.get())
+        if earlier is not None and not await self._ends_in_time(earlier, how):
+            raise Timeout("its earlier try is still running, so it was not started again")
+        begun = self._agents.clock()
+        thread = StepThread(run, self._stage.after, self._stage.take_slept)
+        thread.take_turn()
+        if not thread.ended.happened:
+            self._threads[STEP.get()] = thread
+            self._agents.closing.callback(thread.close)
+        if not await self._ends_in_time(thread, how):
+            raise _too_late(how)
+        assert thread.outcome is not None, "it has ended"
+        value, error = thread.outcome
+        if error is not None:
+            raise error
+        return value, self._agents.clock() - begun
+
+    async def _ends_in_time(self, thread: StepThread, how: Options) -> bool:
+        if how.timeout and not thread.ended.happened:
+            await self._stage.at_most(thread.ended, how.timeout)
+        else:
+            await thread.ended.wait()
+        return thread.ended.happened
 
     async def _awaited(self, call: "partial[Any]", how: Options) -> Any:
         if not how.timeout:
@@ -140,10 +187,10 @@ class StepFunctions:
             raise branch.error
         return branch.value
 
-    async def _pass(self, seconds: float, how: Options) -> None:
-        """The time of a function goes by."""
-        if how.timeout and seconds > how.timeout:
-            await self._stage.sleep(how.timeout)
+    async def _pass(self, seconds: float, how: Options, slept: float = 0.0) -> None:
+        """The time of a function goes by, after that which it has `slept`."""
+        if how.timeout and seconds and slept + seconds > how.timeout:
+            await self._stage.sleep(max(0.0, how.timeout - slept))
             raise _too_late(how)
         if seconds:
             await self._stage.sleep(seconds)

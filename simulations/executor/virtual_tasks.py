@@ -6,6 +6,7 @@ through it, first in and first out as on a real loop.
 """
 
 import asyncio
+import logging
 import math
 from asyncio import _enter_task, _get_running_loop, _leave_task
 from collections.abc import Callable
@@ -37,14 +38,21 @@ class Callbacks:
         self,
         soon: Callable[[Action], None],
         later: Callable[[float, Action], None],
+        begun: Callable[[Variables], None],
+        raised: Callable[[BaseException], None],
         is_workflow: bool,
     ) -> None:
-        """Takes a function that has an action run as a step of the handler, and a timer."""
+        """Takes a function that has an action run as a step of the handler, and a timer.
+
+        `begun` gets the context variables of each new task, and `raised` each callback's error.
+        """
         self.is_used = self.needs_loop = self.has_own_timer = False
         self.is_workflow = is_workflow
         self.threads: dict[LockstepThread, None] = {}
         self._later = later
         self._soon = soon
+        self._begun = begun
+        self._raised = raised
         self._is_closed = False
         self._ready: list[Action] = []
         self._tasks: dict[asyncio.Task[Any], Variables] = {}
@@ -81,9 +89,11 @@ class Callbacks:
     ) -> Future[None]:
         """As `asyncio.AbstractEventLoop.call_later`, and returns what can cancel the call."""
         # The observer of a framework's context gets a task's step as its first argument.
-        for each in (callback, *args[:1]):
-            if isinstance(task := getattr(each, "__self__", None), asyncio.Task):
-                self._tasks.setdefault(task, variables)
+        owners = [getattr(each, "__self__", None) for each in (callback, *args[:1])]
+        for task in owners:
+            if isinstance(task, asyncio.Task) and task not in self._tasks:
+                self._tasks[task] = variables
+                self._begun(variables)
                 task._log_destroy_pending = False  # type: ignore[attr-defined]  # noqa: SLF001
         handle: Future[None] = Future()
         if 0 < seconds < math.inf:
@@ -92,8 +102,15 @@ class Callbacks:
 
         def call() -> None:
             self._timers.discard(handle)
-            if not handle.cancelled():
+            if handle.cancelled():
+                return
+            try:
                 variables.run(callback, *args)
+            except Exception as error:
+                if any(isinstance(each, DrivenTask) for each in owners):
+                    raise  # It has kept its coroutine's errors, so this one is for the test.
+                self._raised(error)
+                logging.getLogger("asyncio").exception("Exception in callback %r", callback)
 
         self.add_later(seconds, call)
         return handle
@@ -147,16 +164,15 @@ class DrivenTask:
 
     def wait_for(self, future: asyncio.Future[Any], step: Action) -> None:
         """Has the coroutine take its next step when a future that it has yielded is done."""
-
-        def resume(_: object) -> None:
-            self._awaited = None
-            if not future.cancelled():
-                future.exception()  # Otherwise asyncio logs it, if another error is thrown instead.
-            step()
-
         future._asyncio_future_blocking = False  # noqa: SLF001  # As every kind of task must.
-        self._awaited = future
-        future.add_done_callback(resume, context=self._coroutine.variables.copy())
+        self._awaited, self._step = future, step
+        future.add_done_callback(self._resume, context=self._coroutine.variables.copy())
+
+    def _resume(self, future: asyncio.Future[Any]) -> None:
+        self._awaited = None
+        if not future.cancelled():
+            future.exception()  # Otherwise asyncio logs it, if another error is thrown instead.
+        self._step()
 
     def interrupt(self, error: BaseException) -> None:
         """Raises an error in the coroutine, or cancels the future that it waits for."""

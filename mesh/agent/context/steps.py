@@ -289,7 +289,8 @@ class Steps(Shared):
             returned_by(function)
             undo = partial(self._without_label().step, function)
         call = partial(function, *args, **kwargs)
-        self._run.register(partial(undo, *args, **kwargs), call, self._options.undoes)
+        undo = self._registered(partial(undo, *args, **kwargs))
+        self._run.register(undo, call, self._options.undoes)
 
     if TYPE_CHECKING:
 
@@ -956,6 +957,9 @@ class Steps(Shared):
         if not start():
             return NOT_STARTED
         return await _within(seconds, call)
+
+    def _registered(self, undo: Callable[[], Awaitable[Any]]) -> Callable[[], Awaitable[Any]]:
+        return undo
 
     async def _run_all(self, functions: list[Function], stop: "Event | None" = None) -> None:
         await event_loop.run_all(functions, stop)

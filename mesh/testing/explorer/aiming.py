@@ -13,15 +13,16 @@ from mesh.agent.context.steps import step_runner_of
 from mesh.agent.workflow.step_positions import STEP
 from mesh.local.messages import Ask, JobEnd, Submit
 from mesh.testing.explorer.overtaking import Overtaking
-from mesh.testing.explorer.plans import AFTER, DURING, FAULTS, STALLS, Aimed, Plan, Point
+from mesh.testing.explorer.plans import AFTER, DURING, FAULTS, LONG, STALLS, Aimed, Plan, Point
 from mesh.testing.explorer.seeded import VirtualClock
 from mesh.testing.explorer.story import Story, named
+from mesh.testing.explorer.timers import Timers
 from mesh.testing.invariants import CONVERGED_S, has_converged
 from mesh.testing.local_mesh import LocalMesh
 from mesh.testing.scripted_model import MODEL_FAULTS
 from mesh.testing.users_code import calling_line, first_line
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from simulations.executor.probes import BOARD_READS, Attempt, Effect, Phase, effect_of
+from simulations.executor.probes import BOARD_READS, ORIGIN, Attempt, Effect, Phase, effect_of
 from simulations.faults.injector import Injector, note_strike
 from simulations.schedule import Crash, Partition, Pause
 from simulations.world.world import World
@@ -74,6 +75,7 @@ class Aiming:
         self._began: dict[Point, float] = {}
         self._held_asks: list[Callable[[], None]] = []
         self.story = Story(lambda: mesh.now)
+        self.timers = Timers(world, clock.time_ns)
         self.possible: dict[Aimed, str] = {}
         self.overtaking = Overtaking(self.possible, lambda: mesh.now)
         self.struck: list[Aimed] = []
@@ -89,6 +91,8 @@ class Aiming:
         tell = partial(self.story.effect, peer, attempt, effect, line)
         if effect.kind == "record":
             tell()
+        elif effect.kind == "wait":
+            self.timers.set(attempt, effect, line)
         for fault in FAULTS:
             if not self._applies(fault, attempt, effect):
                 continue
@@ -100,6 +104,8 @@ class Aiming:
                 seconds, victim = self._seconds(aimed, attempt), self._victim(aimed, peer)
                 self.struck.append(aimed)
                 self.story.fault(fault, victim, attempt, effect, named(point, line), seconds)
+                if fault in LONG:
+                    self.timers.fault(SPLIT_S if fault == "split" else seconds)
                 if fault == "overtake":
                     self.overtaking.begin(aimed, attempt, seconds)
                 held += self._strike(fault, victim, attempt, seconds)
@@ -113,10 +119,15 @@ class Aiming:
         """As `Probe.take_slept`."""
         return self._clock.take_owed()
 
+    def origin(self) -> str:
+        """As `Probe.origin`."""
+        return calling_line() or ORIGIN.get()
+
     def ended(self, peer: str, attempt: Attempt, end: JobEnd) -> None:
         """As `Probe.ended`."""
         if attempt in self._begun and not self.is_over:
             self.story.ended(peer, attempt, end)
+            self.timers.look_at([attempt.run.task])
 
     def test_asks(self, ask: Ask | Submit, deliver: Callable[[], None]) -> None:
         """Keeps the test from seeing a mesh that has not recovered, or a copy that lags."""
@@ -169,7 +180,7 @@ class Aiming:
             self._tools[attempt].add(effect.name)
         site = (attempt.skill.name, effect.kind, effect.name)
         self._counts[site] += 1
-        line = effect.line or calling_line() or first_line(attempt.skill.function)
+        line = effect.line or self.origin() or first_line(attempt.skill.function)
         found = Point(*site, self._counts[site]), line
         self._began[found[0]] = self._mesh.now
         self.overtaking.reached(found[0], attempt)
@@ -179,6 +190,9 @@ class Aiming:
 
     def _applies(self, fault: str, attempt: Attempt, effect: Effect) -> bool:
         if fault == "replay" and not attempt.skill.is_workflow:
+            return False
+        model = self._mesh.model
+        if fault in MODEL_FAULTS and model is not None and model.is_failing(attempt.run.task):
             return False
         needs_others = fault in ("split", "absence")
         return effect.kind in FAULTS[fault] and (len(self._world.peers) > 1 or not needs_others)
@@ -204,7 +218,7 @@ class Aiming:
             raise ConnectionError("the connection broke before the answer came (an injected fault)")
         if fault in MODEL_FAULTS:
             assert self._mesh.model is not None, "it has been asked"
-            self._mesh.model.fail(fault, seconds, task=attempt.run.task)
+            self._mesh.model.aim(fault, seconds, attempt.run.task)
         elif fault == "replay":
             self._world.after(0, partial(_hand_over, attempt))
         elif fault in DISRUPTIONS:

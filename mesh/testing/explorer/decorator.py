@@ -193,8 +193,9 @@ class _Counted:
 def _about_long_faults(run: Run) -> str:
     names = sorted({each.fault for each in run.struck} & LONG)
     return bool(names) * (
-        "A fault of this length can outlast a timer or a lease, as it can in production. If the "
-        f"outcome is correct for that case, let the test accept it, or pass without={names}."
+        "A fault of this length also happens in production, where it lets a shorter timer win a "
+        "race, and a time limit or a lease run out. If the application did the right thing for "
+        f"that case, let the test accept this outcome too, or pass without={names}."
     )
 
 

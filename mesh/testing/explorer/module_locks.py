@@ -21,6 +21,7 @@ from mesh.testing.users_code import is_users_frame
 from simulations.executor.context import POLL_S, VirtualContext, block_thread
 from simulations.executor.errors import ForeignAwait
 from simulations.executor.hosted_agents import HostedAgents
+from simulations.executor.step_threads import StepThread
 from simulations.world.observations import JobFinished, PeerStopped
 from simulations.world.peer import SimulatedPeer
 from simulations.world.world import World
@@ -33,6 +34,11 @@ def _handler() -> VirtualContext | None:
     """The running handler, if it is the application's code that has called the caller."""
     context = current_context() if is_users_frame(sys._getframe(2)) else None  # noqa: SLF001
     return context if isinstance(context, VirtualContext) else None
+
+
+def _count_for_step(locks: int) -> None:
+    if isinstance(thread := threading.current_thread(), StepThread):
+        thread.locks += locks
 
 
 class ModuleLocks:
@@ -102,13 +108,16 @@ class ModuleLocks:
                     )
                     raise self._agents.verdict
             self._held.append((lock, handler))
+            _count_for_step(1)
             return True
 
         return enter
 
     def _exit(self, usual: Function) -> Function:
         def exit(lock: Any, *error: Any) -> Any:
-            return usual(lock, *error) if self._is_still_held(lock, _handler()) else None
+            if (handler := _handler()) is not None:
+                _count_for_step(-1)
+            return usual(lock, *error) if self._is_still_held(lock, handler) else None
 
         return exit
 

@@ -2,7 +2,8 @@
 
 import traceback
 from collections.abc import Callable, Collection, Mapping
-from contextlib import suppress
+from contextlib import nullcontext, suppress
+from contextvars import copy_context
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -34,7 +35,7 @@ class Run:
     Attributes:
         possible: The faults that could have struck, each with its line.
         is_void: It failed for a reason that is not the application's.
-        causes: A sentence for each fault that struck.
+        causes: A sentence for each fault that struck, and for each timer that one outlasted.
     """
 
     plan: Plan
@@ -62,7 +63,8 @@ class ExploredMesh(LocalMesh):
         self._waits.may_skip = lambda: not self._aiming.is_disrupted
         self._waits.long_ns = 0
         self._troubles: list[Trouble] = []
-        self._was_hurried = False
+        self._was_hurried = self._has_prolonged = False
+        self._variables = copy_context()
 
     def run(self, seconds: float) -> None:
         """As `LocalMesh.run`."""
@@ -73,11 +75,26 @@ class ExploredMesh(LocalMesh):
     def _advance(
         self, done: Callable[[], object], seconds: float, *, is_patience: bool = False
     ) -> bool:
-        aiming, advance = self._aiming, super()._advance
-        if advance(done, seconds, is_patience=is_patience):
+        aiming = self._aiming
+        for variable, value in copy_context().items():
+            if self._variables.get(variable, self) is not value:
+                aiming.story.hidden(variable.name)
+        if super()._advance(done, seconds, is_patience=is_patience):
             return True
-        if self.overtaking.is_hurried and self.overtaking.is_sleeping:
+        is_owed = aiming.lost_s or aiming.is_disrupted
+        if not is_owed or (self.overtaking.is_hurried and self.overtaking.is_sleeping):
             return False
+        aiming.story.add("test", "waits longer, by the time that faults have cost")
+        with nullcontext(False) if self.model is None else self.model.prolonging() as prolongs:
+            self._has_prolonged |= prolongs
+            return self._give_back(done)
+
+    def _simulate(self, nanoseconds: int) -> None:
+        """Keeps the context variables that the test sets from its handlers, as a socket does."""
+        self._variables.copy().run(super()._simulate, nanoseconds)
+
+    def _give_back(self, done: Callable[[], object]) -> bool:
+        aiming, advance = self._aiming, super()._advance
         while aiming.lost_s or aiming.is_disrupted:
             lost_s, aiming.lost_s, began = aiming.lost_s, 0.0, self.now
             if advance(done, max(lost_s, QUIET_S)) or self._catch_up(done):
@@ -137,6 +154,7 @@ class ExploredMesh(LocalMesh):
         self._was_hurried = is_early and not self._is_finished
         self._is_finished = self._aiming.is_over = True
         open_tasks = self._invariants.open_tasks(self.world)
+        self._aiming.timers.look_at(open_tasks)
         for text in waits(self.world, open_tasks[:WAITS_SHOWN]):
             self._aiming.story.add("", f"at the end, {text}")
         self._report(self._failed_assertions())
@@ -150,6 +168,11 @@ class ExploredMesh(LocalMesh):
         ):
             return False
         return not isinstance(trouble.error, AssertionError) or bool(self._unexpected_dead())
+
+    def _is_outlasted(self, trouble: Trouble) -> bool:
+        """Whether a task has failed after the test's own outage was made longer than it asked."""
+        is_the_meshs = isinstance(trouble.error, Violation)
+        return self._has_prolonged and bool(self._dead_letters.kinds) and not is_the_meshs
 
     def swapped(self) -> Plan | None:
         """Returns the plan in which the runs that were overtaken come wholly later, if any were."""
@@ -168,11 +191,13 @@ class ExploredMesh(LocalMesh):
             (is_cut_off and not self._troubles and self._disruptions() > 0)
             or (self._was_hurried and not self._troubles)
             or self._is_out_of_time(trouble)
+            or self._is_outlasted(trouble)
             or (POISON in self._dead_letters.kinds.values() and self._disruptions() > 0)
         )
         return Run(
             self._plan, aiming.possible, tuple(aiming.struck), None if is_void else trouble,
-            is_void, aiming.story.causes, aiming.story.lines(is_whole=is_whole) if trouble else [],
+            is_void, [*aiming.story.causes, *aiming.timers.told],
+            aiming.story.lines(is_whole=is_whole) if trouble else [],
         )  # fmt: skip
 
 
@@ -213,7 +238,7 @@ class Subject:
     def _error_in(self, mesh: ExploredMesh) -> BaseException | None:
         try:
             with seeded(mesh.seed, mesh.clock), mesh.locks.tracking(), probing_frameworks(), mesh:
-                self.test(mesh)
+                copy_context().run(self.test, mesh)
         except BaseException as error:
             if not _is_failure(error):
                 raise

@@ -68,6 +68,7 @@ class Story:
         self._tasks: dict[str, dict[str, int]] = {}
         self._done: dict[tuple[str, ...], int] = {}
         self._unrecorded: dict[tuple[str, ...], int] = {}
+        self._hidden: set[str] = set()
         self.causes: list[str] = []
         """A sentence for each fault."""
 
@@ -77,6 +78,13 @@ class Story:
         text = text if len(text) <= TEXT_MOST else f"{text[:TEXT_MOST]}…"
         mark = "!" if matters else " "
         self._lines.append(_Line(f"{mark} {self._clock():8.3f} s  {who:7} {text}", matters))
+
+    def hidden(self, variable: str) -> None:
+        """Tells, once, of a context variable that the test has set."""
+        if variable not in self._hidden:
+            self._hidden.add(variable)
+            text = f"has set the context variable `{variable}`, which handlers do not see"
+            self.add("test", text, matters=True)
 
     def effect(self, peer: str, attempt: Attempt, effect: Effect, line: str) -> None:
         """Tells of an effect, and whether an earlier attempt has had it too."""
@@ -110,6 +118,7 @@ class Story:
     def ended(self, peer: str, attempt: Attempt, end: JobEnd) -> None:
         """Tells how an attempt has ended."""
         message = end.error_message.partition("Traceback (most recent call last)")[0]
+        message = message.removeprefix(f"{end.error_kind}: ")
         how = f"raises {end.error_kind}: {message}" if end.error_kind else "ends"
         self.add(peer, f"{self._task(attempt)} {_ENDS.get(end.status, how)}")
         for warning in end.workflow.warnings if end.workflow else ():

@@ -3,6 +3,8 @@
 import asyncio
 import threading
 import time
+from contextlib import nullcontext
+from contextvars import ContextVar
 from pathlib import Path
 
 import pytest
@@ -144,3 +146,77 @@ def test_a_cancel_that_a_split_refuses_is_no_failure(monkeypatch: pytest.MonkeyP
 
     monkeypatch.setenv("MESH_REPLAY", "check:2156553232,split/slow/handler//1")
     check()
+
+
+@pytest.mark.parametrize("is_locked", [False, True])
+def test_plain_steps_overlap_while_they_sleep_unless_they_hold_a_lock(is_locked: bool) -> None:
+    agent, lock = Agent("counter"), threading.Lock()
+    seen = []
+
+    def add() -> None:
+        with lock if is_locked else nullcontext():
+            seen.append("read")
+            time.sleep(1)
+            seen.append("write")
+
+    @agent.workflow
+    async def count(ctx: Context) -> None:
+        await ctx.step(add)
+
+    @explore(agents=agent, runs=1, seed=1)
+    def check(mesh: LocalMesh) -> None:
+        handles = [mesh.client.submit("count") for _ in range(2)]
+        mesh.run(0.5)
+        assert not lock.locked()
+        assert [each.state for each in handles] == ["accepted"] * 2
+        for handle in handles:
+            handle.result()
+        assert seen == (["read", "write"] * 2 if is_locked else ["read", "read", "write", "write"])
+
+    check()
+
+
+def test_a_plain_step_outlives_its_timeout_but_not_its_peer() -> None:
+    agent = Agent("slow")
+    seen = []
+
+    def pay() -> None:
+        seen.append("begun")
+        time.sleep(10)
+        seen.append("paid")
+
+    @agent.workflow
+    async def order(ctx: Context) -> str:
+        with pytest.raises(StepFailed, match="earlier try is still running"):
+            await ctx.options(timeout=1, retries=1).step(pay)
+        return ctx.peer
+
+    @explore(agents=agent, runs=1, seed=1)
+    def check(mesh: LocalMesh) -> None:
+        mesh.client.call("order")
+        assert seen == ["begun"]
+        mesh.run(10)
+        mesh.kill(mesh.client.call("order"))
+        mesh.run(10)
+
+    check()
+    assert seen == ["begun", "paid", "begun"]
+    assert not [each for each in threading.enumerate() if each.name == "step"]
+
+
+def test_handlers_see_the_context_variables_from_before_the_test_only() -> None:
+    agent, tenant = Agent("reader"), ContextVar("tenant")
+
+    @agent.skill
+    async def read() -> str:
+        return tenant.get()
+
+    @explore(agents=agent, runs=1, seed=1, peers=1)
+    def check(mesh: LocalMesh) -> None:
+        tenant.set("the test's")
+        assert mesh.client.call("read") == "the test's"
+
+    tenant.set("a fixture's")
+    with pytest.raises(AssertionError, match=r"(?s)a fixture's.*`tenant`, which handlers do not"):
+        check()
+    assert tenant.get() == "a fixture's"

@@ -1,5 +1,6 @@
 """`explore` finds planted bugs, tells their story, and accuses no corrected twin."""
 
+import asyncio
 import random
 import re
 import time
@@ -9,7 +10,7 @@ from uuid import uuid4
 
 import pytest
 
-from mesh import Agent, Context
+from mesh import Agent, Context, NoRetry
 from mesh.testing import LocalMesh, explore
 from mesh.testing.explorer.plans import Aimed, Plan, Point, read_plan
 from mesh.testing.explorer.search import Search
@@ -243,3 +244,30 @@ def test_the_pause_before_a_retry_is_not_told_as_a_sleep_of_the_handler():
     with pytest.raises(AssertionError, match="`insist` #1 pauses") as failure:
         test()
     assert "ctx.sleep" not in str(failure.value)
+
+
+def test_gathered_effects_and_undo_steps_have_the_lines_that_name_them():
+    agent = Agent("trips")
+
+    @agent.skill
+    async def hotel() -> None: ...
+
+    @agent.skill
+    async def unbook() -> None: ...
+
+    @agent.workflow(strict=True)
+    async def trip(ctx: Context) -> None:
+        ctx.compensate(charges.remove, "a")
+        ctx.compensate(ctx.call, unbook)
+        await asyncio.gather(ctx.step(charge, "a"), ctx.board.put("a", 1))
+        await ctx.gather(ctx.step(charge, "b"), ctx.call(hotel))
+        raise NoRetry("full")
+
+    subject = explored(lambda mesh: mesh.client.submit(trip).outcome(), agents=agent, peers=1)
+    lines = {
+        (each.point.name, int(line.rpartition(":")[2]) - trip.__code__.co_firstlineno)
+        for each, line in subject.explored.subject.run(Plan(1)).possible.items()
+        if each.point.skill == "trip" and each.point.name
+    }
+    gathered = {("charge", 4), ("board.put", 4), ("charge", 5), ("hotel", 5)}
+    assert lines == {("remove", 2), ("unbook", 3), *gathered}

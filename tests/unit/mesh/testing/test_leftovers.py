@@ -77,3 +77,32 @@ def test_an_assertion_after_the_handler_has_ended_fails_the_run() -> None:
 
     with pytest.raises(AssertionError, match=r"an assertion failed in `notify`.*nothing to send"):
         check()
+
+
+@agent.skill
+async def call_back(asserts: bool) -> str:
+    def fail(*_: object) -> None:
+        raise (AssertionError if asserts else KeyError)("in a callback")
+
+    asyncio.get_running_loop().call_later(0.1, fail)
+    task = asyncio.create_task(asyncio.sleep(1))
+    task.add_done_callback(fail)
+    await task
+    return "went on"
+
+
+def test_an_error_in_a_callback_is_logged_and_the_handler_goes_on(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    with LocalMesh(peers=1, agents=agent, seed=1) as mesh:
+        assert mesh.client.call("call_back", asserts=False) == "went on"
+    assert caplog.text.count("KeyError: 'in a callback'") == 2
+
+
+def test_an_assertion_in_a_callback_fails_the_run() -> None:
+    @explore(agents=agent, runs=1, seed=1, peers=1)
+    def check(mesh: LocalMesh) -> None:
+        mesh.client.call("call_back", asserts=True)
+
+    with pytest.raises(AssertionError, match=r"an assertion failed in `call_back`.*in a callback"):
+        check()

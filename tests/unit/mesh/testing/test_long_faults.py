@@ -1,10 +1,11 @@
 """Long faults outlast an application's limits, and do not blame it for what the test assumes."""
 
 import asyncio
+import contextlib
 
 import pytest
 
-from mesh import Agent, Context
+from mesh import Agent, Context, Unanswered
 from mesh.testing import explore
 from mesh.testing.explorer.plans import LONG, Aimed, Plan, Point, packed
 
@@ -90,3 +91,50 @@ def test_faults_share_runs_only_if_there_are_too_many():
     assert len(shared) <= 30
     assert sorted(each for plan in shared for each in plan.faults) == sorted(faults)
     assert all(sum(each.fault in LONG for each in plan.faults) <= 1 for plan in shared)
+
+
+@desk.workflow
+async def limited(ctx: Context) -> bool:
+    try:
+        await asyncio.wait_for(ctx.call(pay), 10)
+    except TimeoutError:
+        return False
+    return True
+
+
+@desk.workflow(strict=True)
+async def confirmed(ctx: Context) -> bool:
+    with contextlib.suppress(Unanswered):
+        await ctx.gather(ctx.call(confirm, task=ctx.task), ctx.receive("paid", timeout=10))
+        return True
+    return False
+
+
+@desk.skill
+async def confirm(ctx: Context, task: str) -> None:
+    await ctx.call(pay)
+    await ctx.send(task, "paid")
+
+
+@desk.workflow(strict=True)
+async def paid_and_told(ctx: Context) -> bool:
+    await ctx.first(ctx.sleep(0.1), ctx.sleep(5))
+    return await ctx.call(race)
+
+
+@pytest.mark.parametrize(("skill", "line"), [(race, 2), (limited, 0), (confirmed, 3)])
+def test_the_story_names_the_timer_that_a_stall_has_let_win(skill, line):
+    def test(mesh):
+        assert mesh.client.call(skill)
+
+    run = struck(test, "stall-before", "pay", "handler", "", 1)
+    where = f"`{skill.__name__}` (test_long_faults.py:{skill.__code__.co_firstlineno + line})"
+    assert run.causes[1:] == [f"A timer of 10 s in {where} ran out"]
+
+
+def test_it_names_no_timer_that_has_lost_or_ended_before():
+    def test(mesh):
+        assert mesh.client.call(paid_and_told)
+
+    [_, timer] = struck(test, "stall-before", "pay", "handler", "", 1).causes
+    assert "`race`" in timer

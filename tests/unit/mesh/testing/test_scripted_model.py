@@ -7,6 +7,7 @@ from importlib import import_module
 from importlib.util import find_spec
 
 import agents
+import anthropic
 import openai
 import pydantic_ai
 import pytest
@@ -28,6 +29,7 @@ from mesh.integrations.pydantic_ai import MeshDurability
 from mesh.models import Model
 from mesh.testing import LocalMesh, NotRecorded, ScriptedModel, ToolCall, explore
 from mesh.testing.explorer.plans import Aimed, Plan, Point
+from mesh.testing.scripted_model import MODEL_FAULTS
 
 CLIENT = {"base_url": "http://127.0.0.1:0/v1", "api_key": "none"}
 own = Model("m", url=CLIENT["base_url"])
@@ -262,3 +264,58 @@ def test_a_gap_in_the_script_fails_the_test_instead_of_being_retried():
         LocalMesh(peers=1, agents=desk, model=ScriptedModel({"Bye": "Bye"})) as mesh,
     ):
         mesh.client.call(echo, prompt="Hi")
+
+
+def test_the_tests_own_outage_lasts_for_as_long_as_the_test_counts():
+    @explore(agents=desk, model=ScriptedModel({"": Verdict(True)}), peers=1)
+    def test(mesh):
+        mesh.model.fail("outage", 10)
+        handle = mesh.client.submit(judge)
+        for _ in range(2):
+            mesh.run(4)
+            assert not mesh.model.requests
+        assert handle.result()
+
+    subject = test.explored.subject
+    aimed = [each for each in subject.run(Plan(1)).possible if each.point.nth == 1]
+    assert not {each.fault for each in aimed} & set(MODEL_FAULTS)
+    for fault in ("stall-before", "restart"):
+        run = subject.run(Plan(1, (next(each for each in aimed if each.fault == fault),)))
+        assert (len(run.struck), run.trouble, run.is_void) == (1, None, False)
+
+
+def test_a_task_that_fails_in_a_prolonged_outage_is_not_accused():
+    @explore(agents=desk, model=ScriptedModel("Hello"), peers=1)
+    def test(mesh):
+        mesh.model.fail("outage", 0.3)
+        handle = mesh.client.submit(echo, prompt="Hi")
+        mesh.run(0.1)
+        assert handle.result() == ["Hello"]
+
+    assert not test.explored.subject.run(Plan(1)).trouble
+    stall = Aimed("stall-before", Point("echo", "handler", "", 1))
+    assert test.explored.subject.run(Plan(1, (stall,))).is_void
+
+
+def test_an_answer_ends_at_the_requests_limit_of_tokens():
+    model = ScriptedModel({"tool": ToolCall("refund", {"cents": 5}), "": "abcd" * 3})
+    with (
+        LocalMesh(peers=1, agents=desk, model=model),
+        openai.OpenAI(**CLIENT) as client,
+        anthropic.Anthropic(**CLIENT) as claude,
+    ):
+
+        def chat(prompt, **limit):
+            messages = [{"role": "user", "content": prompt}]
+            [choice] = client.chat.completions.create(model="m", messages=messages, **limit).choices
+            return choice.message.content, choice.finish_reason
+
+        assert chat("go", max_tokens=3) == ("abcd" * 3, "stop")
+        assert chat("go", max_completion_tokens=2) == ("abcd" * 2, "length")
+        assert chat("tool", max_tokens=2) == ("", "length")
+        *_, last = client.responses.create(model="m", input="go", max_output_tokens=1, stream=True)
+        assert (last.type, last.response.output_text) == ("response.incomplete", "abcd")
+        with claude.messages.stream(model="m", messages=[], max_tokens=1) as stream:
+            said = stream.get_final_message()
+        assert (said.content[0].text, said.stop_reason) == ("abcd", "max_tokens")
+        assert said.usage.output_tokens == 1
