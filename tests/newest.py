@@ -27,6 +27,7 @@ TESTS = (
     "tests/unit/mesh/integrations/frameworks",
     "tests/unit/mesh/models/test_model.py",
     "tests/unit/mesh/models/test_in_handlers.py",
+    "tests/verification/applications/manual/test_gemini_page.py",
 )
 
 

@@ -1043,10 +1043,7 @@ class StepRunner:
             self.stop(
                 Refused("LoopTimeout", f"{said}, which a strict workflow must not do: {INSTEAD}")
             )
-        self.history.warn(
-            f"{said}, which cannot be tested in a LocalMesh and cannot limit a single try: "
-            f"{INSTEAD}"
-        )
+        self.history.warn(f"{said}, which cannot limit a single try: {INSTEAD}")
         timers, self._timeouts.running = self._timeouts.running, {}
         for timer in timers if self.job.workflow is not None else ():
             owner = timer.variables.get(BRANCH) or self.scheduler.root

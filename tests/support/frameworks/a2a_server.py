@@ -44,7 +44,14 @@ class Server(AgentExecutor):
             capabilities={"streaming": True},
             skills=[{"id": id} for id in ("echo", "reply", "slow", "ask", "fail", "login", "edit")],
         )
+        self.handlers = []
+        self.forget()
+
+    def forget(self):
+        """Begin again without messages and tasks."""
+        self.messages.clear()
         self.handler = DefaultRequestHandler(self, InMemoryTaskStore(), self.card)
+        self.handlers.append(self.handler)
         routes = create_agent_card_routes(self.card) + create_jsonrpc_routes(self.handler, "/rpc")
         self.app = Starlette(routes=routes + create_rest_routes(self.handler))
 
@@ -120,7 +127,8 @@ def serving():
 
         async def serve():
             await http.serve([listener])
-            await server.handler.aclose()
+            for handler in server.handlers:
+                await handler.aclose()
 
         thread = threading.Thread(target=asyncio.run, args=(serve(),), daemon=True)
         thread.start()

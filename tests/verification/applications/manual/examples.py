@@ -42,10 +42,11 @@ def places_of_agents():
     }
 
 
-def load(page, markers, monkeypatch, assumed=dict):
+def load(page, markers, monkeypatch, assumed=dict, url=NOWHERE):
     """Run blocks as modules, and return the last.
 
     A block with no file continues the one before. `assumed` returns the names that it lacks.
+    `url` takes the place of every address.
     """
     module = None
     for block in (block_of(page, marker) for marker in markers):
@@ -55,7 +56,7 @@ def load(page, markers, monkeypatch, assumed=dict):
             monkeypatch.setitem(sys.modules, module.__name__, module)
         if not block.file:
             vars(module).update(assumed(), Agent=Agent, Bid=Bid, Context=Context)
-        text = "\n" * block.line + re.sub(r'https://[^"]+', NOWHERE, block.text)
+        text = "\n" * block.line + re.sub(r'https://[^"]+', url, block.text)
         exec(compile(text, str(DOCS / page), "exec"), vars(module))
     return module
 

@@ -1,13 +1,16 @@
 """Every agent in the README and the manual gives what its page promises, under faults."""
 
+from importlib import import_module
 from pathlib import Path
 
+import psutil
 import pytest
 
 from mesh import Agent, TaskFailed
 from mesh.testing import FalseVoter, ScriptedModel, ToolCall
 from tests.verification.applications.manual.examples import (
     answer,
+    block_of,
     entries,
     explored,
     load,
@@ -16,16 +19,11 @@ from tests.verification.applications.manual.examples import (
 )
 
 EXPLORED = []
-EXCUSED = {
-    ("build/anthropic-and-gemini.md", "# gemini_agent.py"): "the lock lacks Gemini's client",
-    ("build/anthropic-and-gemini.md", "# gemini_graph.py"): "the lock lacks Gemini's client",
-    (
-        "build/call-a2a.md",
-        'Agent("carrier")',
-    ): "its skills are those of a server, which takes real I/O",
-    ("build/mcp.md", "# harbour.py"): "its tools are those of a process, which takes real I/O",
-    ("build/pydantic-ai.md", "# test_clerk.py"): "it is a test, with the agent of refunds.py",
-}
+ELSEWHERE = [
+    ("build/anthropic-and-gemini.md", "# gemini_agent.py"),
+    ("build/anthropic-and-gemini.md", "# gemini_graph.py"),
+]
+"""test_gemini_page.py explores these."""
 
 
 def example(page, *markers, assumed=dict, **options):
@@ -42,10 +40,10 @@ def example(page, *markers, assumed=dict, **options):
     return decorate
 
 
-def test_every_agent_of_a_page_is_explored_or_excused():
-    known = {place_of(*each) for each in (*EXPLORED, *EXCUSED)}
+def test_every_agent_of_a_page_is_explored():
+    known = {place_of(*each) for each in (*EXPLORED, *ELSEWHERE)}
     missing = [f"{page}:{line}" for page, line in sorted(places_of_agents() - known)]
-    assert not missing, "add an @example for each, or the reason why none can run to EXCUSED"
+    assert not missing, "add an @example for each"
 
 
 def logged(mesh):
@@ -514,6 +512,28 @@ def test_an_approval_of_pydantic_ai(mesh, app):
     assert "order 0 is refunded" in handle.result()
 
 
+EXPLORED.append(CLERK := ("build/pydantic-ai.md", "# test_clerk.py"))
+
+
+def test_the_agent_in_the_test_of_pydantic_ai(monkeypatch, run_seed):
+    app = load(CLERK[0], CLERK[1:], monkeypatch)
+
+    def take_agent(peers, agents):
+        app.agent = agents
+        raise InterruptedError
+
+    app.LocalMesh = take_agent
+    with pytest.raises(InterruptedError):
+        app.test_a_refund_waits_for_approval_and_survives_a_crash()
+
+    def test_a_refund(mesh, app):
+        handle = mesh.client.submit("clerk", prompt="My kettle leaks.")
+        answer(mesh, "yes")
+        assert handle.result() == "Refunded."
+
+    explored(test_a_refund, app, run_seed)
+
+
 def count_messages(request):
     return f"I have read {len(request.body['input'])} messages."
 
@@ -534,3 +554,45 @@ def test_an_approval_of_the_agents_sdk(mesh, app):
     handle = mesh.client.submit("desk", prompt="Rebook me.")
     answer(mesh, "yes")
     assert handle.result() == "T-7 is rebooked"
+
+
+# Real servers. Their clients block in plain handlers and steps, so the simulation waits for them.
+
+EXPLORED += [
+    HARBOUR := ("build/mcp.md", "# harbour.py"),
+    CARRIER := ("build/call-a2a.md", "Agent("),
+]
+
+
+@pytest.fixture
+def _without_leftover_processes():
+    before = psutil.Process().children()
+    yield
+    for each in psutil.Process().children():
+        if each not in before and "gauges.py" in each.cmdline():
+            each.kill()
+
+
+@pytest.mark.usefixtures("_without_leftover_processes")
+def test_the_tool_of_an_mcp_server(monkeypatch, run_seed):
+    Path("gauges.py").write_text(block_of(HARBOUR[0], "# gauges.py").text)
+
+    def test_a_tide(mesh, app):
+        handle = mesh.client.submit("sail", place="Brest")
+        assert answer(mesh, "yes")["question"] == "4.5 m at Brest. Sail?"
+        assert handle.result() == "yes"
+
+    explored(test_a_tide, load(HARBOUR[0], HARBOUR[1:], monkeypatch), run_seed)
+
+
+def test_the_skill_of_an_a2a_agent(monkeypatch, run_seed):
+    monkeypatch.setenv("MESH_SECRET_CARRIER", "a-key-for-tests")
+    with import_module("tests.support.frameworks.a2a_server").serving() as server:
+
+        def test_one_message(mesh, app):
+            server.forget()
+            assert mesh.client.call("carrier_echo", text="Two pallets") == ["Two pallets"]
+            assert len(server.messages) == 1
+
+        app = load(CARRIER[0], CARRIER[1:], monkeypatch, url=server.url)
+        explored(test_one_message, app, run_seed)
