@@ -6,6 +6,7 @@ client, URL and model, and that client's parsing, errors and retries are tested 
 
 import asyncio
 import json
+import sys
 from collections.abc import AsyncIterator, Callable, Generator, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, nullcontext
 from functools import partial
@@ -125,6 +126,10 @@ class ScriptedModel:
             undo.callback(setattr, self, "_agents", None)
             for name in filter(find_spec, ("httpx", "httpx2")):
                 self._divert(import_module(name), agents, undo)
+            gemini = sys.modules.get("google.genai._api_client")
+            if getattr(gemini, "has_aiohttp", False):  # It would prefer that, and pass us by.
+                undo.callback(setattr, gemini, "has_aiohttp", True)
+                vars(gemini)["has_aiohttp"] = False
             for name, stand_in in _LOCAL_SERVER.items():
                 undo.callback(setattr, LocalServer, name, getattr(LocalServer, name))
                 setattr(LocalServer, name, stand_in)

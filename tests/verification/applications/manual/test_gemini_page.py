@@ -15,4 +15,4 @@ def test_gemini_answers(file, monkeypatch, run_seed):
         assert mesh.client.call("ask", prompt="May I return a kettle?") == "You may not."
 
     app = load("build/anthropic-and-gemini.md", [f"# {file}"], monkeypatch)
-    explored(test_an_answer, app, run_seed, model=ScriptedModel("You may not."), runs=10)
+    explored(test_an_answer, app, run_seed, model=ScriptedModel("You may not."))
