@@ -117,8 +117,9 @@ def report_of(test: ExploredTest, plan: Plan, replay: str) -> str:
     run = test.subject.run(plan, is_whole=True, watch=watch)
     [(world, story)] = traced
     story.close()
+    told = "\n".join([*(f"{each}." for each in run.causes), "", *run.story]).lstrip("\n")
     facts = Facts(
         test.name, plan.seed, world.digest, world.now / SECOND_NS, world.events,
-        run.trouble.text if run.trouble else "", replay, "\n".join(run.story),
+        run.trouble.text if run.trouble else "", replay, told,
     )  # fmt: skip
     return page(facts, story)

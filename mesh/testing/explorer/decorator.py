@@ -195,7 +195,8 @@ def _about_long_faults(run: Run) -> str:
     return bool(names) * (
         "A fault of this length also happens in production, where it lets a shorter timer win a "
         "race, and a time limit or a lease run out. If the application did the right thing for "
-        f"that case, let the test accept this outcome too, or pass without={names}."
+        f"that case, let the test accept this outcome too, or pass without={names}. The long "
+        f"faults are {', '.join(sorted(LONG))}."
     )
 
 

@@ -62,7 +62,9 @@ def test_a_failure_is_found_reported_and_replayed(sim, tmp_path):
     assert "tmp_path" in with_fixture["left_out"]
     assert (in_class["test"], in_class["runs"]) == ("TestShop::test_in_a_class", 3)
     assert "setup_method" in prepared["left_out"]
-    assert "&lt;b&gt;&#x27;)` again" in (tmp_path / once["failure"]["report"]).read_text()
+    report = (tmp_path / once["failure"]["report"]).read_text()
+    assert "&lt;b&gt;&#x27;)` again" in report
+    assert f"{once['failure']['causes'][0]}." in report
     variable, *_, target = shlex.split(once["failure"]["replay"])
     again = sim(target, MESH_REPLAY=variable.partition("=")[2])
     assert "\n".join(once["failure"]["story"]) in again.stdout
