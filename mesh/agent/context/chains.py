@@ -98,7 +98,10 @@ class Chains(Publishing):
         """Make a repeatable request until it is answered. In a workflow, that is a step."""
         if self._records_steps:
             retry = Retry(PASSING)
-            return dict(await self._recorded(asked.verb, asked.arguments, send, retry, about))
+            told = await self._recorded(
+                asked.verb, asked.arguments, send, retry, about, is_inconclusive=_is_unfinished
+            )
+            return dict(told)
         while True:
             try:
                 return dict(await send())
@@ -106,3 +109,8 @@ class Chains(Publishing):
                 if refused.kind not in PASSING:
                     raise
             await self._pause(PAUSES.first)
+
+
+def _is_unfinished(answer: dict[str, Any]) -> bool:
+    """Return whether a handler that fails after this report gets a new one in its next attempt."""
+    return answer.get("state") in ("running", "failed")

@@ -1713,10 +1713,9 @@ class Calls(TopicCalls, QueueCalls):
         if asked.verb not in ("board.write", "chain.post"):
             return asked.read(self._send_asked(asked))
         is_post = asked.verb == "chain.post"
+        send = self._send_post if is_post else self._send_asked
         for _ in range(2 if asked.is_repeatable and not is_post else 1):
-            turn = self._core.next_turn()
-            named = {"nonce": f"{self._core.run}/{turn[1]}"} if is_post else {}
-            answer = self._send_asked(asked, turn=turn, **named)
+            answer = send(asked, turn=self._core.next_turn())
             if not self._core.disowns_turn(answer.pop("overtaken_by", 0)):
                 return asked.read(answer)
         raise Refused(
@@ -1724,6 +1723,14 @@ class Calls(TopicCalls, QueueCalls):
             "a part of this write was skipped, because somebody else has written under this "
             "client's name: read the values before you repeat it",
         )
+
+    def _send_post(self, asked: "BoardAsked", turn: tuple[bytes, int, bool]) -> Any:
+        try:
+            return self._send_asked(asked, turn=turn, nonce=f"{self._core.run}/{turn[1]}")
+        except Refused as refused:
+            if refused.retry_after is None:
+                raise
+            raise with_unknown_outcome(refused) from None  # An earlier try may have written.
 
     def _await_chain(self, asked: "BoardAsked") -> Any:
         """Waits in short requests, because one that is resent after a failover begins afresh."""

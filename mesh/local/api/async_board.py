@@ -344,7 +344,8 @@ class AsyncBoard:
             max_tasks: The number of tasks after which the chain stops and asks a person.
 
         Raises:
-            Refused: As for `put`, or ``KeyConflict`` if `key` was used for another post.
+            Refused: As for `put`, or ``KeyConflict`` if `key` was used for another post. If
+                `outcome_unknown` is set, only a `key` makes it safe to post again.
         """
         return self.chain(await self._ask(post_asked(entries, budget, priority, key, max_tasks)))
 

@@ -60,6 +60,14 @@ async def give_up(ctx: Context) -> str:
     return (await chain.cancel()).state
 
 
+@agent.workflow(strict=True, retries=0)
+async def insist(ctx: Context) -> str:
+    chain = await ctx.board.post({"parts/0": 1})
+    if not (await chain.wait(timeout=5)).is_at_rest:
+        raise NoRetry("it is late")
+    return chain.id
+
+
 @pytest.fixture
 def mesh():
     began.clear()
@@ -164,6 +172,16 @@ def test_a_post_and_its_wait_survive_the_death_of_the_clients_peer(mesh):
     assert (report.state, report.tasks, mesh.client.board.get("notes/0")) == ("done", 2, 1)
 
 
+@pytest.mark.sweep(2)
+@pytest.mark.parametrize("victim", ["peer-1", "peer-2", "peer-3"])
+@pytest.mark.parametrize("after_ms", [0.5, 2, 4, 6, 8, 11])
+def test_a_post_survives_a_death_at_any_moment(mesh, victim, after_ms):
+    board = mesh.client.board
+    mesh._world.after(int(after_ms * 1e6), lambda: mesh.kill(victim))  # noqa: SLF001
+    report = board.post({"docs/1": 1}).wait()
+    assert (report.state, board.get("notes/0"), report.superseded) == ("done", 1, [])
+
+
 @pytest.mark.parametrize("skill", ["join", "plain_join"])
 def test_a_handler_joins_one_chain_in_all_its_attempts(mesh, skill):
     assert mesh.client.call(skill) == ["done", [2, 3]]
@@ -181,6 +199,14 @@ def test_a_workflow_is_suspended_while_it_waits(mesh):
     run = mesh.client.submit("join")
     mesh.run(15)
     assert (mesh.running(run), mesh.client.task(run.id)["state"]) == ([], "waiting")
+
+
+def test_a_redrive_gets_a_new_report_of_the_same_chain(mesh):
+    run = mesh.client.submit("insist")
+    assert run.outcome().error.kind == "NoRetry"
+    mesh.run(30)
+    mesh.client.redrive(run.id)
+    assert mesh.client.chain(mesh.client.handle(run.id).result()).status().tasks == 1
 
 
 def test_a_blocking_handler_waits(mesh):

@@ -25,6 +25,7 @@ from mesh.runtime.local_server.data.board import BoardService
 from mesh.runtime.local_server.data.board_gate import BoardGate
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.pending import PendingRequests
+from mesh.runtime.local_server.refusals import RETRY_NS
 from mesh.runtime.local_server.waits import Happening, Waits
 from protocols.blackboard.log.ops import Turn
 from protocols.blackboard.writes.local_writes import EDITS_LIMIT
@@ -158,20 +159,30 @@ class ChainService:
 
         # A post that is refused must not use up its key.
         keys = self._board.check(write_of(claim.chain)) if edits else ()
-        posted = await self._store(claim if edits else replace(claim, vector=b""))
+        posted = await self._store(claim)
         answer: dict[str, Any] = {"chain": posted.chain.hex()}
-        if posted.is_written or not edits:
+        if posted.is_written:
+            return answer
+        claim = replace(claim, chain=posted.chain, vector=b"", keys=keys)
+        if not edits:
+            await self._store(claim)
             return answer
         written = await self._board.post(write_of(posted.chain))
         # The ops may be those of an earlier try at another peer.
         ops = encode([(written.writer, written.generation, written.first + written.count - 1)])
         vector = joined(self._core.board.key_versions.own_writes(), ops)
-        await self._store(replace(claim, chain=posted.chain, vector=vector, keys=keys))
+        await self._store(replace(claim, vector=vector))
         return answer | ({"overtaken_by": written.overtaken_by} if written.overtaken_by else {})
 
     async def _store(self, request: PostChain) -> Posted:
         home = home_of(request.chain, await self._leaders.count())
-        return await self._leaders.ask(home, request, Posted, is_write=True)
+        try:
+            return await self._leaders.ask(home, request, Posted, is_write=True)
+        except Refused as refused:
+            if refused.kind != "OutcomeUnknown" and request.vector is None:
+                raise
+            text = f"the post is not confirmed: {refused.message}; repeat it with the same key"
+            raise Refused("OutcomeUnknown", text, RETRY_NS) from None
 
     async def cancel(self, arguments: Any) -> dict[str, Any]:
         """Answer ``chain.cancel``, once the cancellation is complete or the time is up."""

@@ -11,19 +11,23 @@ from dataclasses import dataclass
 from mesh import ChainReport
 
 NOTES_PER_PART = 2
-RESERVED = 1000
+RESERVED = 600
 """More tokens than any request reserves, which is what an interrupted one is charged."""
 
 
 @dataclass
 class Posting:
-    """One version of a document, with the final report and the summary that was read after it."""
+    """One version of a document, with the final report and the summary that was read after it.
+
+    `cut_short` is how many of its requests may have been under way when it was cancelled.
+    """
 
     tenant: str
     document: str
     number: int
     size: int
     was_cancelled: bool = False
+    cut_short: int = 0
     was_edited: bool = False
     report: ChainReport | None = None
     ended: float = 0.0
@@ -74,7 +78,10 @@ def judge(postings, requests, bills, interruptions=0):
             verdict[fault].append(posting)
     for tenant, bill in bills.items():
         own = [each for each in requests if f" {tenant}/" in each.prompt]
-        if not _is_fair(bill, own, interruptions):
+        theirs = [each for each in postings if each.tenant == tenant]
+        is_itemised = interruptions or bill == sum(it.report.spent["tokens"] for it in theirs)
+        cut_short = sum(each.cut_short for each in theirs)
+        if not (is_itemised and _is_fair(bill, own, interruptions, cut_short)):
             verdict["a tenant's bill is wrong"].append((tenant, bill, _tokens(own)))
     return dict(verdict)
 
@@ -85,7 +92,7 @@ def _faults(posting, requests, interruptions):
         yield f"it ended as {report.state}"
     if any(each.began > posting.ended for each in requests):
         yield "work began after the end"
-    if not _is_fair(report.spent["tokens"], requests, interruptions):
+    if not _is_fair(report.spent["tokens"], requests, interruptions, posting.cut_short):
         yield "a chain's cost is wrong"
     if not interruptions and len({each.prompt for each in requests}) < len(requests):
         yield "work was done twice"
@@ -104,5 +111,7 @@ def _tokens(requests):
     return sum(each.tokens for each in requests)
 
 
-def _is_fair(bill, requests, interruptions):
-    return abs(bill - _tokens(requests)) <= interruptions * RESERVED
+def _is_fair(bill, requests, interruptions, cut_short):
+    """A kill may lose a charge. Both a kill and a cancel may turn one into its reservation."""
+    excess = bill - _tokens(requests)
+    return -interruptions * RESERVED <= excess <= (interruptions + cut_short) * RESERVED

@@ -20,8 +20,10 @@ AT_ONCE = 8
 """The most requests that one tenant has under way."""
 
 
-@pytest.mark.parametrize("has_kills", [False, True], ids=["without kills", "with kills"])
-@pytest.mark.parametrize("change", ["edit", "cancel"])
+@pytest.mark.parametrize(
+    ("change", "has_kills"),
+    [("edit", False), ("cancel when idle", False), ("edit", True), ("cancel", True)],
+)
 def test_two_tenants(change, has_kills, tmp_path, monkeypatch, run_seed):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("SWARM_MODEL_URL", "http://127.0.0.1:0/v1")
@@ -45,10 +47,17 @@ def test_two_tenants(change, has_kills, tmp_path, monkeypatch, run_seed):
             Tenant(name, mesh.connect(home, token=token_for(mesh.client, name)))
             for name, home in (("ada", "peer-2"), ("bob", "peer-3"))
         )
+        if change == "cancel when idle":
+            mesh.client.pause(reaction="check_claims")
         first, other = ada.post("0", 2), bob.post("0", 1)
         mesh.run_until(lambda: any(" ada/" in each.prompt for each in requests))
         if change == "cancel":
             ada.cancel(first)
+        elif change == "cancel when idle":
+            keys = [key for n in "01" for key in (f"claims/ada/0/{n}", f"notes/ada/0/{n}/style")]
+            mesh.run_until(lambda: all(map(mesh.client.board.get, keys)))
+            ada.cancel(first, is_idle=True)
+            mesh.client.resume(reaction="check_claims")
         second = ada.post("0", 1)
         if change == "edit":
             ada.wait(first)

@@ -24,6 +24,7 @@ def test_right_days_have_no_faults():
     assert not faults()
     assert not faults(report=report("cancelled"), was_cancelled=True, summary=None)
     assert not faults(report=report(superseded=["docs/ada/0"]), was_edited=True, summary=None)
+    assert not faults(report=report(tokens=300), bill=300, was_cancelled=True, cut_short=1)
     assert not faults([REQUEST, REQUEST], bill=300, interruptions=1)
 
 
@@ -34,6 +35,8 @@ def test_right_days_have_no_faults():
         ("work began after the end", {"ended": 0.5}),
         ("a chain's cost is wrong", {"report": report(tokens=31)}),
         ("a tenant's bill is wrong", {"bill": 29}),
+        ("a tenant's bill is wrong", {"bill": 300, "cut_short": 1}),
+        ("a chain's cost is wrong", {"report": report(tokens=29), "cut_short": 1}),
         ("work was done twice", {"requests": [REQUEST, REQUEST]}),
         ("done without its summary", {"summary": None, "was_edited": True}),
         ("done without its summary", {"summary": {"text": "ada/0@0#0", "complete": True}}),
