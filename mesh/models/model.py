@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 
 from mesh.agent import Cancelled, Context, current_context
 from mesh.agent.masking.redaction import redactor
+from mesh.agent.records.fingerprints import takes_prompt
 from mesh.agent.records.step_records import LABEL_LIMIT
 from mesh.agent.vault import vault
 from mesh.agent.workflow.step_positions import BRANCH, STEP
@@ -113,6 +114,7 @@ class Model:
     async def ask(self, prompt: Prompt, *, type: type[T], **settings: Any) -> T: ...
     @overload
     async def ask(self, prompt: Prompt, *, type: object, **settings: Any) -> Any: ...
+    @takes_prompt
     async def ask(self, prompt: Prompt, *, type: Any = None, **settings: Any) -> Any:
         """Sends a prompt to the model and returns its answer.
 
@@ -130,6 +132,7 @@ class Model:
         """
         return (await self.reply(prompt, type=type, **settings)).value
 
+    @takes_prompt
     async def reply(self, prompt: Prompt, *, type: Any = None, **settings: Any) -> Reply[Any]:
         """Sends a prompt to the model, and returns a `Reply` with its answer and metadata.
 
@@ -142,6 +145,7 @@ class Model:
         http = {name: request.pop(name) for name in HTTP_SETTINGS if name in request}
         context = current_context()
 
+        @takes_prompt
         async def model(request: dict[str, Any]) -> Reply[str]:  # names the step
             exchange = await self._prepare(request | http, structure, context)
             async for _ in self._run(exchange):
@@ -153,6 +157,7 @@ class Model:
             return _read(await context.step(model, request), structure)
         return _read(await model(request), structure)
 
+    @takes_prompt
     async def stream(self, prompt: Prompt, **settings: Any) -> AsyncGenerator[str]:
         """Sends a prompt to the model, and yields the answer's text as it is generated.
 
@@ -174,6 +179,7 @@ class Model:
     def ask_sync(self, prompt: Prompt, *, type: type[T], **settings: Any) -> T: ...
     @overload
     def ask_sync(self, prompt: Prompt, *, type: object, **settings: Any) -> Any: ...
+    @takes_prompt
     def ask_sync(self, prompt: Prompt, *, type: Any = None, **settings: Any) -> Any:
         """Sends a prompt to the model, and blocks until it can return the answer.
 
@@ -181,6 +187,7 @@ class Model:
         """
         return self.reply_sync(prompt, type=type, **settings).value
 
+    @takes_prompt
     def reply_sync(self, prompt: Prompt, *, type: Any = None, **settings: Any) -> Reply[Any]:
         """Sends a prompt to the model, and blocks until it can return a `Reply` with the usage.
 
@@ -194,6 +201,7 @@ class Model:
         assert exchange.reply is not None
         return _read(exchange.reply, structure)
 
+    @takes_prompt
     def stream_sync(self, prompt: Prompt, **settings: Any) -> Generator[str]:
         """Sends a prompt to the model, and yields the answer's text as it is generated.
 

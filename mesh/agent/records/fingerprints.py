@@ -29,7 +29,7 @@ from itertools import chain, islice, repeat, zip_longest
 from numbers import Number
 from pathlib import Path
 from types import CodeType, FunctionType, ModuleType
-from typing import Any, NamedTuple, TypeGuard, get_type_hints
+from typing import Any, NamedTuple, TypeGuard, TypeVar, get_type_hints
 from uuid import UUID
 
 import msgspec
@@ -44,6 +44,8 @@ FUNCTION_BYTES, ARGUMENTS_BYTES, INPUT_BYTES = 4, 8, 2
 DESCRIPTION_BYTES = 400
 CLEANED_BYTES = 6400
 """More than is recorded is cleaned, so that no secret is cut in two before it is found."""
+PROMPT = "a prompt"
+F = TypeVar("F", bound=Callable[..., Any])
 SENSITIVE_ARGUMENTS = "sensitive arguments"
 """The description of a function whose annotations mark something as sensitive."""
 SENSITIVE_VALUE = "!"
@@ -163,6 +165,12 @@ def _leaves_out(*, is_unpredictable: bool = False) -> bool:
     return current.is_portable
 
 
+def takes_prompt(function: F) -> F:
+    """Mark a method or local function whose arguments appear in no step, error or warning."""
+    vars(function)["takes_prompt"] = True
+    return function
+
+
 def of_function(
     function: Callable[..., Any],
     args: Sequence[Any],
@@ -253,6 +261,8 @@ def _of_any(
     )
     if isinstance(plain, FunctionType) and _takes_sensitive(plain):
         description = SENSITIVE_ARGUMENTS
+    elif getattr(plain, "takes_prompt", False):
+        description = PROMPT
     elif not said and len(identity) > 2 and identity[2]:
         description = _shown(" ".join(identity[2]).encode())
     is_by_type = owner is not None and "self" not in captured and not isinstance(owner, ModuleType)

@@ -94,7 +94,10 @@ def _turn_of(job: local.LocalJob) -> Turn | None:
 
 
 async def _write(request: Request) -> Any:
-    return await board.write(request, _turn_of(_of_worker(request)[1]))
+    job = _of_worker(request)[1]
+    if "author" in request.arguments:
+        request.arguments["author"] = (job.task, job.attempt)
+    return await board.write(request, _turn_of(job))
 
 
 async def _publish(request: Request) -> Any:
@@ -143,7 +146,7 @@ AS_CALLERS = (
 )  # fmt: skip
 RULES = {
     **{verb: verbs.RULES[verb] for verb in AS_CALLERS},
-    "board.write": _with("board.write", "cause replaces step", _write),
+    "board.write": _with("board.write", "cause replaces step author", _write),
     "publish": _with("publish", "cause from_handler may_differ", _publish),
     "send": _with("send", "cause", _send),
     "decide": Rule(_decide, None, has_values=True),

@@ -1,14 +1,15 @@
 """Who may read a run's prompts, what is masked in them, and what happens to large ones."""
 
+import asyncio
 from typing import Annotated
 
 import pytest
 
-from mesh import Agent, Context, Refused, Sensitive
+from mesh import Agent, Context, Model, Refused, Sensitive
 from mesh.agent.context import observing
 from mesh.agent.workflow import annotations
 from mesh.limits import VALUE_LIMIT
-from mesh.testing import LocalMesh
+from mesh.testing import LocalMesh, ScriptedModel
 
 agent = Agent("writers")
 RULES, CARD = "Never give a refund.", "4111-1111-1111"
@@ -67,6 +68,24 @@ async def say(ctx: Context, user: str):
     return ctx.task
 
 
+@agent.workflow
+async def own_client(ctx: Context):
+    async def slow(system):
+        await asyncio.sleep(60)
+
+    await ctx.step(len, RULES)
+    await ctx.options(repeatable=False).step(slow, RULES)
+
+
+@agent.workflow
+async def haggle(ctx: Context):
+    model = Model("m", url="http://127.0.0.1:1/v1")
+    await model.ask("Your best price?", system=RULES)
+    await ctx.step(model.ask, RULES)
+    async for _ in ctx.stream_step(model.stream, RULES):
+        pass
+
+
 @pytest.fixture
 def mesh():
     with LocalMesh(agents=[agent], peers=1) as started:
@@ -91,6 +110,23 @@ def test_prompts_need_the_right_to_all_runs(connect):
     assert RULES not in str([caller.steps(task), caller.why(task)])
     with pytest.raises(Refused, match="Forbidden"):
         caller.ask("steps", {"task": task, "prompts": True})
+
+
+def test_a_caller_sees_no_arguments_of_functions_even_while_they_run(mesh, connect):
+    caller = connect("alice")
+    run = caller.submit("own_client")
+    mesh.run(5)
+    assert [step["state"] for step in caller.steps(run.id)] == ["done", "open"]
+    assert [step["arguments"] for step in caller.steps(run.id)] == ["[withheld]"] * 2
+    assert [step["arguments"] for step in mesh.client.steps(run.id)] == [f'"{RULES}"'] * 2
+
+
+def test_a_request_to_a_model_is_recorded_without_its_prompt_in_the_arguments(monkeypatch):
+    monkeypatch.setenv("MESH_RECORD_PROMPTS", "0")
+    with LocalMesh(agents=[agent], peers=1, model=ScriptedModel("100")) as mesh:
+        steps = mesh.client.steps(ran(mesh.client, "haggle"))
+    assert [step["arguments"] for step in steps] == ["a prompt"] * 3
+    assert RULES not in str(steps)
 
 
 def test_secrets_and_sensitive_values_are_masked(mesh, monkeypatch):

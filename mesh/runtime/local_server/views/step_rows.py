@@ -13,7 +13,9 @@ from mesh.runtime.local_server.views.core_views import BOOKKEEPING, person_of, r
 from mesh.runtime.local_server.views.step_masks import StepMasks
 from mesh.runtime.local_server.views.step_operations import FORBIDDEN, MASKED, operation_rows
 from protocols.machine import SECOND_NS
-from protocols.tasks.messages import ASK, CALL, DONE, NIL, DetailsPage, StepDetail
+from protocols.tasks.messages import ASK, BEGIN, CALL, DONE, NIL, NOTE, DetailsPage, StepDetail
+
+WITHHELD = "[withheld]"
 
 
 def step_rows(
@@ -59,6 +61,8 @@ def _row(
         arguments = None if detail.input == NIL else _as_text(masks.value(detail.input))
     elif takes_secrets:
         arguments = MASK
+    elif recorded and not prompts and step.kind in (BEGIN, NOTE):
+        arguments = WITHHELD  # Any function may take a prompt.
     else:
         arguments = masks.arguments(recorded) if recorded else None
     hides_error = masks.hides_all or takes_secrets
