@@ -127,8 +127,8 @@ class Cause(msgspec.Struct, frozen=True, array_like=True):
         chain: Identifies the version of an entry, or the event, with which the chain began,
             or else its post.
         hops: The number of this hop, counted from 1. Before the first it is 0, and `path` is empty.
-        run: The task of this hop.
-        after: The task of the hop before it, or "".
+        run: The task of this hop. Before the first, that which has written or published, or "".
+        after: The `run` of the cause before it.
         path: The first hop and the latest ones, as far as they fit. This one is the last.
         reached: The first hop of each reaction that counts from there (`ChainTerms.is_relative`).
             Those that do not fit count from the start of the chain.
@@ -188,7 +188,7 @@ def _encoded(cause: Cause) -> bytes:
     fields = astuple(cause)
     while len(fields) > _ALWAYS_ENCODED and not fields[-1]:
         fields = fields[:-1]
-    return encode(fields) if cause.hops or cause.heard or cause.origin else b""
+    return encode(fields) if cause.hops or cause.run or cause.heard or cause.origin else b""
 
 
 def decode_cause(encoded: bytes) -> Cause | None:
@@ -252,6 +252,12 @@ def passed_on(
         return _with_entry(cause, own_entry)
     is_same = cause is before and not cause.own_entry
     return encoded if is_same else _fitted(replace(cause, own_entry=b""))
+
+
+def by_task(encoded: bytes, task: str) -> bytes:
+    """Return the cause of a task's write or event. Before any hop, it names that task as `run`."""
+    cause = _whole(encoded) or _BEFORE_HOPS
+    return encoded if cause.hops or not task else _fitted(replace(cause, run=task))
 
 
 def after_message(encoded: bytes, carried: bytes) -> bytes:

@@ -894,6 +894,9 @@ class GivenTaken(Message, frozen=True, array_like=True, tag="tasks.given-taken")
 # Lists and redrives, which concern all partitions: `requests/scatter_gather.py`.
 
 
+AFTER_LIMIT = 64
+
+
 class Selection(msgspec.Struct, frozen=True, omit_defaults=True):
     """A filter for task lists. A task must match all the fields that are set.
 
@@ -924,6 +927,10 @@ class Selection(msgspec.Struct, frozen=True, omit_defaults=True):
     """Only the turns and queries of the actor with this type and key."""
     chain: NameField = ""
     """Only the hops of this chain, and its tasks that have written something."""
+    after: Annotated[tuple[NameField, ...], msgspec.Meta(max_length=AFTER_LIMIT)] = ()
+    """Only the first hops that the writes and events of these tasks have started."""
+    owner: NameField = ""
+    """Only the runs that this owner has caused, and that have another principal or none."""
 
 
 class TasksWanted(Message, frozen=True, array_like=True, tag="tasks.list"):

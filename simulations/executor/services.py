@@ -114,7 +114,7 @@ class VirtualServices:
         self._ballots = BallotService(core, driver, views, waits)
         blobs = VirtualBlobs(peer, driver.submit, views.find_peer, after)
         outcomes = OutcomeService(driver, views.name_of, waits)
-        runs = RunService(driver, views.name_of, waits)
+        runs = RunService(driver, views.name_of, waits, chains)
         queries = VirtualQueries(
             core, peer, views, files, waits, driver, board.verbs()["strong"], gate
         )

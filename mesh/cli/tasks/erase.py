@@ -3,13 +3,13 @@
 import math
 import sys
 from collections.abc import Iterator
+from functools import partial
 from typing import Annotated, Any
 
 import typer
 
-from mesh.cli.tasks.tasks import TaskArgument
 from mesh.cli.terminal.options import DirOption, JsonOption
-from mesh.cli.terminal.output import fail, fail_refused, line_of, print_json, say
+from mesh.cli.terminal.output import USAGE, fail, fail_refused, line_of, print_json, say
 
 REMAINS = (
     "copies remain in the peers' logs and flight recordings until these are overwritten; "
@@ -18,7 +18,21 @@ REMAINS = (
 
 
 def erase(
-    task_id: TaskArgument,
+    task_id: Annotated[
+        str | None, typer.Argument(metavar="[TASK]", help="The id of the run's task.")
+    ] = None,
+    owner: Annotated[
+        str | None,
+        typer.Option(
+            "--owner",
+            metavar="PRINCIPAL",
+            help="Instead of one run, erase all of this principal's, and those that its tokens "
+            "have caused.",
+        ),
+    ] = None,
+    chain: Annotated[
+        bool, typer.Option("--chain", help="Also erase the runs that the erased ones have caused.")
+    ] = False,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask before erasing.")] = False,
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Say what would be erased, but erase nothing.")
@@ -31,10 +45,16 @@ def erase(
     A child that another run shares is kept. The run's idempotency key is refused for 24 hours,
     and those of its descendants become free. On a terminal this asks first, unless you pass --yes.
 
-    Exits with status 1 if the run has not ended.
+    The reactions, deliveries and turns that it has caused are named, and erased with --chain.
+
+    Exits with status 1, and erases nothing, if one of the runs has not ended.
 
     Notes:
-        --json prints `{"task", "erased", "tasks", "kept", "key", "keys", "wait_s"}`.
+        --json prints `{"task", "erased", "runs", "tasks", "kept", "caused", "unsearched", "key",
+        "keys", "wait_s"}`.
+
+        `runs` lists the runs that are erased. `caused` lists up to 100 runs that they have caused
+        and that stay, and `unsearched` says why there may be more, or is null.
 
         `tasks` counts what is erased, `kept` lists shared children that stay, `key` is the run's
         idempotency key, and `keys` counts it together with those of its descendants. After
@@ -42,9 +62,12 @@ def erase(
     """
     from mesh.client import Client, Refused
 
+    if (task_id is None) == (owner is None):
+        fail("give either the id of a task, or --owner", USAGE)
     with Client(dir=folder) as client:
+        erase_runs = partial(client.erase, task_id, owner=owner, chain=chain)
         try:
-            told = client.erase(task_id, dry_run=True)
+            told = erase_runs(dry_run=True)
             if not dry_run:
                 if sys.stdin.isatty() and not yes:
                     _confirm(told)
@@ -53,10 +76,11 @@ def erase(
                         f"waiting {math.ceil(wait_s)} s: a fork, or a run with an idempotency key, "
                         "is kept for a minute after its end"
                     )
-                told = client.erase(task_id)
+                told = erase_runs()
         except Refused as error:
             is_unknown = error.kind in ("OutcomeUnknown", "UnknownTask", "Unavailable")
-            start = "" if is_unknown else f"task {task_id} is not erased: "
+            what = f"task {task_id} is not erased: " if task_id else "nothing is erased: "
+            start = "" if is_unknown else what
             fail_refused(error.kind, line_of(start + error.message))
     if as_json:
         print_json(told)
@@ -79,12 +103,26 @@ def _lines(told: dict[str, Any]) -> Iterator[str]:
         if told["erased"]
         else ("would erase", "would keep", "would free")
     )
-    below = told["tasks"] - 1
+    runs = told.get("runs", [told["task"]])  # An older peer erases one run.
+    below = told["tasks"] - len(runs)
     descendants = f" and {below} descendant{'s' * (below > 1)}" if below else ""
-    yield f"{erase} task {told['task']}{descendants}"
+    what = f"task {runs[0]}" if len(runs) == 1 else f"{len(runs)} runs"
+    yield f"{erase} {what}{descendants}"
+    if len(runs) > 1:
+        yield from (f"  {run}" for run in runs)
     if told["key"]:
         yield f"the idempotency key {told['key']!r} is refused for 24 hours after the erasure"
     if others := told["keys"] - bool(told["key"]):
         yield f"{free} {others} idempotency key{'s' * (others > 1)} of its descendants"
+    caused = told.get("caused", ())
     for task in told["kept"]:
-        yield f"{keep} task {task}, which is shared with another caller"
+        if task not in caused:
+            yield f"{keep} task {task}, which is shared with another caller"
+    for task in caused:
+        yield f"{keep} task {task}, which it has caused"
+    if why := told.get("unsearched"):
+        yield f"it may have caused further runs: {why}"
+    if caused and told["erased"]:
+        yield "to erase those too, pass each to `mesh erase --chain`"
+    elif caused:
+        yield "--chain would erase those too"

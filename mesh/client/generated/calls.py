@@ -1270,7 +1270,14 @@ class Calls(TopicCalls, QueueCalls):
             text = f"{refused.message}{advice} with the key {key!r}"
             raise with_unknown_outcome(refused, text) from None
 
-    def erase(self, task: str, *, dry_run: bool = False) -> dict[str, Any]:
+    def erase(
+        self,
+        task: str | None = None,
+        *,
+        owner: str | None = None,
+        chain: bool = False,
+        dry_run: bool = False,
+    ) -> dict[str, Any]:
         """Erases an ended run and its descendants from all replicas. This cannot be undone.
 
         A fork, or a run with an idempotency key, is kept for a minute after its end. This waits
@@ -1278,18 +1285,28 @@ class Calls(TopicCalls, QueueCalls):
 
         Args:
             task: The run's task id.
+            owner: Instead of `task`, a principal. All its runs are erased, and those that its
+                tokens have caused.
+            chain: Whether to erase the runs that these have caused too: reactions to their writes,
+                deliveries of their events, the turns that they have started, and so on.
             dry_run: Whether to say what would be erased, without erasing anything or waiting.
 
         Returns:
             A dict with the keys of ``mesh erase --json``. ``tasks`` counts what is erased, and
             ``kept`` has the ids of the children that stay because other runs share them.
+            ``caused`` has those of the runs that stay although an erased one has caused them.
 
         Raises:
             Refused: ``NotEnded``, ``PartOfRun``, ``Busy``, ``TooLarge``, ``UnknownTask``,
                 ``Unavailable``, or ``OutcomeUnknown``, after which erasing it again is safe.
         """
-        wanted = {"task": typed("task", task, str), "dry_run": typed("dry_run", dry_run, bool)}
-        return self._erase(wanted)
+        if (task is None) == (owner is None):
+            raise TypeError("erase takes either a task or owner=")
+        name, value = ("task", task) if owner is None else ("owner", owner)
+        wanted = {name: typed(name, value, str), "dry_run": typed("dry_run", dry_run, bool)}
+        # An older peer refuses an argument that it does not know.
+        more = {"with_caused": True} if typed("chain", chain, bool) else {}
+        return self._erase(wanted | more)
 
     def _erase(self, wanted: dict[str, Any]) -> dict[str, Any]:
         ask = Ask(request=0, verb="erase", arguments=encode_arguments(wanted))

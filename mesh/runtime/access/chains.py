@@ -38,15 +38,16 @@ def _owner(request: Request) -> str | None:
 async def cancel(request: Request) -> Any:
     """Answer ``chain.cancel``. Another principal's chain looks like an unknown one."""
     user = request.caller.link.user
-    return _shown(await request.pass_on(owner=_owner(request), user=user), request.grant)
+    return shown(await request.pass_on(owner=_owner(request), user=user), request.grant)
 
 
 async def wait(request: Request) -> Any:
     """Answer ``chain.wait``."""
-    return _shown(await request.pass_on(owner=_owner(request)), request.grant)
+    return shown(await request.pass_on(owner=_owner(request)), request.grant)
 
 
-def _shown(report: dict[str, Any], grant: Grant) -> dict[str, Any]:
+def shown(report: dict[str, Any], grant: Grant) -> dict[str, Any]:
+    """Return a report without what a token may not see."""
     if grant.all_runs:
         return report
     granted = (*(grant.board_read or ()), *(grant.board_write or ()))

@@ -15,14 +15,14 @@ import msgspec
 from mesh.agent.context.own_entry import source_for
 from mesh.local import messages as local
 from mesh.local.ipc.codec import WITHDRAW
-from mesh.runtime.access import blobs, board, runs, verbs
+from mesh.runtime.access import blobs, board, chains, runs, verbs
 from mesh.runtime.access.guard import Gate
 from mesh.runtime.access.requests import Access, Caller, Request, Services, forbidden
 from mesh.runtime.access.scopes import scoped
 from mesh.runtime.access.submissions import require_skill
 from mesh.runtime.access.tokens import TokenUse
 from mesh.runtime.access.verbs import Rule
-from mesh.runtime.access.worker_rights import restricted_call
+from mesh.runtime.access.worker_rights import require_poster, restricted_call
 from mesh.runtime.local_server.tasks.outcomes import RETRY_S
 from mesh.runtime.local_server.token_link import ClientConnection, TokenLink
 from mesh.runtime.log import get_logger
@@ -100,6 +100,18 @@ async def _write(request: Request) -> Any:
     return await board.write(request, _turn_of(job))
 
 
+async def _post(request: Request) -> Any:
+    _of_worker(request)
+    request.arguments["poster"] = request.grant.principal
+    return await chains.post(request)
+
+
+async def _follow(request: Request) -> Any:
+    require_poster(request.grant, request.argument("chain", str))
+    user = {"user": request.caller.link.user} if request.verb == "chain.cancel" else {}
+    return chains.shown(await request.pass_on(**user), request.grant)
+
+
 async def _publish(request: Request) -> Any:
     _of_worker(request)
     return await verbs.RULES["publish"].answer(request)
@@ -149,6 +161,10 @@ RULES = {
     "board.write": _with("board.write", "cause replaces step author", _write),
     "publish": _with("publish", "cause from_handler may_differ", _publish),
     "send": _with("send", "cause", _send),
+    "chain.post": _with("chain.post", "cause", _post),
+    "chain.wait": _with("chain.wait", "", _follow),
+    "chain.cancel": _with("chain.cancel", "", _follow),
+    "chain.catch-up": Rule(_read, "seen"),
     "decide": Rule(_decide, None, has_values=True),
     # The guard of every worker allows these only for its children, and for the runs it replays.
     "parts": Rule(_read, None),

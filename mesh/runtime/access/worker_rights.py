@@ -15,6 +15,7 @@ from mesh.runtime.access.requests import forbidden, ungranted
 from mesh.runtime.access.scopes import scoped
 from mesh.runtime.access.submissions import CLOSED_FIELDS, restricted
 from mesh.runtime.local_server.data.board import spellings
+from mesh.runtime.local_server.data.chains import is_posted_by
 from protocols.errors import Refused
 from protocols.hosting import allows_subscription
 from protocols.tasks import messages as steps
@@ -84,6 +85,17 @@ def _question(grant: Grant, step: local.Keep, is_actor: bool) -> local.Keep:
     return step
 
 
+def _chain(grant: Grant, step: local.Keep, is_actor: bool) -> local.Keep:
+    require_poster(grant, step.label)
+    return step
+
+
+def require_poster(grant: Grant, chain: str) -> None:
+    """Refuse a chain that another has posted. Its owner is the caller of a worker's task."""
+    if not is_posted_by(chain, grant.principal):
+        raise forbidden("wait for or cancel this chain", "it may follow only its own posts")
+
+
 def _rate_limit(grant: Grant, step: local.Keep, is_actor: bool) -> local.Keep:
     """Give it rate limits of its own, so that it cannot use up those of others."""
     return replace(step, label=scoped(grant.principal, step.label, NAME_LIMIT))
@@ -96,6 +108,7 @@ STEP_RULES: dict[str, Callable[[Grant, local.Keep, bool], local.Keep]] = {
     **dict.fromkeys((steps.SPEND, steps.WITHDRAW, steps.AWAIT, steps.WARN), _of_its_run),
     **dict.fromkeys((steps.MEMORY, steps.RELEASE, steps.ACQUIRE, steps.STEER), _of_its_actor),
     steps.ASK: _question,
+    steps.REST: _chain,
     steps.LIMIT: _rate_limit,
 }
 """The kinds of steps that a restricted worker may record. Any other is forbidden."""

@@ -23,7 +23,7 @@ from mesh.runtime.local_server.waits import TrioWaits, Waits
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.bounds import NOTHING, Amounts, Budget, Report, plus
-from protocols.tasks.causes import HOUSE, ORIGINS, Way, origin_in, passed_on
+from protocols.tasks.causes import HOUSE, ORIGINS, Way, by_task, origin_in, passed_on
 from protocols.tasks.commands import KeepStep
 from protocols.tasks.events import StepAnswered
 from protocols.tasks.messages import SPEND, Job, Step
@@ -85,6 +85,8 @@ class Origins:
             cause, budget = job.cause if job else b"", token and token.budget
             owner = token.submitter if token and not job else ""
             cause = passed_on(way, cause, owner=owner, budget=budget)
+            if job and way in ("write", "event", "post"):
+                cause = by_task(cause, job.task)
         except Refused as refused:
             return partial(_refuse, refused)
         if way == "vote":

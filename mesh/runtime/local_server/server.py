@@ -64,6 +64,7 @@ from mesh.runtime.local_server.connection import (
 from mesh.runtime.local_server.data.board_gate import answer_of
 from mesh.runtime.local_server.data.registers import RegisterService
 from mesh.runtime.local_server.origins import Origins
+from mesh.runtime.local_server.tasks.erasure import PostedChains
 from mesh.runtime.local_server.tasks.key_hints import Hints
 from mesh.runtime.local_server.tasks.outcomes import OutcomeService
 from mesh.runtime.local_server.tasks.replays import ReplayService
@@ -149,6 +150,7 @@ class LocalServer:
         origins: makes what stamps requests with their cause.
         outgoing_limit: unsent bytes at which a connection is closed.
         overload: decides whether new tasks are taken.
+        chains: finds the runs of posted chains, to erase them.
 
     Attributes:
         flusher: sends what is said to connections.
@@ -171,6 +173,7 @@ class LocalServer:
         origins: Callable[[RegisterService], Origins] | None = None,
         outgoing_limit: int = OUTGOING_LIMIT,
         overload: Overload | None = None,
+        chains: PostedChains | None = None,
     ) -> None:
         self._overload = overload or Overload()
         self._turns = ClientTurns(self._overload.waited)
@@ -178,7 +181,7 @@ class LocalServer:
         self._workers = workers
         self._welcome = welcome
         self._outcomes = OutcomeService(driver, name_of)
-        self._runs = RunService(driver, name_of)
+        self._runs = RunService(driver, name_of, chains=chains)
         self._replays = ReplayService(lambda *skill: workers.hosts(*skill), welcome.name)
         self._registers = RegisterService(driver)
         self._origins = origins and origins(self._registers)

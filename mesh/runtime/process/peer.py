@@ -898,6 +898,7 @@ class PeerProcess:
             agents_are_up=lambda: self._ballots.agents_are_up and rejoining.is_over,
             hints=self._core.tasks,
             guard=partial(Guard, self._access),
+            chains=self._chains,
         )
 
     async def _reload(self, arguments: Any) -> list[dict[str, Any]]:

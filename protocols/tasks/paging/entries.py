@@ -11,7 +11,7 @@ from protocols.tasks.rows.kinds import range_of_task
 from protocols.tasks.rows.partition import Partition
 from protocols.tasks.state.questions import ABOUT_LIMIT, Questions, audiences_of
 from protocols.tasks.state.resident_tasks import ResidentTasks
-from protocols.tasks.state.selection import actor_of, listed_chain
+from protocols.tasks.state.selection import actor_of, listed_after, listed_chain, listed_owner
 from protocols.tasks.state.task import UNFINISHED, Task
 from protocols.tasks.state.waiting import awaits, shown_places
 from protocols.tasks.stored.facets import children_range, facet
@@ -88,6 +88,10 @@ def _lists_of(task: Task) -> list[bytes]:
         ranges.append(facet("actor", *actor))
     if envelope.cause and (chain := listed_chain(task)):
         ranges.append(facet("chain", chain))
+    if envelope.cause and (after := listed_after(task)):
+        ranges.append(facet("following", after))
+    if envelope.cause and (owner := listed_owner(task)):
+        ranges.append(facet("owner", owner))
     if envelope.principal:
         ranges.append(facet("principal", envelope.principal))
     if task.steps is not None and task.steps.status.warnings:

@@ -20,7 +20,7 @@ from protocols.tasks.search.positions import positions_in, rows_in
 from protocols.tasks.search.text_candidates import Candidates
 from protocols.tasks.search.text_search import TextSearch
 from protocols.tasks.state.task import Task
-from protocols.tasks.stored.facets import children_range, narrowest_facet
+from protocols.tasks.stored.facets import children_range, facets_of
 from protocols.tasks.stored.reading import Peeked, peek
 
 CANDIDATES_LIMIT = 400
@@ -98,8 +98,8 @@ class Listing:
     ) -> list[_List]:
         """Return the narrowest lists that together have all tasks of a selection."""
         ranges = self._ranges(is_wanted)
-        if facet := narrowest_facet(only):
-            return _lists_of([(led, facet) for led in dict(ranges)], before)
+        if facets := facets_of(only):
+            return _lists_of([(led, facet) for led in dict(ranges) for facet in facets], before)
         if candidates is None:
             return _lists_of(ranges, before)
         scanned: list[tuple[Partition, bytes]] = []

@@ -1,6 +1,8 @@
 """Which of a leader's tasks fit a `Selection`, but for its text (`search/text_search.py`)."""
 
-from protocols.tasks.causes import ENTRY, decode_cause
+import re
+
+from protocols.tasks.causes import ENTRY, decode_cause, owner_in
 from protocols.tasks.messages import Selection
 from protocols.tasks.state.task import Task
 
@@ -26,6 +28,18 @@ def listed_chain(task: Task) -> str:
     return cause.chain.hex() if is_hop or task.account.written else ""
 
 
+def listed_after(task: Task) -> str:
+    """Return the task in `Selection.after` that finds a task, or ""."""
+    cause = decode_cause(task.envelope.cause)
+    return cause.after if cause is not None and (cause.hops, cause.run) == (1, task.id) else ""
+
+
+def listed_owner(task: Task) -> str:
+    """Return the `Selection.owner` that finds a task, or ""."""
+    owner = "" if task.envelope.parent else owner_in(task.envelope.cause)
+    return "" if owner == task.envelope.principal else owner
+
+
 def selected(tasks: list[Task], only: Selection) -> list[Task]:
     """Return the tasks that match. There may be 100,000, so the cheap filters run first."""
     if since := only.since_ns:
@@ -49,6 +63,13 @@ def selected(tasks: list[Task], only: Selection) -> list[Task]:
     if chain := only.chain:
         tasks = [task for task in tasks if chain in task.envelope.cause.hex()]
         tasks = [task for task in tasks if listed_chain(task) == chain]
+    if only.after:
+        named = re.compile(b"|".join([re.escape(each.encode()) for each in only.after])).search
+        tasks = [task for task in tasks if task.envelope.cause and named(task.envelope.cause)]
+        tasks = [task for task in tasks if listed_after(task) in only.after]
+    if owner := only.owner:
+        tasks = [task for task in tasks if owner.encode() in task.envelope.cause]
+        tasks = [task for task in tasks if listed_owner(task) == owner]
     if before := only.before:
         tasks = [task for task in tasks if (task.accepted_wall, task.id) < before]
     return tasks

@@ -9,7 +9,7 @@ from protocols.wire import encode
 
 
 def facet(*words: str) -> bytes:
-    """Return the range of the tasks with an actor, key, tag, chain or principal, or warnings."""
+    """Return the range of the tasks with an actor, key, tag, chain, owner and so on."""
     digest = blake2b(encode(words), digest_size=8, person=b"mesh facet").hexdigest()
     return index.LISTED + words[0][0].encode() + digest.encode()
 
@@ -22,11 +22,19 @@ def narrowest_facet(only: Selection) -> bytes:
         return facet("key", only.key)
     if only.chain:
         return facet("chain", only.chain)
+    if only.owner:
+        return facet("owner", only.owner)
     if only.tags:
         return facet("tag", *only.tags[0])
     if only.warned:
         return facet("warned")
     return facet("principal", only.principal) if only.principal else b""
+
+
+def facets_of(only: Selection) -> list[bytes]:
+    """Return ranges that together list all tasks of a selection, or none; see `narrowest_facet`."""
+    following = [facet("following", task) for task in dict.fromkeys(only.after)]
+    return following or list(filter(None, [narrowest_facet(only)]))
 
 
 def children_range(parent: str) -> bytes:

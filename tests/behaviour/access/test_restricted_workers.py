@@ -44,11 +44,12 @@ TO_WORKER = {
 
 FREE, NEVER = None, "no grant allows that"
 """In the tables, any other text is the grant that the refusal has to name."""
+OWN_POSTS = "only its own posts"
 STEPS = {
     **dict.fromkeys(("note", "begin", "sleep", "receive", "close", "withdraw", "await"), FREE),
     **dict.fromkeys(("warn", "spend", "limit"), FREE),
     **dict.fromkeys(("memory", "release", "acquire", "steer"), "--actor-types"),
-    "ask": "--asks finance", "call": NEVER,
+    "ask": "--asks finance", "call": NEVER, "rest": OWN_POSTS,
 }  # fmt: skip
 OWN_BLOBS = "there is no blob"
 VERBS = {
@@ -68,7 +69,10 @@ VERBS = {
     "blob.ls": ({"all": True}, "leave that out"),
     "export": ({"task": "other"}, "not asked to replay"),
     **dict.fromkeys(("board.sql", "board.events", "strong"), ({}, NEVER)),
-    **dict.fromkeys(("chain.post", "chain.wait", "chain.cancel", "chain.catch-up"), ({}, NEVER)),
+    "chain.post": ({"edits": [{"key": "hr/1", "value": 1}], "nonce": "n"}, "--board-write"),
+    "chain.wait": ({"chain": "0" * 32}, OWN_POSTS),
+    "chain.cancel": ({"chain": "0" * 32}, OWN_POSTS),
+    "chain.catch-up": ({"key": "hr/1"}, "leave that out"),
 }
 CALLS = [
     ({"skill": "refund"}, "--calls refund"),
@@ -142,7 +146,7 @@ def test_steps(kind, needed):
         running(grant_of()).screen(keep(kind))
     guard = running(grant_of("a", "actor=t", roles=["finance"]))
     guard.screen(register(actor={"type": "t", "key": "k"}))
-    assert needed == NEVER or guard.screen(keep(kind))
+    assert needed in (NEVER, OWN_POSTS) or guard.screen(keep(kind))
 
 
 def test_its_own_caller_can_be_asked_and_its_rate_limits_are_its_own():

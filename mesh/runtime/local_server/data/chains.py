@@ -5,6 +5,7 @@ these may be repeated at any peer. See docs/internals/chains.md.
 """
 
 import math
+import re
 from collections.abc import Callable
 from functools import partial
 from hashlib import blake2b
@@ -38,7 +39,10 @@ from protocols.tasks.chain_messages import (
     CHAINS,
     ChainFailure,
     ChainPending,
+    ChainTasks,
     ChainView,
+    ForgetChain,
+    ListChainTasks,
     PostChain,
     Posted,
     chain_id,
@@ -54,6 +58,7 @@ CATCH_UP_S = 5.0
 """How long a request waits for a chain's writes to reach this peer."""
 TURN_KEYS = 256
 """How many entries a report looks at before the peer's other work has a turn."""
+MARK_BYTES = 5
 BEHIND = "this peer has not received all of its writes yet"
 
 ChainId = Annotated[str, msgspec.Meta(pattern=f"^{CHAIN_ID}$", max_length=32)]
@@ -77,6 +82,19 @@ class Post(msgspec.Struct, forbid_unknown_fields=True):
     max_tasks: Annotated[int, msgspec.Meta(ge=0, le=NUMBER_LIMIT)] = 0
     cause: Annotated[bytes, msgspec.Meta(max_length=CAUSE_BYTES)] = b""
     turn: Turn | None = None
+    poster: NameField = ""
+    """The principal of a restricted worker, for `is_posted_by`."""
+
+
+def _marked(chain: bytes, poster: str) -> bytes:
+    return chain[:-MARK_BYTES] + _digest(chain[:-MARK_BYTES], poster)[:MARK_BYTES]
+
+
+def is_posted_by(chain: str, poster: str) -> bool:
+    """Return whether a chain's id has the mark of a `Post.poster`. No worker chooses an id."""
+    if not re.fullmatch(CHAIN_ID, chain):
+        return False
+    return _marked(bytes.fromhex(chain), poster).hex() == chain
 
 
 class _Wait(msgspec.Struct, forbid_unknown_fields=True):
@@ -143,10 +161,12 @@ class ChainService:
             msgspec.to_builtins(asked.edits, builtin_types=[bytes]),
         )
         key = _digest(owner, asked.key, "" if asked.key else asked.nonce)
+        key = _digest(key, asked.poster) if asked.poster else key
         terms = asked.budget, asked.ask, asked.priority, asked.max_tasks
         fingerprint = _digest(sorted(edits, key=lambda edit: edit["key"]), terms)
         # The leader holds back another peer's proposal while the first one may still be writing.
         proposed = chain_id(key, _digest(key, asked.nonce, self._core.peer))
+        proposed = _marked(proposed, asked.poster) if asked.poster else proposed
         claim = PostChain(proposed, key, owner, fingerprint)
 
         def write_of(chain: bytes) -> dict[str, Any]:
@@ -219,8 +239,34 @@ class ChainService:
             is_stale |= not await self._has(vector, ends - self._waits.time())
         return {"stale": is_stale}
 
+    async def tasks_at_rest(self, chain: str) -> list[str]:
+        """Return the tasks that a chain has had, unless it is still at work."""
+        view = await self._view(chain, 0, None)
+        if view.state == "running" or view.is_cancelling:
+            text = f"the chain {chain} is still at work; wait for it, or cancel it first"
+            raise Refused("NotEnded", text)
+        found: list[str] = []
+        for partition in range(await self._leaders.count()):
+            asked = ListChainTasks(bytes.fromhex(chain))
+            ask = partial(self._leaders.ask, partition, kind=ChainTasks, is_write=False)
+            while tasks := (await ask(asked)).tasks:
+                found += tasks
+                asked = replace(asked, after=tasks[-1])
+        return found
+
+    async def forget(self, chain: str) -> None:
+        """Delete a chain's report. Its home goes last, so that a repetition finds the chain."""
+        count, asked = await self._leaders.count(), ForgetChain(bytes.fromhex(chain))
+        for partition in sorted(range(count), key=home_of(asked.chain, count).__eq__):
+            await self._leaders.ask(partition, asked, ChainTasks, is_write=True)
+
+    @property
+    def are_allowed(self) -> bool:
+        """Whether the mesh version has chains."""
+        return self._core.version.allows(CHAINS)
+
     def _require_version(self) -> None:
-        if not self._core.version.allows(CHAINS):
+        if not self.are_allowed:
             raise Refused("OlderPeer", "chains can be posted only after `mesh upgrade finalize`")
 
     async def _view(

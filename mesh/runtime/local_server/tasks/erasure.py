@@ -1,19 +1,25 @@
-"""The verb ``erase``, which has a run erased wherever its parts are stored.
+"""The verb ``erase``, which has runs erased wherever their parts are stored.
+
+It takes one run, those of an owner, or those of a posted chain. All are planned before any is
+erased, and a run is erased after those that it has caused, so that a repetition finds the rest.
 
 A run normally lives in one partition. A call on the fast path may stay in a local store while some
 of its descendants are replicated, so these are looked for at all members, and are erased first.
 """
 
 from collections.abc import Awaitable, Callable
+from contextlib import aclosing
 from functools import partial
-from typing import Any
+from typing import Annotated, Any, Protocol
 
 import msgspec
 
+from mesh.local.requests.chains import CHAIN_ID
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.pending import PendingRequests
 from mesh.runtime.local_server.refusals import UNAVAILABLE, unavailable
+from mesh.runtime.local_server.tasks.related_runs import RelatedRuns
 from mesh.runtime.local_server.waits import Waits
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS
@@ -23,16 +29,39 @@ from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import EraseTold, EraseWanted, RunAnswer, Selection, TaskId
 from protocols.tasks.operations.fork import FORK_KEY
 from protocols.tasks.parameters import LISTED_EVERYWHERE_LIMIT
+from protocols.wire import NAME_LIMIT
 
 FIRST_REQUEST = 1 << 41
 """No other service numbers its lists from here on."""
+NAMED_LIMIT = 100
+"""How many caused runs are looked for, unless they are to be erased."""
+
+Plan = dict[str, EraseTold]
+"""By task, what is erased with it. A run comes before its parts in other stores."""
 
 
 class _Erase(msgspec.Struct, forbid_unknown_fields=True):
-    """The arguments of ``erase``."""
+    """The arguments of ``erase``. `with_caused` adds the runs that the selected ones caused."""
 
-    task: TaskId
+    task: TaskId | None = None
+    owner: Annotated[str, msgspec.Meta(min_length=1, max_length=NAME_LIMIT)] | None = None
+    chain: Annotated[str, msgspec.Meta(pattern=rf"\A{CHAIN_ID}\Z")] | None = None
+    with_caused: bool = False
     dry_run: bool = False
+
+
+class PostedChains(Protocol):
+    """What is asked of `mesh.runtime.local_server.data.chains`."""
+
+    @property
+    def are_allowed(self) -> bool:
+        """Whether the mesh version has chains and origins."""
+
+    async def tasks_at_rest(self, chain: str) -> list[str]:
+        """Return the tasks that a chain has had, unless it is still at work."""
+
+    async def forget(self, chain: str) -> None:
+        """Delete a chain's report."""
 
 
 class ErasureService:
@@ -44,10 +73,12 @@ class ErasureService:
         ask: Callable[[EraseWanted], Awaitable[RunAnswer]],
         name_of: Callable[[bytes], str],
         waits: Waits | None,
+        chains: PostedChains | None,
     ) -> None:
         """`ask` takes a request to whoever has its task, and raises its refusal."""
         self._ask = ask
         self._name_of = name_of
+        self._chains = chains
         self._lists = PendingRequests[TasksListed](driver, waits, FIRST_REQUEST)
 
     def notify(self, event: msgspec.Struct) -> None:
@@ -56,11 +87,14 @@ class ErasureService:
             self._lists.answer(event.request, event)
 
     async def erase(self, arguments: Any) -> dict[str, Any]:
-        """Erases a run, and returns once that is on disk."""
-        asked = checked(arguments, _Erase)
-        parts = {asked.task: await self._plan(asked.task)}
-        await self._add_parts_below(asked.task, parts)
-        wait_ms = max(part.wait_ms for part in parts.values())
+        """Erases the selected runs, and returns once that is on disk."""
+        asked, related = checked(arguments, _Erase), RelatedRuns(self._list, self._name_of)
+        plans = await self._plan_selected(asked, related)
+        caused, unsearched = await self._caused_by(list(plans), related, asked.with_caused)
+        if asked.with_caused:
+            plans |= await self._plan_others(caused)
+        parts = {task: part for plan in plans.values() for task, part in plan.items()}
+        wait_ms = max((part.wait_ms for part in parts.values()), default=0)
         if not asked.dry_run:
             if wait_ms:
                 raise Refused(
@@ -69,19 +103,92 @@ class ErasureService:
                     f"again in {-(-wait_ms // 1000)} s",
                     wait_ms * MILLISECOND_NS,
                 )
-            for task, part in reversed(parts.items()):
-                parts[task] = await self._erase(task, part)
-        key = parts[asked.task].key
-        is_fork = FORK_KEY.match(key) is not None  # No caller has submitted that key.
+            await self._erase_all(parts)
+            if asked.chain is not None:
+                await self._posted_chains().forget(asked.chain)
+        key = "" if asked.task is None else parts[asked.task].key
+        # No caller has submitted the key of a fork.
+        forks = sum(FORK_KEY.match(parts[run].key) is not None for run in plans)
+        kept = [task for part in parts.values() for task in part.kept if task not in parts]
         return {
             "task": asked.task,
             "erased": not asked.dry_run,
+            "runs": list(plans),
             "tasks": sum(part.tasks for part in parts.values()),
-            "kept": list(dict.fromkeys(task for part in parts.values() for task in part.kept)),
-            "key": None if is_fork else key or None,
-            "keys": sum(part.keys for part in parts.values()) - is_fork,
+            "kept": list(dict.fromkeys(kept)),
+            "caused": [] if asked.with_caused else caused,
+            "unsearched": unsearched,
+            "key": None if FORK_KEY.match(key) else key or None,
+            "keys": sum(part.keys for part in parts.values()) - forks,
             "wait_s": wait_ms / 1000,
         }
+
+    def _posted_chains(self) -> PostedChains:
+        if self._chains is None or not self._chains.are_allowed:
+            raise Refused(
+                "OlderPeer", "runs record their causes only after `mesh upgrade finalize`"
+            )
+        return self._chains
+
+    async def _list(self, limit: int, only: Selection) -> TasksListed:
+        return await self._lists.ask(partial(ListTasks, limit=limit, only=only))
+
+    async def _plan_selected(self, asked: _Erase, related: RelatedRuns) -> dict[str, Plan]:
+        match asked.task, asked.owner, asked.chain:
+            case str(task), None, None:
+                return {task: await self._plan_run(task)}
+            case None, str(owner), None:
+                has_origins = self._chains is not None and self._chains.are_allowed
+                runs = await related.owned_by(owner, has_origins=has_origins)
+                return await self._plan_others(runs)
+            case None, None, str(chain):
+                return await self._plan_others(await self._posted_chains().tasks_at_rest(chain))
+        raise Refused("InvalidInput", "specify exactly one of `task`, `owner` and `chain`")
+
+    async def _caused_by(
+        self, runs: list[str], related: RelatedRuns, needs_all: bool
+    ) -> tuple[list[str], str | None]:
+        """Returns the runs that these have caused, and why there may be more."""
+        found: list[str] = []
+        try:
+            self._posted_chains()
+            async with aclosing(related.caused_by(runs)) as caused:
+                async for run in caused:
+                    if len(found) >= NAMED_LIMIT and not needs_all:
+                        return found, f"only the first {NAMED_LIMIT} are named"
+                    found.append(run)
+        except Refused as error:
+            if needs_all:
+                raise
+            return found, error.message
+        return found, None
+
+    async def _plan_run(self, task: str) -> Plan:
+        parts = {task: await self._plan(task)}
+        await self._add_parts_below(task, parts)
+        return parts
+
+    async def _plan_others(self, tasks: list[str]) -> dict[str, Plan]:
+        """Plans for runs that the caller has not named. It skips children, and what is gone."""
+        plans = {}
+        for task in dict.fromkeys(tasks):
+            try:
+                plans[task] = await self._plan_run(task)
+            except Refused as error:
+                if error.kind not in ("UnknownTask", "PartOfRun"):
+                    text = f"the run {task} cannot be erased, because {error.message}"
+                    raise Refused(error.kind, text, error.retry_after_ns) from None
+        return plans
+
+    async def _erase_all(self, parts: Plan) -> None:
+        for done, (task, part) in enumerate(reversed(list(parts.items()))):
+            try:
+                parts[task] = await self._erase(task, part)
+            except Refused as error:
+                if not done or error.kind == "OutcomeUnknown":
+                    raise
+                text = f"only a part was erased, because of task {task}: {error.message}"
+                raise Refused("OutcomeUnknown", f"{text}; erasing again is safe") from None
 
     async def _plan(self, task: str) -> EraseTold:
         told = (await self._ask(EraseWanted(0, task, is_dry_run=True))).erased
@@ -91,11 +198,9 @@ class ErasureService:
             )
         return told
 
-    async def _add_parts_below(self, top: str, parts: dict[str, EraseTold]) -> None:
+    async def _add_parts_below(self, top: str, parts: Plan) -> None:
         """Plans the erasure of the descendants that are stored apart from a task."""
-        listed = await self._lists.ask(
-            partial(ListTasks, limit=LISTED_EVERYWHERE_LIMIT, only=Selection(run=top))
-        )
+        listed = await self._list(LISTED_EVERYWHERE_LIMIT, Selection(run=top))
         if listed.silent:
             names = ", ".join(map(self._name_of, listed.silent))
             raise unavailable(f"task {top}", f"{names} may have a part of it, and did not answer")

@@ -9,7 +9,7 @@ from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.pending import PendingRequests
 from mesh.runtime.local_server.refusals import unavailable, unknown_task
-from mesh.runtime.local_server.tasks.erasure import ErasureService
+from mesh.runtime.local_server.tasks.erasure import ErasureService, PostedChains
 from mesh.runtime.local_server.views.step_rows import message_rows, step_rows
 from mesh.runtime.local_server.waits import Waits
 from protocols.errors import Refused
@@ -83,12 +83,16 @@ class RunService:
     """Passes requests about runs to their leaders."""
 
     def __init__(
-        self, driver: CommandSink, name_of: Callable[[bytes], str], waits: Waits | None = None
+        self,
+        driver: CommandSink,
+        name_of: Callable[[bytes], str],
+        waits: Waits | None = None,
+        chains: PostedChains | None = None,
     ) -> None:
-        """Takes the way to the core, a function that names peers, and how to wait."""
+        """Takes the way to the core, a function that names peers, how to wait, and the chains."""
         self._name_of = name_of
         self._requests = PendingRequests[RunAnswered](driver, waits)
-        self._erasure = ErasureService(driver, self._ask, name_of, waits)
+        self._erasure = ErasureService(driver, self._ask, name_of, waits, chains)
 
     def verbs(self) -> dict[str, Callable[[Any], Any]]:
         """What it answers, by verb."""

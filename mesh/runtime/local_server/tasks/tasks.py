@@ -366,7 +366,7 @@ class TaskService:
                 return
 
             def shown() -> Any:
-                views, paging = _page_of(event)
+                views, paging = page_of(event)
                 tasks = [show(view) for view in views]
                 told = {"tasks": tasks, "left": event.left, **paging}
                 return self._with_missing(told, event) if wanted.everywhere else tasks
@@ -722,7 +722,7 @@ class TaskService:
         )
 
 
-def _page_of(event: events.TasksListed) -> tuple[list[events.TaskView], dict[str, Any]]:
+def page_of(event: events.TasksListed) -> tuple[list[events.TaskView], dict[str, Any]]:
     """Return the tasks of a page, and the fields of the answer that say where the next begins."""
     frontier = event.unsearched_before
     # Beyond the frontier only some partitions were searched, so those tasks are for the next page.

@@ -27,6 +27,18 @@ def refund() -> None: ...
 async def spend(ctx: Context) -> None:
     await ctx.spend(usd=1)
 
+@agent.on("costly/")
+async def spend_on_entry(ctx: Context) -> None:
+    await ctx.spend(usd=1)
+
+@agent.subscribe("costly", name="spending")
+async def spend_on_event(ctx: Context) -> None:
+    await ctx.spend(usd=1)
+
+@agent.skill
+async def spend_later(ctx: Context) -> None:
+    await ctx.board.put("costly/later", 1)
+
 @support.handler
 async def spend_turn(ctx: Context, customer: str) -> None:
     await ctx.spend(usd=1)
@@ -38,7 +50,7 @@ from mesh.local.errors import Refused
 agent = Agent("partner")
 
 @agent.skill
-async def partner_tries(ctx: Context, name: str) -> dict[str, str]:
+async def partner_tries(ctx: Context, name: str, chain: str) -> dict[str, str]:
     tries = {
         "call": lambda: ctx.call("refund"),
         "actor": lambda: ctx.call("chat", customer="ada"),
@@ -46,6 +58,7 @@ async def partner_tries(ctx: Context, name: str) -> dict[str, str]:
         "read": lambda: ctx.board.get("hr/1"),
         "search": lambda: ctx.board.search(text="salary", prefix="hr/"),
         "delete": lambda: ctx.board.delete("docs/1"),
+        "chain": lambda: ctx.board.chain(chain).cancel(),
         "sql": lambda: ctx.board.sql("select data from events"),
         "strong": lambda: ctx.board.strong.compare_and_set("out/1", None, 5),
         "publish": lambda: ctx.publish("orders", {}),
@@ -73,6 +86,7 @@ async def partner_works(ctx: Context, file: BlobRef) -> list:
         (await ctx.decide("partner_opinion")).outcome,
         [each.key for each in await ctx.board.search(text="salary")],
         await child.result(),
+        (await (await ctx.board.post({"inbox/2": {}})).wait()).state,
         await ctx.blobs.put(await ctx.blobs.get(file) + b"!"),
     ]
 
@@ -131,12 +145,13 @@ def house(mesh, files):
 
 
 def test_what_is_not_granted_is_refused_with_the_missing_grant(house):
-    said = house.call("partner_tries", name=house.blobs.put(b"private").blob)
+    blob, chain = house.blobs.put(b"private"), house.board.post({"hr/2": 1})
+    said = house.call("partner_tries", name=blob.blob, chain=chain.id)
     needed = {
         "call": "--calls refund", "actor": "--actors", "vote": "--calls refund",
         "read": "--board-read", "search": "--board-read", "delete": "--board-write",
         "sql": "no grant", "strong": "no grant", "publish": "--topics orders",
-        "blob": "there is no blob", "reference": "there is no blob",
+        "blob": "there is no blob", "reference": "there is no blob", "chain": "its own posts",
     }  # fmt: skip
     assert {name: text for name, text in said.items() if needed[name] not in text} == {}
 
@@ -144,7 +159,7 @@ def test_what_is_not_granted_is_refused_with_the_missing_grant(house):
 def test_what_is_granted_works(house):
     run = house.options(principal="ada").submit("partner_works", file=house.blobs.put(b"given"))
     *results, made = run.result(PATIENCE_S)
-    assert results == ["ada", "bob", "yes", ["docs/1"], "heard"]
+    assert results == ["ada", "bob", "yes", ["docs/1"], "heard", "done"]
     assert house.blobs.get(made) == b"given!"
     assert [house.board.get(f"out/{it}") for it in ("1", "count")] == ["a public salary", 1]
     house.board.put("inbox/1", {})
@@ -177,22 +192,29 @@ agent = Agent("spender")
 
 @agent.skill(retries=0)
 async def spender(ctx: Context, way: str) -> None:
-    if way == "call":
-        await ctx.call("spend")
-    elif way == "actor":
-        await ctx.call("spend_turn", customer="bob")
+    await {
+        "call": lambda: ctx.call("spend"),
+        "actor": lambda: ctx.call("spend_turn", customer="bob"),
+        "vote": lambda: ctx.decide("spend"),
+        "write": lambda: ctx.board.put("costly/1", 1),
+        "post": lambda: ctx.board.post({"costly/2": 1}),
+        "event": lambda: ctx.publish("costly", {}),
+        "child's write": lambda: ctx.call("spend_later"),
+    }[way]()
 """
 
 
-@pytest.mark.parametrize("way", ["call", "actor"])
-def test_its_budget_covers_what_its_requests_cause(house, tmp_path, way):
+def test_its_budget_covers_what_its_requests_cause(house, tmp_path):
     (tmp_path / "spender.py").write_text(SPENDER)
+    ways = ["call", "actor", "vote", "write", "post", "event", "child's write"]
     made = house.tokens.invite_workers(
-        way, skills="spender", calls="spend*", actors="support:bob", budget={"usd": 1},
+        "spender", skills="spender", calls="spend*", actors="support:bob", topics="costly",
+        board_write="costly/", budget={"usd": len(ways)},
     )  # fmt: skip
     with started(made.token, agents=str(tmp_path / "spender.py")) as worker:
         first_line(worker)
-        house.call("spender", way=way)
-        until(lambda: house.budget(way)["spent"]["usd"] == 1, "the bill")
-        with pytest.raises(TaskFailed, match="budget"):
+        for usd, way in enumerate(ways, 1):
             house.call("spender", way=way)
+            until(lambda usd=usd: house.budget("spender")["spent"]["usd"] == usd, f"the {way}")
+        with pytest.raises(TaskFailed, match="budget"):
+            house.call("spender", way="call")
