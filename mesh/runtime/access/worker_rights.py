@@ -39,6 +39,8 @@ def check_declaration(grant: Grant, spec: SkillSpec) -> None:
     reactions = reactions_in(spec)
     for each in (*reactions, *subscriptions_in(spec)):
         require_principal(grant, each.principal, f"declare {each.name}")
+        if grant.restricted and (each.chain.priority or 0) > 0:
+            raise forbidden(f"raise the priority of {each.name}", "leave `priority` out")
     for reaction in reactions if grant.restricted else ():
         if not _may_read(grant, reaction.prefix):
             what = f"declare {reaction.name}, which reacts to {reaction.prefix!r}"

@@ -89,6 +89,7 @@ DECLARATIONS = [
     ("a", {"reactions": [{"name": "a", "prefix": "hr/"}]}, "--board-read hr/"),
     ("a", {"reactions": [{"name": "a", "prefix": "docs/", "principal": "ada"}]}, "--principal ada"),
     ("a", {"reactions": [{"name": "a", "prefix": "docs/", "renamed_from": "b"}]}, "the reaction b"),
+    ("a", {"reactions": [{"name": "a", "prefix": "docs/", "chain": {"priority": 1}}]}, "priority"),
 ]
 CHANGE = BoardChange("a", "hr/1", "v", False, 1, b"")
 JOBS = [
