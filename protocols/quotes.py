@@ -90,6 +90,7 @@ class QuoteRequest(msgspec.Struct, frozen=True, array_like=True):
         inputs: The encoded inputs that this peer's quote handlers name.
         budget: This peer's share of the task's limits, by which model clients size their answers.
         is_sensitive: The inputs may hold sensitive values of the task's run.
+        owner: The owner in the task's origin.
     """
 
     task: Annotated[str, msgspec.Meta(max_length=64)]
@@ -102,6 +103,7 @@ class QuoteRequest(msgspec.Struct, frozen=True, array_like=True):
     principal: NameField = ""
     budget: _Amounts | None = None
     is_sensitive: bool = False
+    owner: NameField = ""
 
 
 class QuotesWanted(msgspec.Struct, frozen=True, tag="tasks.quotes-wanted"):

@@ -172,6 +172,7 @@ INTRODUCED: dict[str, int] = {
     "protocols.tasks.causes.Post": 10,
     "protocols.tasks.causes.Cause:heard": 10,
     "protocols.tasks.causes.Place": 10,
+    "protocols.quotes.QuoteRequest:owner": 10,
     "protocols.tasks.options.VoterTerms": 10,
     "protocols.tasks.options.TaskSpec:voter": 10,
     "protocols.tasks.bounds.Budget:asks_for_calls": 10,

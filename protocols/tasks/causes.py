@@ -47,7 +47,7 @@ NO_CHAIN = bytes(16)
 ORIGIN_BYTES = 1100
 """The room for an origin, beside which the rest of a cause can always be made to fit."""
 
-Way = Literal["call", "actor call", "write", "event", "post", "vote", "quote", "message"]
+Way = Literal["call", "actor call", "write", "event", "post", "vote", "message"]
 Digest = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
 RunId = Annotated[str, msgspec.Meta(max_length=64)]
 Hop = Annotated[int, msgspec.Meta(ge=0, le=HOPS_LIMIT + 1)]

@@ -34,6 +34,7 @@ from mesh.runtime.workers.attempts import RunningJob, local_job, outcome_of, sto
 from mesh.runtime.workers.quote_jobs import answer_in, quote_job
 from protocols.machine import MICROSECOND_NS, SECOND_NS
 from protocols.quotes import agent_of
+from protocols.tasks.causes import passed_on
 from protocols.tasks.commands import JobParked, JobProgress, JobsEnded
 from protocols.tasks.events import (
     QuestionOpened,
@@ -269,6 +270,7 @@ class HandlerExecutor:
         run = RunJob(
             b"", local.task, 0, 0, local.skill, local.version, local.input, local.timeout_ms, 0, 0,
             "", "", local.space, local.principal, budget=local.budget, sensitive=local.sensitive,
+            cause=passed_on("call", b"", owner=local.caused_by),
         )  # fmt: skip
         job = Job(local.job, run, self._hosted[local.skill, local.version, local.agent])
         assert job.skill.quote is not None, "only an agent that quotes is asked"

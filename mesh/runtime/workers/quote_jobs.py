@@ -38,6 +38,7 @@ def quote_job(run: RunQuote) -> LocalJob:
         timeout_ms=run.timeout_ms,
         space=request.space,
         principal=request.principal,
+        caused_by=request.owner,
         budget=request.budget,
         sensitive=WHOLE if request.is_sensitive else b"",
         agent=agent_of(run.group),

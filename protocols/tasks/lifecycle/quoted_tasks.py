@@ -32,6 +32,7 @@ from protocols.quotes import (
 )
 from protocols.tasks.awards import BIDS_LIMIT, NO_BIDDER, QUOTE, Award, no_bidder_text
 from protocols.tasks.bounds import HOLDS_LIMIT, Amounts, total
+from protocols.tasks.causes import owner_in
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.messages import ReserveForQuote
@@ -256,6 +257,7 @@ class QuotedTasks(TimedPart):
                 task.id, task.redriven_wall or task.accepted_wall, envelope.skill, envelope.version,
                 envelope.requires, named_inputs(task.input, () if terms is None else terms.inputs),
                 envelope.space, envelope.principal, budget, bool(envelope.sensitive),
+                owner_in(envelope.cause),
             )  # fmt: skip
             requests.append((peer, request))
         size = sum([len(request.inputs) for _, request in requests])
