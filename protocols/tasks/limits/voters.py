@@ -12,19 +12,20 @@ from msgspec.structs import replace
 
 from mesh.limits import AMOUNT_LIMIT
 from protocols.tasks.bounds import UNLIMITED, VOTE_ACCOUNTS, Budget, minus
-from protocols.tasks.causes import passed_on
+from protocols.tasks.causes import chains_in, passed_on
 from protocols.tasks.options import VoterTerms
 from protocols.tasks.state.task import Task
 
 
 def terms_for_voters(task: Task, budgets: Iterable[tuple[Budget, Task]]) -> VoterTerms:
     """Return what the voters of a running task inherit, given each budget with its payer."""
-    inherited, meter = list[Budget](), ""
+    # A posted chain's report adds up the accounts of its tasks, and voters are not among those.
+    inherited, is_metered = list[Budget](), bool(chains_in(task.envelope.cause))
     for budget, payer in budgets:
         if budget.principal:
             inherited.append(replace(budget, payer=""))
             continue
-        has, meter = payer.account, f"{_account_of(task)}/{task.attempts}"
+        has, is_metered = payer.account, True
         others = minus(budget.counted(has.raised, has.spent, has.undo_spent), has.voted)
         left = [
             most if most == AMOUNT_LIMIT else budget.limit(unit, has.raised) - others[unit]
@@ -32,6 +33,7 @@ def terms_for_voters(task: Task, budgets: Iterable[tuple[Budget, Task]]) -> Vote
         ]
         limits = tuple([min(max(0, each), AMOUNT_LIMIT) for each in left])
         inherited.append(Budget(limits, False, _account_of(payer)))
+    meter = f"{_account_of(task)}/{task.attempts}" if is_metered else ""
     if meter:
         inherited.append(Budget(UNLIMITED, False, meter))
     return VoterTerms(passed_on("vote", task.envelope.cause), tuple(inherited), meter)
