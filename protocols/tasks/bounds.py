@@ -361,6 +361,12 @@ class Budget(msgspec.Struct, frozen=True, array_like=True):
         amount = self.limits[unit] + (self.allowance(unit) if self.is_undoing else 0)
         return amount * (1 + raised if self.asks_for(unit) or not self.principal else 1)
 
+    @property
+    def only_counts(self) -> bool:
+        """Whether it is a chain's limit on tasks, and limits nothing else."""
+        others = (most for unit, most in enumerate(self.limits) if unit != CALLS)
+        return self.asks_for_calls and min(others) == AMOUNT_LIMIT
+
     def asks_for(self, unit: int) -> bool:
         """Return whether people are asked for more of a unit."""
         return self.asks or (self.asks_for_calls and unit == CALLS)

@@ -55,6 +55,7 @@ from protocols.tasks.commands import TaskSpec
 from protocols.tasks.ids import keyed_id
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.submission import Submissions
+from protocols.tasks.limits.chain_growth import HeadStarts
 from protocols.tasks.limits.principals import PATIENCE_MS, Balance, Draw, Principal, Settlement
 from protocols.tasks.limits.settlements import UncommittedSettlements
 from protocols.tasks.limits.voters import terms_for_voters
@@ -98,6 +99,7 @@ class _Want(msgspec.Struct, eq=False):
     drawn: dict[str, Amounts] = {}
     used_ms: int = AMOUNT_LIMIT
     has_asked_people: bool = False
+    head_starts: dict[str, bool] = {}
 
 
 class _Spender(msgspec.Struct):
@@ -148,6 +150,7 @@ class Budgets:
         """The last question about each principal's budget. All partitions led here share it."""
         self._drawing: dict[Draw, _Want] = {}
         self._answered: list[Draw] = []
+        self._head_starts = HeadStarts()
         self._spenders: dict[Task, _Spender] = {}
         self._running: dict[Task, int] = {}
         """The attempts that hold a slot, and the time up to which they have been charged."""
@@ -278,8 +281,12 @@ class Budgets:
                 if task.envelope.stands_for:
                     continue  # The turn draws from the principal's budget itself.
                 more = minus(need, want.drawn.get(budget.principal, NOTHING))
+                if budget.asks_for_calls and is_new and self._has_head_start(want, budget):
+                    more = minus(more, call)
+                if budget.only_counts and not more[CALLS]:
+                    continue
                 if budget.principal not in want.drawn or more != NOTHING:
-                    self._draw(want, Draw(task, budget, more, is_new))
+                    self._draw(want, Draw(task, budget, more, is_new), now)
                     return ""
             elif (obstacle := self._check(want, budget, need, is_new, now)) is not None:
                 return obstacle
@@ -292,6 +299,11 @@ class Budgets:
         else:
             want.request.answer()
         return ""
+
+    def _has_head_start(self, want: _Want, budget: Budget) -> bool:
+        if (name := budget.principal) not in want.head_starts:
+            want.head_starts[name] = self._head_starts.allows(budget, want.task.envelope.cause)
+        return want.head_starts[name]
 
     def _budgets_of(self, task: Task, is_next: bool = False) -> tuple[Budget, ...]:
         """Return the budgets of a task's latest or next attempt."""
@@ -575,9 +587,9 @@ class Budgets:
             spender.principals[name] = principal
         return known.balance
 
-    def _draw(self, want: _Want, draw: Draw) -> None:
+    def _draw(self, want: _Want, draw: Draw, now: Now) -> None:
         self._drawing[draw] = want
-        self._principal(draw.budget.principal).draws[draw] = None
+        self._principal(draw.budget.principal).add(draw, now.monotonic_ns)
         want.task.waits_for = f"the budget of {draw.budget.principal!r}"
 
     def _drawn(self, draw: Draw, now: Now) -> None:

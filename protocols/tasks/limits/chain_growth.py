@@ -1,6 +1,6 @@
-"""Notices chains that keep growing, and that no limit on their tasks will stop.
+"""One peer's counts of the tasks of its most recent chains, which are kept only in memory.
 
-The counts are one peer's, and are kept only in memory. They raise an alert and stop nothing.
+They spare small chains the wait for their limit on tasks, and report large ones that have none.
 """
 
 from collections import OrderedDict
@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from mesh.limits import AMOUNT_LIMIT
 from protocols.machine import SECOND_NS
-from protocols.tasks.bounds import CALLS, UNBOUND
+from protocols.tasks.bounds import CALLS, UNBOUND, Budget
 from protocols.tasks.causes import decode_cause
 from protocols.tasks.options import Envelope
 
@@ -18,6 +18,8 @@ QUIET_NS = 600 * SECOND_NS
 """It is no longer reported after this long without another one."""
 CHAINS_LIMIT = 4_096
 """How many chains are counted. The one that has been quiet for longest makes room."""
+HEAD_START = 100
+"""A peer starts one in so many of a chain's allowed tasks before it waits for the account."""
 
 
 class Runaway(NamedTuple):
@@ -53,3 +55,22 @@ class ChainGrowth:
     def runaways(self, now: int) -> list[Runaway]:
         """Return the chains that have grown large, and are still growing."""
         return [each for each in self._runaways.values() if now - each.at_ns < QUIET_NS]
+
+
+class HeadStarts:
+    """Lets the first tasks of a chain start without reserving their place under its limit on tasks.
+
+    They are still charged to the account, so each peer can exceed the limit by a hundredth at most.
+    """
+
+    def __init__(self) -> None:
+        self._counts: OrderedDict[str, int] = OrderedDict()
+
+    def allows(self, budget: Budget, encoded: bytes) -> bool:
+        """Count a new task with this cause, and return whether it has a head start."""
+        name, most = budget.principal, budget.limits[CALLS] // HEAD_START
+        count = self._counts[name] = self._counts.pop(name, 0) + 1
+        if len(self._counts) > CHAINS_LIMIT:
+            self._counts.popitem(last=False)
+        # A slow loop may have been forgotten at each of its hops.
+        return count <= most and ((cause := decode_cause(encoded)) is None or cause.hops <= most)

@@ -31,6 +31,8 @@ PATIENCE_MS = 60_000
 POLL_LEAST_MS, POLL_MOST_MS = 250, 4_000
 """The range of intervals at which a waiting draw polls. The interval is the time since the balance
 last changed."""
+RECENT_NS = 100 * MILLISECOND_NS
+"""A balance of this age is about as current as other leaders' settlements are."""
 DRAWS_LIMIT = 1024
 """The maximum number of draws that one swap answers."""
 
@@ -136,6 +138,29 @@ class Principal(Register):
         elif self.draws:
             quiet_ms = max(self.time_ms - max(self.balance.changed_ms), POLL_LEAST_MS)
             self.due = min(self.due, now + min(quiet_ms, POLL_MOST_MS) * MILLISECOND_NS)
+
+    def add(self, draw: Draw, now: int) -> None:
+        """Take a draw, which the next swap answers unless a recent balance does."""
+        if not (self.time_ms and now - self.told_at < RECENT_NS and self._has_some_left(draw)):
+            self.draws[draw] = None
+        else:
+            self._answered.append(draw)
+
+    def read(self) -> None:
+        """Grant the draws that need no swap."""
+        for draw in list(islice(self.draws, DRAWS_LIMIT)):
+            if self._has_some_left(draw):
+                del self.draws[draw]
+                self._answered.append(draw)
+
+    def _has_some_left(self, draw: Draw) -> bool:
+        """Return whether a draw only asks if a posted chain has anything left, and it has."""
+        if draw.need != NOTHING or not draw.budget.asks_for_calls or draw.budget.is_undoing:
+            return False
+        has = self.balance
+        spent = plus(has.spent, *[each.spent for each in self.settlements])
+        draw.shortage = shortage_of(draw.budget, has.raised, spent, NOTHING, NOTHING, draw.is_new)
+        return draw.shortage is None
 
     def doubted(self) -> None:
         """Keep only the unreserved spending of the settlements that may have been applied."""

@@ -94,6 +94,9 @@ class Register(ABC):
     def agreed(self, now: int) -> None:
         """Handle the success of the last proposal."""
 
+    def read(self) -> None:  # noqa: B027  # Most registers only act on their own proposals.
+        """Handle a new `value` that is not the result of its own proposal."""
+
     @abstractmethod
     def doubted(self) -> None:
         """Handle a last proposal whose outcome is unknown."""
@@ -195,6 +198,7 @@ class Registers:
             register.due = 0
             if has_proposed and now - swap.asked_at >= CERTAIN_NS:
                 register.doubted()
+            register.read()
         self._agenda.put(register, self._next(register))
 
     def _propose(self, register: Register, now: int) -> None:

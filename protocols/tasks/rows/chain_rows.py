@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from mesh.limits import WRITTEN_LIMIT
+from mesh.limits import VOTER_PRINCIPAL, WRITTEN_LIMIT
 from protocols.board_view import joined
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.bounds import NOTHING, Account, Amounts, minus, plus
@@ -301,8 +301,10 @@ class ChainRows:
 
 
 def _is_first_of_run(task: Task) -> bool:
-    """Return whether a task is a hop or a fork, and neither a child nor the turn of an actor."""
+    """Return whether a task is a hop or a fork, and no child, voter or actor's turn."""
     envelope = task.envelope
+    if envelope.principal == VOTER_PRINCIPAL and task.bounds.event is None:
+        return False
     return not envelope.parent and (task.bounds.turn is None or bool(envelope.stands_for))
 
 

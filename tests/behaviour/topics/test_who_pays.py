@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from mesh import Agent, Bid, Context
 from mesh.core.settings import CoreSettings
 from mesh.testing import LocalMesh
+from protocols.tasks.limits import chain_growth
 from protocols.tasks.parameters import TaskParameters
 from tests.behaviour.topics.subscribers import dead_letters
 
@@ -161,3 +162,32 @@ def test_an_operators_limit_stops_any_chain_until_somebody_allows_more():
             mesh.client.answer(question["id"], answer)
         mesh.run(20)
         assert len(set(seen)) == 8
+
+
+@pytest.mark.parametrize("budget", [None, {"usd": 1}])
+def test_a_posted_chain_asks_at_its_limit_on_tasks_after_its_head_start(budget, monkeypatch):
+    monkeypatch.setattr(chain_growth, "HEAD_START", 2)
+    seen = []
+    with LocalMesh(agents=endless(seen), peers=1) as mesh:
+        chain = mesh.client.board.post({"count/a": 0}, max_tasks=12, budget=budget)
+        assert (chain.wait(20).state, len(set(seen))) == ("running", 12)
+        (question,) = mesh.client.questions()
+        assert question["question"].endswith("Allow 12 calls more?")
+        mesh.client.answer(question["id"], "yes")
+        assert (chain.wait(60).state, len(set(seen))) == ("done", 21)
+
+
+def test_a_head_start_does_not_begin_a_task_on_a_budget_that_is_used_up():
+    agent, seen = Agent("loop"), []
+
+    @agent.on("count/")
+    async def again(ctx: Context, key: str, value: int) -> None:
+        seen.append(value)
+        await ctx.step(lambda: ctx.spend(usd=1))
+        await ctx.sleep(1)
+        await ctx.board.put(key, value + 1)
+
+    with LocalMesh(agents=agent) as mesh:
+        mesh.client.board.post({"count/a": 0}, budget={"usd": 3}).wait(60)
+        assert set(seen) == {0, 1, 2}
+        assert mesh.client.questions() == []
