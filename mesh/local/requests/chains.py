@@ -85,7 +85,7 @@ class ChainReport(msgspec.Struct, frozen=True, kw_only=True):
     chain: str
     state: Literal["running", "done", "failed", "cancelled"]
     tasks: int = 0
-    spent: dict[str, float] = {}
+    spent: dict[str, int | float] = {}
     written: list[str] = []
     superseded: list[str] = []
     failed: list[FailedWork] = []

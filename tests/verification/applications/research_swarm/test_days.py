@@ -52,9 +52,9 @@ def test_a_day(victims, rng, monkeypatch):
         version = at_hand(folder)
         version.mesh("up", "-n", "3", "--agents", str(SWARM), "--detach")
         with (
-            Client(dir=folder) as operator,
-            Client(dir=folder, token=token_for(operator, "ada")) as one,
-            Client(dir=folder, token=token_for(operator, "bob")) as other,
+            Client(dir=folder / "mesh") as operator,
+            Client(dir=folder / "mesh", token=token_for(operator, "ada")) as one,
+            Client(dir=folder / "mesh", token=token_for(operator, "bob")) as other,
             ThreadPoolExecutor() as threads,
         ):
             tenants = Tenant("ada", one), Tenant("bob", other)
