@@ -106,11 +106,12 @@ _TOPICS = _group(
     default="ls",
 )
 _CHAIN = _group(
-    "Show, await or cancel a chain: all that follows from the entries of a `mesh board post`.",
+    "Show, await, cancel or erase a chain: all that follows from a `mesh board post`.",
     {
         "show": Verb("data.chains:show", remote=True),
         "wait": Verb("data.chains:wait", remote=True),
         "cancel": Verb("data.chains:cancel", remote=True),
+        "erase": Verb("data.chains:erase", remote=True),
     },
 )
 _REACTIONS = _group(

@@ -30,7 +30,7 @@ _KINDS = {
     405: "MethodNotAllowed",
     408: "RequestTimeout",
     409: "ActorBusy AnsweredAlready Conflict Ended MailboxClosed NotRedrivable QuestionEnded "
-    "WrongType",
+    "NotEnded WrongType",
     413: "TooLarge",
     415: "UnsupportedMediaType",
     429: "Busy OverFull RateLimited",

@@ -1,5 +1,6 @@
-"""The commands that post entries as a chain, and show, await and cancel one."""
+"""The commands that post entries as a chain, and show, await, cancel and erase one."""
 
+import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -139,6 +140,39 @@ def cancel(
         _finish(report, as_json, "cancelled", "done", "failed")
 
 
+def erase(
+    chain: ChainArgument,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask before erasing.")] = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Say what would be erased, but erase nothing.")
+    ] = False,
+    folder: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Erase the runs and the report of a chain that is at rest. This cannot be undone.
+
+    The entries that it wrote stay. On a terminal this asks first, unless you pass --yes.
+
+    Notes:
+        --json prints the keys of `mesh erase`.
+    """
+    with _connected(folder) as client:
+        told = client.chain(chain).erase(dry_run=True)
+        question = f"Erase {_tasks(told['tasks'])}? This cannot be undone."
+        if not dry_run:
+            if sys.stdin.isatty() and not yes and not typer.confirm(question, err=True):
+                fail("nothing was erased")
+            told = client.chain(chain).erase()
+    if as_json:
+        print_json(told)
+    else:
+        print(f"{'would erase' if dry_run else 'erased'} chain {chain} and {_tasks(told['tasks'])}")
+
+
+def _tasks(count: int) -> str:
+    return f"{count:,} task{'s' * (count != 1)}"
+
+
 @contextmanager
 def _connected(folder: Path | None, timeout: float | None = None) -> "Iterator[Client]":
     from mesh.client import Refused
@@ -182,9 +216,8 @@ def _finish(report: "ChainReport", as_json: bool, *wanted: str) -> None:
 
 
 def _summary(report: "ChainReport") -> str:
-    tasks = f"{report.tasks:,} task{'s' * (report.tasks != 1)}"
     state = "being cancelled" if report.is_cancelling else report.state
-    return f"{state}: {tasks}, {len(report.written):,} written"
+    return f"{state}: {_tasks(report.tasks)}, {len(report.written):,} written"
 
 
 def _print(report: "ChainReport", as_json: bool) -> None:

@@ -1,4 +1,4 @@
-"""Posts entries as a chain, waits for that chain, and cancels it."""
+"""Posts entries as a chain, waits for that chain, and cancels or erases it."""
 
 import time
 from collections.abc import Awaitable, Callable
@@ -45,6 +45,12 @@ class PostedChain(Struct):
     chain: str
 
 
+class ErasedChain(PostedChain):
+    """A chain, and how many of its tasks were erased."""
+
+    tasks: int
+
+
 async def post_chain(caller: Caller, body: NewChain) -> Response:
     """Writes entries atomically, and returns the id of the chain of all that follows from them.
 
@@ -80,6 +86,11 @@ async def cancel_chain(caller: Caller, chain: str) -> Response:
     return await _report(caller, _chain(caller, chain).cancel, wait_of(caller.request))
 
 
+async def erase_chain(caller: Caller, chain: str) -> Response:
+    """Erases the runs and the report of a chain that is at rest. Its entries stay."""
+    return json_response(ErasedChain(chain, (await _chain(caller, chain).erase())["tasks"]))
+
+
 def _chain(caller: Caller, chain: str) -> AsyncChain:
     try:
         return caller.client.chain(chain)
@@ -105,4 +116,5 @@ OPERATIONS = (
     Operation("POST", "/v1/chains", post_chain, {202: PostedChain}, body=NewChain, headers=(KEY,)),
     Operation("GET", _CHAIN, get_chain, {200: ChainReport}, **_WAITS),
     Operation("POST", f"{_CHAIN}/cancel", cancel_chain, {200: ChainReport}, **_WAITS),
+    Operation("POST", f"{_CHAIN}/erase", erase_chain, {200: ErasedChain}, may_take_long=True),
 )

@@ -1,4 +1,4 @@
-"""Which chains a token may post, see and cancel, and what their reports tell it.
+"""Which chains a token may post, see, cancel and erase, and what their reports tell it.
 
 A token owns what it posts, but gains no rights through that. So a report names only the keys that
 the token may read or write, and does not repeat the reasons for which other agents' tasks wait.
@@ -39,6 +39,16 @@ async def cancel(request: Request) -> Any:
     """Answer ``chain.cancel``. Another principal's chain looks like an unknown one."""
     user = request.caller.link.user
     return shown(await request.pass_on(owner=_owner(request), user=user), request.grant)
+
+
+async def erase(request: Request) -> Any:
+    """Answer ``erase``, only for a chain. The ids of runs outside that chain are left out."""
+    chain = request.argument("chain", str, "")
+    if not chain:
+        raise forbidden("erase anything but a posted chain", "erase it on a peer's host")
+    await request.ask("chain.wait", {"chain": chain, "owner": _owner(request)})
+    told = await request.pass_on()
+    return told if request.grant.all_runs else told | {"caused": [], "kept": []}
 
 
 async def wait(request: Request) -> Any:

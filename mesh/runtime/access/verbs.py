@@ -171,6 +171,7 @@ RULES = {
     ),
     "chain.wait": Rule(chains.wait, "chain wait_ms"),
     "chain.cancel": Rule(chains.cancel, "chain wait_ms", writes=True),
+    "erase": Rule(chains.erase, "chain dry_run", writes=True),
     "blob.put": Rule(blobs.put, "upload offset data size last", writes=True),
     "blob.fetch": Rule(blobs.read, "blob at wait_ms"),
     "blob.read": Rule(blobs.read, "blob offset bytes"),

@@ -17,7 +17,7 @@ NEVER = {
     "backup.cut", "backup.end", "backup.keep", "backup.read", "events.search",
     "appoint", "appointments", "clones",
     "invite-workers", "backlog.forget", "dev.pause", "decide.queues",
-    "abstention", "connect", "decide", "departure", "drain", "erase", "evacuate",
+    "abstention", "connect", "decide", "departure", "drain", "evacuate",
     "history.ends", "history.mesh", "invite", "move", "proclaim", "propose-electorate", "reach",
     "ready",
     "recover", "reload", "renew", "replay", "revocation", "schedule.owner", "stop", "strong",
@@ -75,6 +75,8 @@ def test_what_is_not_allowed_is_forbidden(connect, alice, talk):
     changes = "redrive send answer publish blob.put blob.rm board.write fork actors.delete"
     assert {kind(viewer.ask, verb) for verb in changes.split()} == {"Forbidden"}
     assert {kind(alice.ask, verb) for verb in verbs.OPERATORS_VIEWS} == {"Forbidden"}
+    for selected in ({}, {"task": "a" * 16}, {"owner": "op"}):
+        assert kind(operator.ask, "erase", selected) == "Forbidden"
     assert kind(alice.ask, "certificates") == "Forbidden"
     assert kind(alice.ask, "questions", {"audience": None}) == "Forbidden"
     said = [submit(**{name: value}) for name, value in HANDLERS_FIELDS.items()]

@@ -230,10 +230,17 @@ def test_a_token_sees_only_its_own_chains_and_keys(mesh):
     chain = ada.board.post({"docs/1": 1}, key="one")
     assert bob.board.post({"docs/2": 0}, key="one").id != chain.id
     foreign = bob.chain(chain.id)
-    assert {refusal(foreign.status), refusal(foreign.cancel)} == {"UnknownChain"}
+    assert {refusal(foreign.status), refusal(foreign.cancel), refusal(foreign.erase)} == {
+        "UnknownChain"
+    }
     assert "parts/0" not in str(chain.wait(5))
     assert (chain.wait().state, chain.status().written) == ("done", ["docs/1", "notes/0"])
     assert "parts/0" in operator.chain(chain.id).status().written
+    assert chain.erase()["tasks"] == 2
+    assert (mesh.client.tasks(tags={"key": "docs/1"}), refusal(chain.status)) == (
+        [],
+        "UnknownChain",
+    )
 
 
 def test_a_trace_shows_what_has_yet_to_begin(mesh):

@@ -15,7 +15,10 @@ def test_a_chain_is_posted_once_awaited_and_cancelled_by_its_owner_alone(connect
     assert (report["state"], report["written"]) == ("done", ["docs/a"])
     for response in (other.get(path), other.post(f"{path}/cancel"), http.get("/v1/chains/x")):
         assert refusal(response) == (404, "UnknownChain")
-    assert http.post(f"{path}/cancel").json()["state"] in ("done", "cancelled")
+    assert http.post(f"{path}/cancel").json()["state"] == "done"
+    assert refusal(other.post(f"{path}/erase")) == (404, "UnknownChain")
+    assert http.post(f"{path}/erase").json() == first.json() | {"tasks": 0}
+    assert refusal(http.get(path)) == (404, "UnknownChain")
     assert refusal(http.post("/v1/chains", json={"entries": {"a/b": 1}})) == (403, "Forbidden")
     for bad in ({"entries": []}, body | {"budget": {}}, body | {"max_tasks": 0}):
         assert refusal(http.post("/v1/chains", json=bad)) == (422, "InvalidInput")

@@ -59,7 +59,7 @@ CATCH_UP_S = 5.0
 TURN_KEYS = 256
 """How many entries a report looks at before the peer's other work has a turn."""
 MARK_BYTES = 5
-BEHIND = "this peer has not received all of its writes yet"
+BEHIND = "its writes to reach this peer"
 
 ChainId = Annotated[str, msgspec.Meta(pattern=f"^{CHAIN_ID}$", max_length=32)]
 
@@ -322,9 +322,12 @@ def _failed(failure: ChainFailure) -> FailedWork:
 
 
 def _pending(pending: ChainPending) -> PendingWork:
+    if pending.kind == "partition":
+        why = f"partition {pending.source} has not answered: {pending.why}"
+        return PendingWork(kind=pending.kind, why=why.removesuffix(": "))
     return PendingWork(
-        kind=pending.kind, why=pending.why or "it is running", name=pending.name,
-        key=pending.source, task=pending.task,
+        kind=pending.kind, why=f"it waits for {pending.why}" if pending.why else "it is running",
+        name=pending.name, key=pending.source, task=pending.task,
     )  # fmt: skip
 
 
