@@ -9,7 +9,7 @@ whose `__reduce__` is `stand_in` with their name; whoever thaws gives others.
 
 An image is a pickle, and recordings are passed on to people, so `thaw` reads it as a
 stranger's: besides a few containers it makes nothing but objects of classes of
-`protocols` and `mesh.core`, which can do no I/O, and calls nothing else. This module
+`PACKAGES`, which can do no I/O, and calls nothing else. This module
 is out of its reach, for what finds classes must not be told which to find; and an
 image that changed a class, as a pickle may, is refused, and the class is as before.
 """
@@ -37,7 +37,8 @@ from protocols.errors import MeshError
 
 DIGEST_BYTES = 16
 PICKLE_PROTOCOL = 5
-PACKAGES = ("protocols.", "mesh.core.")
+PACKAGES = ("protocols.", "mesh.core.", "mesh.topic_format", "mesh.selection", "mesh.where")
+"""The last three have the plain values of events, reactions and their filters."""
 
 
 def _struct(kind: type[msgspec.Struct], fields: dict[str, object]) -> msgspec.Struct:
