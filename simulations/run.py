@@ -30,6 +30,7 @@ from simulations.checkers.blackboard.board import (
     BoardMemoryFollowsLiveData,
     BoardShowsWhatRolesAllow,
 )
+from simulations.checkers.blackboard.chains import ChainsComeToRest
 from simulations.checkers.blackboard.claims import ClaimsAreHonoured
 from simulations.checkers.blackboard.freshness import BoardIsFreshOrSaysSo
 from simulations.checkers.blackboard.reactions import ReactionsFollowTheBoard
@@ -77,6 +78,7 @@ from simulations.clients.archivers import Archivers
 from simulations.clients.blobs import BlobClients
 from simulations.clients.board import BoardClients
 from simulations.clients.callers import Callers
+from simulations.clients.chains import ChainClients
 from simulations.clients.customers import Customers
 from simulations.clients.erasers import Erasers
 from simulations.clients.fleet import plan_calls
@@ -227,7 +229,7 @@ def _can_fail(plan: Plan) -> bool:
     harm = harm or plan.scenario.actors.is_any or plan.scenario.topics.batches
     harm = harm or plan.scenario.agents.priced_calls
     harm = harm or plan.scenario.limits.tasks or plan.scenario.reactions.is_any
-    harm = harm or plan.scenario.quotes.submissions
+    harm = harm or plan.scenario.quotes.submissions or plan.scenario.chains.posts
     is_slow = any(isinstance(fault, Slow) for fault in plan.faults)
     return bool(harm or plan.scenario.liars or not _is_peaceful(plan) or is_slow)
 
@@ -261,6 +263,7 @@ def checkers_of(plan: Plan) -> tuple[Checker, ...]:
         OneWinnerPerSlot(),
         PricesDecide(bool(plan.scenario.agents.priced_calls)),
         ClaimsAreHonoured(),
+        ChainsComeToRest(),
         BestQuotesWin(),
         AcknowledgedResultsCount(),
         EndsHaveReasons(_can_fail(plan)),
@@ -394,6 +397,9 @@ class Run:
             scenario.reactions, random.Random(f"{scenario.name} {plan.seed} reactions")
         )
         self._reactions = ReactionsFollowTheBoard(self._posters)
+        self._chains = ChainClients(
+            scenario.chains, random.Random(f"{scenario.name} {plan.seed} chains")
+        )
         self._handlers = Handlers(scenario, self._posters.versions)
         self._workers = RemoteWorkers(
             scenario, self._handlers.executor, random.Random(f"{scenario.name} {plan.seed} workers")
@@ -475,6 +481,7 @@ class Run:
         self.actors.begin(world, duration_ns)
         self.publishers.begin(world, duration_ns)
         self._posters.begin(world, duration_ns, self._handlers.reactions(world))
+        self._chains.begin(world, duration_ns)
         self.customers.begin(world, duration_ns)
         self.people.begin(world, duration_ns)
         self.home_clients.begin(world, duration_ns)
@@ -490,6 +497,8 @@ class Run:
         self._serve()
         if scenario.reactions.is_any:
             self._reactions.audit(world)
+        if scenario.chains.posts:
+            self._chains.audit(world)
         left_ns = peace + CONVERGED_NS - world.now
         if scenario.ends_early:
             world.run_until(self._is_whole, left_ns - QUIET_NS, SECOND_NS)

@@ -27,6 +27,7 @@ from simulations.clients.tasks import Load
 from simulations.clients.tenants import TenantLoad
 from simulations.clients.voting import VotingLoad
 from simulations.schedule import DiskKind, Fault, Milliseconds, Share
+from simulations.workloads.chains import ChainLoad
 from simulations.workloads.operators import OperatorLoad
 from simulations.workloads.quotes import QuoteLoad
 from simulations.workloads.reactions import ReactionLoad
@@ -189,6 +190,7 @@ class Scenario(
     actors: ActorLoad = ActorLoad()
     topics: TopicLoad = TopicLoad()
     reactions: ReactionLoad = ReactionLoad()
+    chains: ChainLoad = ChainLoad()
     limits: LimitLoad = LimitLoad()
     tenants: TenantLoad = TenantLoad()
     people: PeopleLoad = PeopleLoad()

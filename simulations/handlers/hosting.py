@@ -21,6 +21,7 @@ from mesh.local.options import Backoff
 from mesh.runtime.local_server.connection import InsideLink
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.actors import mailboxes
+from protocols.tasks.chains import verdicts
 from protocols.tasks.events import ChildrenAccepted, RunJobs, RunQuote, StopQuote, TasksAccepted
 from protocols.tasks.ids import keyed_id
 from protocols.tasks.messages import NOTE, Noted
@@ -29,7 +30,7 @@ from simulations.clients.tenants import TenantLoad
 from simulations.executor.executor import HandlerExecutor, Job
 from simulations.executor.hosted_agents import HandlerSkill, HostedAgents
 from simulations.executor.services import VirtualServices
-from simulations.handlers import counters, limited, plain, subscribers, tenants, workflows
+from simulations.handlers import chains, counters, limited, plain, subscribers, tenants, workflows
 from simulations.handlers.attempt import ATTEMPT, Attempt
 from simulations.handlers.reactors import reactor
 from simulations.handlers.specialists import specialist
@@ -65,6 +66,8 @@ class Handlers:
             tenants.declare(agent)
         if scenario.topics.batches:
             subscribers.declare(agent)
+        if scenario.chains.posts:
+            chains.declare(agent)
         if scenario.limits.tasks:
             limited.declare(agent)
         if load.is_any or scenario.homes.clients:
@@ -123,6 +126,7 @@ class Handlers:
             patch.object(workflows, "UNAVAILABLE", self._load.unavailable),
             patch.object(mailboxes, "DEADLOCK_NS", self._deadlock_ns),
             patch.object(reactions, "AWAY_NS", 2 * reactions.LOST_NS),
+            patch.object(verdicts, "AWAY_NS", 2 * reactions.LOST_NS),
             patch.object(share, "SCAN_KEYS", 2 if world.seed % 2 else share.SCAN_KEYS),
             patch.object(share, "NOTED_LIMIT", 1 if world.seed % 2 else share.NOTED_LIMIT),
             closing(self._agents(world)),

@@ -20,6 +20,7 @@ from typing import Literal, NamedTuple
 from mesh.core.admission import described
 from simulations.mutants.actors import ACTOR_MUTANTS
 from simulations.mutants.board import BOARD_MUTANTS
+from simulations.mutants.chains import CHAIN_MUTANTS
 from simulations.mutants.history import HISTORY_MUTANTS
 from simulations.mutants.limits import LIMIT_MUTANTS
 from simulations.mutants.machines import MACHINE_MUTANTS
@@ -51,6 +52,7 @@ MUTANTS = (
     *ACTOR_MUTANTS,
     *LIMIT_MUTANTS,
     *REACTION_MUTANTS,
+    *CHAIN_MUTANTS,
 )
 
 
