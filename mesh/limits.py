@@ -88,6 +88,8 @@ CAUSE_BYTES = 2048
 DEFAULT_HOPS, HOPS_LIMIT = 32, 10**9
 CHAIN_TASKS = 10_000
 """The number of tasks at which a posted chain stops and asks, by default."""
+LISTED_WRITES_LIMIT = 1024
+"""How many of one attempt's keys and topics the report of a posted chain lists."""
 WRITTEN_LIMIT = 32
 """How many of the entries and topics that a task of a chain has written to are recorded."""
 TAGS_LIMIT, TAG_NAME_LIMIT, TAG_VALUE_LIMIT = 16, 64, 256

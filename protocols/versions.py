@@ -216,6 +216,7 @@ INTRODUCED: dict[str, int] = {
     "protocols.tasks.chain_messages.ChainTasks": 10,
     "protocols.tasks.rows.chain_rows.Tally": 10,
     "protocols.tasks.messages.Outcome:writes": 10,
+    "protocols.tasks.messages.Outcome:more_written": 10,
     "protocols.tasks.messages.StepsWanted:writes": 10,
     "protocols.tasks.reactions.key_state.KeyState:merged": 10,
     "protocols.tasks.reactions.key_state.KeyState:carried": 10,

@@ -530,6 +530,8 @@ class JobEnd(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     workflow: WorkflowReport | None = None
     written: tuple[tuple[str, str], ...] = ()
     """If it has a cause, what it wrote to, as ``("entry", key)`` and ``("topic", name)``."""
+    more_written: tuple[tuple[str, str], ...] = ()
+    """What `written` leaves out, because it is full or the attempt was stopped."""
 
 
 class Ended(LocalMessage, frozen=True, tag="ended"):

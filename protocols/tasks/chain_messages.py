@@ -4,6 +4,7 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
+from mesh.limits import LISTED_WRITES_LIMIT
 from protocols.tasks.bounds import NOTHING, Amounts
 from protocols.wire import CountField, Message, NameField, TextField
 
@@ -11,9 +12,9 @@ CHAINS = "tasks.chains-wanted"
 """The entry in `protocols/versions.py`."""
 QUERIES_LIMIT = 64
 HOLDS_LIMIT = 64
-WRITTEN_LIMIT, FAILED_LIMIT, PENDING_LIMIT = 1024, 64, 32
-"""How many of each one partition lists for a report."""
-POSTED_LIMIT = 100_000
+WRITTEN_LIMIT, FAILED_LIMIT, PENDING_LIMIT = 8192, 64, 32
+"""How many of each one partition lists for a report. The first also holds for one leader."""
+POSTED_LIMIT = 4096
 RUNNING: Final = "running"
 DONE: Final = "done"
 FAILED: Final = "failed"
@@ -25,7 +26,11 @@ Writes = Annotated[bytes, msgspec.Meta(max_length=512 * 1024)]
 """A version vector of all the known writes of a chain (`board_view.joined`)."""
 PartitionNumber = Annotated[int, msgspec.Meta(ge=0, lt=256)]
 Partitions = Annotated[tuple[PartitionNumber, ...], msgspec.Meta(max_length=256)]
-Target = tuple[Literal["entry", "topic"], TextField]
+Copy = Literal["", "looking", "fetching", "lacking"]
+TargetName = Annotated[str, msgspec.Meta(max_length=256)]
+Target = tuple[Literal["entry", "topic"], TargetName]
+MoreWritten = Annotated[tuple[Target, ...], msgspec.Meta(max_length=LISTED_WRITES_LIMIT + 1)]
+"""What an attempt has written and does not list in `bounds.Written`."""
 
 
 def chain_id(key: bytes, drawn: bytes) -> bytes:
@@ -123,15 +128,15 @@ class ChainReading(msgspec.Struct, frozen=True, array_like=True):
         work: "open" if something is left that will announce its end, "ending" if that needs another
             look soon, "held" if it all needs what the waiter holds or waits for other tasks, and
             "calls" if it only waits for other tasks.
-        copy: In a confirming wave, "looking" if the leader has yet to look at some changes, and
-            "lacking" if it has done so, but misses writes that it is not fetching either.
+        copy: In a confirming wave, "looking" if the leader has yet to look at some changes. If it
+            has done so but misses writes, "fetching" while it asks a peer for ops, else "lacking".
         is_cut_short: One of its tasks was cancelled with an enclosing chain.
     """
 
     partition: PartitionNumber
     changes: CountField = 0
     work: Literal["", "open", "ending", "held", "calls"] = ""
-    copy: Literal["", "looking", "lacking"] = ""
+    copy: Copy = ""
     vector: Writes = b""
     changed_ms: CountField = 0
     tasks: CountField = 0
@@ -183,7 +188,7 @@ class PostChain(msgspec.Struct, frozen=True, array_like=True, tag="chains.post")
     owner: NameField
     fingerprint: Annotated[bytes, msgspec.Meta(max_length=32)]
     vector: Writes | None = None
-    keys: Annotated[tuple[TextField, ...], msgspec.Meta(max_length=POSTED_LIMIT)] = ()
+    keys: Annotated[tuple[TargetName, ...], msgspec.Meta(max_length=POSTED_LIMIT)] = ()
 
 
 class Posted(msgspec.Struct, frozen=True, array_like=True):

@@ -32,6 +32,7 @@ from protocols.tasks.bounds import (
     Written,
 )
 from protocols.tasks.chain_messages import KINDS as CHAIN_KINDS
+from protocols.tasks.chain_messages import MoreWritten
 from protocols.tasks.pause_table import PauseTable
 from protocols.tasks.rosters import ListWorkers, WorkersListed
 from protocols.trace_context import TRACESTATE_LIMIT
@@ -320,12 +321,14 @@ class Outcome(msgspec.Struct, frozen=True, array_like=True):
     """How far the worker's copy of the blackboard was after an exclusive attempt or a reaction."""
     writes: VectorField = b""
     """In a posted chain, how far the worker's peer had got with its own writes."""
+    more_written: MoreWritten = ()
+    """In a posted chain, what `written` leaves out."""
 
     @property
     def size(self) -> int:
         """About how many bytes its variable parts take."""
         size, report = len(self.value) + len(self.error_message) + len(self.seen), self.workflow
-        for _, name in self.written:
+        for _, name in (*self.written, *self.more_written):
             size += len(name)
         if report is not None:
             texts = (*report.warnings, *report.causes, report.objection)

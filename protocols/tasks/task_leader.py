@@ -338,8 +338,9 @@ class TaskLeader:
         )
         token_registration = TokenRegistration(keyring, trust, leaders, self.token_expiry)
         self.open_work = OpenWork(
-            store, partitions, gate.lingering, reasons, self.reactions, self.topics, self.deliveries
-        )
+            store, partitions, gate.lingering, self.channels, reasons, self.reactions, self.topics,
+            self.deliveries,
+        )  # fmt: skip
         chain_cancels = ChainCancels(store, partitions, self.stopping, self.deliveries)
         self.chains = ChainAnswers(
             leaders, partitions, self.cleaning, self.reactions, self.open_work, chain_cancels,

@@ -239,6 +239,7 @@ class Context(Chains):
         self._sensitive = SENSITIVE.get()  # A handler may pass its context to any thread.
         self._published = {}
         self.written_to = {}
+        self.listed_writes = {}
         self._own_entry = OwnEntry.of(job)
         self._stale_reads = set()
         self._awaited_writes = {}

@@ -7,7 +7,7 @@ import msgspec
 
 from mesh.agent.context.own_entry import OwnEntry, source_for
 from mesh.agent.outcome import Cancelled
-from mesh.limits import BOARD_READS, WRITTEN_LIMIT
+from mesh.limits import BOARD_READS, LISTED_WRITES_LIMIT, WRITTEN_LIMIT
 from mesh.local.api.async_blobs import AsyncBlobs
 from mesh.local.api.async_board import AsyncBoard
 from mesh.local.deciding import rejects_timing
@@ -70,6 +70,8 @@ class Shared:
     """The version vectors of the chains that it has waited for, until its peer has them."""
     written_to: dict[tuple[str, str], None]
     """The first keys and topics that this task of a chain has written to. Internal."""
+    listed_writes: dict[tuple[str, str], None]
+    """More of them, for the report of a posted chain. One too many shows a cut. Internal."""
 
     @property
     def board(self) -> AsyncBoard:
@@ -180,3 +182,5 @@ class Shared:
         for target in targets:
             if len(self.written_to) < WRITTEN_LIMIT:
                 self.written_to[target] = None
+            if len(self.listed_writes) <= LISTED_WRITES_LIMIT:
+                self.listed_writes[target] = None

@@ -212,8 +212,13 @@ def metered(end: JobEnd, context: Context | None) -> JobEnd:
         status = "spent" if is_on_record else end.status
         end = msgspec.structs.replace(end, workflow=report, status=status)
     end = checked_end(end)
+    if context is None:
+        return end
     # The leader settles for a stopped attempt by itself, but knows nothing of a quote.
-    if context is None or (end.status in ("cancelled", "timeout", "crashed") and end.job >= 0):
+    is_stopped = end.status in ("cancelled", "timeout", "crashed") and end.job >= 0
+    if more := [it for it in context.listed_writes if is_stopped or it not in context.written_to]:
+        end = msgspec.structs.replace(end, more_written=tuple(more))
+    if is_stopped:
         return end
     if context.written_to:
         end = msgspec.structs.replace(end, written=tuple(context.written_to))

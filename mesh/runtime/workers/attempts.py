@@ -35,6 +35,7 @@ from mesh.runtime.workers.worker_process import WorkerProcess
 from protocols.quotes import agent_of
 from protocols.tasks.bounds import Written
 from protocols.tasks.causes import own_entry_in, owner_in
+from protocols.tasks.chain_messages import MoreWritten
 from protocols.tasks.commands import JobParked, JobProgress, JobsEnded, JobsWaiting, WorkerOutdated
 from protocols.tasks.events import RunJob
 from protocols.tasks.messages import (
@@ -224,17 +225,17 @@ def outcome_of(job: RunningJob, end: JobEnd) -> Outcome:
         min(max(0, end.retry_after_ms), DURATION_LIMIT_MS),
         end.spent,
         _report_of(end),
-        written=_written_of(end) if end.written else (),
+        written=_listed(end.written, Written) if end.written else (),
+        more_written=_listed(end.more_written, MoreWritten) if end.more_written else (),
     )
 
 
-def _written_of(end: JobEnd) -> Written:
+def _listed(targets: tuple[tuple[str, str], ...], kind: Any) -> Any:
     """Return what a handler says it has written to, unless the wire would refuse that."""
     try:
-        written: Written = msgspec.convert(end.written, Written)
+        return msgspec.convert(targets, kind)
     except msgspec.ValidationError:
         return ()
-    return written
 
 
 def _report_of(end: JobEnd) -> WorkflowReport | None:

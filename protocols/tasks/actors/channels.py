@@ -91,6 +91,12 @@ class Channels(Part):
         rows = self._partitions.by_number[source].rows
         return number < _pair_at(rows, _key(self._leaders.partition_of(about)))[0]
 
+    def has_left(self, source: int, about: str, number: int) -> bool:
+        """Return whether the message with this number was applied, or was never posted."""
+        rows = self._partitions.by_number[source].rows
+        first, end = _pair_at(rows, _key(self._leaders.partition_of(about)))
+        return not first <= number < end
+
     def leadership_started(self, partition: int, now: Now) -> None:
         """Send what an earlier leader has left."""
         rows = self._partitions.by_number[partition].rows

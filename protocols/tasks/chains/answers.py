@@ -16,6 +16,7 @@ from protocols.tasks.chain_messages import (
     CHAINS,
     FAILED_LIMIT,
     PENDING_LIMIT,
+    POSTED_LIMIT,
     WRITTEN_LIMIT,
     ChainFailure,
     ChainHead,
@@ -25,6 +26,7 @@ from protocols.tasks.chain_messages import (
     ChainsTold,
     ChainsWanted,
     ChainTasks,
+    Copy,
     ForgetChain,
     ListChainTasks,
     PostChain,
@@ -78,7 +80,7 @@ class ChainAnswers:
         self._board = board
         self._outbox = outbox
         self._version = version
-        self._rows_left = 0
+        self._rows_left = self._written_left = 0
         self._barriers: dict[tuple[bytes, int, int, bytes], dict[Share, int]] = {}
         """What the busy shares had noted when this copy first included a chain's writes. Later
         changes do not hold up that chain, so it can come to rest while others never do."""
@@ -99,6 +101,7 @@ class ChainAnswers:
         for query in message.queries:
             if self._rows_left <= 0:
                 break
+            self._written_left = WRITTEN_LIMIT
             found = [self._read(link, by_number[it], query, shares or {}, now) for it in numbers]
             readings.append(tuple([each for each in found if each is not None]))
         mark = outbox.mark()
@@ -125,7 +128,10 @@ class ChainAnswers:
             return ChainReading(led.number, copy=copy) if copy else None
         if tally.mark is not None and TASK not in tally.open and STOPPING not in tally.open:
             items, has_more = [], False  # The tasks of its keys and events will end at the gate.
-        if work := _work(items, has_more, query.holds):
+        work = _work(items, has_more, query.holds)
+        if tally.mark is not None and not tally.mark.is_posted and self._cancels.is_searching:
+            work = "ending"
+        if work:
             led.chains.watch(chain, link)
         lists = self._lists(led, chain, tally, items, has_more) if query.wants_lists else None
         return ChainReading(
@@ -136,7 +142,7 @@ class ChainAnswers:
 
     def _copy(
         self, partition: int, query: ChainQuery, tally: Tally | None, shares: list[Share], now: Now
-    ) -> Literal["", "looking", "lacking"]:
+    ) -> Copy:
         """Say whether a partition's reactions have looked at all the writes of a chain."""
         board, mono = self._board, now.monotonic_ns
         if query.vector is None or board is None:
@@ -152,22 +158,24 @@ class ChainAnswers:
                 if len(self._barriers) > BARRIERS_LIMIT:
                     del self._barriers[next(iter(self._barriers))]
             barrier = self._barriers[key]
-            if not all(share.has_looked_at(barrier.get(share, share.noted)) for share in shares):
+            if not all(it.has_looked_at(barrier.setdefault(it, it.noted)) for it in shares):
                 self._reactions.hurry(shares)
                 return "looking"
-        return "" if is_included else "looking" if board.is_catching_up(mono) else "lacking"
+        return "" if is_included else "fetching" if board.is_catching_up(mono) else "lacking"
 
     def _lists(
         self, led: Partition, chain: bytes, tally: Tally, items: list[Item], has_more: bool
     ) -> ChainLists:
-        rows = led.chains.page(chain, WRITTEN, WRITTEN_LIMIT + 1)
+        rows = led.chains.page(chain, WRITTEN, self._written_left) if self._written_left else []
+        has_more |= bool(led.chains.page(chain, WRITTEN, 1, rows[-1][0] if rows else b""))
+        self._written_left -= len(rows)
         failures = led.chains.page(chain, FAILURES, FAILED_LIMIT) if tally.failed else ()
         self._rows_left -= len(rows) + len(failures)
         return ChainLists(
-            tuple([_target(name) for name, _ in rows[:WRITTEN_LIMIT]]),
+            tuple([_target(name) for name, _ in rows]),
             tuple([_failure.decode(value) for _, value in failures]),
             tuple([item.pending for item in items]),
-            tally.is_cut or has_more or len(rows) > WRITTEN_LIMIT or tally.failed > FAILED_LIMIT,
+            tally.is_cut or has_more or tally.failed > FAILED_LIMIT,
         )
 
     # Requests to one partition.
@@ -210,8 +218,8 @@ class ChainAnswers:
                 is_written,
             ),
         )  # fmt: skip
-        led.chains.note_writes((chain,), request.vector or b"")
-        led.chains.note_written(chain, [("entry", key) for key in request.keys])
+        written = [("entry", key) for key in request.keys]
+        led.chains.note_writes(chain, request.vector or b"", written, POSTED_LIMIT)
         return Posted(chain, is_written)
 
     def list_tasks(self, led: Partition, request: ListChainTasks) -> ChainTasks:
@@ -253,9 +261,10 @@ def _work(items: list[Item], has_more: bool, holds: tuple[bytes, ...]) -> Work:
         return "ending" if has_more else ""
     if items[0].kind == STOPPING:
         return "ending"
-    if has_more or not holds or not all(it.need == "calls" or it.need in holds for it in items):
+    others = [it for it in items if not it.is_among(holds)]
+    if has_more or not holds or any(it.need != "calls" for it in others):
         return "open"
-    return "calls" if all(it.need == "calls" for it in items) else "held"
+    return "calls" if len(others) == len(items) else "held"
 
 
 def _target(name: bytes) -> Target:

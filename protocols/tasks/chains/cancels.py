@@ -14,7 +14,7 @@ from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.task import UNFINISHED, Task
 from protocols.tasks.topics.deliveries import Deliveries
 
-TASKS_PER_STEP = 64
+TASKS_PER_STEP, SEARCHED_PER_STEP = 64, 1024
 
 
 class ChainCancels(TimedPart):
@@ -34,26 +34,39 @@ class ChainCancels(TimedPart):
         self._sweeps: dict[tuple[int, bytes], bytes] = {}
         """By partition and chain, the last open task that has been listed."""
         self._listed: deque[tuple[int, str]] = deque()
+        self._unsearched: list[Task] = []
+        """A chain that was not posted has no index, so the tasks in memory are searched."""
+        self._must_search = False
         self.due = NEVER
+
+    @property
+    def is_searching(self) -> bool:
+        """Whether a task in memory may have yet to be stopped for a chain that was not posted."""
+        return self._must_search or bool(self._unsearched or self._listed)
+
+    def leadership_started(self, partition: int, now: Now) -> None:
+        """Repeat a search that an earlier leader may not have finished."""
+        if self._partitions.by_number[partition].chains.unposted:
+            self._must_search, self.due = True, now.monotonic_ns
 
     def mark(self, led: Partition, chain: bytes, mark: ChainMark, now: Now) -> None:
         """Store a mark unless it is there, and have the chain's open tasks stopped."""
         tally = led.chains.get(chain)
         if tally is None or tally.mark is None:
             self._partitions.change(led.number).chains.set_mark(chain, mark)
-            if not mark.is_posted:  # It has no index. Its paged-out tasks end at the gate.
-                tasks = [it for it in self._store.tasks.values() if chain in it.envelope.cause]
-                self._listed += [(led.number, it.id) for it in tasks if it.partition == led.number]
+            self._must_search |= not mark.is_posted  # Its paged-out tasks end at the gate.
         if tally is not None and TASK in tally.open:
             self._sweeps.setdefault((led.number, chain), b"")
-        if self._sweeps or self._listed:
+        if self._sweeps or self.is_searching:
             self.due = now.monotonic_ns
 
     def wake(self, now: Now) -> None:
         """Stop one portion of tasks."""
         if self.due > now.monotonic_ns:
             return
-        if not self._listed:
+        if not self._listed and self.is_searching:
+            self._search()
+        elif not self._listed:
             self._list_more()
         for _ in range(min(len(self._listed), TASKS_PER_STEP)):
             partition, task_id = self._listed.popleft()
@@ -63,7 +76,16 @@ class ChainCancels(TimedPart):
                 self._listed.append((partition, task_id))
             elif (task := self._store.tasks.get(task_id)) and task.state in UNFINISHED:
                 self._stop(task, now)
-        self.due = now.monotonic_ns if self._sweeps or self._listed else NEVER
+        self.due = now.monotonic_ns if self._sweeps or self.is_searching else NEVER
+
+    def _search(self) -> None:
+        if not self._unsearched:
+            self._must_search, self._unsearched = False, list(self._store.tasks.values())
+        for _ in range(min(len(self._unsearched), SEARCHED_PER_STEP)):
+            task = self._unsearched.pop()
+            led, cause = self._partitions.by_number.get(task.partition), task.envelope.cause
+            if led and cause and task.state in UNFINISHED and led.chains.cancelled(cause):
+                self._listed.append((task.partition, task.id))
 
     def _list_more(self) -> None:
         partition, chain = sweep = next(iter(self._sweeps))

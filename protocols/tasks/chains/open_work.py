@@ -3,8 +3,12 @@
 from hashlib import blake2b
 from typing import Literal, NamedTuple
 
+import msgspec
+
 from mesh.topic_format import BOARD_TOPIC
 from protocols.machine import Now
+from protocols.tasks.actors.channels import Channels
+from protocols.tasks.causes import chains_in
 from protocols.tasks.chain_messages import HOLDS_LIMIT, ChainPending
 from protocols.tasks.messages import CALL, REST
 from protocols.tasks.operations.wait_reasons import WaitReasons
@@ -26,6 +30,7 @@ CLOSED_LIMIT = 256
 """How many things one reading closes. The next wave goes on."""
 Need = bytes | Literal["calls", ""]
 """The digest of the key or turn that something waits for, or "calls" if it waits for tasks."""
+_sent = msgspec.msgpack.Decoder(tuple[str, int])
 
 
 class Item(NamedTuple):
@@ -34,6 +39,10 @@ class Item(NamedTuple):
     kind: str
     pending: ChainPending
     need: Need = ""
+
+    def is_among(self, holds: tuple[bytes, ...]) -> bool:
+        """Return whether it needs what a waiter holds, or is that waiter."""
+        return self.need in holds or (self.kind == TASK and _hold(self.pending.task) in holds)
 
 
 class OpenWork:
@@ -44,6 +53,7 @@ class OpenWork:
         store: ResidentTasks,
         partitions: LedPartitions,
         lingering: Lingering,
+        channels: Channels,
         reasons: WaitReasons,
         reactions: Reactions,
         topics: LedTopics,
@@ -52,6 +62,7 @@ class OpenWork:
         self._store = store
         self._partitions = partitions
         self._lingering = lingering
+        self._channels = channels
         self._reasons = reasons
         self._reactions = reactions
         self._topics = topics
@@ -69,7 +80,7 @@ class OpenWork:
                 if (item := self._item(led, chain, kind, name, value, now)) is not None:
                     items.append(item)
                 else:
-                    self._partitions.change(led.number).chains.close(chain, kind, name)
+                    self._partitions.change(led.number).chains.close(chain, kind, name, False)
                     closed += 1
         return items, False
 
@@ -78,6 +89,10 @@ class OpenWork:
     ) -> Item | None:
         if kind == TASK:
             return self._task(led, name.decode(), now)
+        if kind == STOPPING and value:
+            turn, ticket = _sent.decode(value)
+            item = Item(kind, ChainPending("task", "", "", "its actor's partition", turn))
+            return None if self._channels.has_left(led.number, turn, ticket) else item
         if kind == STOPPING:
             why = "its handler, which was told to stop"
             item = Item(kind, ChainPending("task", "", "", why, name.decode()))
@@ -151,11 +166,16 @@ def _need_of(task: Task, is_paged_out: bool) -> Need:
     return "calls" if steps and all(step.kind in (CALL, REST) for step in steps) else ""
 
 
-def holds_of(lineage: dict[Task, None]) -> tuple[bytes, ...]:
-    """Return the digests of the keys and turns that a task and those that wait for it hold."""
+def holds_of(lineage: dict[Task, None], chain: bytes) -> tuple[bytes, ...]:
+    """Return the digests of the keys and turns that a task and those that wait for it hold.
+
+    If they belong to the awaited chain, they hold it up themselves.
+    """
     holds: list[bytes] = []
     for task in lineage:
         bounds, envelope = task.bounds, task.envelope
+        if chain in chains_in(envelope.cause):
+            holds.append(_hold(task.id))
         holds += [_hold(*address) for address in bounds.chain]
         if bounds.turn is not None and task.turn.holds_key:
             holds.append(_hold(*bounds.turn.address))

@@ -76,6 +76,16 @@ class Snapshot:
         """Whether something is about to end that will not announce it."""
         return "ending" in self._work
 
+    def is_draining(self, before: "Snapshot | None") -> bool:
+        """Return whether nothing is open, but this wave could not close all that has ended."""
+        return self._work == {"ending"} and (before is None or before.counts != self.counts)
+
+    @property
+    def busy(self) -> set[int]:
+        """The partitions whose work has to end before another wave is of use."""
+        working = [each for each in self.readings if each.work]
+        return {it.partition for it in [it for it in working if it.work == "open"] or working}
+
     @property
     def _is_posting(self) -> bool:
         return self.head is not None and not self.head.is_written and self.mark is None
@@ -102,11 +112,12 @@ class Snapshot:
         if not copies or self.mark is not None:
             return True
         age_ns = (self._wall_ms - self.changed_ms) * MILLISECOND_NS
-        return self._is_lacked_by_all and age_ns >= (AWAY_NS if is_anyone_away else LOST_NS)
+        may_come = is_anyone_away or "fetching" in copies
+        return self._is_lacked_by_all and age_ns >= (AWAY_NS if may_come else LOST_NS)
 
     @property
     def _is_lacked_by_all(self) -> bool:
-        return sum(each.copy == "lacking" for each in self.readings) == self._count
+        return sum(each.copy in ("fetching", "lacking") for each in self.readings) == self._count
 
     def report(self, chain: bytes, is_at_rest: bool, unavailable: dict[int, str]) -> ChainView:
         """Return the report. `unavailable` says why the missing partitions have not answered."""

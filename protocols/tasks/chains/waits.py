@@ -57,13 +57,17 @@ SOON_NS, SOON_MOST_NS = 2 * MILLISECOND_NS, 2 * SECOND_NS
 """The first and the longest pause while a leader is missing or behind, or a handler is stopping."""
 SLOW_NS, SLOW_MOST_NS = SECOND_NS, 30 * SECOND_NS
 """The same while work is open, whose end will be announced."""
+DOUBT_NS = 256 * MILLISECOND_NS
+"""Until its pause is this long, a cancel leaves a chain unmarked that may have ended."""
+CHAINS_PER_STEP = 256
 
 
 class _Waiter:
     """One wait for one chain.
 
     Attributes:
-        tell: Takes the report. A cancellation goes on without it after the time is up.
+        tell: Takes the report.
+        is_unattended: It goes on with a cancellation after its time is up.
         step: The task and the place of the step that waits, if a step does.
         busy: The partitions that had open work in the last wave, and have announced no end since.
         stirred: Those that have announced one since the present wave began.
@@ -79,6 +83,7 @@ class _Waiter:
         self.owner: str | None = None
         self.cancel_by: str | None = None
         self.mark: ChainMark | None = None
+        self.is_unattended = False
         self.last: Snapshot | None = None
         self.busy: set[int] = set()
         self.stirred: set[int] = set()
@@ -109,6 +114,12 @@ class ChainWaits(TimedPart):
         self._open_steps = open_steps
         self._outbox = outbox
         self._waiters: dict[bytes, dict[_Waiter, None]] = {}
+        self._steps: dict[tuple[Task, str, bytes], None] = {}
+        self._cancelling: set[bytes] = set()
+        """The chains whose cancellation goes on here although nobody waits for it."""
+        self._unsure: list[bytes] = []
+        """The chains whose waiters have yet to be hastened, because leaders have changed."""
+        self._have_leaders_changed = False
         self._count = 0
         self._timers: list[tuple[int, int, _Waiter]] = []
         """A heap with lazy deletion."""
@@ -144,7 +155,8 @@ class ChainWaits(TimedPart):
         """Have an open `REST` step ended when its chain is at rest."""
         waiter = _Waiter(bytes.fromhex(step.label))
         waiter.step = (task, step.place)
-        if all(each.step != waiter.step for each in self._waiters.get(waiter.chain, ())):
+        if (*waiter.step, waiter.chain) not in self._steps:
+            self._steps[*waiter.step, waiter.chain] = None
             self._add(waiter, now)
 
     def look_up(self, chain: bytes, tell: Callable[[ChainView, Now], None], now: Now) -> None:
@@ -162,6 +174,10 @@ class ChainWaits(TimedPart):
     def _remove(self, waiter: _Waiter) -> None:
         del self._waiters[waiter.chain][waiter]
         self._count -= 1
+        if waiter.step is not None:
+            del self._steps[*waiter.step, waiter.chain]
+        if waiter.is_unattended:
+            self._cancelling.remove(waiter.chain)
         if not self._waiters[waiter.chain]:
             del self._waiters[waiter.chain]
 
@@ -195,6 +211,8 @@ class ChainWaits(TimedPart):
     def _set_due(self) -> None:
         oldest = next(iter(self._waves.values()), None)
         self.due = min(self._next_wave(), NEVER if oldest is None else oldest.begun + WAVE_NS)
+        if self._have_leaders_changed or self._unsure:
+            self.due = 0
 
     def stirred(self, message: ChainStirred, now: Now) -> None:
         """Note that a partition has no open task of a chain any more."""
@@ -208,9 +226,7 @@ class ChainWaits(TimedPart):
     def leaders_changed(self, peer: bytes, partition: int, now: Now) -> None:
         """Look again soon, because a new leader does not know whom to tell of ends."""
         if self._waiters:
-            for waiters in self._waiters.values():
-                for waiter in waiters:
-                    self._hasten(waiter, now.monotonic_ns + OVERLAP_NS)
+            self._have_leaders_changed = True
             self._set_due()
 
     def wake(self, now: Now) -> None:
@@ -218,6 +234,11 @@ class ChainWaits(TimedPart):
         mono = now.monotonic_ns
         if self.due > mono:
             return
+        if self._have_leaders_changed and not self._unsure:
+            self._have_leaders_changed, self._unsure = False, list(self._waiters)
+        for _ in range(min(len(self._unsure), CHAINS_PER_STEP)):
+            for waiter in self._waiters.get(self._unsure.pop(), ()):
+                self._hasten(waiter, mono + OVERLAP_NS)
         for number in [n for n, wave in self._waves.items() if wave.begun + WAVE_NS <= mono]:
             self._finish(self._waves.pop(number), now)
         waiters: list[_Waiter] = []
@@ -254,10 +275,11 @@ class ChainWaits(TimedPart):
         last = waiter.last
         waiter.stirred = set()
         is_confirming = last is not None and (last.is_quiet or self._is_unknown(waiter, last))
+        lineage = {} if waiter.step is None else self._store.lineage(waiter.step[0])
         return ChainQuery(
             waiter.chain,
             last.vector if last is not None and is_confirming else None,
-            () if waiter.step is None else holds_of(self._store.lineage(waiter.step[0])),
+            holds_of(lineage, waiter.chain),
             waiter.request is not None and (is_confirming or now >= waiter.ends),
             waiter.mark,
         )
@@ -313,14 +335,16 @@ class ChainWaits(TimedPart):
             self._end(waiter, self._report(waiter, found, not found.is_held), now)
             return
         is_newly_marked = waiter.mark is None and self._take_mark(waiter, found)
-        is_worth_more = (found.is_quiet or is_newly_marked) and mono < waiter.ends + GRACE_NS
-        if is_late and not is_worth_more:
+        is_pressing = is_newly_marked or found.is_draining(before)
+        if is_late and not ((found.is_quiet or is_pressing) and mono < waiter.ends + GRACE_NS):
             self._tell(waiter, self._report(waiter, found, is_at_rest=False), now)
-            if waiter.mark is None or waiter.cancel_by is None:
+            if waiter.mark is None or waiter.cancel_by is None or waiter.chain in self._cancelling:
                 self._remove(waiter)
                 return
-        waiter.busy = {each.partition for each in found.readings if each.work}
-        if is_newly_marked or (found.is_quiet and not found.is_confirmed):
+            waiter.is_unattended = True
+            self._cancelling.add(waiter.chain)
+        waiter.busy = found.busy
+        if is_pressing or (found.is_quiet and not found.is_confirmed):
             pause = waiter.soon = 0
         elif found.is_quiet or found.is_ending or not waiter.busy:
             pause = waiter.soon = min(max(2 * waiter.soon, SOON_NS), SOON_MOST_NS)
@@ -336,7 +360,7 @@ class ChainWaits(TimedPart):
         """Have a waiter spread a mark: its own, unless the chain has ended, or one that it met."""
         if found.head is None:
             return False
-        may_have_ended = found.is_quiet and not found.is_confirmed
+        may_have_ended = found.is_quiet and waiter.soon < DOUBT_NS
         if found.mark is not None:
             waiter.mark = found.mark
         elif waiter.cancel_by is not None and not may_have_ended:

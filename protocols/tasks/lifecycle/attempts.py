@@ -99,6 +99,7 @@ from protocols.tasks.state.task import (
     OK,
     OUTCOME_STATUSES,
     RUNNING,
+    TOLD_TO_STOP,
     Attempt,
     Pending,
     Task,
@@ -112,7 +113,6 @@ JOB_BYTES = 268
 OBSERVED_NS = 100 * MILLISECOND_NS
 JUDGED = (OK, "failed", "rejected", CRASHED)
 """The statuses that show whether an agent's confidence was justified."""
-TOLD_TO_STOP = ("cancelled", "timeout")
 GIVEN_UP = (*TOLD_TO_STOP, LOST)
 """The statuses of attempts that a leader has abandoned, although they may still be running."""
 
@@ -434,7 +434,8 @@ class Attempts:
                     is_blamed = True
                 continue
             if outcome.writes:
-                self._partitions.note_writes(task, outcome.writes)
+                written = (*outcome.written, *outcome.more_written)
+                self._partitions.note_writes(task, outcome.writes, written)
             has_stopped = outcome.status != LOST and outcome.error_kind != NOT_STOPPED
             if attempt.token and has_stopped:
                 attempt.is_over = True

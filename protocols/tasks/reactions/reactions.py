@@ -18,7 +18,8 @@ from mesh.topic_format import BOARD_TOPIC, PAUSED, BoardChange, TopicEvent
 from protocols.board_view import BoardView, Extent, KeyVersion
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.bounds import REACTION_HISTORY, REACTIONS_FORMAT, UNBOUND, ReactionTerms
-from protocols.tasks.causes import ENTRY, Link, caused, decode_cause
+from protocols.tasks.causes import ENTRY, Link, caused, chains_in, decode_cause
+from protocols.tasks.chain_messages import CHAINS
 from protocols.tasks.events import EntryMissed
 from protocols.tasks.ids import hint_for
 from protocols.tasks.lifecycle.attempts import Attempts
@@ -600,10 +601,13 @@ class Reactions(Feeder[Share]):
         state.is_running, state.has_failed = False, task.state == DEAD
         share.held_runs.pop(task.id, None)
         may_have_changed = self._note_end(share, task, event, state)
+        is_superseded, cause = task.error_kind == SUPERSEDED, task.envelope.cause
+        if is_superseded and not chains_in(cause) and self._store.version.allows(CHAINS):
+            # A chain may have added to this change, which must outlast that chain's cancellation.
+            state.carried = state.carried or (cause,)
         if state.carried:
             is_cancelled = self._partitions.by_number[task.partition].chains.cancelled
-            is_superseded = task.error_kind == SUPERSEDED
-            if is_superseded or (task.state == CANCELLED and is_cancelled(task.envelope.cause)):
+            if is_superseded or (task.state == CANCELLED and is_cancelled(cause)):
                 hand_on(state, is_superseded, is_cancelled)
             state.carried = ()
         share.put(event.key, state)

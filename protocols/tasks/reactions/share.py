@@ -403,4 +403,6 @@ def restored_row(key: bytes, value: bytes, ops: bytes) -> bytes:
     state = _state.decode(value)
     state.extent = Extent(ops, b"", state.extent.expired_ms)
     state.written_turn, state.seen, state.cause = 0, b"", without_seen(state.cause)
+    state.merged = tuple(map(without_seen, state.merged))
+    state.carried = tuple(map(without_seen, state.carried))
     return encode(state)

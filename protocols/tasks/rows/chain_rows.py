@@ -13,12 +13,12 @@ Tasks and keys are closed when they end. The other kinds are closed by the next 
 over (`chains/open_work.py`).
 """
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 import msgspec
 
-from mesh.limits import VOTER_PRINCIPAL, WRITTEN_LIMIT
+from mesh.limits import VOTER_PRINCIPAL
 from protocols.board_view import joined
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.bounds import NOTHING, Account, Amounts, minus, plus
@@ -28,16 +28,26 @@ from protocols.tasks.rows.index import number_key
 from protocols.tasks.rows.rows import PartitionRows
 from protocols.tasks.rows.tables import Row, end_of
 from protocols.tasks.state.commit_outbox import CommitOutbox
-from protocols.tasks.state.task import CANCELLED, DEAD, DONE, FINISHED, SUPERSEDED, UNFINISHED, Task
+from protocols.tasks.state.task import (
+    CANCELLED,
+    DONE,
+    FINISHED,
+    SUPERSEDED,
+    TOLD_TO_STOP,
+    UNFINISHED,
+    Task,
+)
 from protocols.wire import encode
 
 TALLIES, DETAILS, KEYS, MARKS, EXPIRIES = b"C/c", b"C/r", b"C/k", b"C/m", b"C/x"
 OPEN, TASKS, FAILURES, WRITTEN = b"o", b"t", b"f", b"w"
 TASK: Final = "a"
 STOPPING: Final = "b"
-"""A task that has ended, whose handler may still be running."""
+"""A task that has ended, whose handler may still be running or whose turn may still arrive."""
 KEY: Final = "c"
 EVENT: Final = "d"
+ROW_KEY_BYTES = 512
+"""Enough for the row of any valid key or topic. A longer one could make a commit invalid."""
 WATCHED_LIMIT = 65_536
 """Beyond this many chains, waiters are not told of ends, and rely on their timers."""
 
@@ -67,8 +77,12 @@ class _Noted(NamedTuple):
     """A task in memory, as the rows of its chains have it."""
 
     task: Task
-    is_open: bool
+    state: str
     account: Account
+
+    @property
+    def is_open(self) -> bool:
+        return self.state in UNFINISHED
 
 
 _tally = msgspec.msgpack.Decoder(Tally)
@@ -88,6 +102,7 @@ class ChainRows:
         self._rows = rows
         self._outbox = outbox
         self._changed: dict[bytes, Tally] = {}
+        self._dated: set[bytes] = set()
         self._closed: dict[bytes, None] = {}
         self._noted: dict[str, _Noted] = {}
         self._watchers: dict[bytes, dict[bytes, None]] = {}
@@ -107,8 +122,10 @@ class ChainRows:
         value = self._rows.get(_key(TALLIES, chain))
         return None if value is None else _tally.decode(value)
 
-    def change(self, chain: bytes) -> Tally:
+    def change(self, chain: bytes, is_news: bool = True) -> Tally:
         """Return the tally of a chain, which is written when this step ends."""
+        if is_news:
+            self._dated.add(chain)
         tally = self._changed[chain] = self.get(chain) or Tally()
         return tally
 
@@ -118,12 +135,14 @@ class ChainRows:
             wall_ms = max(wall_ns // MILLISECOND_NS, tally.changed_ms, 1)
             if not tally.changed_ms:
                 self._rows.changes[expiry_key(wall_ms, chain)] = b""
-            tally.changed_ms = wall_ms
+            if chain in self._dated:
+                tally.changed_ms = wall_ms
             self._rows.changes[_key(TALLIES, chain)] = encode(tally)
             if chain in self._closed and TASK not in tally.open:
                 for peer in self._watchers.pop(chain, ()):
                     self._outbox.send_for(self._number, peer, ChainStirred(chain, self._number))
         self._changed.clear()
+        self._dated.clear()
         self._closed.clear()
 
     @property
@@ -188,13 +207,16 @@ class ChainRows:
             tally.open[kind] = tally.open.get(kind, 0) + 1
             tally.changes += 1
 
-    def close(self, chain: bytes, kind: str, name: bytes) -> bool:
-        """Count something as over, and return whether it was open."""
+    def close(self, chain: bytes, kind: str, name: bytes, is_news: bool = True) -> bool:
+        """Count something as over, and return whether it was open.
+
+        What has ended some time ago is no news, and does not put off the chain's expiry.
+        """
         row = _key(DETAILS, chain) + OPEN + kind.encode() + name
         if self.get(chain) is None or self._rows.get(row) is None:
             return False
         self._rows.changes[row] = None
-        tally = self.change(chain)
+        tally = self.change(chain, is_news)
         if (left := tally.open.pop(kind, 0) - 1) > 0:
             tally.open[kind] = left
         tally.changes += 1
@@ -209,20 +231,20 @@ class ChainRows:
 
     # Writes.
 
-    def note_writes(self, chains: Iterable[bytes], vector: bytes) -> None:
-        """Add to the known writes of chains."""
-        for chain in chains:
-            before = (self.get(chain) or Tally()).vector
-            if (after := joined(before, vector)) != before:
-                tally = self.change(chain)
-                tally.vector, tally.changes = after, tally.changes + 1
-
-    def note_written(self, chain: bytes, written: Iterable[tuple[str, str]]) -> None:
-        """List entries and topics in a chain's report."""
+    def note_writes(
+        self, chain: bytes, vector: bytes, written: Sequence[tuple[str, str]], most: int
+    ) -> None:
+        """Add to a chain's known writes, and list at most so many keys and topics in its report."""
+        before = (self.get(chain) or Tally()).vector
+        if (after := joined(before, vector)) != before:
+            tally = self.change(chain)
+            tally.vector, tally.changes = after, tally.changes + 1
         table = self.written_prefix(chain)
-        for kind, name in written:
-            if kind != "yielded":
-                self._rows.changes[table + f"{kind[0]}{name}".encode()] = b""
+        rows = [table + f"{kind[0]}{name}".encode() for kind, name in written if kind != "yielded"]
+        if rows:
+            fitting = [row for row in rows[:most] if len(row) <= ROW_KEY_BYTES]
+            self._rows.changes.update(dict.fromkeys(fitting, b""))
+            self.change(chain).is_cut |= len(fitting) < len(rows)
 
     @staticmethod
     def written_prefix(chain: bytes) -> bytes:
@@ -231,15 +253,15 @@ class ChainRows:
 
     # Tasks.
 
-    def note_task(self, task: Task, is_new: bool, is_awaited: bool) -> None:
-        """Bring the rows of a task's chains up to date. `is_awaited` if a step refers to it."""
+    def note_task(self, task: Task, is_new: bool, has_caller: bool) -> None:
+        """Bring the rows of a task's chains up to date. `has_caller` if its parent is open."""
         before, is_open = self._noted.get(task.id), task.state in UNFINISHED
-        now = _Noted(task, is_open, task.account)
+        now = _Noted(task, task.state, task.account)
         if before == now or not (chains := chains_in(task.envelope.cause)):
             return
         self._noted[task.id] = now
         if before is not None and before.task is not task:
-            self._end(before.task, chains_in(before.task.envelope.cause), is_awaited=True)
+            self._end(before.task, chains_in(before.task.envelope.cause), has_caller=True)
             before, is_new = None, True
         if not (is_open or is_new):
             chains = tuple([chain for chain in chains if self.get(chain) is not None])
@@ -247,21 +269,18 @@ class ChainRows:
         for chain in chains:
             if before is None or before.account.spent_by != account.spent_by:
                 self._note_spent(chain, task)
-            if account.written and (before is None or before.account.written != account.written):
-                self.note_written(chain, account.written)
-                self.change(chain).is_cut |= len(account.written) >= WRITTEN_LIMIT
             if is_new or (is_open and (before is None or not before.is_open)):
                 self.open(chain, TASK, name)
-                if task.redriven_wall:
-                    self._set_failure(chain, task.id, None)
+            if task.redriven_wall and (is_open or task.error_kind == SUPERSEDED):
+                self._set_failure(chain, task.id, None)
         if not is_open and (before is None or before.is_open):
-            self._end(task, chains, is_awaited)
+            self._end(task, chains, has_caller)
 
     def release(self, task_id: str) -> None:
         """Note that a task has left memory. It may have ended in the same step."""
         noted = self._noted.pop(task_id, None) if self._noted else None
         if noted is not None and noted.is_open and noted.task.state in FINISHED:
-            self._end(noted.task, chains_in(noted.task.envelope.cause), is_awaited=True)
+            self._end(noted.task, chains_in(noted.task.envelope.cause), has_caller=True)
 
     def _note_spent(self, chain: bytes, task: Task) -> None:
         row = _key(DETAILS, chain) + TASKS + task.id.encode()
@@ -275,18 +294,21 @@ class ChainRows:
             tally.tasks += stored is None and not task.envelope.stands_for
             tally.spent = minus(plus(tally.spent, spent), before)
 
-    def _end(self, task: Task, chains: tuple[bytes, ...], is_awaited: bool) -> None:
-        name = task.id.encode()
+    def _end(self, task: Task, chains: tuple[bytes, ...], has_caller: bool) -> None:
+        name, ticket = task.id.encode(), task.turn.ticket
         cancelled = self.cancelled(task.envelope.cause) if task.state == CANCELLED else None
         if _is_first_of_run(task):
             has_failed = task.state != DONE and task.error_kind != SUPERSEDED and not cancelled
         else:
-            has_failed = task.state == DEAD and bool(task.envelope.parent) and not is_awaited
+            is_orphan = bool(task.envelope.parent) and not has_caller
+            has_failed = is_orphan and task.state not in (DONE, CANCELLED)
         is_inside = cancelled is not None and cancelled[0] not in chains
         for chain in chains:
             if not self.close(chain, TASK, name):
                 continue
-            if task.history and task.history[-1].status == "cancelled":
+            if task.envelope.stands_for and task.bounds.turn is not None and task.state != DONE:
+                self.open(chain, STOPPING, name, encode((task.envelope.stands_for, ticket)))
+            elif any(each.status in TOLD_TO_STOP for each in task.history):
                 self.open(chain, STOPPING, name)
             if has_failed:
                 self._set_failure(chain, task.id, _failure_of(task))

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Sequence
 
+from mesh.limits import LISTED_WRITES_LIMIT
 from protocols.machine import Now
 from protocols.tasks.causes import chains_in
 from protocols.tasks.ids import LOCAL
@@ -187,10 +188,14 @@ class LedPartitions(Part):
         is_committed = partition is not None and partition.has_committed(task.id)
         return self._leaders.copies(task.partition) if is_committed else 1
 
-    def note_writes(self, task: Task, vector: bytes) -> None:
+    def note_writes(
+        self, task: Task, vector: bytes, written: Sequence[tuple[str, str]] = ()
+    ) -> None:
         """Add what an attempt may have written to the known writes of its task's posted chains."""
         if task.partition in self.by_number:
-            self.change(task.partition).chains.note_writes(chains_in(task.envelope.cause), vector)
+            rows = self.change(task.partition).chains
+            for chain in chains_in(task.envelope.cause):
+                rows.note_writes(chain, vector, written, LISTED_WRITES_LIMIT)
 
     def write(self) -> list[Task]:
         """Write the rows of the tasks that have changed. Return those that may be idle now."""
@@ -205,9 +210,9 @@ class LedPartitions(Part):
             else:
                 led, kept = self.change(number), snapshot_of(task, store, with_steps=False)
                 if task.envelope.cause:
-                    led.chains.note_task(
-                        task, task_id not in led.in_memory, store.is_named(task_id)
-                    )
+                    caller = store.tasks.get(task.envelope.parent)
+                    has_caller = caller is not None and caller.state not in FINISHED
+                    led.chains.note_task(task, task_id not in led.in_memory, has_caller)
                 led.write_task(task, kept, self._questions.told_at(task))
                 written.append(task)
         for task_id, number in stepped.items():

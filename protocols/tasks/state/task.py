@@ -40,6 +40,8 @@ FAILED = "failed"
 DEAD = "dead"
 CANCELLED = "cancelled"
 EXPIRED = "expired"
+TOLD_TO_STOP = ("cancelled", "timeout")
+"""The statuses of attempts whose handlers may still be running."""
 SUPERSEDED = "Superseded"
 """The error of a reaction's task that was cancelled because its entry had changed."""
 LEFT = "left"

@@ -620,6 +620,8 @@ class Worker(Part):
                 outcome = msgspec.structs.replace(outcome, seen=self._copy.seen(job.job.inherits))
             if job.job is not None and job.job.cause and self._board and chains_in(job.job.cause):
                 outcome = msgspec.structs.replace(outcome, writes=self._board.own_writes())
+            elif outcome.more_written:
+                outcome = msgspec.structs.replace(outcome, more_written=())
             # An attempt that was cancelled, or ended with its worker, shows no duration.
             if outcome.status == "ok" or (outcome.elapsed_us and outcome.status != "cancelled"):
                 entry = sums.setdefault(job.hosted, [0, 0])

@@ -210,3 +210,29 @@ def test_a_restored_chain_awaits_no_writes_of_the_old_mesh_and_keeps_its_failure
             assert (client.board.get("seen/a"), len(failed)) == ({"is_stale": False}, 1)
     finally:
         restored.down()
+
+
+@pytest.mark.slow
+def test_a_posted_chain_goes_on_after_a_restore(tmp_path):
+    file, backups = tmp_path / "clerk.py", str(tmp_path / "backups")
+    file.write_text(ASKING)
+    with local_mesh(tmp_path, 1, [str(file)]) as mesh, mesh.client() as client:
+        chain = client.board.post({"jobs/a": 1, "jobs/b": 0}, key="k").id
+        until(client.questions, "the question")
+        until(lambda: len(client.chain(chain).status().pending) == 1, "the other task")
+        mesh.cli("backup", backups)
+
+    restored = LocalMesh(tmp_path / "restored")
+    restored.cli("restore", backups, "--agents", str(file))
+    try:
+        restored.up()
+        with restored.client() as client:
+            assert client.board.post({"jobs/a": 1, "jobs/b": 0}, key="k").id == chain
+            until(client.questions, "the question")
+            assert client.chain(chain).status().state == "running"
+            client.answer(client.questions()[0]["id"], "yes")
+            report = client.chain(chain).wait(60)
+            assert (report.state, report.tasks) == ("done", 2)
+            assert report.written == ["jobs/a", "jobs/b", "seen/jobs/a", "seen/jobs/b"]
+    finally:
+        restored.down()
