@@ -41,6 +41,7 @@ BENCHMARKS = (
     "streams",
     "topics",
     "reactions",
+    "chains",
     "gateway",
     "backlog",
     "batches",
@@ -55,7 +56,7 @@ SOAKS = ("steady", "idle_actors")
 
 OPTIONS = (
     ("beside", Path, "replication, streams: another checkout with a .venv, to compare with"),
-    ("rounds", int, "replication: turns for each row; rivals, worker_starts: runs of each"),
+    ("rounds", int, "replication: turns for each row; chains, rivals, worker_starts: runs of each"),
     ("rivals", Path, "rivals: the folder of the harness that measures other systems"),
     ("dbos", Path, "first_result: a Python that has DBOS"),
     ("restate", Path, "rival_steps: a Python that has restate-sdk and hypercorn"),

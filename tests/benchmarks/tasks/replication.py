@@ -22,16 +22,19 @@ TURNS = Path(__file__).with_name("turns.py")
 COSTS = (
     ("mapped", "no-op tasks through map", "/s"),
     ("called", "an awaited call", "ms"),
+    ("quoted", "a call with quotes", "ms"),
     ("submitted", "a submit until it is acknowledged", "ms"),
     ("step", "a step of a workflow, one after the other", "ms"),
     ("steps", "steps of ten workflows at once", "/s"),
     ("turn", "a call of an actor", "ms"),
+    ("written", "a write to the blackboard", "ms"),
+    ("reacted", "reactions to a batch of writes", "/s"),
     ("idle", "an idle peer's processor time", "% of a core"),
 )
 """A turn, what it measures, and its unit."""
 IDLE_S = 4.0
 NO_OPS = '''"""A task and steps that do nothing."""
-from mesh import Agent, Context
+from mesh import Agent, Bid, Context
 
 agent = Agent("no-ops")
 
@@ -40,6 +43,22 @@ agent = Agent("no-ops")
 async def echo(n: int) -> dict[str, int]:
     """Returns its input."""
     return {"n": n}
+
+
+@agent.skill(slots=8)
+async def priced(n: int) -> int:
+    """Returns its input, after a quote."""
+    return n
+
+
+@agent.quote("priced")
+async def quote(n: int) -> Bid:
+    return Bid(cost=n)
+
+
+@agent.on("news/")
+async def react(key: str) -> None:
+    """Does nothing."""
 
 
 async def next_number(number: int) -> int:
@@ -89,7 +108,7 @@ def run(beside: Path | None = None, rounds: int = 5, takeovers: int = 5) -> list
     """Costs of this version, in turns with the one in another checkout; then leaders are lost.
 
     Args:
-        beside: that checkout, of cc0032d2 or later, with a .venv; None measures this version alone.
+        beside: that checkout, of a242b26d or later, with a .venv; None measures this version alone.
         rounds: turns of each version.
         takeovers: how many leaders are killed, and how many stopped.
     """

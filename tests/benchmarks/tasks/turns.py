@@ -13,6 +13,7 @@ from typing import Any
 from mesh.client import Client
 
 TASKS = 2_000
+REACTIONS = 1_000
 CALLS = 200
 SUBMITS = 100
 STEPS = 200
@@ -59,6 +60,29 @@ def turn(client: Client) -> float:
     return _median_ms(lambda: client.call("add", name="a"), SUBMITS, lambda _: None)
 
 
+def quoted(client: Client) -> float:
+    """Milliseconds of a call for which every peer's agent quotes."""
+    return _median_ms(lambda: client.call("priced", **INPUT), SUBMITS, lambda _: None)
+
+
+def written(client: Client) -> float:
+    """Milliseconds of a write that starts no reaction."""
+    return _median_ms(lambda: client.board.put("plain/1", time.time()), CALLS, lambda _: None)
+
+
+def reacted(client: Client) -> float:
+    """Reactions a second to a batch of writes."""
+
+    def done() -> int:
+        return sum(row["done"] for row in client.reactions())
+
+    before, begin = done(), time.perf_counter()
+    client.board.put_many({f"news/{before + n}": n for n in range(REACTIONS)})
+    while done() < before + REACTIONS:
+        time.sleep(0.05)
+    return REACTIONS / (time.perf_counter() - begin)
+
+
 def copied(client: Client) -> float:
     """On how many disks a task is that is submitted now; waits until there are three."""
     ends = time.monotonic() + COPIED_S
@@ -83,7 +107,8 @@ def _median_ms(timed: Callable[[], Any], times: int, then: Callable[[Any], objec
 
 
 if __name__ == "__main__":
-    turns = {each.__name__: each for each in (mapped, called, submitted, step, steps, turn, copied)}
+    kinds = (mapped, called, quoted, submitted, step, steps, turn, written, reacted, copied)
+    turns = {each.__name__: each for each in kinds}
     with Client(dir=sys.argv[1]) as client:
         for line in sys.stdin:
             print(turns[line.strip()](client), flush=True)
