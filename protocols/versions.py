@@ -205,6 +205,7 @@ INTRODUCED: dict[str, int] = {
     "chains.post": 10,
     "chains.tasks": 10,
     "chains.forget": 10,
+    "chains.writes": 10,
     "protocols.tasks.chain_messages.ChainHead": 10,
     "protocols.tasks.chain_messages.ChainFailure": 10,
     "protocols.tasks.chain_messages.ChainPending": 10,

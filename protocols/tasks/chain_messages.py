@@ -198,6 +198,14 @@ class Posted(msgspec.Struct, frozen=True, array_like=True):
     is_written: bool
 
 
+class AddWrites(msgspec.Struct, frozen=True, array_like=True, tag="chains.writes"):
+    """Tells a chain's home partition of writes that no partition's task will report."""
+
+    chain: Digest
+    vector: Writes
+    keys: Annotated[tuple[TargetName, ...], msgspec.Meta(max_length=POSTED_LIMIT)] = ()
+
+
 class ListChainTasks(msgspec.Struct, frozen=True, array_like=True, tag="chains.tasks"):
     """Asks for the next ids of a partition's tasks in a posted chain."""
 
@@ -206,7 +214,7 @@ class ListChainTasks(msgspec.Struct, frozen=True, array_like=True, tag="chains.t
 
 
 class ChainTasks(msgspec.Struct, frozen=True, array_like=True):
-    """The answer to `ListChainTasks`, which is empty at the end, and to `ForgetChain`."""
+    """The answer to `ListChainTasks`, which is empty at the end, and to mere changes."""
 
     tasks: tuple[str, ...] = ()
 

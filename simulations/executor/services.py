@@ -90,7 +90,7 @@ class VirtualServices:
         board = BoardService(core.board, driver, peer.clock, views, waits)
         chains = ChainService(core, driver, leaders, board, gate, waits)
         registers = RegisterService(driver, waits)
-        self._origins = Origins(core, driver, registers, attempt_of, waits)
+        self._origins = Origins(core, driver, registers, attempt_of, chains, waits)
         self._verbs: dict[str, Callable[[Any], Any]] = {
             **gate.verbs(),
             **gate.before(board.verbs()),

@@ -13,9 +13,11 @@ from typing import Any
 import msgspec
 
 from mesh.core.peer import PeerCore
+from mesh.limits import VOTER_PRINCIPAL
 from mesh.local.messages import Ask
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.connection import Link, LocalConnection
+from mesh.runtime.local_server.data.chains import ChainService
 from mesh.runtime.local_server.data.registers import RegisterService
 from mesh.runtime.local_server.pending import PendingRequests
 from mesh.runtime.local_server.token_link import TokenLink
@@ -54,12 +56,14 @@ class Origins:
         driver: CommandSink,
         registers: RegisterService,
         attempt_of: AttemptOf,
+        chains: ChainService,
         waits: Waits | None = None,
     ) -> None:
         """Take the core, which is only read, and the ways to it and to the workers."""
         self._core = core
         self._registers = registers
         self._attempt_of = attempt_of
+        self._chains = chains
         self._waits = waits or TrioWaits()
         self._reports = PendingRequests[StepAnswered](driver, waits, FIRST_REQUEST)
 
@@ -91,7 +95,16 @@ class Origins:
             return partial(_refuse, refused)
         if way == "vote":
             return partial(self._vote, answer, job, cause, budget)
+        if way in ("write", "post") and job and _is_voter_in_chain(job):
+            return partial(self._write_for_voter, answer, cause)
         return lambda arguments: answer(_with(arguments, "cause", cause))
+
+    async def _write_for_voter(self, answer: Answerer, cause: bytes, arguments: Any) -> Any:
+        """Write, and tell the voter's chains, because no partition hears of its task's end."""
+        value = answer(_with(arguments, "cause", cause))
+        value = await value if isawaitable(value) else value
+        await self._chains.add_writes(cause, [edit["key"] for edit in arguments["edits"]])
+        return value
 
     async def _vote(
         self, answer: Answerer, job: Job | None, cause: bytes, token: Budget | None, arguments: Any
@@ -134,6 +147,10 @@ class Origins:
             retry_ns = None if told.retry_ms < 0 else told.retry_ms * MILLISECOND_NS
             raise Refused(told.refusal, told.message, retry_ns)
         return msgspec.msgpack.decode(told.step.value, type=VoterTerms)
+
+
+def _is_voter_in_chain(job: Job) -> bool:
+    return job.principal == VOTER_PRINCIPAL and bool(origin_in(job.cause).posts)
 
 
 def _with(arguments: Any, name: str, value: bytes) -> Any:

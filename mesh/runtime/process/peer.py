@@ -837,7 +837,13 @@ class PeerProcess:
             self._driver,
             self._workers,
             welcome=welcome,
-            origins=partial(Origins, self._core, self._driver, attempt_of=self._workers.attempt_of),
+            origins=partial(
+                Origins,
+                self._core,
+                self._driver,
+                attempt_of=self._workers.attempt_of,
+                chains=self._chains,
+            ),
             overload=self._driver.overload,
             answers={
                 "status": lambda _: self._status(),

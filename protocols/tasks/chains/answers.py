@@ -18,6 +18,7 @@ from protocols.tasks.chain_messages import (
     PENDING_LIMIT,
     POSTED_LIMIT,
     WRITTEN_LIMIT,
+    AddWrites,
     ChainFailure,
     ChainHead,
     ChainLists,
@@ -221,6 +222,13 @@ class ChainAnswers:
         written = [("entry", key) for key in request.keys]
         led.chains.note_writes(chain, request.vector or b"", written, POSTED_LIMIT)
         return Posted(chain, is_written)
+
+    def add_writes(self, led: Partition, request: AddWrites) -> ChainTasks:
+        """Store an `AddWrites`."""
+        if self._version.allows(CHAINS):
+            written = [("entry", key) for key in request.keys]
+            led.chains.note_writes(request.chain, request.vector, written, POSTED_LIMIT)
+        return ChainTasks()
 
     def list_tasks(self, led: Partition, request: ListChainTasks) -> ChainTasks:
         """Answer a `ListChainTasks`."""

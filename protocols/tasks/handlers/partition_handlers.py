@@ -15,7 +15,7 @@ from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.actors import administration
 from protocols.tasks.actors.cleaning import Cleaning
-from protocols.tasks.chain_messages import ForgetChain, ListChainTasks, PostChain
+from protocols.tasks.chain_messages import AddWrites, ForgetChain, ListChainTasks, PostChain
 from protocols.tasks.chains.answers import ChainAnswers
 from protocols.tasks.handlers import backlog_counts, blob_readers
 from protocols.tasks.handlers.leader_check import ConfirmedLeader, ConfirmLeader
@@ -83,6 +83,7 @@ Request = (
     | ListDue
     | AwaitReactions
     | PostChain
+    | AddWrites
     | ListChainTasks
     | ForgetChain
 )
@@ -196,6 +197,8 @@ class PartitionHandlers:
                 return self._topic_requests.await_subscription(partition, request, now)
             case PostChain():
                 return self._chains.post(partition, request, now)
+            case AddWrites():
+                return self._chains.add_writes(partition, request)
             case ListChainTasks():
                 return self._chains.list_tasks(partition, request)
             case ForgetChain():

@@ -302,3 +302,31 @@ def test_the_image_of_a_core_in_the_middle_of_waves_thaws():
         thawed = image.thaw(file.getvalue(), {str(at): each for at, each in enumerate(injected)})
         assert thawed.tasks.deadline() == peer.core.tasks.deadline()
         assert run.result()[1] == "done"
+
+
+def test_a_chain_waits_for_what_follows_from_the_writes_of_its_voters(dropped):
+    panel = Agent("panel")
+
+    @panel.on("motions/")
+    async def put_to_vote(ctx: Context) -> None:
+        dropped.update((Push, Delta))
+        await ctx.decide(judge)
+
+    @panel.skill
+    async def judge(ctx: Context) -> bool:
+        await ctx.board.put(f"remarks/{next(numbers)}", "fine")
+        return True
+
+    @panel.on("remarks/")
+    def file(key: str) -> None:
+        filed.append(key)
+
+    numbers, filed = itertools.count(), []
+    with TokenMesh(agents=panel) as mesh:
+        chain = mesh.client.board.post({"motions/1": "adjourn"})
+        assert chain.wait(10).state == "running"
+        dropped.clear()
+        report = chain.wait(60)
+        assert report.state == "done"
+        assert len(filed) == len(mesh.peers)
+        assert report.written == ["motions/1", *sorted(filed)]

@@ -43,6 +43,7 @@ FROZEN = (
     (chains.ListChainTasks(ID, "t"), ["chains.tasks", ID, "t"]),
     (chains.ChainTasks(("t",)), [["t"]]),
     (chains.ForgetChain(ID), ["chains.forget", ID]),
+    (chains.AddWrites(ID, b"v", ("a/1",)), ["chains.writes", ID, b"v", ["a/1"]]),
 )
 
 

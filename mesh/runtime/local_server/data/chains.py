@@ -6,7 +6,7 @@ these may be repeated at any peer. See docs/internals/chains.md.
 
 import math
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from hashlib import blake2b
 from typing import Annotated, Any
@@ -28,6 +28,7 @@ from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.pending import PendingRequests
 from mesh.runtime.local_server.refusals import RETRY_NS
 from mesh.runtime.local_server.waits import Happening, Waits
+from protocols.blackboard.keys import full_key
 from protocols.blackboard.log.ops import Turn
 from protocols.blackboard.writes.local_writes import EDITS_LIMIT
 from protocols.board_view import joined
@@ -37,6 +38,7 @@ from protocols.tasks.bounds import Amounts
 from protocols.tasks.causes import ENTRY, chains_in, opened, owner_in
 from protocols.tasks.chain_messages import (
     CHAINS,
+    AddWrites,
     ChainFailure,
     ChainPending,
     ChainTasks,
@@ -203,6 +205,15 @@ class ChainService:
                 raise
             text = f"the post is not confirmed: {refused.message}; repeat it with the same key"
             raise Refused("OutcomeUnknown", text, RETRY_NS) from None
+
+    async def add_writes(self, cause: bytes, keys: Iterable[str]) -> None:
+        """Make the chains of a cause wait for what this peer has just written."""
+        vector, named = self._core.board.key_versions.own_writes(), tuple(map(full_key, keys))
+        for chain in chains_in(cause):
+            home = home_of(chain, await self._leaders.count())
+            await self._leaders.ask(
+                home, AddWrites(chain, vector, named), ChainTasks, is_write=True
+            )
 
     async def cancel(self, arguments: Any) -> dict[str, Any]:
         """Answer ``chain.cancel``, once the cancellation is complete or the time is up."""
