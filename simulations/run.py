@@ -78,7 +78,6 @@ from simulations.clients.archivers import Archivers
 from simulations.clients.blobs import BlobClients
 from simulations.clients.board import BoardClients
 from simulations.clients.callers import Callers
-from simulations.clients.chains import ChainClients
 from simulations.clients.customers import Customers
 from simulations.clients.erasers import Erasers
 from simulations.clients.fleet import plan_calls
@@ -95,6 +94,7 @@ from simulations.clients.tenants import plan_runs
 from simulations.clients.voting import VotingClients
 from simulations.faults.injector import Injector
 from simulations.faults.interruptions import Interruptions
+from simulations.handlers.chain_clients import ChainClients
 from simulations.handlers.hosting import Handlers
 from simulations.handlers.operators import Operators
 from simulations.handlers.remote_workers import RemoteWorkers

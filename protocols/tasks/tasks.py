@@ -50,7 +50,6 @@ from protocols.tasks.events import BreakerView, RosterReceived, TaskView
 from protocols.tasks.failover import Failover
 from protocols.tasks.handlers.ended_runs import EndedRuns
 from protocols.tasks.limits.cache import Cache
-from protocols.tasks.limits.chain_growth import Runaway
 from protocols.tasks.local_store.imports import Imports
 from protocols.tasks.local_store.replay import JournalReplay
 from protocols.tasks.messages import ANY_PARTITION, AboutAll, AboutOne
@@ -72,6 +71,7 @@ from protocols.tasks.skill_specs import Compile, SkillSpec, fault_of
 from protocols.tasks.skills.adverts import advertised
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.skills.remote_skills import RECONNECT_NS, SILENT_RECONNECT_NS
+from protocols.tasks.state.chain_growth import Runaway
 from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.task_leader import TaskLeader
 from protocols.tasks.worker.board_claims import BoardClaims

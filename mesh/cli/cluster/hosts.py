@@ -12,7 +12,7 @@ from typing import Annotated, Any
 
 import typer
 
-from mesh.cli.access import worker_grants as grants
+from mesh.cli.cluster import worker_grants as grants
 from mesh.cli.cluster.electors import RootKey
 from mesh.cli.cluster.invite_roles import (
     ElectorOption,

@@ -19,6 +19,7 @@ from mesh.runtime.local_server.data.chains import is_posted_by
 from protocols.errors import Refused
 from protocols.hosting import allows_subscription
 from protocols.tasks import messages as steps
+from protocols.tasks.bounds import ReactionTerms, SubscriptionTerms
 from protocols.tasks.rows.tables import UNREADABLE
 from protocols.tasks.skill_specs import SkillSpec, reactions_in, subscriptions_in
 from protocols.wire import NAME_LIMIT
@@ -37,7 +38,8 @@ class _Named(msgspec.Struct):
 def check_declaration(grant: Grant, spec: SkillSpec) -> None:
     """Refuse a skill whose reactions or subscriptions need more than a hosting limit allows."""
     reactions = reactions_in(spec)
-    for each in (*reactions, *subscriptions_in(spec)):
+    declared: list[ReactionTerms | SubscriptionTerms] = [*reactions, *subscriptions_in(spec)]
+    for each in declared:
         require_principal(grant, each.principal, f"declare {each.name}")
         if grant.restricted and (each.chain.priority or 0) > 0:
             raise forbidden(f"raise the priority of {each.name}", "leave `priority` out")

@@ -86,7 +86,7 @@ class Origins:
                 raise _not_running()
             if not (job or token):
                 return partial(_unless_owned, answer) if is_remote else answer
-            cause, budget = job.cause if job else b"", token and token.budget
+            cause, budget = job.cause if job else b"", token.budget if token else None
             owner = token.submitter if token and not job else ""
             cause = passed_on(way, cause, owner=owner, budget=budget)
             if job and way in ("write", "event", "post"):

@@ -43,7 +43,6 @@ from protocols.tasks.lifecycle.addressing import (
 )
 from protocols.tasks.lifecycle.direct import waits_for_peer
 from protocols.tasks.lifecycle.outcomes import Outcomes
-from protocols.tasks.limits.chain_growth import ChainGrowth
 from protocols.tasks.messages import (
     INPUT_LIMIT,
     Question,
@@ -75,6 +74,7 @@ from protocols.tasks.routing.resender import RETRY_NS
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.skill_specs import KnownSkill, fault_of
 from protocols.tasks.skills.catalogue import Catalogue
+from protocols.tasks.state.chain_growth import ChainGrowth
 from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.local_store import Acceptance, LocalStore
 from protocols.tasks.state.mailbox import unread_in_words

@@ -55,7 +55,6 @@ from protocols.tasks.commands import TaskSpec
 from protocols.tasks.ids import keyed_id
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.submission import Submissions
-from protocols.tasks.limits.chain_growth import HeadStarts
 from protocols.tasks.limits.principals import PATIENCE_MS, Balance, Draw, Principal, Settlement
 from protocols.tasks.limits.settlements import UncommittedSettlements
 from protocols.tasks.limits.voters import terms_for_voters
@@ -63,6 +62,7 @@ from protocols.tasks.parameters import NEVER, REQUESTS_LIMIT
 from protocols.tasks.placement.gate import Gate, Request
 from protocols.tasks.placement.quote_holds import QuoteHold
 from protocols.tasks.routing.registers import Registers
+from protocols.tasks.state.chain_growth import HeadStarts
 from protocols.tasks.state.people import PEOPLE, Put
 from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.steps import busy

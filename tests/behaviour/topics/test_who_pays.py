@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from mesh import Agent, Bid, Context
 from mesh.core.settings import CoreSettings
 from mesh.testing import LocalMesh
-from protocols.tasks.limits import chain_growth
 from protocols.tasks.parameters import TaskParameters
+from protocols.tasks.state import chain_growth
 from tests.behaviour.topics.subscribers import dead_letters
 
 

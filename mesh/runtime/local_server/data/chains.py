@@ -309,6 +309,7 @@ class ChainService:
         return copy.includes(vector)
 
     async def _report(self, chain: str, view: ChainView, is_here: bool) -> ChainReport:
+        assert view.state != "unknown", "`_view` has refused it"
         written = sorted({full_prefix(key) for kind, key in view.written if kind == ENTRY})
         superseded = []
         for number, key in enumerate(written if is_here else (), 1):

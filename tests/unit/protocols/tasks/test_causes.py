@@ -21,8 +21,8 @@ from protocols.tasks.causes import (
     passed_on,
     with_seen,
 )
-from protocols.tasks.limits.chain_growth import QUIET_NS, RUNAWAY_HOPS, ChainGrowth
 from protocols.tasks.options import Envelope
+from protocols.tasks.state.chain_growth import QUIET_NS, RUNAWAY_HOPS, ChainGrowth
 from protocols.wire import encode
 
 ENVELOPE = Envelope("s", "1", "auction", b"", 0, 0, 0, 0, 0, "", "", 0, "default", "")
