@@ -307,7 +307,12 @@ class ThreadScript(Script):
         self._wanted = function()
         self.has_waited = True
         assert self._thread is not None, "it is the caller"
-        self._thread.pause()
+        try:
+            self._thread.pause()
+        except Abandoned:
+            if self._wanted is not None:  # The thread is being unwound, so nobody has taken it.
+                self._wanted.close()
+            raise
         coroutine = self._main
         assert coroutine is not None, "the world ran what was wanted"
         if isinstance(coroutine.error, Stopped):

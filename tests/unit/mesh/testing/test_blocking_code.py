@@ -1,8 +1,10 @@
 """Under `explore`, blocking code and background tasks behave as they do on real peers."""
 
 import asyncio
+import gc
 import threading
 import time
+import warnings
 from contextlib import nullcontext
 from contextvars import ContextVar
 from pathlib import Path
@@ -220,3 +222,26 @@ def test_handlers_see_the_context_variables_from_before_the_test_only() -> None:
     with pytest.raises(AssertionError, match=r"(?s)a fixture's.*`tenant`, which handlers do not"):
         check()
     assert tenant.get() == "a fixture's"
+
+
+def test_a_dead_handler_that_waits_while_it_is_unwound_leaves_no_coroutine() -> None:
+    agent = Agent("tidy")
+
+    @agent.skill
+    def work(ctx: Context) -> None:
+        try:
+            time.sleep(1)
+        finally:
+            time.sleep(1)
+
+    @explore(agents=agent, runs=1, seed=1, peers=1)
+    def check(mesh: LocalMesh) -> None:
+        mesh.client.submit("work")
+        mesh.run(0.5)
+        mesh.kill("peer-1")
+
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        check()
+        gc.collect()
+    assert not [each for each in caught if "never awaited" in str(each.message)]
