@@ -30,6 +30,7 @@ from simulations.checkers.blackboard.board import (
     BoardMemoryFollowsLiveData,
     BoardShowsWhatRolesAllow,
 )
+from simulations.checkers.blackboard.chains import ChainsComeToRest
 from simulations.checkers.blackboard.claims import ClaimsAreHonoured
 from simulations.checkers.blackboard.freshness import BoardIsFreshOrSaysSo
 from simulations.checkers.blackboard.reactions import ReactionsFollowTheBoard
@@ -95,6 +96,7 @@ from simulations.clients.tenants import plan_runs
 from simulations.clients.voting import VotingClients
 from simulations.faults.injector import Injector
 from simulations.faults.interruptions import Interruptions
+from simulations.handlers.chain_clients import ChainClients
 from simulations.handlers.hosting import Handlers
 from simulations.handlers.operators import Operators
 from simulations.handlers.remote_workers import RemoteWorkers
@@ -229,7 +231,7 @@ def _can_fail(plan: Plan) -> bool:
     harm = harm or plan.scenario.actors.is_any or plan.scenario.topics.batches
     harm = harm or plan.scenario.agents.priced_calls
     harm = harm or plan.scenario.limits.tasks or plan.scenario.reactions.is_any
-    harm = harm or plan.scenario.quotes.is_any
+    harm = harm or plan.scenario.quotes.is_any or plan.scenario.chains.posts
     is_slow = any(isinstance(fault, Slow) for fault in plan.faults)
     return bool(harm or plan.scenario.liars or not _is_peaceful(plan) or is_slow)
 
@@ -263,6 +265,7 @@ def checkers_of(plan: Plan) -> tuple[Checker, ...]:
         OneWinnerPerSlot(),
         PricesDecide(bool(plan.scenario.agents.priced_calls)),
         ClaimsAreHonoured(),
+        ChainsComeToRest(),
         BestQuotesWin(),
         RunsFallBack(),
         ScoresCountOnce(plan.scenario.quotes.scored, plan.seed),
@@ -398,6 +401,9 @@ class Run:
             scenario.reactions, random.Random(f"{scenario.name} {plan.seed} reactions")
         )
         self._reactions = ReactionsFollowTheBoard(self._posters)
+        self._chains = ChainClients(
+            scenario.chains, random.Random(f"{scenario.name} {plan.seed} chains")
+        )
         self._handlers = Handlers(scenario, self._posters.versions)
         self._workers = RemoteWorkers(
             scenario, self._handlers.executor, random.Random(f"{scenario.name} {plan.seed} workers")
@@ -479,6 +485,7 @@ class Run:
         self.actors.begin(world, duration_ns)
         self.publishers.begin(world, duration_ns)
         self._posters.begin(world, duration_ns, self._handlers.reactions(world))
+        self._chains.begin(world, duration_ns)
         self.customers.begin(world, duration_ns)
         self.people.begin(world, duration_ns)
         self.home_clients.begin(world, duration_ns)
@@ -494,6 +501,8 @@ class Run:
         self._serve()
         if scenario.reactions.is_any:
             self._reactions.audit(world)
+        if scenario.chains.posts:
+            self._chains.audit(world)
         left_ns = peace + CONVERGED_NS - world.now
         if scenario.ends_early:
             world.run_until(self._is_whole, left_ns - QUIET_NS, SECOND_NS)

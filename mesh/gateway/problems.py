@@ -26,11 +26,11 @@ _KINDS = {
     401: "Unauthorized",
     403: "Forbidden NotAllowed NotAuthorised BudgetExceeded Reserved OwnWork",
     404: "NotFound UnknownSkill UnknownTask UnknownQuestion UnknownBlob NoHolder UnknownActor "
-    "UnknownSubscription UnknownEntry",
+    "UnknownSubscription UnknownEntry UnknownChain",
     405: "MethodNotAllowed",
     408: "RequestTimeout",
     409: "ActorBusy AnsweredAlready Conflict Ended MailboxClosed NotRedrivable QuestionEnded "
-    "WrongType NoResult",
+    "NotEnded WrongType NoResult",
     413: "TooLarge",
     415: "UnsupportedMediaType",
     429: "Busy OverFull RateLimited",

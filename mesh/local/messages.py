@@ -503,6 +503,8 @@ class LocalJob(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """The peer's blackboard lacks something that the last holder of its exclusive key had seen."""
     own_entry: bytes = b""
     """Below a reaction, the encoded `SeenEntry` of the calling task."""
+    caused_by: str = ""
+    """The owner: the principal of the token or the post that has led to it."""
 
 
 class Run(LocalMessage, frozen=True, tag="run"):
@@ -534,6 +536,8 @@ class JobEnd(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     workflow: WorkflowReport | None = None
     written: tuple[tuple[str, str], ...] = ()
     """If it has a cause, what it wrote to, as ``("entry", key)`` and ``("topic", name)``."""
+    more_written: tuple[tuple[str, str], ...] = ()
+    """What `written` leaves out, because it is full or the attempt was stopped."""
 
 
 class Ended(LocalMessage, frozen=True, tag="ended"):

@@ -22,7 +22,17 @@ from mesh.limits import (
 from mesh.sensitive_spans import SPANS_BYTES
 from mesh.topic_format import TopicEvent
 from protocols.signals import LabelsField, PriorityField, VectorField
-from protocols.tasks.bounds import Amount, Amounts, CauseField, Duration, Written
+from protocols.tasks.bounds import (
+    ActorPrefixes,
+    Amount,
+    Amounts,
+    Budget,
+    CauseField,
+    Duration,
+    Written,
+)
+from protocols.tasks.chain_messages import KINDS as CHAIN_KINDS
+from protocols.tasks.chain_messages import MoreWritten
 from protocols.tasks.pause_table import PauseTable
 from protocols.tasks.rosters import ListWorkers, WorkersListed
 from protocols.trace_context import TRACESTATE_LIMIT
@@ -46,6 +56,7 @@ PlaceField = Annotated[str, msgspec.Meta(max_length=128)]
 """The position of a step in its handler; see docs/internals/runs.md."""
 DigestField = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
 SpansField = Annotated[bytes, msgspec.Meta(max_length=SPANS_BYTES)]
+HeardField = Annotated[bytes, msgspec.Meta(max_length=128)]
 KeyField = Annotated[str, msgspec.Meta(max_length=256)]
 TagField = tuple[
     Annotated[str, msgspec.Meta(max_length=TAG_NAME_LIMIT)],
@@ -310,12 +321,16 @@ class Outcome(msgspec.Struct, frozen=True, array_like=True):
     written: Written = ()
     seen: VectorField = b""
     """How far the worker's copy of the blackboard was after an exclusive attempt or a reaction."""
+    writes: VectorField = b""
+    """In a posted chain, how far the worker's peer had got with its own writes."""
+    more_written: MoreWritten = ()
+    """In a posted chain, what `written` leaves out."""
 
     @property
     def size(self) -> int:
         """About how many bytes its variable parts take."""
         size, report = len(self.value) + len(self.error_message) + len(self.seen), self.workflow
-        for _, name in self.written:
+        for _, name in (*self.written, *self.more_written):
             size += len(name)
         if report is not None:
             texts = (*report.warnings, *report.causes, report.objection)
@@ -498,7 +513,11 @@ TURN_KINDS = (MEMORY, RELEASE, ACQUIRE, STEER)
 """The steps that only the turns of actors have: docs/internals/actors.md."""
 CLOSE = "close"
 """The step that closes a workflow's mailbox, and takes the messages that are left."""
-STEP_KINDS = (CALL, NOTE, BEGIN, SLEEP, ASK, RECEIVE, CLOSE, *TURN_KINDS)
+REST = "rest"
+"""A step that waits for a posted chain, whose id in hexadecimal is its label."""
+WAITING_KINDS = (ASK, SLEEP, RECEIVE, REST)
+"""The steps that a timer or something outside their run ends."""
+STEP_KINDS = (CALL, NOTE, BEGIN, *WAITING_KINDS, CLOSE, *TURN_KINDS)
 SPEND, LIMIT = "spend", "limit"
 """Requested like steps, one at a time, but not part of the history: docs/internals/bounds.md."""
 WITHDRAW, AWAIT = "withdraw", "await"
@@ -528,6 +547,7 @@ class Step(msgspec.Struct, frozen=True, array_like=True):
     - `SLEEP`: the duration in milliseconds.
     - `ASK`: a `Question`.
     - `RECEIVE`: the timeout in milliseconds, 0 for none.
+    - `REST`: the same. It ends as done in any case, and with ``true`` if the chain is at rest.
     - `WITHDRAW`: a `Withdrawal`.
     - `WARN`: the text.
     - `MEMORY`: `Operations`.
@@ -608,6 +628,12 @@ class StepsWanted(Message, frozen=True, array_like=True, tag="tasks.steps"):
     steps: Annotated[tuple[Step, ...], msgspec.Meta(max_length=BATCH_LIMIT)]
     worker_version: CountField | None = None
     """The newest mesh version that the worker supports, if that is an older one."""
+    writes: VectorField = b""
+    """See `Outcome.writes`. The next attempt does not repeat a write whose step is recorded."""
+    actors: ActorPrefixes | None = None
+    """The only actors that these calls may address, if their worker is a restricted one."""
+    token_budget: Budget | None = None
+    """That worker's budget, from which they draw in addition to their parent's."""
 
 
 class HistoryWanted(Message, frozen=True, array_like=True, tag="tasks.history"):
@@ -640,6 +666,8 @@ class StepTold(msgspec.Struct, frozen=True, array_like=True):
     """An operator has paused the workflow, which should be suspended before its next step."""
     confidence: Annotated[int, msgspec.Meta(ge=-1, le=1_000_000)] = -1
     """The confidence that a call's child stated, in millionths, or -1."""
+    heard: HeardField = b""
+    """The cause of the message that it has received."""
 
 
 class ReserveForQuote(Message, frozen=True, array_like=True, tag="tasks.reserve-for-quote"):
@@ -854,6 +882,8 @@ class MessageGiven(Message, frozen=True, array_like=True, tag="tasks.message"):
     partition: AskedField = ANY_PARTITION
     user: NameField = ""
     """Who sends it, which rests on the sender's word."""
+    heard: HeardField = b""
+    """Its cause."""
 
 
 class GivenTaken(Message, frozen=True, array_like=True, tag="tasks.given-taken"):
@@ -867,6 +897,9 @@ class GivenTaken(Message, frozen=True, array_like=True, tag="tasks.given-taken")
 
 
 # Lists and redrives, which concern all partitions: `requests/scatter_gather.py`.
+
+
+AFTER_LIMIT = 64
 
 
 class Selection(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -899,6 +932,10 @@ class Selection(msgspec.Struct, frozen=True, omit_defaults=True):
     """Only the turns and queries of the actor with this type and key."""
     chain: NameField = ""
     """Only the hops of this chain, and its tasks that have written something."""
+    after: Annotated[tuple[NameField, ...], msgspec.Meta(max_length=AFTER_LIMIT)] = ()
+    """Only the first hops that the writes and events of these tasks have started."""
+    owner: NameField = ""
+    """Only the runs that this owner has caused, and that have another principal or none."""
 
 
 class TasksWanted(Message, frozen=True, array_like=True, tag="tasks.list"):
@@ -1548,5 +1585,5 @@ KINDS = (
     MoveJobs, JobMoved, FeedbackWanted,
     Adopt, Redirect, SubmitBatch, SubmitAnswer, ImportChunk, ImportProgress, PermitsWanted,
     ClaimKeys, ClaimsAnswer, VerifyClaims, ClaimsUnused, SwapWanted, SwapAnswer, DetailsWanted,
-    ForkWanted, EraseWanted, TasksErased, ChannelBatch, ChannelAck,
+    ForkWanted, EraseWanted, TasksErased, ChannelBatch, ChannelAck, *CHAIN_KINDS,
 )  # fmt: skip

@@ -43,6 +43,9 @@ from protocols.signals import (
 )
 from protocols.tasks import commands, messages
 from protocols.tasks.bounds import ActorTerms, ReactionTerms
+from protocols.tasks.chain_messages import ChainStirred, ChainsTold, ChainsWanted
+from protocols.tasks.chains.expiry import ChainExpiry
+from protocols.tasks.chains.waits import ChainWaits
 from protocols.tasks.events import BreakerView, RosterReceived, ScoreCommitted, TaskView
 from protocols.tasks.failover import Failover
 from protocols.tasks.handlers.ended_runs import EndedRuns
@@ -69,6 +72,7 @@ from protocols.tasks.skill_specs import Compile, SkillSpec, fault_of
 from protocols.tasks.skills.adverts import advertised
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.skills.remote_skills import RECONNECT_NS, SILENT_RECONNECT_NS
+from protocols.tasks.state.chain_growth import Runaway
 from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.task_leader import TaskLeader
 from protocols.tasks.worker.board_claims import BoardClaims
@@ -137,7 +141,7 @@ class Tasks:
         self._catalogue = catalogue = Catalogue(me, parameters, compile_schema, outbox, trust)
         self._leaders = leaders = Leaders(me, boot, catalogue)
         self._watches = watches = ResultWatches(parameters, catalogue, leaders, outbox)
-        self._step_client = StepClient(boot, parameters, outbox, watches, version)
+        self._step_client = StepClient(boot, parameters, outbox, watches, version, board)
         self._worker = Worker(me, boot, parameters, outbox, self._step_client, copy, board)
         self._quoting = Quoting(boot, self._worker, outbox, version)
         self._cache = Cache(me, boot, catalogue, outbox)
@@ -170,10 +174,17 @@ class Tasks:
         self._surveys = Surveys(me, parameters, catalogue, leaders, self._lookups, outbox, version)
         self._streams = Streams(me, catalogue, self._worker, store, leader.partitions, outbox)
         self._board_claims = BoardClaims(me, parameters, catalogue, self._worker, outbox, rng)
+        self._chain_waits = ChainWaits(leaders, store, leader.open_steps, outbox)
+        leader.open_steps.await_chain = self._chain_waits.await_step
+        chain_expiry = ChainExpiry(
+            parameters, leader.partitions, leader.open_work, leader.chains, self._chain_waits,
+            leader.outbox,
+        )  # fmt: skip
         self._parts.register(
             catalogue, self._worker, self._failover, *leader.parts, self._board_claims,
             self._step_client, self._cache, self._streams, leaders, watches, self._lookups,
             self._requests, self._surveys, self._submissions, self._imports, self._quoting,
+            chain_expiry, self._chain_waits,
         )  # fmt: skip
         self._phases = Phases(
             interrupted=leader.interrupted, pager=leader.pager, timers=leader.timers,
@@ -377,6 +388,10 @@ class Tasks:
         spec = self._catalogue.spec(skill, version)
         return None if spec is None else spec.input_schema or b"{}"
 
+    def input_schemas(self, skill: str, version: str) -> list[bytes]:
+        """Return the input schemas with which the hosts of a skill are known to declare it."""
+        return [spec.input_schema for spec in self._catalogue.specs(skill, version)]
+
     def spec(self, skill: str, version: str) -> SkillSpec | None:
         """Return the spec of a skill, or None if it is not known here."""
         return self._catalogue.spec(skill, version)
@@ -464,6 +479,15 @@ class Tasks:
         """Return when an attempt at this peer must stop because its lease ends, or `NEVER`."""
         job = self._worker.running(task, attempt)
         return NEVER if job is None else job.lease_until
+
+    def running_job(self, task: str, attempt: int) -> messages.Job | None:
+        """Return the job of an attempt that runs at this peer."""
+        held = self._worker.running(task, attempt)
+        return None if held is None else held.job
+
+    def runaway_chains(self, now: int) -> list[Runaway]:
+        """Return the chains that keep growing at this leader."""
+        return self._leader.submissions.growth.runaways(now)
 
     def may_move(self, task: str, attempt: int) -> bool:
         """Return False if an attempt here is being stopped, or may be bound to this peer."""
@@ -740,6 +764,7 @@ class Tasks:
         commands.AskLeader: lambda self, command, now: self._requests.ask(
             command, now.monotonic_ns
         ),
+        commands.AwaitChain: lambda self, command, now: self._chain_waits.want(command, now),
         commands.ReadEnds: lambda self, command, now: self._ended_runs.read(command, now),
         **dict.fromkeys(
             (commands.LookUpTask, commands.CancelTasks, commands.AskAboutRun, commands.SendToTask),
@@ -788,6 +813,7 @@ class Tasks:
         messages.LeaderRequest: lambda of, link, message, now: of.partition_handlers.answer(
             link, message, now
         ),
+        ChainsWanted: lambda of, link, message, now: of.chains.wanted(link, message, now),
         messages.PausesTold: lambda of, link, message, now: of.pause_replication.told(
             link, message, now
         ),
@@ -860,6 +886,8 @@ class Tasks:
         messages.LeaderAnswer: lambda self, link, message, now: self._requests.answered(
             link, message, now.monotonic_ns
         ),
+        ChainsTold: lambda self, link, told, now: self._chain_waits.told(link, told, now),
+        ChainStirred: lambda self, link, message, now: self._chain_waits.stirred(message, now),
         messages.TasksErased: _on_erased,
         messages.EndsWanted: lambda self, link, message, _: self._ended_runs.wanted(link, message),
         messages.EndsTold: lambda self, link, told, now: self._ended_runs.told(link, told, now),

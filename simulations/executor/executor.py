@@ -10,6 +10,8 @@ import random
 import time
 from collections import deque
 from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from contextvars import Context as Variables
 from contextvars import copy_context
 from functools import partial
 from typing import Any
@@ -32,6 +34,7 @@ from mesh.runtime.workers.attempts import RunningJob, local_job, outcome_of, sto
 from mesh.runtime.workers.quote_jobs import answer_in, quote_job
 from protocols.machine import MICROSECOND_NS, SECOND_NS
 from protocols.quotes import agent_of
+from protocols.tasks.causes import passed_on
 from protocols.tasks.commands import JobParked, JobProgress, JobsEnded
 from protocols.tasks.events import (
     QuestionOpened,
@@ -51,7 +54,7 @@ from simulations.executor.foreign_awaits import RefusingLoop
 from simulations.executor.hosted_agents import HandlerSkill, HostedAgents, LogLine
 from simulations.executor.local_server import SimulatedLocalServer
 from simulations.executor.port import JobPort
-from simulations.executor.probes import HANDLER, RECORDS, Effect, Phase, effect_of
+from simulations.executor.probes import HANDLER, ORIGIN, RECORDS, Effect, Phase, effect_of
 from simulations.executor.real_loops import mixed
 from simulations.executor.recording import Asked, ending_of
 from simulations.executor.scripts import CoroutineScript, Script, ThreadScript
@@ -134,6 +137,11 @@ class _JobStage:
     def raised(self, error: BaseException) -> None:
         self._executor.agents.raised(self._job.skill, error)
 
+    def begun(self, variables: Variables) -> None:
+        if (probe := self._executor.agents.probe) is not None:
+            with suppress(RuntimeError):  # The task shares the context that is running.
+                variables.run(ORIGIN.set, probe.origin())
+
     def check(self) -> None:
         self._executor.agents.check()
 
@@ -158,6 +166,9 @@ class _StepStage:
     def take_slept(self) -> float:
         probe = self._executor.agents.probe
         return 0.0 if probe is None else probe.take_slept()
+
+    def after(self, seconds: float, action: Callable[[], None]) -> None:
+        self._executor.after(seconds, action)
 
     async def sleep(self, seconds: float) -> None:
         await self._executor.waits.sleep(seconds)
@@ -188,9 +199,15 @@ class HandlerExecutor:
         self._numbers: dict[int, Job] = {}
         self._number = 0
         self.waits = VirtualWaits(world, self.after)
-        self.server = SimulatedLocalServer(world, peer, rng, agents.files, self.after)
+        self.server = SimulatedLocalServer(
+            world, peer, rng, agents.files, self.after, self._attempt_of
+        )
         for key, hosted in self._hosted.items():
             poll_price(hosted, partial(self._running.__getitem__, key), peer.submit, self.after)
+
+    def _attempt_of(self, link: object, number: int) -> tuple[str, int] | None:
+        job = self._numbers.get(number)
+        return None if job is None else job.key[1:]
 
     # From the core.
 
@@ -253,6 +270,7 @@ class HandlerExecutor:
         run = RunJob(
             b"", local.task, 0, 0, local.skill, local.version, local.input, local.timeout_ms, 0, 0,
             "", "", local.space, local.principal, budget=local.budget, sensitive=local.sensitive,
+            cause=passed_on("call", b"", owner=local.caused_by),
         )  # fmt: skip
         job = Job(local.job, run, self._hosted[local.skill, local.version, local.agent])
         assert job.skill.quote is not None, "only an agent that quotes is asked"

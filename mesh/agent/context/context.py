@@ -239,8 +239,10 @@ class Context(Reviewing):
         self._sensitive = SENSITIVE.get()  # A handler may pass its context to any thread.
         self._published = {}
         self.written_to = {}
+        self.listed_writes = {}
         self._own_entry = OwnEntry.of(job)
         self._stale_reads = set()
+        self._awaited_writes = {}
         self.meter = Meter()
         self.missing: list[str] = []
         self._is_rated = [False]  # It is shared with the copies that `options` makes.
@@ -266,6 +268,15 @@ class Context(Reviewing):
         If the caller used an access token, this is the token's principal.
         """
         return self._job.principal
+
+    @property
+    def caused_by(self) -> str:
+        """The owner of this work: the principal of the token or the post that has led to it.
+
+        The owner pays for it, but gains no rights by that, so `principal` is unchanged. This is ""
+        if there is no owner, and from a reaction or subscription that declares a principal onwards.
+        """
+        return self._job.caused_by
 
     @property
     def labels(self) -> tuple[str, ...]:

@@ -2,14 +2,14 @@
 
 from typing import Any
 
-from mesh.agent.context.publishing import Publishing
+from mesh.agent.context.chains import Chains
 from mesh.agent.failures.transient_errors import PAUSES, Retry
 from mesh.local.errors import Refused
 from mesh.local.requests.board_requests import BoardAsked
 from mesh.local.requests.feedback import PASSING, author_of, checked_feedback
 
 
-class Reviewing(Publishing):
+class Reviewing(Chains):
     """The methods of `Context` that give feedback."""
 
     async def feedback(

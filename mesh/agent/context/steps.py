@@ -56,6 +56,7 @@ from mesh.agent.records.step_records import (
     NOTE,
     NOWHERE,
     RECEIVE,
+    REST,
     SLEEP,
     UNAWAITED,
     UNKNOWN_OUTCOME,
@@ -288,7 +289,8 @@ class Steps(Shared):
             returned_by(function)
             undo = partial(self._without_label().step, function)
         call = partial(function, *args, **kwargs)
-        self._run.register(partial(undo, *args, **kwargs), call, self._options.undoes)
+        undo = self._registered(partial(undo, *args, **kwargs))
+        self._run.register(undo, call, self._options.undoes)
 
     if TYPE_CHECKING:
 
@@ -916,7 +918,7 @@ class Steps(Shared):
                 return await keep(self._job, "", kind, label, body, fingerprint.text)
         what = f"receive {label}" if kind == RECEIVE else label
         with step_runner.step(
-            what, options.key, options.name, is_harmless=kind in (ASK, SLEEP), may_retry=True
+            what, options.key, options.name, is_harmless=kind in (ASK, SLEEP, REST), may_retry=True
         ) as place:
             request = Request(place, kind, label, fingerprint, is_exact=True)
             return await step_runner.kept(request, body, patience, seconds)
@@ -963,6 +965,9 @@ class Steps(Shared):
         if not start():
             return NOT_STARTED
         return await _within(seconds, call)
+
+    def _registered(self, undo: Callable[[], Awaitable[Any]]) -> Callable[[], Awaitable[Any]]:
+        return undo
 
     async def _run_all(self, functions: list[Function], stop: "Event | None" = None) -> None:
         await event_loop.run_all(functions, stop)

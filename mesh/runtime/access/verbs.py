@@ -1,6 +1,6 @@
 """The verbs and arguments that a token may use. Whatever is not in `RULES` is forbidden."""
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, NamedTuple
 
 import msgspec
@@ -8,7 +8,7 @@ import msgspec
 from mesh.limits import NotAValue, check_value
 from mesh.local.ipc.codec import ARGUMENTS_DEPTH, encode_value
 from mesh.local.messages import Answer, Ask
-from mesh.runtime.access import blobs, board, masking, questions, runs
+from mesh.runtime.access import blobs, board, chains, masking, questions, runs
 from mesh.runtime.access.requests import Request, forbidden
 from mesh.runtime.access.scopes import scoped
 from mesh.runtime.access.submissions import require_writer
@@ -20,6 +20,7 @@ from protocols.tasks.rows.tables import UNREADABLE
 
 LOGGED = (
     "task",
+    "chain",
     "redriven",
     "id",
     "name",
@@ -35,6 +36,7 @@ LOGGED = (
 )
 """The arguments and results that say what a change was about. None of them is a user's value."""
 ON_A_HOST = "it can only be done on a peer's host, without a token"
+NO_GRANT = "no grant allows that to a restricted worker"
 OPERATORS = "use a token that was created with --all-runs"
 
 
@@ -74,7 +76,8 @@ async def _budget(request: Request) -> Any:
 async def _publish(request: Request) -> Any:
     asked, grant = checked(request.arguments, Publish), request.grant
     if not grant.may_publish(asked.topic):
-        raise forbidden(f"publish to {asked.topic!r}", "use a token that names this topic")
+        advice = f"use a token that was created with --topics {asked.topic}"
+        raise forbidden(f"publish to {asked.topic!r}", advice)
     # This gives the publisher an error. Deliveries check again, for subscribers that come later.
     tasks = request.access.core.tasks
     actors = list(filter(None, map(tasks.actor_of, tasks.subscribers(asked.topic))))
@@ -82,7 +85,8 @@ async def _publish(request: Request) -> Any:
         for actor in actors:
             key = event.data.get(actor.key)
             if isinstance(key, str | int) and not grant.may_address(actor.type, str(key)):
-                raise forbidden(f"publish an event for the actor {actor.type}({str(key)[:64]!r})")
+                what = f"publish an event for the actor {actor.type}({str(key)[:64]!r})"
+                raise forbidden(what, "use a token that names it in --actors")
         event.id = scoped(grant.principal, event.id, LABEL_LIMIT)
     request.caller.use.charge(len(asked.events))
     return await request.pass_on(events=asked.events, actors=request.caller.link.actors)
@@ -132,7 +136,7 @@ class Rule(NamedTuple):
 
 
 OPERATORS_VIEWS = (
-    "board.chain",
+    "board.chain", "reactions.due",
     "status", "peers", "partitions", "replication", "topics", "reactions", "electorate",
     "board.sql", "board.events",
     "workers", "records", "agents",
@@ -164,6 +168,12 @@ RULES = {
     "board.changes": Rule(board.changes, None),
     "board.search": Rule(board.search, None),
     "board.write": Rule(board.write, "edits durability once turn", writes=True),
+    "chain.post": Rule(
+        chains.post, "edits nonce key budget ask priority max_tasks turn", writes=True
+    ),
+    "chain.wait": Rule(chains.wait, "chain wait_ms"),
+    "chain.cancel": Rule(chains.cancel, "chain wait_ms", writes=True),
+    "erase": Rule(chains.erase, "chain dry_run", writes=True),
     "blob.put": Rule(blobs.put, "upload offset data size last", writes=True),
     "blob.fetch": Rule(blobs.read, "blob at wait_ms"),
     "blob.read": Rule(blobs.read, "blob offset bytes"),
@@ -202,11 +212,11 @@ def arguments_of(ask: Ask, only: str) -> dict[str, Any]:
     return checked({only: given} if isinstance(given, str | int) else given, dict[str, Any])
 
 
-async def answer(request: Request, ask: Ask) -> Answer:
+async def answer(request: Request, ask: Ask, rules: Mapping[str, Rule] = RULES) -> Answer:
     """Answer a request by its rule."""
-    rule, what = RULES.get(ask.verb), f"make the request {ask.verb[:64]!r}"
+    rule, what = rules.get(ask.verb), f"make the request {ask.verb[:64]!r}"
     if rule is None:
-        raise forbidden(what, ON_A_HOST)
+        raise forbidden(what, NO_GRANT if request.grant.restricted else ON_A_HOST)
     if rule.needs_all_runs and not request.grant.all_runs:
         raise forbidden(what, OPERATORS)
     if rule.writes:
@@ -220,7 +230,7 @@ async def answer(request: Request, ask: Ask) -> Answer:
     value = await rule.answer(request)
     if rule.writes:
         _log_change(request, value if isinstance(value, dict) else {})
-    return Answer(request=0, value=encode_value(value))
+    return Answer(request=0, value=encode_value(value), is_board_stale=request.is_board_stale)
 
 
 def _log_change(request: Request, told: dict[str, Any]) -> None:
@@ -233,6 +243,6 @@ def _log_change(request: Request, told: dict[str, Any]) -> None:
     request.access.log({"event": "access.changed", "verb": request.verb, **who, "about": about})
 
 
-def writes(verb: str) -> bool:
+def writes(verb: str, rules: Mapping[str, Rule] = RULES) -> bool:
     """Return whether a verb changes something, so that it cannot be withdrawn."""
-    return verb in RULES and RULES[verb].writes
+    return verb in rules and rules[verb].writes

@@ -63,6 +63,8 @@ from mesh.runtime.local_server.connection import (
 )
 from mesh.runtime.local_server.data.board_gate import answer_of
 from mesh.runtime.local_server.data.registers import RegisterService
+from mesh.runtime.local_server.origins import Origins
+from mesh.runtime.local_server.tasks.erasure import PostedChains
 from mesh.runtime.local_server.tasks.key_hints import Hints
 from mesh.runtime.local_server.tasks.outcomes import OutcomeService
 from mesh.runtime.local_server.tasks.replays import ReplayService
@@ -122,7 +124,9 @@ class Guard(Protocol):
 
 
 PEER_STOPS = "the peer is stopping"
-READING = frozenset({"board.sql", "board.search", "board.events", "board.changes", "outcome"})
+READING = frozenset(
+    {"board.sql", "board.search", "board.events", "board.changes", "outcome", "chain.wait"}
+)
 """Verbs that change nothing, and may take long."""
 TURN_S = 0.015
 """After this long, the remaining messages of one read wait until other work has had its turn."""
@@ -143,8 +147,10 @@ class LocalServer:
         agents_are_up: whether this peer's agents have come up since its start.
         hints: says what clients are to end their drawn keys with.
         guard: makes the guard of a connection with a token; without it, tokens are refused.
+        origins: makes what stamps requests with their cause.
         outgoing_limit: unsent bytes at which a connection is closed.
         overload: decides whether new tasks are taken.
+        chains: finds the runs of posted chains, to erase them.
 
     Attributes:
         flusher: sends what is said to connections.
@@ -164,8 +170,10 @@ class LocalServer:
         agents_are_up: Callable[[], bool] = lambda: True,
         hints: Hints | None = None,
         guard: Callable[["LocalServer", LocalConnection, str], Guard] | None = None,
+        origins: Callable[[RegisterService], Origins] | None = None,
         outgoing_limit: int = OUTGOING_LIMIT,
         overload: Overload | None = None,
+        chains: PostedChains | None = None,
     ) -> None:
         self._overload = overload or Overload()
         self._turns = ClientTurns(self._overload.waited)
@@ -173,9 +181,10 @@ class LocalServer:
         self._workers = workers
         self._welcome = welcome
         self._outcomes = OutcomeService(driver, name_of)
-        self._runs = RunService(driver, name_of)
+        self._runs = RunService(driver, name_of, chains=chains)
         self._replays = ReplayService(lambda *skill: workers.hosts(*skill), welcome.name)
         self._registers = RegisterService(driver)
+        self._origins = origins and origins(self._registers)
         self._answers = self._registers.verbs(
             {**answers, **self._runs.verbs(), "replay": self._replays.replay}
         )
@@ -260,6 +269,8 @@ class LocalServer:
         self._outcomes.notify(event)
         self._runs.notify(event)
         self._registers.notify(event)
+        if self._origins is not None:
+            self._origins.notify(event)
         if self._watchers and type(event) not in ANSWERS:
             for piece in pieces(event):
                 self._show(public(piece))
@@ -352,6 +363,10 @@ class LocalServer:
         self._tasks.forget(link)
         for question in self._reading.pop(link, ()):
             question.cancel()
+
+    def tell_more(self, link: LocalConnection | TokenLink) -> None:
+        """Reports further ends of tasks to a connection that has caught up."""
+        self._tasks.tell_more(link)
 
     def flush(self) -> None:
         """Starts on the requests that have been received."""
@@ -534,6 +549,8 @@ class LocalServer:
         self, nursery: trio.Nursery, link: Link, ask: Ask, answer: Answerer, arguments: Any
     ) -> None:
         """Has a question answered beside all else."""
+        if self._origins is not None:
+            answer = self._origins.before(link, ask, answer)
         if ask.verb not in READING and ask.verb != "decide":  # A queued vote is dropped too.
             nursery.start_soon(self._answer, link, ask.request, answer, arguments)
             return

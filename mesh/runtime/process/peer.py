@@ -82,9 +82,11 @@ from mesh.runtime.local_server.data.ballots import BallotService
 from mesh.runtime.local_server.data.blobs import BlobService
 from mesh.runtime.local_server.data.board import BoardService
 from mesh.runtime.local_server.data.board_gate import BoardGate
+from mesh.runtime.local_server.data.chains import ChainService
 from mesh.runtime.local_server.data.reactions import ReactionService
 from mesh.runtime.local_server.data.topics import TopicService
 from mesh.runtime.local_server.leaders import LeaderClient
+from mesh.runtime.local_server.origins import Origins
 from mesh.runtime.local_server.query.event_search import EventSearchService
 from mesh.runtime.local_server.query.events import EventService
 from mesh.runtime.local_server.query.sql import SideDatabase
@@ -501,6 +503,9 @@ class PeerProcess:
         self._leaders = LeaderClient(self._core, self._driver)
         self._market = MarketService(self._core, self._driver, self._clock.now)
         self._queue = QueueService(self._core, self._leaders, self._driver, self._views.name_of)
+        self._chains = ChainService(
+            self._core, self._driver, self._leaders, self._board, self._board_gate, TrioWaits()
+        )
         self._tokens = TokenService(
             TokenHost(
                 self._core.trust, self._keyring, self._leaders,
@@ -554,6 +559,7 @@ class PeerProcess:
         self._event_search = EventSearchService(
             self._driver, self._core.version, self._place.events
         )
+        self._access = Access(self._core, self._tokens, TrioWaits(), self._show)
         self._server = self._make_server(boot)
         self._remote = WorkerService(
             Host(
@@ -561,6 +567,7 @@ class PeerProcess:
                 lambda: self._membership.credential, self._doors, self._is_leaving,
                 self._core.trust, self._core.tasks.lease_until, self._core.tasks.may_move,
                 lambda: self._core.version.allows(MOVES), self._core.board.catch_up.seen,
+                self._access, self._core.tasks.input_schemas,
             )
         )  # fmt: skip
         self._transport.door.accept_workers(self._remote, self._material.root)
@@ -579,7 +586,7 @@ class PeerProcess:
             self._addresses, self._member_keys, self._blobs, self._queries, self._questions,
             self._disk,
             self._teller, self._leaderships, self._departures, self._surveys, self._reports,
-            self._queue, self._market,
+            self._queue, self._market, self._chains,
             self._activity, self._ended_runs, self._leaders, self._versions, self._reloads,
             self._listing, self._search, self._event_search, self._board_gate,
             self._backup_source, self._backups, self._blobs.copies,
@@ -832,6 +839,13 @@ class PeerProcess:
             self._driver,
             self._workers,
             welcome=welcome,
+            origins=partial(
+                Origins,
+                self._core,
+                self._driver,
+                attempt_of=self._workers.attempt_of,
+                chains=self._chains,
+            ),
             overload=self._driver.overload,
             answers={
                 "status": lambda _: self._status(),
@@ -849,6 +863,7 @@ class PeerProcess:
                 **self._ballots.verbs(),
                 **self._board_gate.verbs(),
                 **self._board_gate.before(board),
+                **self._chains.verbs(),
                 **self._membership.verbs(),
                 **self._appointments.verbs(),
                 **self._queries.verbs(),
@@ -880,7 +895,7 @@ class PeerProcess:
                 **self._queue.verbs(),
                 **self._market.verbs(),
                 **tokens.verbs(),
-                "invite-workers": partial(invite_workers, tokens, self._doors),
+                "invite-workers": partial(invite_workers, tokens, self._material.root, self._doors),
             },
             lookups={
                 "task": self._views.task,
@@ -891,7 +906,8 @@ class PeerProcess:
             name_of=self._views.name_of,
             agents_are_up=lambda: self._ballots.agents_are_up and rejoining.is_over,
             hints=self._core.tasks,
-            guard=partial(Guard, Access(self._core, self._tokens, TrioWaits(), self._show)),
+            guard=partial(Guard, self._access),
+            chains=self._chains,
         )
 
     async def _reload(self, arguments: Any) -> list[dict[str, Any]]:
@@ -913,6 +929,10 @@ class PeerProcess:
         ready = all(agent["state"] in SETTLED_AGENT_STATES for agent in agents)
         own = {"ready": ready, "agents": agents, "ailing": self._workers.ailing}
         own["blobs_lacking_copies"] = self._core.blobs.count_lacking_copies()
+        runaways = self._core.tasks.runaway_chains(self._clock.now().monotonic_ns)
+        own["runaway_chains"] = [
+            {"chain": each.chain, "hops": each.hops, "path": each.path} for each in runaways
+        ]
         own["starved"] = self._driver.overload.is_starved
         own["disk"] = self._disk.status(self._driver.overload.is_starved)
         own["forbidden_skills"] = self._workers.forbidden
@@ -923,9 +943,9 @@ class PeerProcess:
 
 def core_settings(entry: PeerEntry, has_temporary_disk: bool = False) -> CoreSettings:
     """Return the parameters of a core, with the settings that are saved for its peer."""
-    tasks = TaskParameters()
+    tasks = TaskParameters(chain_tasks=entry.chain_tasks or None)
     if entry.retention_ms:
-        tasks = TaskParameters(runs_age_ns=entry.retention_ms * MILLISECOND_NS)
+        tasks = msgspec.structs.replace(tasks, runs_age_ns=entry.retention_ms * MILLISECOND_NS)
     blobs = BlobParameters(quota_bytes=entry.blob_quota, is_temporary=has_temporary_disk)
     board = BoardParameters(total_bytes=entry.board_quota or BOARD_QUOTA)
     return CoreSettings(tasks=tasks, board=board, blobs=blobs)

@@ -102,6 +102,7 @@ from protocols.tasks.state.task import (
     OK,
     OUTCOME_STATUSES,
     RUNNING,
+    TOLD_TO_STOP,
     Attempt,
     Pending,
     Task,
@@ -113,7 +114,6 @@ from protocols.wire import encode
 JOB_BYTES = 268
 """An upper bound on the size of a job, apart from its input and tracestate."""
 OBSERVED_NS = 100 * MILLISECOND_NS
-TOLD_TO_STOP = ("cancelled", "timeout")
 GIVEN_UP = (*TOLD_TO_STOP, LOST)
 """The statuses of attempts that a leader has abandoned, although they may still be running."""
 
@@ -451,6 +451,9 @@ class Attempts:
             is_renamed = outcome.agent != attempt.agent and outcome.agent
             if is_renamed and self._store.version.allows(NAMED_AGENTS):
                 attempt.agent = outcome.agent
+            if outcome.writes:
+                written = (*outcome.written, *outcome.more_written)
+                self._partitions.note_writes(task, outcome.writes, written)
             has_stopped = outcome.status != LOST and outcome.error_kind != NOT_STOPPED
             if attempt.token and has_stopped:
                 attempt.is_over = True

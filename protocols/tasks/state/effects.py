@@ -3,7 +3,7 @@
 import msgspec
 
 from mesh.limits import BOARD_READS, REQUEST_FINGERPRINT, STALE_LABEL, UNDECODABLE
-from protocols.tasks.messages import ASK, NIL, NOTE, SLEEP, UNDO
+from protocols.tasks.messages import ASK, NIL, NOTE, REST, SLEEP, UNDO
 from protocols.tasks.records import StepSnapshot
 from protocols.tasks.state.steps import Steps
 
@@ -46,7 +46,7 @@ def is_harmless(step: StepSnapshot, counts_failed: bool = True) -> bool:
     Unless `counts_failed`, the tools and nodes that raised before it are left out.
     """
     if step.kind != NOTE:
-        return step.kind in (SLEEP, ASK) or step.place == UNDO
+        return step.kind in (SLEEP, ASK, REST) or step.place == UNDO
     is_function = bool(step.fingerprint) and not step.fingerprint.startswith(REQUEST_FINGERPRINT)
     is_namesake = is_function and step.label.isidentifier()
     if (step.label in HARMLESS and not is_namesake) or "#turn" in step.place:

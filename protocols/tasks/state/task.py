@@ -41,6 +41,10 @@ FAILED = "failed"
 DEAD = "dead"
 CANCELLED = "cancelled"
 EXPIRED = "expired"
+TOLD_TO_STOP = ("cancelled", "timeout")
+"""The statuses of attempts whose handlers may still be running."""
+SUPERSEDED = "Superseded"
+"""The error of a reaction's task that was cancelled because its entry had changed."""
 LEFT = "left"
 """The state of a task that is paged out, or led elsewhere. Timers that remain here ignore it."""
 UNFINISHED = (ACCEPTED, RUNNING, WAITING)

@@ -17,10 +17,12 @@ from typing import Any
 import msgspec
 
 from mesh.limits import NotAValue, check_value
+from protocols.board_view import BoardView
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.signals import MemberUp
 from protocols.tasks.bounds import Report, TurnWanted
+from protocols.tasks.causes import after_message, chains_in
 from protocols.tasks.commands import KeepStep, RecallSteps, SubmitTasks, TaskSpec
 from protocols.tasks.events import (
     ChildrenAccepted,
@@ -41,6 +43,7 @@ from protocols.tasks.messages import (
     BEGIN,
     CALL,
     CLOSE,
+    DONE,
     INPUT_LIMIT,
     LIMIT,
     MEMORY,
@@ -49,6 +52,7 @@ from protocols.tasks.messages import (
     OPEN,
     RECEIVE,
     RELEASE,
+    REST,
     SLEEP,
     SPEND,
     STEER,
@@ -105,6 +109,7 @@ _BODIES: dict[str, msgspec.msgpack.Decoder[Any]] = {
     ASK: msgspec.msgpack.Decoder(Question),
     SLEEP: msgspec.msgpack.Decoder(CountField),
     RECEIVE: msgspec.msgpack.Decoder(CountField),
+    REST: msgspec.msgpack.Decoder(CountField),
     SPEND: msgspec.msgpack.Decoder(Report),
     LIMIT: msgspec.msgpack.Decoder(TurnWanted),
     WARN: msgspec.msgpack.Decoder(TextField),
@@ -142,13 +147,14 @@ class _Attempt:
     """One attempt at this peer, and its requests to its leader."""
 
     __slots__ = (
-        "asked", "children", "counts", "custodian", "key", "look_at", "origin", "pause", "spare",
-        "waiting", "worker_version",
+        "asked", "children", "counts", "custodian", "held", "is_in_chain", "key", "look_at",
+        "origin", "pause", "spare", "waiting", "worker_version",
     )  # fmt: skip
 
     def __init__(self, job: HeldJob) -> None:
         self.custodian, self.origin = job.custodian, job.origin
-        self.key = job.key
+        self.held, self.key = job, job.key
+        self.is_in_chain = job.job is not None and bool(chains_in(job.job.cause))
         self.worker_version: int | None = None
         self.asked: dict[int, _Request] = {}
         self.waiting: dict[str, list[_Request]] = {}
@@ -173,7 +179,9 @@ class StepClient(Part):
         outbox: TaskOutbox,
         watches: ResultWatches,
         version: ActiveVersion,
+        board: BoardView | None = None,
     ) -> None:
+        self._board = board
         self._version = version
         self._parameters = parameters
         self._outbox = outbox
@@ -232,7 +240,7 @@ class StepClient(Part):
                 place += f"!{job.key[1]}"
             body = msgspec.Raw(encode(call))
             steps.append(Step(place, CALL, spec.skill, body, spec.fingerprint))
-        self._want(attempt, SubmitTasks, command.request, tuple(steps), size, tuple(counted), now)
+        self._want(attempt, command, tuple(steps), size, tuple(counted), now)
 
     def keep(self, job: HeldJob, command: KeepStep, now: int) -> None:
         """Ask a job's leader to record a step that is not a call. The answer is `StepAnswered`.
@@ -257,7 +265,7 @@ class StepClient(Part):
             stem = _likeness(step.kind, step.label, step.body)
             counted = ((stem, _count(attempt, stem)),)
             step = msgspec.structs.replace(step, place=f"~{stem}.{counted[0][1]}")
-        self._want(attempt, KeepStep, command.request, (step,), len(step.body), counted, now)
+        self._want(attempt, command, (step,), len(step.body), counted, now)
 
     def recall(self, job: HeldJob, command: RecallSteps, now: int) -> None:
         """Ask a job's leader for the recorded steps. The answer is `StepsRecalled`.
@@ -296,16 +304,19 @@ class StepClient(Part):
     def _want(
         self,
         attempt: _Attempt,
-        command: type[msgspec.Struct],
-        command_number: int,
+        command: SubmitTasks | KeepStep,
         steps: tuple[Step, ...],
         size: int,
         counted: tuple[tuple[str, int], ...],
         now: int,
     ) -> None:
         self._counter += 1
-        message = StepsWanted(*attempt.key, self._counter, steps, attempt.worker_version)
-        self._send(attempt, _Request(command, command_number, message, size, counted), now)
+        writes = self._board.own_writes() if attempt.is_in_chain and self._board else b""
+        message = StepsWanted(*attempt.key, self._counter, steps, attempt.worker_version, writes)
+        if isinstance(command, SubmitTasks) and command.actors is not None:
+            budget = command.tasks[0].token_budget
+            message = msgspec.structs.replace(message, actors=command.actors, token_budget=budget)
+        self._send(attempt, _Request(type(command), command.request, message, size, counted), now)
 
     def _send(self, attempt: _Attempt, request: _Request, now: int) -> None:
         attempt.asked[request.message.number] = request
@@ -324,6 +335,7 @@ class StepClient(Part):
         attempt = self._attempts.get((link, message.task, message.attempt))
         if attempt is None:
             return
+        _hear(attempt.held, message.steps)
         if not message.number:
             self._ended(attempt, message.steps)
             if message.refusal == UNKNOWN_STEP:
@@ -525,6 +537,13 @@ class StepClient(Part):
         assert self._bytes == sum([request.size for request in requests]), (
             "requests-end-with-their-attempt: the bytes are wrong"
         )
+
+
+def _hear(held: HeldJob, steps: tuple[StepTold, ...]) -> None:
+    """Change a running job's cause as its leader has, for the last message that it has received."""
+    last = next((it for it in reversed(steps) if (it.kind, it.state) == (RECEIVE, DONE)), None)
+    if last is not None and (job := held.job) is not None:
+        held.job = msgspec.structs.replace(job, cause=after_message(job.cause, last.heard))
 
 
 def _call_of(index: int, spec: TaskSpec, version: ActiveVersion) -> Call:

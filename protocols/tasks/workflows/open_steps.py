@@ -1,23 +1,37 @@
 """Tracks what open steps wait for, and resumes their tasks when they end.
 
-A question, a receive or a sleep ends by outside input or by a timer, and a call ends with its
-child. The current attempt is then notified, or the task resumes if it was suspended.
+A question, a receive, a sleep or a wait for a chain ends by outside input or by a timer, and a
+call ends with its child.
+The current attempt is then notified, or the task resumes if it was suspended.
 
 Invariants:
     awaited-step-wakes: a task that waits for steps waits only for open ones.
 """
 
 import heapq
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 
 import msgspec
 
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
+from protocols.tasks.causes import after_message
 from protocols.tasks.events import StepEnded
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.outcomes import Outcomes
-from protocols.tasks.messages import ASK, CLOSE, DONE, NIL, OPEN, RECEIVE, SLEEP, Question, Step
+from protocols.tasks.messages import (
+    ASK,
+    CLOSE,
+    DONE,
+    NIL,
+    OPEN,
+    RECEIVE,
+    REST,
+    SLEEP,
+    WAITING_KINDS,
+    Question,
+    Step,
+)
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER, TaskParameters
 from protocols.tasks.parts import Part
 from protocols.tasks.records import StepSnapshot, StepsRecorded
@@ -35,6 +49,9 @@ from protocols.tasks.workflows.step_replies import StepReplies
 
 class OpenSteps(Part):
     """The open steps of one leader's tasks."""
+
+    await_chain: Callable[[Task, StepSnapshot, Now], None]
+    """An upcall: has a `REST` step ended when its chain is at rest."""
 
     def __init__(
         self,
@@ -79,7 +96,9 @@ class OpenSteps(Part):
                 kept = StepSnapshot(
                     place, kind, label, DONE, letter.value, begun_wall_ns=wall, ended_wall_ns=wall,
                     fingerprint=step.fingerprint, source=letter.place, by=letter.by,
+                    heard=letter.heard,
                 )  # fmt: skip
+                self._hear(task, letter, now)
                 steps.put(kept)
                 taken = taken_of(letter, task)
                 steps.post(taken)
@@ -127,7 +146,9 @@ class OpenSteps(Part):
             self._questions.opened(task, step)
 
     def _time(self, task: Task, step: StepSnapshot, now: Now) -> None:
-        """Set the timer of a step that has a due time."""
+        """Set the timer of a step that has a due time, and begin to wait for its chain."""
+        if step.kind == REST:
+            self.await_chain(task, step, now)
         if step.due_wall_ns:
             self._order += 1
             due, left = step.due_wall_ns, max(0, step.due_wall_ns - now.wall_ns)
@@ -207,7 +228,7 @@ class OpenSteps(Part):
         """
         there = self._undecided(task)
         step = there.steps.by_place.get(place) if there.steps is not None else None
-        if step is None or step.kind not in (ASK, SLEEP, RECEIVE):
+        if step is None or step.kind not in WAITING_KINDS:
             raise Refused(
                 "UnknownStep",
                 f"there is no question, sleep or wait for a message at step {place[:128]!r}",
@@ -247,7 +268,15 @@ class OpenSteps(Part):
         return task
 
     def mail(
-        self, task: str, message_id: str, name: str, value: msgspec.Raw, by: str = "", *, now: Now
+        self,
+        task: str,
+        message_id: str,
+        name: str,
+        value: msgspec.Raw,
+        by: str = "",
+        *,
+        now: Now,
+        heard: bytes = b"",
     ) -> bool:
         """Store a message for `RECEIVE`, or deliver it to the oldest open step with its name.
 
@@ -259,6 +288,7 @@ class OpenSteps(Part):
             value: The encoded value.
             by: Who sent it, as for `end_step`.
             now: The time of this step of the machine.
+            heard: Its cause.
 
         Returns:
             False if the message is a duplicate.
@@ -268,7 +298,7 @@ class OpenSteps(Part):
                 if the id was used for another message, or ``Busy`` if the mailbox is full. Nothing
                 has changed.
         """
-        letter = mailbox.letter_of(message_id, name, value, by, now.wall_ns)
+        letter = mailbox.letter_of(message_id, name, value, by, now.wall_ns, heard)
         there = self._known(task)
         steps = steps_of(there)
         if mailbox.is_repeat(letter, steps.letter_by_id(message_id)):
@@ -301,9 +331,16 @@ class OpenSteps(Part):
             return
         ended = msgspec.structs.replace(
             receiver, state=DONE, value=letter.value, ended_wall_ns=now.wall_ns, due_wall_ns=0,
-            source=letter.place, by=letter.by,
+            source=letter.place, by=letter.by, heard=letter.heard,
         )  # fmt: skip
+        self._hear(task, letter, now)
         self._end_outside(task, ended, now, stored)
+
+    def _hear(self, task: Task, letter: StepSnapshot, now: Now) -> None:
+        """Have what a task starts from now on follow from the message that it receives."""
+        if (cause := after_message(task.envelope.cause, letter.heard)) != task.envelope.cause:
+            task.envelope = envelope = msgspec.structs.replace(task.envelope, cause=cause)
+            self._outbox.record(task, StepsRecorded(now.wall_ns, task.id, (), envelope=envelope))
 
     # Time.
 

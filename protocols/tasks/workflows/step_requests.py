@@ -17,6 +17,7 @@ from mesh.limits import HELD, HELD_WITH_FALLBACK, UNDECODABLE, merged_tags
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.actors.turn_steps import TurnSteps
+from protocols.tasks.chain_messages import CHAINS
 from protocols.tasks.commands import TaskSpec
 from protocols.tasks.ids import keyed_id
 from protocols.tasks.lifecycle.fallbacks import OUTAGE
@@ -38,6 +39,7 @@ from protocols.tasks.messages import (
     NOTE,
     OPEN,
     PENDING,
+    REST,
     SHARED,
     SPEND,
     TURN_KINDS,
@@ -146,6 +148,8 @@ class StepRequests(Part):
             self._parked.pop(key, None)
             self._supersede(link, message, now)
             return
+        if message.writes:
+            self._submissions.partitions.note_writes(task, message.writes)
         places: list[str] | None
         try:
             if len(message.steps) == 1 and message.steps[0].kind in (SPEND, LIMIT):
@@ -325,12 +329,14 @@ class StepRequests(Part):
                     raise ValueError(f"a {step.kind} step has to be requested on its own")
                 if step.kind == CLOSE and not task.envelope.is_workflow:
                     raise Refused("InvalidStep", "only a workflow can close its mailbox")
+                if step.kind == REST and not self._store.version.allows(CHAINS):
+                    raise Refused("OlderPeer", "chains work only after `mesh upgrade finalize`")
                 if isinstance(body, Question):
                     self._submissions.checks.question(index, body)
                 fresh[step.place] = (index, step, body)
         if fresh:
             self._check_room(task, steps, fresh)
-            children = self._call(task, fresh, now)
+            children = self._call(task, fresh, message, now)
             if children is None:
                 return None
             self._begin(task, steps, fresh, children, now)
@@ -435,7 +441,7 @@ class StepRequests(Part):
             raise Refused("TooLong", text)
 
     def _call(
-        self, task: Task, fresh: dict[str, tuple[int, Step, Body]], now: Now
+        self, task: Task, fresh: dict[str, tuple[int, Step, Body]], message: StepsWanted, now: Now
     ) -> list[str] | None:
         """Accept the children of new calls, after the same checks as any submission.
 
@@ -450,6 +456,8 @@ class StepRequests(Part):
         if pending:
             raise _KeysUndecided(pending[-1].wanted.task)
         specs = [_spec_of(task, step, call, self._store.version) for _, step, call in calls]
+        if (budget := message.token_budget) is not None:
+            specs = [msgspec.structs.replace(spec, token_budget=budget) for spec in specs]
         for at, claim in enumerate(claims):
             if claim is not None and claim.verdict == SHARED:
                 shared, stand_in = claim.wanted.task, claim.wanted.stand_in
@@ -457,6 +465,8 @@ class StepRequests(Part):
                     specs[at], key="", id=stand_in, stands_for=shared
                 )
         try:
+            if message.actors is not None:
+                self._submissions.check_actors(specs, message.actors)
             children = self._submissions.call(task, tuple(specs), now)
         except InputRefused as refused:
             self._release(task, claims)

@@ -1,29 +1,28 @@
 """What one connection with a token may send, in which order it is handled, and its limits."""
 
-import ast
-from pathlib import Path
 from typing import get_args
 
 import msgspec
 import pytest
 
-from mesh import runtime
 from mesh.local import messages
 from mesh.local.ipc.codec import encode_value, pack, withdrawal
 from mesh.local.messages import Ask, Attach, Hello, Ping, Submit, Watch
 from mesh.runtime.access import guard, requests, submissions, verbs
 from mesh.testing.client import ClientLink
 from tests.behaviour.access.refusals import kind
+from tests.behaviour.access.served import served_verbs
 
 NEVER = {
     "backup.cut", "backup.end", "backup.keep", "backup.read", "events.search",
     "appoint", "appointments", "clones",
     "invite-workers", "backlog.forget", "dev.pause", "decide.queues",
-    "abstention", "connect", "decide", "departure", "drain", "erase", "evacuate",
+    "abstention", "connect", "decide", "departure", "drain", "evacuate",
     "history.ends", "history.mesh", "invite", "move", "proclaim", "propose-electorate", "reach",
     "ready",
     "recover", "reload", "renew", "replay", "revocation", "schedule.owner", "stop", "strong",
     "token-create", "token-list", "token-resume", "token-revoke", "topics.ready", "topics.retain",
+    "chain.catch-up",
     "reactions.declared", "reactions.remove", "reactions.retry",
     "topics.unsubscribe", "trust", "reload.member", "upgrade.finalize", "upgrade.status",
     "restore.resume", "restore.status", "revocation.confirm", "importing",
@@ -58,16 +57,6 @@ def kinds(heard):
     return [getattr(each, "kind", type(each).__name__) for each in heard]
 
 
-def served_verbs():
-    """Yields the keys of the tables from which a real peer puts its verbs together."""
-    for path in Path(runtime.__file__).parent.rglob("*.py"):
-        for node in ast.walk(ast.parse(path.read_text())):
-            if getattr(node, "name", "") in ("verbs", "_make_server", "LocalServer"):
-                for table in (each for each in ast.walk(node) if isinstance(each, ast.Dict)):
-                    for key in filter(None, table.keys):
-                        yield key.value if isinstance(key, ast.Constant) else ast.unparse(key)
-
-
 def test_every_verb_field_and_message_has_been_classified():
     served = set(served_verbs()) - {"withdrawn", "replication.VERB"}
     assert served | {"outcome", "parts", "redrive", "replication"} == NEVER ^ set(verbs.RULES)
@@ -87,6 +76,8 @@ def test_what_is_not_allowed_is_forbidden(connect, alice, talk):
     changes = "redrive send answer publish blob.put blob.rm board.write fork actors.delete"
     assert {kind(viewer.ask, verb) for verb in changes.split()} == {"Forbidden"}
     assert {kind(alice.ask, verb) for verb in verbs.OPERATORS_VIEWS} == {"Forbidden"}
+    for selected in ({}, {"task": "a" * 16}, {"owner": "op"}):
+        assert kind(operator.ask, "erase", selected) == "Forbidden"
     assert kind(alice.ask, "certificates") == "Forbidden"
     assert kind(alice.ask, "questions", {"audience": None}) == "Forbidden"
     said = [submit(**{name: value}) for name, value in HANDLERS_FIELDS.items()]

@@ -36,7 +36,14 @@ from protocols.errors import Malformed, Refused
 from protocols.identity import PEER_ID_BYTES
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.signals import BoardCopy
-from protocols.tasks.causes import decode_cause, seen_in, signature_of, stamped, with_seen
+from protocols.tasks.causes import (
+    decode_cause,
+    is_dispensable,
+    seen_in,
+    signature_of,
+    stamped,
+    with_seen,
+)
 from protocols.tasks.messages import TaskId
 from protocols.wire import CountField, encode
 
@@ -60,6 +67,9 @@ class Board(Protocol):
     @property
     def key_versions(self) -> KeyVersions:
         """The versions of single keys."""
+
+    def rehearse(self, command: WriteBoard, wall_ms: int) -> None:
+        """Raises `Refused` if a write could not be made now."""
 
     def read(self, key: str, wall_ms: int) -> Entry | None:
         """What a key reads as."""
@@ -153,8 +163,7 @@ class _Waiting:
 
     def __init__(self, done: Happening) -> None:
         self.done = done
-        self.is_replicated = False
-        self.overtaken_by = 0
+        self.written: BoardWritten | None = None
 
 
 class BoardService:
@@ -198,8 +207,7 @@ class BoardService:
         if isinstance(event, BoardWritten):
             waiting = self._waiting.get(event.request)
             if waiting is not None:
-                waiting.is_replicated = event.replicated
-                waiting.overtaken_by = event.overtaken_by
+                waiting.written = event
                 waiting.done.set()
         elif isinstance(event, EntriesChanged):
             self._changed.set()
@@ -279,6 +287,19 @@ class BoardService:
     async def write(self, arguments: Any) -> dict[str, Any]:
         """Answers ``board.write``, when it is stored."""
         wanted = checked(arguments, _Write)
+        if (written := await self._store(wanted)) is None:
+            return {"replicated": None}
+        if written.overtaken_by and wanted.turn is not None and wanted.turn.is_one_write:
+            return {"replicated": written.replicated, "overtaken_by": written.overtaken_by}
+        return {"replicated": written.replicated}
+
+    async def post(self, arguments: Any) -> BoardWritten:
+        """Makes a write that cannot yield, and says which ops it has made, or an earlier try."""
+        written = await self._store(checked(arguments, _Write))
+        assert written is not None, "only a write-back yields"
+        return written
+
+    async def _store(self, wanted: _Write) -> BoardWritten | None:
         self._number += 1
         number = self._number
         wall_ms = self._wall_ms()
@@ -297,26 +318,33 @@ class BoardService:
         except Refused as refused:
             if refused.kind != YIELDED:
                 raise
-            return {"replicated": None}
         finally:
             del self._waiting[number]
-        if waiting.overtaken_by and wanted.turn is not None and wanted.turn.is_one_write:
-            return {"replicated": waiting.is_replicated, "overtaken_by": waiting.overtaken_by}
-        return {"replicated": waiting.is_replicated}
+        return waiting.written
+
+    def check(self, arguments: Any) -> tuple[str, ...]:
+        """Returns the full keys of a ``board.write``, or raises its refusal. It writes nothing."""
+        wanted, wall_ms = checked(arguments, _Write), self._wall_ms()
+        edits = tuple(_edit(each, self._spelled(each.key), wall_ms) for each in wanted.edits)
+        self._board.rehearse(WriteBoard(0, edits, cause=wanted.cause), wall_ms)
+        return tuple(dict.fromkeys(full_key(edit.key) for edit in edits))
+
+    def latest_cause(self, key: str) -> bytes:
+        """Returns the cause of the newest write or delete of a key that is still known."""
+        return self._board.key_versions.version(self._spelled(key), Extent(), self._wall_ms()).cause
 
     def _submit(self, command: WriteBoard) -> None:
         """Each op repeats the cause and the turn. A write leaves out what it does not fit with."""
         try:
             self._driver.submit(command)
         except Refused as refused:
-            cause = decode_cause(command.cause)
             if refused.kind == "TooLarge" and seen_in(command.cause):
                 self._submit(msgspec.structs.replace(command, cause=with_seen(command.cause, b"")))
             elif refused.kind == "TooLarge" and command.author:
                 self._submit(msgspec.structs.replace(command, author=b""))
             elif refused.kind == "TooLarge" and command.step:
                 self._submit(msgspec.structs.replace(command, step=b""))
-            elif refused.kind == "TooLarge" and cause is not None and not cause.budgets:
+            elif refused.kind == "TooLarge" and is_dispensable(command.cause):
                 self._submit(msgspec.structs.replace(command, cause=b""))
             elif refused.kind == "TooLarge" and command.turn is not None:
                 self._submit(msgspec.structs.replace(command, turn=None))

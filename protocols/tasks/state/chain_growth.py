@@ -1,0 +1,76 @@
+"""One peer's counts of the tasks of its most recent chains, which are kept only in memory.
+
+They spare small chains the wait for their limit on tasks, and report large ones that have none.
+"""
+
+from collections import OrderedDict
+from typing import NamedTuple
+
+from mesh.limits import AMOUNT_LIMIT
+from protocols.machine import SECOND_NS
+from protocols.tasks.bounds import CALLS, UNBOUND, Budget
+from protocols.tasks.causes import decode_cause
+from protocols.tasks.options import Envelope
+
+RUNAWAY_HOPS = 5_000
+"""A chain is reported once this peer has started so many of its hops."""
+QUIET_NS = 600 * SECOND_NS
+"""It is no longer reported after this long without another one."""
+CHAINS_LIMIT = 4_096
+"""How many chains are counted. The one that has been quiet for longest makes room."""
+HEAD_START = 100
+"""A peer starts one in so many of a chain's allowed tasks before it waits for the account."""
+
+
+class Runaway(NamedTuple):
+    """A chain's id, its hops at this peer, and the path of the latest one and its time."""
+
+    chain: str
+    hops: int
+    path: str
+    at_ns: int
+
+
+class ChainGrowth:
+    """Counts the hops that one peer starts, by chain."""
+
+    def __init__(self) -> None:
+        self._counts: OrderedDict[bytes, int] = OrderedDict()
+        self._runaways: dict[bytes, Runaway] = {}
+
+    def count(self, envelope: Envelope, now: int) -> None:
+        """Count a new reaction or delivery. Most chains end with their first, which is skipped."""
+        if (cause := decode_cause(envelope.cause)) is None or cause.hops == 1:
+            return
+        budgets = (envelope.bounds or UNBOUND).budgets
+        if any(each.is_of_chain and each.limits[CALLS] < AMOUNT_LIMIT for each in budgets):
+            return
+        chain = cause.chain
+        hops = self._counts[chain] = self._counts.pop(chain, 0) + 1
+        if hops >= RUNAWAY_HOPS:
+            self._runaways[chain] = Runaway(chain.hex(), hops, cause.in_words, now)
+        if len(self._counts) > CHAINS_LIMIT:
+            self._runaways.pop(self._counts.popitem(last=False)[0], None)
+
+    def runaways(self, now: int) -> list[Runaway]:
+        """Return the chains that have grown large, and are still growing."""
+        return [each for each in self._runaways.values() if now - each.at_ns < QUIET_NS]
+
+
+class HeadStarts:
+    """Lets the first tasks of a chain start without reserving their place under its limit on tasks.
+
+    They are still charged to the account, so each peer can exceed the limit by a hundredth at most.
+    """
+
+    def __init__(self) -> None:
+        self._counts: OrderedDict[str, int] = OrderedDict()
+
+    def allows(self, budget: Budget, encoded: bytes) -> bool:
+        """Count a new task with this cause, and return whether it has a head start."""
+        name, most = budget.principal, budget.limits[CALLS] // HEAD_START
+        count = self._counts[name] = self._counts.pop(name, 0) + 1
+        if len(self._counts) > CHAINS_LIMIT:
+            self._counts.popitem(last=False)
+        # A slow loop may have been forgotten at each of its hops.
+        return count <= most and ((cause := decode_cause(encoded)) is None or cause.hops <= most)
