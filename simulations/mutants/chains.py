@@ -2,16 +2,25 @@
 
 from unittest.mock import patch
 
+from msgspec.structs import replace
+
+from protocols.tasks.chain_messages import ChainQuery
+from protocols.tasks.chains import waits
 from protocols.tasks.chains.answers import ChainAnswers
 from protocols.tasks.chains.verdicts import Snapshot
-from simulations.mutants.patches import Mutant
+from simulations.mutants.patches import Mutant, Patch, Patches
+
+
+def _single_wave() -> Patch:
+    """The wave asks for the lists, or their absence alone would give the mutant away."""
+    return Patches(
+        patch.object(Snapshot, "confirms", lambda self, *_: self.is_quiet),
+        patch.object(waits, "ChainQuery", lambda *it: replace(ChainQuery(*it), wants_lists=True)),
+    )
+
 
 CHAIN_MUTANTS = (
-    Mutant(
-        "a chain is at rest after a single wave",
-        lambda: patch.object(Snapshot, "confirms", lambda self, *_: self.is_quiet),
-        ("chains",),
-    ),
+    Mutant("a chain is at rest after a single wave", _single_wave, ("chains",)),
     Mutant(
         "a leader answers a wave before it has looked at the chain's writes",
         lambda: patch.object(ChainAnswers, "_copy", lambda *_: ""),
