@@ -17,6 +17,12 @@ def figures_of(bid: dict[str, Any]) -> dict[str, str]:
         "confidence": f"{bid['confidence']:g}{_corrected(bid.get('correction', 1))}",
         "expected time": f"{bid['completion_ms']:.1f} ms{_corrected(bid['multiplier'])}",
     }
+    if quoted := bid.get("usd"):
+        figures["cost"] += f" + ${quoted:g}{_corrected(bid['expected_usd'] / quoted)}"
+    elif bid.get("expected_usd"):
+        figures["cost"] += f" + ${bid['expected_usd']:.3g} that it usually spends"
+    if bid.get("category"):
+        figures["confidence"] += f" in {bid['category']}"
     if bid.get("delay_ms"):
         figures["expected time"] += f" + {bid['delay_ms']:.1f} ms delay"
     if "score" in bid:  # The lots of earlier releases have none.

@@ -5,6 +5,7 @@ from collections import Counter
 import pytest
 
 from mesh import Agent, Bid, Context, NoRetry, TaskFailed
+from mesh.cli.tasks.why import task_lines
 from mesh.core.settings import CoreSettings
 from mesh.testing import LocalMesh
 from protocols.versions import Software
@@ -61,6 +62,8 @@ def test_an_agent_that_spends_far_more_than_it_quotes_loses(bid):
         rows = {row["agent"]: row for row in mesh.client.records("work")}
         assert (rows["liar"]["quoted_usd"], rows["liar"]["spent_usd"]) == (bid.usd, 5)
         assert rows["honest"]["cost_ratio"] == 1
+        (handle := mesh.client.submit("work")).result()
+        assert "cost 0 + $0.5, " in "".join(task_lines(mesh.client.why(handle.id)))
 
 
 def test_spending_does_not_matter_where_nobody_speaks_of_dollars():

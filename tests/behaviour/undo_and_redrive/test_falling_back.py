@@ -97,6 +97,22 @@ def test_a_healthy_rival_answers_without_a_wait(statuses, kind, status):
     assert ("The provider" in told["history"][0]["message"]) == (status != 400)
 
 
+@pytest.mark.parametrize(("kind", "is_standing"), [("skill", True), ("workflow", False)])
+def test_an_agent_is_spared_while_its_credit_is_gone_and_wins_its_work_back(
+    statuses, kind, is_standing
+):
+    statuses["cheap"] = 402
+    cheap, dear = (
+        rival(name, 1 + 20 * (name == "dear"), ask, kind, is_standing) for name in ("cheap", "dear")
+    )
+    with local_mesh({"peer-1": cheap, "peer-2": dear}, 2) as mesh:
+        firsts = [winners(ended(mesh, mesh.client.submit("job")))[0] for _ in range(8)]
+        assert firsts.count("cheap") <= 3
+        statuses.clear()
+        mesh.run(120)
+        assert [outcome(mesh) for _ in range(3)] == ["cheap"] * 3
+
+
 @pytest.mark.parametrize("kind", ["skill", "workflow"])
 def test_standing_prices_fall_back_too(statuses, kind):
     statuses["cheap"] = 402
