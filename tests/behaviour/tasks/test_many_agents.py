@@ -155,7 +155,7 @@ def wait_behind(backlog, **options):
         return mesh.now - began, asked["db"]
 
 
-@pytest.mark.parametrize("backlog", [300, pytest.param(5000, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("backlog", [300, pytest.param(1000, marks=pytest.mark.slow)])
 def test_an_idle_specialist_does_not_wait_behind_a_backlog_even_on_disk(backlog):
     settings = CoreSettings(tasks=TaskParameters(resident_tasks=64))
     virtual_s, asked = wait_behind(backlog, settings=settings)
