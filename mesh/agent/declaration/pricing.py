@@ -49,7 +49,8 @@ class Bid(msgspec.Struct, frozen=True):
             raise ValueError(f"confidence {self.confidence} is not between 0 and 1")
         if not 0 <= self.usd < float("inf"):
             raise ValueError("usd of a Bid must be a finite number, 0 or greater")
-        if not isinstance(self.category, str) or len(self.category) > CATEGORY_LIMIT:
+        category: object = self.category
+        if not isinstance(category, str) or len(category) > CATEGORY_LIMIT:
             raise ValueError(f"a category must be a text of at most {CATEGORY_LIMIT} characters")
 
 
@@ -109,7 +110,7 @@ def price_of(offer: Offer, bid: object) -> SkillPrice:
         cost=min(round(bid.cost * MILLION), 2**62),
         confidence=round(bid.confidence * MILLION),
         usd=min(round(bid.usd * UNITS["usd"]), AMOUNT_LIMIT),
-        category=bid.category[:],
+        category=bid.category,
     )
 
 

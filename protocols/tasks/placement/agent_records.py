@@ -195,7 +195,7 @@ class AgentRecords(TimedPart):
     def _add(self, key: Key) -> Record:
         if len(self._records) >= RECORDS_LIMIT:
             del self._by_prefix[self._records.pop(next(iter(self._records))).prefix]
-        clocks = self._clocks[key[0]] = self._clocks.pop(key[0], None) or Clocks()
+        clocks = self._clocks[key[0]] = self._clocks.pop(key[0], Clocks())
         if len(self._clocks) > RECORDS_LIMIT:
             del self._clocks[next(iter(self._clocks))]
         record = self._records[key] = Record(key, clocks)
