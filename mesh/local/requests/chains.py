@@ -98,6 +98,14 @@ class ChainReport(msgspec.Struct, frozen=True, kw_only=True):
         """Whether nothing of the chain is running or due, so that the report is final."""
         return self.state != "running"
 
+    @property
+    def is_complete(self) -> bool:
+        """Whether it is ``done``, and the entries in `written` are its whole result.
+
+        A chain is also ``done`` if somebody has replaced or deleted an entry before it was handled.
+        """
+        return self.state == "done" and not self.superseded and not self.is_cut
+
 
 def _described(name: str, key: str, task: str, text: str) -> str:
     subject = " ".join(filter(None, (name, key and f"for {key}", task and f"(task {task})")))

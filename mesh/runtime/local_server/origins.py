@@ -24,8 +24,8 @@ from mesh.runtime.local_server.token_link import TokenLink
 from mesh.runtime.local_server.waits import TrioWaits, Waits
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS
-from protocols.tasks.bounds import NOTHING, Amounts, Budget, Report, plus
-from protocols.tasks.causes import HOUSE, ORIGINS, Way, by_task, origin_in, passed_on
+from protocols.tasks.bounds import NOTHING, VOTE_ACCOUNTS, Amounts, Budget, Report, plus
+from protocols.tasks.causes import HOUSE, ORIGINS, Way, by_task, is_shared, origin_in, passed_on
 from protocols.tasks.commands import KeepStep
 from protocols.tasks.events import StepAnswered
 from protocols.tasks.messages import SPEND, Job, Step
@@ -97,7 +97,21 @@ class Origins:
             return partial(self._vote, answer, job, cause, budget)
         if way in ("write", "post") and job and _is_voter_in_chain(job):
             return partial(self._write_for_voter, answer, cause)
+        if way == "post" and job and job.budget is not None and job.principal != VOTER_PRINCIPAL:
+            return partial(self._post_under_budgets, answer, job, cause)
         return lambda arguments: answer(_with(arguments, "cause", cause))
+
+    async def _post_under_budgets(
+        self, answer: Answerer, job: Job, cause: bytes, arguments: Any
+    ) -> Any:
+        """Post a chain that draws from the budgets of its task, as that task's voters would."""
+        terms = await self._report(job, NOTHING)
+        for budget in terms.budgets:
+            is_mirror = budget.principal.startswith(VOTE_ACCOUNTS)
+            if budget.principal != terms.meter and (is_mirror or not is_shared(budget, cause)):
+                cause = passed_on("post", cause, budget=budget)
+        value = answer(_with(arguments, "cause", cause))
+        return await value if isawaitable(value) else value
 
     async def _write_for_voter(self, answer: Answerer, cause: bytes, arguments: Any) -> Any:
         """Write, and tell the voter's chains, because no partition hears of its task's end."""
