@@ -20,7 +20,7 @@ from mesh.local.errors import Refused
 from mesh.local.ipc.codec import encode_value
 from mesh.local.ipc.value_encoding import canonical, decode_value
 from mesh.local.requests.board_requests import BoardAsked
-from mesh.local.requests.chains import CANCEL, POST, WAIT
+from mesh.local.requests.chains import CANCEL, POST, WAIT, check_options
 from mesh.local.requests.topics import PASSING
 
 VERBS = (POST, WAIT, CANCEL)
@@ -34,6 +34,7 @@ class Chains(Publishing):
             return await super()._asked(asked, retry)
         plain = replace(asked, read=dict)
         if asked.verb == POST:
+            check_options(self._options, asked, is_client=False)
             answer = await self._post(plain)
         else:  # A name or key in the options belongs to the post.
             answer = await Chains._follow(self._without_label(), plain)

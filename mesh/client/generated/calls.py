@@ -1735,7 +1735,10 @@ class Calls(TopicCalls, QueueCalls, MarketCalls):
             return self._erase(asked.arguments)
         if asked.verb not in ("board.write", "chain.post"):
             return asked.read(self._send_asked(asked))
-        is_post = asked.verb == "chain.post"
+        if is_post := asked.verb == "chain.post":
+            from mesh.local.requests.chains import check_options  # Most clients never load it.
+
+            check_options(self._options, asked, is_client=True)
         send = self._send_post if is_post else self._send_asked
         for _ in range(2 if asked.is_repeatable and not is_post else 1):
             answer = send(asked, turn=self._core.next_turn())

@@ -346,6 +346,8 @@ class AsyncBoard:
         Raises:
             Refused: As for `put`, or ``KeyConflict`` if `key` was used for another post. If
                 `outcome_unknown` is set, only a `key` makes it safe to post again.
+            TypeError: A budget, priority or principal, or a client's key, was set only with
+                ``options(…)``, which is for calls.
         """
         return self.chain(await self._ask(post_asked(entries, budget, priority, key, max_tasks)))
 

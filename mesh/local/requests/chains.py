@@ -8,7 +8,7 @@ from typing import Any, Literal
 import msgspec
 
 from mesh.local.amounts import budget_of
-from mesh.local.options import NUMBER_LIMIT, milliseconds, seconds_left, typed
+from mesh.local.options import NUMBER_LIMIT, Options, milliseconds, seconds_left, typed
 from mesh.local.requests.board_requests import BoardAsked, Edits
 
 POST, WAIT, CANCEL = "chain.post", "chain.wait", "chain.cancel"
@@ -153,6 +153,19 @@ def post_asked(
             raise ValueError(f"the key of a post must have 1 to {KEY_LIMIT} characters")
         arguments["key"] = key
     return BoardAsked(POST, arguments, lambda answer: answer["chain"])
+
+
+def check_options(options: Options, asked: BoardAsked, *, is_client: bool) -> None:
+    """Raises `TypeError` if a post would ignore an option that limits, charges or names work."""
+    if options.principal:
+        raise TypeError(
+            "options(principal=) does not apply to a post: post with that principal's token, or "
+            "from a workflow that is called with the principal and a budget"
+        )
+    # In a handler, a key names the step.
+    for name in ("budget", "priority", "key") if is_client else ("budget", "priority"):
+        if getattr(options, name) and name not in asked.arguments:
+            raise TypeError(f"options({name}=) does not apply to a post: pass {name}= to post()")
 
 
 def _number(name: str, given: int, least: int) -> int:

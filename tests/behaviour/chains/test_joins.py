@@ -26,6 +26,20 @@ async def join(ctx: Context, parts: int) -> list:
     return [report.spent["usd"], [each.kind for each in report.failed]]
 
 
+@agent.workflow(strict=True)
+async def tidy_join(ctx: Context) -> None:
+    chain = await ctx.board.post({f"parts/{n}": n for n in range(5)})
+    ctx.compensate(chain.cancel)
+    await ctx.board.put("chains/1", chain.id)
+    await chain.wait()
+
+
+@agent.skill(retries=0)
+async def post_with_options(ctx: Context) -> None:
+    with pytest.raises(TypeError, match="pass budget= to post"):
+        await ctx.options(budget={"usd": 1}).board.post({"parts/0": 0})
+
+
 @pytest.fixture
 def mesh():
     with LocalMesh(agents=agent, peers=1, dead_letters=["part"]) as started:
@@ -49,3 +63,23 @@ def test_a_chain_whose_entry_was_deleted_before_its_turn_is_not_complete(mesh):
     board.delete("parts/1")
     report = chain.wait()
     assert (report.state, report.is_complete) == ("done", False)
+
+
+def test_a_post_refuses_the_options_that_it_would_ignore(mesh):
+    for name, value in {"principal": "a", "budget": {"usd": 1}, "priority": 1, "key": "k"}.items():
+        board = mesh.client.options(**{name: value}).board
+        with pytest.raises(TypeError, match=f"{name}=. does not apply to a post"):
+            board.post({"other/0": 0})
+        if name != "principal":
+            assert board.post({"other/1": 1}, **{name: value}).wait().is_complete
+    mesh.client.call("post_with_options")
+    assert (mesh.client.board.get("other/0"), mesh.client.board.get("parts/0")) == (None, None)
+
+
+def test_an_undo_step_cancels_the_parts_of_a_cancelled_workflow(mesh):
+    handle = mesh.client.submit("tidy_join")
+    mesh.run(1.5)
+    handle.cancel()
+    report = mesh.client.chain(mesh.client.board.get("chains/1")).wait()
+    assert report.state == "cancelled"
+    assert report.spent["usd"] < 5
