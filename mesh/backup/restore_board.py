@@ -33,10 +33,7 @@ from protocols.blackboard.log.ops import (
     Op,
     OrderedOp,
     WriteBackOp,
-    author_of,
-    cause_of,
     decode_ops,
-    with_author,
 )
 from protocols.blackboard.log.segments import (
     NO_HEADER,
@@ -225,7 +222,7 @@ def _outline(op: Op) -> Op:
 def _for_new_mesh(op: Op) -> Op:
     """Drop what names old writers, and turns, since a restored reaction may count from lower."""
     if isinstance(op, CausedOp):
-        op = replace(op, cause=with_author(without_seen(cause_of(op)), author_of(op)))
+        op = replace(op, cause=without_seen(op.cause))
     if isinstance(op, WriteBackOp):  # The edit that it derives from has no dot in the new mesh.
         op = OrderedOp(*astuple(op)[:-1])
     return replace(op, turn=None, earlier=()) if isinstance(op, OrderedOp) else op

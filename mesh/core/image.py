@@ -54,6 +54,7 @@ PLAIN: dict[tuple[str, str], object] = {
     ("msgspec", "UNSET"): msgspec.UNSET,
     ("msgspec._core", "UNSET"): msgspec.UNSET,
     ("msgspec._utils", "rebuild"): _struct,
+    (__name__, "_struct"): _struct,
     (compile_schema.__module__, "compile_schema"): compile_schema,
 }
 """What an image may name besides the classes of `PACKAGES`."""
@@ -97,6 +98,8 @@ def _reducers() -> dict[type, Callable[[Any], Any]]:
     for kind in _classes():
         if issubclass(kind, enum.Enum):
             reducers[kind] = _by_value
+        elif issubclass(kind, msgspec.Struct) and kind.__struct_config__.omit_defaults:
+            reducers[kind] = _without_defaults
         elif kind.__bases__ == (object,) and _slots(kind):
             reducers[kind] = _reducer(kind)
         elif kind.__module__.startswith(PACKAGES) and kind.__dictoffset__:
@@ -113,6 +116,16 @@ def _with_own_dictionary(made: object) -> object:
     """
     object.__setattr__(made, "__dict__", dict(vars(made).items()))
     return made.__reduce_ex__(PICKLE_PROTOCOL)
+
+
+def _without_defaults(made: msgspec.Struct) -> object:
+    """Leave out the defaults. An encoder knows them by identity, so it would not omit a copy."""
+    names, defaults = made.__struct_fields__, made.__struct_defaults__
+    fields = msgspec.structs.asdict(made)
+    for name, default in zip(reversed(names), reversed(defaults), strict=False):
+        if fields[name] is default:
+            del fields[name]
+    return _struct, (type(made), fields)
 
 
 def _by_value(member: enum.Enum) -> object:

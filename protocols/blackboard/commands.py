@@ -70,8 +70,6 @@ class WriteBoard(msgspec.Struct, frozen=True, gc=False):
     """What a reaction has seen of its own key. The refusal is Yielded if that was replaced."""
     step: bytes = b""
     """Names the workflow's step, of which this may be a further try."""
-    author: bytes = b""
-    """Names the attempt that writes, so that its agent can be scored by the entry."""
 
 
 class WriteRows(msgspec.Struct, frozen=True, tag="board.write-rows", gc=False):

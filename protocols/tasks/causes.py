@@ -29,7 +29,7 @@ from protocols.tasks.bounds import (
     ChainTerms,
 )
 from protocols.tasks.options import NUMBER_LIMIT, Envelope
-from protocols.wire import NameField, encode
+from protocols.wire import CountField, NameField, encode
 
 CAUSES, CHILD_CAUSES = "causes", "protocols.tasks.causes.Cause:own_entry"
 ORIGINS = "protocols.tasks.causes.Origin"
@@ -137,6 +137,7 @@ class Cause(msgspec.Struct, frozen=True, array_like=True):
             task's attempts wait for it.
         own_entry: In a task below a reaction, its caller's `SeenEntry`. Writes omit it.
         heard: The place of the sender of the last message that its task has received.
+        author: In a handler's write or event, its task, or "" if that is `run`, and its attempt.
     """
 
     chain: Digest
@@ -149,6 +150,7 @@ class Cause(msgspec.Struct, frozen=True, array_like=True):
     seen: bytes = b""
     own_entry: bytes = b""
     heard: Place | None = None
+    author: tuple[RunId, CountField] | None = None
     origin: Origin | None = None
 
     @property
@@ -254,10 +256,24 @@ def passed_on(
     return encoded if is_same else _fitted(replace(cause, own_entry=b""))
 
 
-def by_task(encoded: bytes, task: str) -> bytes:
-    """Return the cause of a task's write or event. Before any hop, it names that task as `run`."""
+def by_task(encoded: bytes, task: str, attempt: int) -> bytes:
+    """Return the cause of an attempt's write or event. Before any hop, its task is the `run`."""
     cause = _whole(encoded) or _BEFORE_HOPS
-    return encoded if cause.hops or not task else _fitted(replace(cause, run=task))
+    run = cause.run if cause.hops else task
+    return _fitted(replace(cause, run=run, author=("" if task == run else task, attempt)))
+
+
+def author_in(encoded: bytes) -> tuple[str, int] | None:
+    """Return the task and the attempt that have made a write, or None if no handler has."""
+    if (cause := _whole(encoded)) is None or cause.author is None:
+        return None
+    return cause.author[0] or cause.run, cause.author[1]
+
+
+def without_author(encoded: bytes) -> bytes:
+    """Return a cause that names no attempt."""
+    cause = _whole(encoded)
+    return _encoded(replace(cause, author=None)) if cause and cause.author else encoded
 
 
 def after_message(encoded: bytes, carried: bytes) -> bytes:
@@ -390,8 +406,9 @@ def _fitted(cause: Cause) -> bytes:
     if len(cause.path) <= PATH_LIMIT and len(encoded := _encoded(cause)) <= CAUSE_BYTES:
         return encoded
     bare = replace(cause, seen=b"")
+    least = replace(bare, reached={}, author=None)
     clipped = tuple(Link(kind, source[:16], name[:16]) for kind, source, name in cause.path)
-    for each in (cause, bare, replace(bare, reached={}), replace(bare, reached={}, path=clipped)):
+    for each in (cause, bare, least, replace(least, path=clipped)):
         if len(encoded := _encoded(_shortened(each))) <= CAUSE_BYTES:
             break
     return encoded

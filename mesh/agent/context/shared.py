@@ -124,9 +124,6 @@ class Shared:
             self._note_stale_read()
         if (turn := self._turn_for(asked)) is not None:
             asked = msgspec.structs.replace(asked, arguments={**asked.arguments, "turn": turn})
-        if asked.verb == "board.write":
-            author = {"author": (self._job.task, self._job.attempt)}
-            asked = msgspec.structs.replace(asked, arguments=asked.arguments | author)
         if not self._job.cause:
             return await self._port.children.ask(asked, job=self._job.job)
         more = {} if self._own_entry is None else self._own_entry.arguments_for(asked)

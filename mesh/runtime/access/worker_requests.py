@@ -94,10 +94,7 @@ def _turn_of(job: local.LocalJob) -> Turn | None:
 
 
 async def _write(request: Request) -> Any:
-    job = _of_worker(request)[1]
-    if "author" in request.arguments:
-        request.arguments["author"] = (job.task, job.attempt)
-    return await board.write(request, _turn_of(job))
+    return await board.write(request, _turn_of(_of_worker(request)[1]))
 
 
 async def _post(request: Request) -> Any:
@@ -158,7 +155,7 @@ AS_CALLERS = (
 )  # fmt: skip
 RULES = {
     **{verb: verbs.RULES[verb] for verb in AS_CALLERS},
-    "board.write": _with("board.write", "cause replaces step author", _write),
+    "board.write": _with("board.write", "cause replaces step", _write),
     "publish": _with("publish", "cause from_handler may_differ", _publish),
     "send": _with("send", "cause", _send),
     "chain.post": _with("chain.post", "cause", _post),

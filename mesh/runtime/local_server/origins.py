@@ -25,7 +25,16 @@ from mesh.runtime.local_server.waits import TrioWaits, Waits
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.bounds import NOTHING, VOTE_ACCOUNTS, Amounts, Budget, Report, plus
-from protocols.tasks.causes import HOUSE, ORIGINS, Way, by_task, is_shared, origin_in, passed_on
+from protocols.tasks.causes import (
+    HOUSE,
+    ORIGINS,
+    Way,
+    by_task,
+    is_shared,
+    origin_in,
+    passed_on,
+    without_author,
+)
 from protocols.tasks.commands import KeepStep
 from protocols.tasks.events import StepAnswered
 from protocols.tasks.messages import SPEND, Job, Step
@@ -90,7 +99,7 @@ class Origins:
             owner = token.submitter if token and not job else ""
             cause = passed_on(way, cause, owner=owner, budget=budget)
             if job and way in ("write", "event", "post"):
-                cause = by_task(cause, job.task)
+                cause = by_task(cause, job.task, job.attempt)
         except Refused as refused:
             return partial(_refuse, refused)
         if way == "vote":
@@ -179,6 +188,8 @@ def _unless_owned(answer: Answerer, arguments: Any) -> Any:
     cause = said.get("cause")
     if "origin" in said or (isinstance(cause, bytes) and origin_in(cause) != HOUSE):
         raise _not_running()
+    if isinstance(cause, bytes):  # Only this peer says which attempt has written something.
+        arguments = _with(arguments, "cause", without_author(cause))
     return answer(arguments)
 
 

@@ -63,7 +63,6 @@ class _Arguments(msgspec.Struct):
     value: msgspec.Raw = local.NIL
     holder: str | None = None
     reviewer: tuple[str, int] | None = None
-    author: tuple[str, int] | None = None
     edits: tuple[_Edit, ...] = ()
     actions: tuple[_Action, ...] = ()
 
@@ -361,10 +360,6 @@ class WorkerGuard:
             worker_rights.check_schedule(self._grant, arguments.value)
         if ask.verb == "feedback":
             self._attempt(*(arguments.reviewer or ("", 0)))
-        elif arguments.author is not None and arguments.author not in self._attempts:
-            plain = msgspec.msgpack.decode(ask.arguments, type=dict[str, msgspec.Raw])
-            del plain["author"]  # Its attempt may just have ended.
-            ask = replace(ask, arguments=msgspec.Raw(msgspec.msgpack.encode(plain)))
         if arguments.holder is not None:
             raise _forbidden("store or remove a blob for somebody else")
         written = arguments.written_keys(but_under=tuple(self._stores.values()))

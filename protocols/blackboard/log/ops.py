@@ -39,9 +39,6 @@ EARLIER_TURNS_LIMIT = 4
 STEP_MARKS_LIMIT = 3
 """How many workflows' steps it remembers beside them."""
 
-AUTHORS, AUTHORED = "board.authors", b"\xc1"
-"""An op's cause may follow this byte, which MessagePack never uses, a length and its author."""
-
 PUT, DELETE = "put", "delete"
 
 Context = tuple[tuple[PeerIdField, GenerationField, SequenceField], ...]
@@ -112,7 +109,7 @@ class Op(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class CausedOp(Op, frozen=True, array_like=True, gc=False):
-    """An op that a handler has written, or led to. The blackboard does not read its cause.
+    """An op that a reaction or a delivery has led to. The blackboard does not read its cause.
 
     It is a type of its own so that every other op is encoded without the field.
     """
@@ -164,24 +161,7 @@ class WriteBackOp(OrderedOp, frozen=True, array_like=True, gc=False):
 
 def cause_of(op: Op) -> bytes:
     """Return the cause of an op (`protocols/tasks/causes.py`), or b"" if it has none."""
-    cause = op.cause if isinstance(op, CausedOp) else b""
-    return cause[2 + cause[1] :] if _has_author(cause) else cause
-
-
-def author_of(op: Op) -> bytes:
-    """Return what names the attempt that has written an op, or b"" if no handler has."""
-    cause = op.cause if isinstance(op, CausedOp) else b""
-    return cause[2 : 2 + cause[1]] if _has_author(cause) else b""
-
-
-def with_author(cause: bytes, author: bytes) -> bytes:
-    """Return the `CausedOp.cause` that holds both, or only the cause if there is no room."""
-    fits = 0 < len(author) <= min(255, CAUSE_BYTES - 2 - len(cause))
-    return AUTHORED + bytes((len(author),)) + author + cause if fits else cause
-
-
-def _has_author(cause: bytes) -> bool:
-    return len(cause) > 1 and cause[:1] == AUTHORED
+    return op.cause if isinstance(op, CausedOp) else b""
 
 
 EncodedOp = tuple[Op, bytes]

@@ -68,7 +68,7 @@ class Entry(msgspec.Struct, frozen=True, gc=False):
         embedding: of the newest.
         position: counts the changes at this peer; the last of this key.
         half_life_ms: of the newest deposit; 0 for other types.
-        cause, author: of the newest; see `ops.cause_of` and `ops.author_of`.
+        cause: of the newest; see `ops.cause_of`.
     """
 
     key: str
@@ -82,7 +82,6 @@ class Entry(msgspec.Struct, frozen=True, gc=False):
     position: int = 0
     half_life_ms: int = 0
     cause: bytes = b""
-    author: bytes = b""
 
     @property
     def size(self) -> int:

@@ -29,7 +29,7 @@ import msgspec
 
 from mesh.limits import STORES_PREFIX
 from protocols.blackboard.keys import COUNTER, LOG, PHEROMONE
-from protocols.blackboard.log.ops import PUT, EncodedOp, Op, author_of, cause_of, names
+from protocols.blackboard.log.ops import PUT, EncodedOp, Op, cause_of, names
 from protocols.blackboard.storage.cells import cell_name
 from protocols.blackboard.storage.rows import Rows
 from protocols.blackboard.storage.tables import CHANGES, KEYS, PUTS
@@ -465,7 +465,6 @@ class Replica:
             if type_ == PHEROMONE
             else 0,
             cause_of(newest),
-            author_of(newest),
         )
 
     def readings(self, prefix: str, wall_ms: int, after: str) -> Iterator[tuple[str, Entry | None]]:

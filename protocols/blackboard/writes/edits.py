@@ -35,14 +35,12 @@ from protocols.blackboard.log.ops import (
     OrderedOp,
     Turn,
     WriteBackOp,
-    author_of,
     cause_of,
     context_of,
     decode_op,
     is_value,
     is_vector,
     parted,
-    with_author,
 )
 from protocols.blackboard.storage.rows import FEW_ROWS
 from protocols.blackboard.values.crdts import (
@@ -608,8 +606,7 @@ class OpBuilder:
         if not isinstance(op, OrderedOp):
             return op
         if seen.rests and before and _is_equal(op, before):
-            cause = with_author(cause_of(before), author_of(before))
-            op = replace(op, value=before.value, stamp=before.stamp, cause=cause)
+            op = replace(op, value=before.value, stamp=before.stamp, cause=cause_of(before))
         else:
             ancestry = replace(ancestry, depth=min(ancestry.depth + 1, COUNT_LIMIT))
         if op.type not in WHOLE_VALUES:

@@ -24,7 +24,7 @@ from protocols.blackboard import records
 from protocols.blackboard.commands import Edit, Once, WriteBoard
 from protocols.blackboard.events import BoardWritten, GenerationBegun
 from protocols.blackboard.keys import full_key
-from protocols.blackboard.log.ops import AUTHORS, EncodedOp, Op, with_author
+from protocols.blackboard.log.ops import EncodedOp, Op
 from protocols.blackboard.log.segments import (
     NO_HEADER,
     SEGMENT_BYTES_LIMIT,
@@ -261,10 +261,7 @@ class LocalWrites:
         later: list[Op] = []
         ops = make_ops(
             store.replica, command.edits, me, generation, self._next, wall_ms, self._policies, once,
-            cause=with_author(
-                command.cause if self._version.allows("causes") else b"",
-                command.author if self._version.allows(AUTHORS) else b"",
-            ),
+            cause=command.cause if self._version.allows("causes") else b"",
             has_resets=self._version.allows(RESETS),
             turn=command.turn if self._version.allows(TURNS) else None, later=later,
             replaces=replaces,

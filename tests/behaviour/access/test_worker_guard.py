@@ -82,14 +82,9 @@ def test_what_no_handler_needs_is_forbidden(guard, message):
     assert refusal(guard, message) == "Forbidden"
 
 
-def test_a_worker_writes_and_scores_only_in_the_name_of_its_own_attempts(guard):
-    for own in (
-        ask("board.write", 1, author=["mine", 2]),
-        ask("feedback", 2, reviewer=["mine", 2]),
-    ):
-        assert guard.screen(own) == own
-    forged = ask("board.write", 3, edits=[], author=["other", 1])
-    assert guard.screen(forged) == ask("board.write", 3, edits=[])
+def test_a_worker_scores_in_the_name_of_its_own_attempts(guard):
+    own = ask("feedback", 2, reviewer=["mine", 2])
+    assert guard.screen(own) == own
 
 
 def test_a_worker_cannot_pass_for_a_client_or_for_the_peers_own_process(guard):

@@ -287,6 +287,7 @@ def test_the_image_of_a_core_in_the_middle_of_waves_thaws():
     with TokenMesh(peers=1, agents=agent) as mesh:
         peer, run = mesh.peer("peer-1"), mesh.client.submit("join", entries={"hop/1": ["sleep", 3]})
         chain = bytes.fromhex(mesh.client.board.post({"hop/2": ["undo"]}).id)
+        mesh.client.submit("turn", name="frozen")
         mesh.run(1)
         peer.submit(AwaitChain(1 << 40, chain, 5000, cancel_by="me"))
         injected = [peer.keyring, mesh.world.entropy, peer.disk.store, peer.disk.board]
@@ -300,6 +301,7 @@ def test_the_image_of_a_core_in_the_middle_of_waves_thaws():
 
         Pickler(file := io.BytesIO(), image.PICKLE_PROTOCOL).dump(peer.core)
         thawed = image.thaw(file.getvalue(), {str(at): each for at, each in enumerate(injected)})
+        thawed.tasks.check()
         assert thawed.tasks.deadline() == peer.core.tasks.deadline()
         assert run.result()[1] == "done"
 

@@ -14,7 +14,7 @@ from typing import Annotated, Any, Literal, Protocol
 
 import msgspec
 
-from mesh.limits import CAUSE_BYTES, SOURCE_BYTES, UNDECODABLE
+from mesh.limits import CAUSE_BYTES, SOURCE_BYTES
 from mesh.local.requests.embedding import packed
 from mesh.local.store_keys import is_listed
 from mesh.runtime.driver import CommandSink
@@ -37,15 +37,16 @@ from protocols.identity import PEER_ID_BYTES
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.signals import BoardCopy
 from protocols.tasks.causes import (
+    author_in,
     decode_cause,
     is_dispensable,
     seen_in,
     signature_of,
     stamped,
     with_seen,
+    without_author,
 )
-from protocols.tasks.messages import TaskId
-from protocols.wire import CountField, encode
+from protocols.wire import encode
 
 ENTRIES_LIMIT = 10_000
 """Entries in one answer."""
@@ -155,7 +156,6 @@ class _Write(msgspec.Struct):
     turn: Turn | None = None
     replaces: SeenVersion | None = None
     step: Annotated[bytes, msgspec.Meta(max_length=SOURCE_BYTES)] = b""
-    author: tuple[TaskId, CountField] | None = None
 
 
 class _Waiting:
@@ -233,12 +233,10 @@ class BoardService:
         key = full_key(self._spelled(checked(arguments, _Key).key))
         if (entry := self._board.read(key, self._wall_ms())) is None:
             raise Refused("UnknownEntry", f"this peer has no entry {key!r}")
-        try:
-            task, attempt = msgspec.msgpack.decode(entry.author, type=tuple[str, int])
-        except UNDECODABLE:
+        if (author := author_in(entry.cause)) is None:
             text = f"the last write of {key!r} does not name a task: score the task by its id"
-            raise Refused("UnknownEntry", text) from None
-        return {"task": task, "attempt": attempt}
+            raise Refused("UnknownEntry", text)
+        return {"task": author[0], "attempt": author[1]}
 
     async def scan(self, arguments: Any) -> list[dict[str, Any]] | dict[str, Any]:
         """Answers ``board.scan``."""
@@ -308,9 +306,8 @@ class BoardService:
         if (replaces := wanted.replaces) is not None:
             replaces = msgspec.structs.replace(replaces, signature=signature_of(cause))
         command = WriteBoard(
-            number, edits, wanted.durability, wanted.once, cause, wanted.turn, replaces,
-            wanted.step, b"" if wanted.author is None else encode(wanted.author),
-        )  # fmt: skip
+            number, edits, wanted.durability, wanted.once, cause, wanted.turn, replaces, wanted.step
+        )
         waiting = self._waiting[number] = _Waiting(self._waits.event())
         try:
             self._submit(command)
@@ -340,8 +337,8 @@ class BoardService:
         except Refused as refused:
             if refused.kind == "TooLarge" and seen_in(command.cause):
                 self._submit(msgspec.structs.replace(command, cause=with_seen(command.cause, b"")))
-            elif refused.kind == "TooLarge" and command.author:
-                self._submit(msgspec.structs.replace(command, author=b""))
+            elif refused.kind == "TooLarge" and author_in(command.cause):
+                self._submit(msgspec.structs.replace(command, cause=without_author(command.cause)))
             elif refused.kind == "TooLarge" and command.step:
                 self._submit(msgspec.structs.replace(command, step=b""))
             elif refused.kind == "TooLarge" and is_dispensable(command.cause):
