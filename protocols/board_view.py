@@ -11,6 +11,19 @@ LARGE_OPS = 256
 """A key with more live ops than this is not read again for every change."""
 
 
+class _Reach(msgspec.Struct, array_like=True):
+    writer: PeerIdField
+    generation: CountField
+    prefix: CountField
+    beyond: tuple[tuple[int, int], ...] = ()
+    missed_ms: CountField = 0
+
+    @property
+    def chain(self) -> tuple[bytes, int]:
+        return self.writer, self.generation
+
+
+_reaches = msgspec.msgpack.Decoder(list[_Reach])
 _prefixes = msgspec.msgpack.Decoder(tuple[tuple[PeerIdField, CountField, CountField], ...])
 
 
@@ -22,6 +35,22 @@ def joined(*vectors: bytes) -> bytes:
             for writer, generation, prefix in _prefixes.decode(vector):
                 prefixes[writer, generation] = max(prefix, prefixes.get((writer, generation), 0))
     return encode([(*chain, prefixes[chain]) for chain in sorted(prefixes)]) if prefixes else b""
+
+
+def extended(seen: bytes, writes: bytes) -> bytes:
+    """Return a vector of `BoardCopy.seen` that also names the ops of one from `joined`."""
+    try:
+        reaches = _reaches.decode(seen) if seen else []
+    except msgspec.MsgspecError:
+        reaches = []
+    for writer, generation, prefix in _prefixes.decode(writes) if writes else ():
+        same = next((each for each in reaches if each.chain == (writer, generation)), None)
+        if same is None:
+            reaches.append(_Reach(writer, generation, prefix))
+        elif same.prefix < prefix:
+            same.prefix, same.missed_ms = prefix, 0
+            same.beyond = tuple([it for it in same.beyond if it[1] > prefix])
+    return encode(reaches) if reaches else b""
 
 
 class Extent(msgspec.Struct, frozen=True, array_like=True):

@@ -17,6 +17,7 @@ from msgspec.structs import astuple, replace
 
 from mesh.limits import AMOUNT_LIMIT, CAUSE_BYTES, CHAIN_TASKS, HOPS_LIMIT
 from mesh.topic_format import SeenEntry
+from protocols.board_view import extended
 from protocols.errors import Refused
 from protocols.tasks.bounds import (
     CALLS,
@@ -134,7 +135,7 @@ class Cause(msgspec.Struct, frozen=True, array_like=True):
             Those that do not fit count from the start of the chain.
         seen: A version vector of the blackboard. In a write or an event, it is what the writer's
             peer had. In a task, it is that of the write or event that started the hop, and the
-            task's attempts wait for it.
+            task's attempts wait for it. A posted chain that the task has awaited adds to it.
         own_entry: In a task below a reaction, its caller's `SeenEntry`. Writes omit it.
         heard: The place of the sender of the last message that its task has received.
         author: In a handler's write or event, its task, or "" if that is `run`, and its attempt.
@@ -190,7 +191,7 @@ def _encoded(cause: Cause) -> bytes:
     fields = astuple(cause)
     while len(fields) > _ALWAYS_ENCODED and not fields[-1]:
         fields = fields[:-1]
-    return encode(fields) if cause.hops or cause.run or cause.heard or cause.origin else b""
+    return encode(fields) if cause.hops or cause.run or len(fields) > _ALWAYS_ENCODED else b""
 
 
 def decode_cause(encoded: bytes) -> Cause | None:
@@ -286,6 +287,14 @@ def after_message(encoded: bytes, carried: bytes) -> bytes:
     if heard == cause.heard:
         return encoded
     return _with_entry(replace(cause, heard=heard), cause.own_entry)
+
+
+def after_rest(encoded: bytes, writes: bytes) -> bytes:
+    """Return the cause of a task that has waited for a chain, given the vector of its writes."""
+    cause = _whole(encoded) or _BEFORE_HOPS
+    if len(seen := extended(cause.seen, writes)) > SEEN_BYTES:
+        seen = writes if len(writes) <= SEEN_BYTES else cause.seen
+    return _with_entry(replace(cause, seen=seen), cause.own_entry) if writes else encoded
 
 
 def _checked(origin: Origin) -> Origin:

@@ -109,7 +109,7 @@ class ChainQuery(msgspec.Struct, frozen=True, array_like=True):
 
     Attributes:
         vector: In a confirming wave, the writes at which the leaders must have looked.
-        holds: Digests of the keys and turns that the waiter holds.
+        holds: Digests of the keys, turns and permits that the waiter holds.
         mark: Stored by every partition that does not have it yet.
     """
 

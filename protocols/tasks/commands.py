@@ -110,8 +110,8 @@ class AwaitChain(msgspec.Struct, frozen=True):
 
     Attributes:
         owner: If given, a chain of another owner counts as unknown.
-        cancel_by: If given, the chain is cancelled in this name first, unless it is at rest. Only
-            without an `owner` can that be a chain which was not posted.
+        cancel_by: If given, the chain is cancelled in this name first, unless it is at rest.
+        may_be_unposted: It is cancelled even if no post has its id. This is not for an `owner`.
     """
 
     request: int
@@ -119,6 +119,7 @@ class AwaitChain(msgspec.Struct, frozen=True):
     wait_ms: int = 0
     owner: str | None = None
     cancel_by: str | None = None
+    may_be_unposted: bool = False
 
 
 class ReadEnds(msgspec.Struct, frozen=True):

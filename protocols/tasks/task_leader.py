@@ -343,7 +343,7 @@ class TaskLeader:
         token_registration = TokenRegistration(keyring, trust, leaders, self.token_expiry)
         self.open_work = OpenWork(
             store, partitions, gate.lingering, self.channels, reasons, self.reactions, self.topics,
-            self.deliveries,
+            self.deliveries, catalogue,
         )  # fmt: skip
         chain_cancels = ChainCancels(store, partitions, self.stopping, self.deliveries)
         self.chains = ChainAnswers(

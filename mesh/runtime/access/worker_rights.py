@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from mesh.local import messages as local
 from mesh.local.grants import Grant
+from mesh.local.requests.board_requests import full_prefix
 from mesh.runtime.access.requests import forbidden, ungranted
 from mesh.runtime.access.scopes import scoped
 from mesh.runtime.access.submissions import CLOSED_FIELDS, restricted
@@ -20,6 +21,7 @@ from protocols.errors import Refused
 from protocols.hosting import allows_subscription
 from protocols.tasks import messages as steps
 from protocols.tasks.bounds import ReactionTerms, SubscriptionTerms
+from protocols.tasks.causes import TOPIC
 from protocols.tasks.rows.tables import UNREADABLE
 from protocols.tasks.skill_specs import SkillSpec, reactions_in, subscriptions_in
 from protocols.wire import NAME_LIMIT
@@ -141,6 +143,18 @@ def check_job(grant: Grant, job: local.LocalJob, *, is_actor: bool) -> None:
     elif not allows_subscription(grant.workers or (), event.topic, event.subscription):
         option = f"--subscriptions {event.topic}:{event.subscription}"
         raise ungranted(f"be given the events of {event.topic!r}", option)
+
+
+def restricted_end(grant: Grant, end: local.JobEnd) -> local.JobEnd:
+    """Drop the writes that a worker cannot have made. A join reads the keys that are reported."""
+    prefixes = tuple(each for prefix in grant.board_write or () for each in spellings(prefix))
+
+    def is_granted(target: tuple[str, str]) -> bool:
+        kind, name = target
+        return grant.may_publish(name) if kind == TOPIC else full_prefix(name).startswith(prefixes)
+
+    written, more = (tuple(filter(is_granted, it)) for it in (end.written, end.more_written))
+    return replace(end, written=written, more_written=more)
 
 
 def not_its_actor() -> Refused:

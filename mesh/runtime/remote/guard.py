@@ -283,6 +283,8 @@ class WorkerGuard:
                 failure = worker_rights.not_its_actor()
         if failure is not None:
             end = _failed(number, failure, end.spent)
+        elif self._grant.restricted:
+            end = worker_rights.restricted_end(self._grant, end)
         return self._quote_ended(end) if number < 0 else end
 
     def _quote_ended(self, end: local.JobEnd) -> local.JobEnd:

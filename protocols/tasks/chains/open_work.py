@@ -5,11 +5,13 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
+from mesh.limits import PERMITS_PREFIX
 from mesh.topic_format import BOARD_TOPIC
 from protocols.machine import Now
 from protocols.tasks.actors.channels import Channels
 from protocols.tasks.causes import chains_in
 from protocols.tasks.chain_messages import HOLDS_LIMIT, ChainPending
+from protocols.tasks.limits.scopes import scope_of, terms_now
 from protocols.tasks.messages import CALL, REST
 from protocols.tasks.operations.wait_reasons import WaitReasons
 from protocols.tasks.placement.lingering import Lingering
@@ -18,8 +20,9 @@ from protocols.tasks.rows.chain_rows import KEY, OPEN, STOPPING, TASK, source_of
 from protocols.tasks.rows.index import NUMBER_LENGTH
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.rows.partition import Partition
+from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.resident_tasks import ResidentTasks
-from protocols.tasks.state.task import UNFINISHED, WAITING, Task
+from protocols.tasks.state.task import ACCEPTED, UNFINISHED, WAITING, Task
 from protocols.tasks.state.waiting import awaited_steps
 from protocols.tasks.stored.reading import peek
 from protocols.tasks.topics.deliveries import Deliveries
@@ -29,7 +32,7 @@ from protocols.wire import TEXT_LIMIT, encode
 CLOSED_LIMIT = 256
 """How many things one reading closes. The next wave goes on."""
 Need = bytes | Literal["calls", ""]
-"""The digest of the key or turn that something waits for, or "calls" if it waits for tasks."""
+"""The digest of the key, turn or permit that something waits for, or "calls" for tasks."""
 _sent = msgspec.msgpack.Decoder(tuple[str, int])
 
 
@@ -58,7 +61,9 @@ class OpenWork:
         reactions: Reactions,
         topics: LedTopics,
         deliveries: Deliveries,
+        catalogue: Catalogue,
     ) -> None:
+        self._catalogue = catalogue
         self._store = store
         self._partitions = partitions
         self._lingering = lingering
@@ -113,7 +118,17 @@ class OpenWork:
             return None if paged_out else Item(STOPPING, _pending(task, "its end to be stored"))
         why = self._reasons.of(task, paged_out, now)
         why = why or ("" if task.current else "a free slot")
-        return Item(TASK, _pending(task, why), _need_of(task, paged_out is not None))
+        need = self._permit_for(led, task, paged_out is not None)
+        return Item(TASK, _pending(task, why), need or _need_of(task, paged_out is not None))
+
+    def _permit_for(self, led: Partition, task: Task, is_paged_out: bool) -> bytes:
+        """Return the digest of the permit that a task waits for, if no other one would do."""
+        is_waiting = task.state == ACCEPTED and task.account.permit is None
+        if not is_waiting or terms_now(task, self._catalogue).concurrency != 1:
+            return b""
+        if is_paged_out and (peeked := peek(led, task.id, with_input=True)):
+            task = peeked.task
+        return _hold(PERMITS_PREFIX + scope_of(task))
 
     def _key(self, led: Partition, chain: bytes, origin: str, number: int, key: str) -> Item | None:
         share = self._reactions.shares.get(origin, {}).get(led.number)
@@ -167,7 +182,7 @@ def _need_of(task: Task, is_paged_out: bool) -> Need:
 
 
 def holds_of(lineage: dict[Task, None], chain: bytes) -> tuple[bytes, ...]:
-    """Return the digests of the keys and turns that a task and those that wait for it hold.
+    """Return the digests of the keys, turns and permits of a task and of those that wait for it.
 
     If they belong to the awaited chain, they hold it up themselves.
     """
@@ -183,6 +198,8 @@ def holds_of(lineage: dict[Task, None], chain: bytes) -> tuple[bytes, ...]:
             holds.append(_hold(bounds.event.topic, bounds.event.subscription, bounds.event.key))
         if envelope.exclusive and task.lease is not None:
             holds.append(_hold(envelope.space, envelope.exclusive))
+        if (permit := task.account.permit) is not None:
+            holds.append(_hold(PERMITS_PREFIX + permit.scope))
     return tuple(dict.fromkeys(holds))[:HOLDS_LIMIT]
 
 

@@ -68,7 +68,7 @@ class Snapshot:
 
     @property
     def is_held(self) -> bool:
-        """Whether all that is left needs a key or a turn of the waiter."""
+        """Whether all that is left needs a key, a turn or a permit of the waiter."""
         return "held" in self._work and self._work <= {"held", "calls"}
 
     @property

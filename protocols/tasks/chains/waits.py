@@ -35,7 +35,6 @@ from protocols.tasks.chains.open_work import holds_of
 from protocols.tasks.chains.verdicts import Snapshot
 from protocols.tasks.commands import AwaitChain
 from protocols.tasks.events import ChainReported
-from protocols.tasks.messages import DONE
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.parts import TimedPart
@@ -44,7 +43,7 @@ from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.task import UNFINISHED, Task
 from protocols.tasks.workflows.open_steps import OpenSteps
-from protocols.wire import NAME_LIMIT, encode
+from protocols.wire import NAME_LIMIT
 
 WAITS_LIMIT = 65_536
 WAVE_NS = 2 * SECOND_NS
@@ -82,6 +81,7 @@ class _Waiter:
         self.step: tuple[Task, str] | None = None
         self.owner: str | None = None
         self.cancel_by: str | None = None
+        self.may_be_unposted = False
         self.mark: ChainMark | None = None
         self.is_unattended = False
         self.last: Snapshot | None = None
@@ -148,6 +148,7 @@ class ChainWaits(TimedPart):
             raise Refused("Busy", text, SECOND_NS)
         waiter = _Waiter(command.chain, now.monotonic_ns + command.wait_ms * MILLISECOND_NS)
         waiter.request, waiter.owner = command.request, command.owner
+        waiter.may_be_unposted = command.may_be_unposted
         waiter.cancel_by = command.cancel_by and command.cancel_by[:NAME_LIMIT]
         self._add(waiter, now)
 
@@ -324,7 +325,7 @@ class ChainWaits(TimedPart):
     ) -> None:
         mono = now.monotonic_ns
         if self._is_unknown(waiter, found):
-            if found.is_confirmed and waiter.cancel_by is not None and waiter.owner is None:
+            if found.is_confirmed and waiter.cancel_by is not None and waiter.may_be_unposted:
                 waiter.mark = ChainMark(waiter.cancel_by, is_posted=False)
             elif found.is_confirmed:
                 self._end(waiter, ChainView(waiter.chain, UNKNOWN), now)
@@ -382,8 +383,7 @@ class ChainWaits(TimedPart):
         elif waiter.tell is not None:
             waiter.tell(report, now)
         elif waiter.step is not None and not self._is_abandoned(waiter):
-            (task, place), is_over = waiter.step, msgspec.Raw(encode(report.state != RUNNING))
-            self._open_steps.end_step(task.id, place, DONE, is_over, now=now)
+            self._open_steps.end_rest(*waiter.step, report.state != RUNNING, report.vector, now)
         waiter.request, waiter.ends = None, NEVER
 
     def _end(self, waiter: _Waiter, report: ChainView, now: Now) -> None:

@@ -52,7 +52,7 @@ class KeyState(msgspec.Struct, array_like=True):
         own_states: The states that its last task has written, oldest first (`interim_states`).
         is_unfinished: That task has failed or was stopped, or its write-back has yielded.
         merged: The causes of other posted chains' changes that wait with it (`merged_changes`).
-        carried: The same for the changes that its running task was given, its own first.
+        carried: The same for the changes that its running or failed task has, its own first.
         counted: The posted chains that count this key as open.
     """
 
@@ -179,6 +179,8 @@ def take_back(state: KeyState) -> None:
 
 def start(state: KeyState, version: KeyVersion, terms: ReactionTerms, task: str) -> None:
     """Record that a version has got its task."""
+    if not state.is_running:
+        state.carried = ()  # These chains have failed with the last task.
     if state.merged or state.carried or (version.merges and chains_in(state.cause)):
         carried = distinct((state.cause, *state.merged, *state.carried))
         state.merged, state.carried = (), carried if version.merges else ()

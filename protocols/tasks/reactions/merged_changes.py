@@ -1,8 +1,9 @@
 """One task for the changes of several posted chains, such as the items that they add to one log.
 
 The task belongs to the chain of the newest change, which pays for it. The others wait until it has
-ended. If that chain is cancelled, the key becomes due again in one of the others, so that their
-changes are not dropped. A put or a delete replaces the earlier changes, and their chains go on.
+ended, and fail with it. If that chain is cancelled, the key becomes due again in one of the others,
+so that their changes are not dropped. A put or a delete replaces the earlier changes, and their
+chains go on.
 """
 
 from collections.abc import Callable
@@ -41,5 +42,6 @@ def waiting_chains(state: KeyState) -> tuple[bytes, ...]:
     """Return the posted chains that have a change at a key which still needs its task."""
     if not (state.cause or state.merged or state.carried):
         return ()
-    causes = (state.cause if state.is_due else b"", *state.merged, *state.carried[1:])
+    carried = state.carried[1:] if state.is_running else ()
+    causes = (state.cause if state.is_due else b"", *state.merged, *carried)
     return tuple(dict.fromkeys(chain for cause in causes for chain in chains_in(cause)))

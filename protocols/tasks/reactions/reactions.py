@@ -578,6 +578,7 @@ class Reactions(Feeder[Share]):
             self._attempts.stop(task, CANCELLED, SUPERSEDED, text, now)
         else:
             state.is_running, state.has_failed = True, False
+            share.note_failure(state, task)
             share.set_failed(change.key, is_failed=False)
             share.set_queued(change.key, state, is_queued=False)
             share.put(change.key, state)
@@ -617,7 +618,10 @@ class Reactions(Feeder[Share]):
             is_cancelled = self._partitions.by_number[task.partition].chains.cancelled
             if is_superseded or (task.state == CANCELLED and is_cancelled(cause)):
                 hand_on(state, is_superseded, is_cancelled)
-            state.carried = ()
+                state.carried = ()
+            elif task.state == DONE:
+                state.carried = ()
+            share.note_failure(state, task)
         share.put(event.key, state)
         if may_have_changed:
             share.note_changed(event.key)

@@ -29,6 +29,7 @@ from protocols.tasks.rows.index import NUMBER_LENGTH, number_key
 from protocols.tasks.rows.rows import PartitionRows
 from protocols.tasks.rows.tables import end_of
 from protocols.tasks.skills.declarations import NO_CLASH, Clash
+from protocols.tasks.state.task import Task
 from protocols.wire import encode
 
 REACTIONS, SHARES = b"U/", b"V/"
@@ -257,6 +258,11 @@ class Share:
     def waiting_chains(self, state: KeyState) -> tuple[bytes, ...]:
         """Return the posted chains that wait for a key. None waits for a reaction of the house."""
         return () if self.terms.principal else waiting_chains(state)
+
+    def note_failure(self, state: KeyState, task: Task) -> None:
+        """Tell the other chains whose changes a task has that it has failed, or is redriven."""
+        for cause in () if self.terms.principal else state.carried[1:]:
+            self._chains.share_failure(cause, task)
 
     def set_queued(self, key: str, state: KeyState, is_queued: bool) -> None:
         """Add a key to the end of the queue unless it is there, or remove it."""

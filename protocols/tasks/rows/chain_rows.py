@@ -315,6 +315,12 @@ class ChainRows:
             self.change(chain).is_cut_short |= is_inside
             is_inside = is_inside or (cancelled is not None and cancelled[0] == chain)
 
+    def share_failure(self, cause: bytes, task: Task) -> None:
+        """List a task as failed in the chains of a merged change, until it is redriven."""
+        has_failed = task.state in FINISHED and not self.cancelled(cause)
+        for chain in chains_in(cause):
+            self._set_failure(chain, task.id, _failure_of(task) if has_failed else None)
+
     def _set_failure(self, chain: bytes, task: str, failure: ChainFailure | None) -> None:
         row = _key(DETAILS, chain) + FAILURES + task.encode()
         if step := (failure is not None) - (self._rows.get(row) is not None):

@@ -15,7 +15,7 @@ import msgspec
 
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
-from protocols.tasks.causes import after_message
+from protocols.tasks.causes import after_message, after_rest
 from protocols.tasks.events import StepEnded
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.outcomes import Outcomes
@@ -45,6 +45,7 @@ from protocols.tasks.state.steps import Body, body_of, busy
 from protocols.tasks.state.task import FAILED, UNFINISHED, WAITING, Task, steps_of
 from protocols.tasks.state.timers import STALE_LIMIT
 from protocols.tasks.workflows.step_replies import StepReplies
+from protocols.wire import encode
 
 
 class OpenSteps(Part):
@@ -338,7 +339,15 @@ class OpenSteps(Part):
 
     def _hear(self, task: Task, letter: StepSnapshot, now: Now) -> None:
         """Have what a task starts from now on follow from the message that it receives."""
-        if (cause := after_message(task.envelope.cause, letter.heard)) != task.envelope.cause:
+        self._set_cause(task, after_message(task.envelope.cause, letter.heard), now)
+
+    def end_rest(self, task: Task, place: str, is_over: bool, writes: bytes, now: Now) -> None:
+        """End a `REST` step. What the task calls from now on waits for the chain's writes."""
+        self._set_cause(task, after_rest(task.envelope.cause, writes), now)
+        self.end_step(task.id, place, DONE, msgspec.Raw(encode(is_over)), now=now)
+
+    def _set_cause(self, task: Task, cause: bytes, now: Now) -> None:
+        if cause != task.envelope.cause:
             task.envelope = envelope = msgspec.structs.replace(task.envelope, cause=cause)
             self._outbox.record(task, StepsRecorded(now.wall_ns, task.id, (), envelope=envelope))
 

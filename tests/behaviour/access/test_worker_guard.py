@@ -87,6 +87,17 @@ def test_a_worker_scores_in_the_name_of_its_own_attempts(guard):
     assert guard.screen(own) == own
 
 
+def test_a_restricted_worker_reports_no_write_that_it_was_not_granted():
+    grant = Grant(name="w", workers=("a",), restricted=True, board_write=("notes/w/", "default/"))
+    guard = WorkerGuard("w1", grant, LimitedQuotes(lambda *_: ()))
+    guard.sent(local.Run(jobs=[JOB]))
+    own = (("entry", "notes/w/1"), ("entry", "plain"), ("yielded", "notes/w/2"))
+    said = (*own, ("entry", "notes/bob/1"), ("topic", "news"))
+    ended = local.Ended(ends=[local.JobEnd(job=1, status="ok", written=said, more_written=said)])
+    [end] = guard.screen(ended).ends
+    assert (end.written, end.more_written) == (own, own)
+
+
 def test_a_worker_cannot_pass_for_a_client_or_for_the_peers_own_process(guard):
     hello = local.Hello(role="client", pid=7, name="other")
     assert guard.screen(hello) == local.Hello(role="worker", name="w1")

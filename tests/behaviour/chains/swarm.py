@@ -134,6 +134,13 @@ async def call_exclusively(ctx: Context, key: str) -> None:
     await ctx.options(exclusive="lock").call(child, name=key)
 
 
+@agent.on("narrow/", concurrency=1)
+async def split(ctx: Context, key: str, value: int) -> None:
+    if value:
+        report = await (await ctx.board.post({f"{key}/{n}": 0 for n in range(value)})).wait()
+        await ctx.board.put(f"out/{key}", [report.state, sorted(pending(report))])
+
+
 @agent.on("house/", principal="operations")
 async def audit(ctx: Context, key: str) -> None:
     await _work(ctx, key, 5)
@@ -144,6 +151,8 @@ async def digest(ctx: Context, key: str) -> None:
     await ctx.step(note, key)
     size = await ctx.step(size_of, ctx, key)
     await ctx.sleep(10)
+    if "broken" in key and key not in repaired:
+        raise NoRetry("it is broken")
     await ctx.board.put(f"out/{key}", size)
 
 

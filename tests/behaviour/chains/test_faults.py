@@ -332,3 +332,35 @@ def test_a_chain_waits_for_what_follows_from_the_writes_of_its_voters(dropped):
         assert report.state == "done"
         assert len(filed) == len(mesh.peers)
         assert report.written == ["motions/1", *sorted(filed)]
+
+
+def test_a_child_that_is_called_after_a_wait_sees_what_the_chain_wrote(monkeypatch):
+    joiner, reader = Agent("joiner"), Agent("reader")
+
+    @joiner.workflow
+    async def lead(ctx: Context) -> int:
+        await (await ctx.board.post({"in/1": 1})).wait()
+        ended.append(mesh.now)
+        return await ctx.call("read")
+
+    @joiner.on("in/")
+    async def work(ctx: Context) -> None:
+        began["work"] += 1
+        await ctx.board.put("out/1", 7)
+
+    @reader.skill
+    async def read(ctx: Context) -> int:
+        return await ctx.board.get("out/1", 0)
+
+    def lagging(self, link, author, message, now):
+        is_late = began["work"] and (not ended or mesh.now < ended[0] + 0.5)
+        is_cut_off = is_late and self is mesh.peer("peer-3").core.board
+        is_dropped = is_cut_off and type(message) in (Push, Delta)
+        return () if is_dropped else receive(self, link, author, message, now)
+
+    ended, receive = [], Blackboard.receive
+    with TokenMesh(agents={"peer-1": joiner, "peer-3": reader}, patience=30) as mesh:
+        monkeypatch.setattr(Blackboard, "receive", lagging)
+        # As if peer-3 led no partition, so that no wave waits for its copy.
+        monkeypatch.setattr(answers.ChainAnswers, "_copy", lambda *_: "")
+        assert mesh.client.call("lead") == 7

@@ -18,7 +18,7 @@ from tests.support.local_mesh.token_mesh import TokenMesh
 
 @pytest.fixture(scope="module")
 def mesh():
-    with TokenMesh(agents=agent, dead_letters=["hop", "broken"]) as started:
+    with TokenMesh(agents=agent, dead_letters=["hop", "broken", "digest"]) as started:
         yield started
 
 
@@ -174,6 +174,13 @@ def test_a_wait_ends_if_all_that_is_left_needs_the_waiters_exclusive_key(mesh, b
     assert board.get("out/lock/1")
 
 
+def test_a_wait_ends_if_all_that_is_left_needs_the_waiters_permit(board):
+    report = board.post({"narrow/a": 2}).wait(30)
+    assert (report.state, report.tasks) == ("done", 3)
+    left = [["task", "split", f"narrow/a/{n}"] for n in range(2)]
+    assert board.get("out/narrow/a") == ["running", left]
+
+
 def test_a_run_that_waits_for_its_own_chain_goes_on(mesh, board):
     chain = board.post({"hop/own": ["own"]})
     answer(mesh, "own?", chain.id)
@@ -247,6 +254,11 @@ def test_a_chain_that_was_not_posted_can_be_cancelled_but_not_awaited(mesh, boar
     assert board.get("out/other")
 
 
+def test_a_cancel_of_a_mistyped_id_says_so(mesh):
+    with pytest.raises(Refused, match="no chain"):
+        mesh.client.chain("ab" * 16).cancel()
+
+
 # Changes of several chains at one key.
 
 
@@ -266,6 +278,15 @@ def test_all_chains_wait_for_the_task_of_their_merged_changes(mesh, board, key):
     assert [each.wait(1).state for each in chains] == ["running"] * 3
     assert (chains[0].wait().state, board.get(f"out/{key}"), began[key]) == ("done", 3, 1)
     assert [each.wait().tasks for each in chains] == [1, 1, 2]
+
+
+def test_all_chains_fail_with_the_task_of_their_merged_changes_until_its_redrive(mesh, board):
+    chains = merged(mesh, key := "log/broken", 2)
+    older, newer = (each.wait() for each in chains)
+    assert (older.state, newer.state, older.failed) == ("failed", "failed", newer.failed)
+    repaired.add(key)
+    mesh.client.redrive(older.failed[0].task)
+    assert (chains[0].wait().state, board.get(f"out/{key}")) == ("done", 2)
 
 
 @pytest.mark.parametrize("cancelled", [0, 1])

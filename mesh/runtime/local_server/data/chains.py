@@ -50,8 +50,9 @@ from protocols.tasks.chain_messages import (
     chain_id,
     home_of,
 )
-from protocols.tasks.commands import AwaitChain
-from protocols.tasks.events import ChainReported
+from protocols.tasks.commands import AwaitChain, ListTasks
+from protocols.tasks.events import ChainReported, TasksListed
+from protocols.tasks.messages import Selection
 from protocols.wire import NameField, encode
 
 SLICE_MS = 30_000
@@ -60,6 +61,8 @@ CATCH_UP_S = 5.0
 """How long a request waits for a chain's writes to reach this peer."""
 TURN_KEYS = 256
 """How many entries a report looks at before the peer's other work has a turn."""
+FIRST_REQUEST = 1 << 45
+"""No other service numbers its lists from here on."""
 MARK_BYTES = 5
 BEHIND = "its writes to reach this peer"
 
@@ -116,7 +119,7 @@ class _Seen(msgspec.Struct, forbid_unknown_fields=True):
 class ChainService:
     """Answers what clients and handlers ask about chains."""
 
-    hears = (ChainReported, VectorAwaited)
+    hears = (ChainReported, TasksListed, VectorAwaited)
 
     def __init__(
         self,
@@ -135,6 +138,7 @@ class ChainService:
         self._gate = gate
         self._waits = waits
         self._reports = PendingRequests[ChainView](driver, waits)
+        self._lists = PendingRequests[TasksListed](driver, waits, FIRST_REQUEST)
         self._awaited: dict[bytes, Happening] = {}
 
     def verbs(self) -> dict[str, Callable[[Any], Any]]:
@@ -150,6 +154,8 @@ class ChainService:
         """Take an event of the core."""
         if isinstance(event, ChainReported):
             self._reports.answer(event.request, event.report)
+        elif isinstance(event, TasksListed):
+            self._lists.answer(event.request, event)
         elif isinstance(event, VectorAwaited) and event.vector in self._awaited:
             self._awaited.pop(event.vector).set()
 
@@ -290,6 +296,9 @@ class ChainService:
             cancel_by=cancel_by,
         )  # fmt: skip
         view = await self._reports.ask(command)
+        may_cancel_any = cancel_by is not None and owner is None
+        if view.state == "unknown" and may_cancel_any and await self._may_have_hops(chain):
+            view = await self._reports.ask(partial(command, may_be_unposted=True))
         if view.state == "unknown":
             raise Refused(
                 "UnknownChain",
@@ -297,6 +306,11 @@ class ChainService:
                 "KEY` shows what has followed from any other write",
             )
         return view
+
+    async def _may_have_hops(self, chain: str) -> bool:
+        """Return False if every partition says that it has no task of a chain."""
+        listed = await self._lists.ask(partial(ListTasks, limit=1, only=Selection(chain=chain)))
+        return bool(listed.views or listed.unavailable or listed.unsearched_before)
 
     async def _has(self, vector: bytes, seconds: float) -> bool:
         """Fetch what this peer lacks of a version vector, and return whether that is all here."""

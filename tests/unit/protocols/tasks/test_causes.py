@@ -13,6 +13,8 @@ from protocols.tasks.causes import (
     POSTS_LIMIT,
     Cause,
     Link,
+    author_in,
+    by_task,
     caused,
     chains_in,
     decode_cause,
@@ -20,6 +22,7 @@ from protocols.tasks.causes import (
     owner_in,
     passed_on,
     with_seen,
+    without_author,
 )
 from protocols.tasks.options import Envelope
 from protocols.tasks.state.chain_growth import QUIET_NS, RUNAWAY_HOPS, ChainGrowth
@@ -121,3 +124,12 @@ def test_only_a_chain_without_a_limit_on_its_tasks_is_reported_and_only_while_it
         growth.count(endless, 0)
     assert [each.chain for each in growth.runaways(0)] == [decode_cause(free).chain.hex()]
     assert growth.runaways(QUIET_NS) == []
+
+
+@pytest.mark.parametrize("cause", [b"", opened(b"", b"p" * 16), hop(b"").cause], ids=len)
+@pytest.mark.parametrize("task", ["t", "child"])
+def test_a_write_names_its_attempt_once_and_the_next_hop_does_not(cause, task):
+    written = by_task(cause, task, 2)
+    assert (author_in(written), written.count(b"child") <= 1) == ((task, 2), True)
+    assert chains_in(written) == chains_in(cause)
+    assert author_in(hop(written).cause) is author_in(without_author(written)) is None
