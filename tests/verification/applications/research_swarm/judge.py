@@ -4,6 +4,7 @@ Each part of a document is a word that names its version, such as ``ada/0@2#1``.
 repeats the words of a prompt, so every request and summary shows what it was made from.
 """
 
+import math
 import re
 from collections import Counter, defaultdict
 from dataclasses import dataclass
@@ -11,23 +12,22 @@ from dataclasses import dataclass
 from mesh import ChainReport
 
 NOTES_PER_PART = 2
-RESERVED = 600
-"""More tokens than any request reserves, which is what an interrupted one is charged."""
+SETTLING_S = 0.25
+"""How long after its answer a request's cost may be on its way to the accounts."""
 
 
 @dataclass
 class Posting:
     """One version of a document, with the final report and the summary that was read after it.
 
-    `cut_short` is how many of its requests may have been under way when it was cancelled.
+    `cancelled` is when its tenant began to cancel it.
     """
 
     tenant: str
     document: str
     number: int
     size: int
-    was_cancelled: bool = False
-    cut_short: int = 0
+    cancelled: float | None = None
     was_edited: bool = False
     report: ChainReport | None = None
     ended: float = 0.0
@@ -49,6 +49,25 @@ class Request:
     began: float
     prompt: str
     tokens: int
+    was_cut_off: bool = False
+
+
+@dataclass
+class Use:
+    """A handler's use of the model, from before its reservation until it has the answer."""
+
+    began: float
+    prompt: str
+    reserved: int
+    ended: float = math.inf
+
+    def is_during(self, start, end):
+        return self.began <= end and start <= self.ended + SETTLING_S
+
+
+def uses_in(notes):
+    """Return the uses of which `watching` has told."""
+    return list({tuple(note[:2]): Use(*note) for note in notes}.values())
 
 
 def answer_to(prompt):
@@ -59,42 +78,68 @@ def versions_in(text):
     return set(re.findall(r"(\S+)#", text))
 
 
-def judge(postings, requests, bills, interruptions=0):
+def judge(postings, requests, uses, bills, kills=()):
     """Return the faults by kind.
 
     Args:
         postings: What the tenants did and got.
         requests: What the provider has counted.
+        uses: What the handlers have asked of it.
         bills: The tokens that each tenant was charged in the end.
-        interruptions: How many requests kills may have interrupted, for each tenant.
+        kills: For each kill, freeze or split, the times between which it began.
     """
-    verdict = defaultdict(list)
+    verdict, ranges = defaultdict(list), defaultdict(list)
     for request in requests:
         if len(versions_in(request.prompt)) != 1:
             verdict["a request mixes versions"].append(request.prompt)
     for posting in postings:
-        own = [each for each in requests if posting.version in versions_in(each.prompt)]
-        for fault in _faults(posting, own, interruptions):
+        own, used = _of(posting, requests), _of(posting, uses)
+        killed = [use for use in used if any(use.is_during(*kill) for kill in kills)]
+        least, most = _fair_cost(posting, own, used, killed)
+        ranges[posting.tenant].append((least, most))
+        if not least <= posting.report.spent["tokens"] <= most:
+            verdict["a chain's cost is wrong"].append((posting, least, most))
+        for fault in _faults(posting, own, killed):
             verdict[fault].append(posting)
     for tenant, bill in bills.items():
-        own = [each for each in requests if f" {tenant}/" in each.prompt]
-        theirs = [each for each in postings if each.tenant == tenant]
-        is_itemised = interruptions or bill == sum(it.report.spent["tokens"] for it in theirs)
-        cut_short = sum(each.cut_short for each in theirs)
-        if not (is_itemised and _is_fair(bill, own, interruptions, cut_short)):
-            verdict["a tenant's bill is wrong"].append((tenant, bill, _tokens(own)))
+        least, most = map(sum, zip(*ranges[tenant], strict=True))
+        items = [each.report.spent["tokens"] for each in postings if each.tenant == tenant]
+        if not (least <= bill <= most and (kills or bill == sum(items))):
+            verdict["a tenant's bill is wrong"].append((tenant, bill, least, most))
     return dict(verdict)
 
 
-def _faults(posting, requests, interruptions):
+def _of(posting, asked):
+    return [each for each in asked if posting.version in versions_in(each.prompt)]
+
+
+def _fair_cost(posting, requests, uses, killed):
+    """Return the least and the most tokens that a posting may be charged.
+
+    An interrupted request may be charged its reservation. A kill may also lose its charge.
+    """
+    cancel = posting.cancelled, posting.ended
+    stopped = [] if posting.cancelled is None else [it for it in uses if it.is_during(*cancel)]
+    least, most = 0, sum(use.reserved for use in uses if use in killed or use in stopped)
+    for request in requests:
+        earlier = [it for it in uses if it.prompt == request.prompt and it.began <= request.began]
+        use = max(earlier, key=lambda it: it.began)
+        least += 0 if use in killed else request.tokens
+        if request.was_cut_off:
+            most += use.reserved
+        elif use not in killed and use not in stopped:
+            most += request.tokens
+    return least, most
+
+
+def _faults(posting, requests, killed):
     report, summary = posting.report, posting.summary
-    if report.state not in (("done", "cancelled") if posting.was_cancelled else ("done",)):
+    if report.state not in (("done",) if posting.cancelled is None else ("done", "cancelled")):
         yield f"it ended as {report.state}"
     if any(each.began > posting.ended for each in requests):
         yield "work began after the end"
-    if not _is_fair(report.spent["tokens"], requests, interruptions, posting.cut_short):
-        yield "a chain's cost is wrong"
-    if not interruptions and len({each.prompt for each in requests}) < len(requests):
+    answered = Counter(each.prompt for each in requests if not each.was_cut_off)
+    if max((answered - Counter(use.prompt for use in killed)).values(), default=0) > 1:
         yield "work was done twice"
     if summary is not None and len(versions_in(summary["text"])) != 1:
         yield "a summary mixes versions"
@@ -105,13 +150,3 @@ def _faults(posting, requests, interruptions):
     )
     if report.state == "done" and not (is_whole or is_excused):
         yield "done without its summary"
-
-
-def _tokens(requests):
-    return sum(each.tokens for each in requests)
-
-
-def _is_fair(bill, requests, interruptions, cut_short):
-    """A kill may lose a charge. Both a kill and a cancel may turn one into its reservation."""
-    excess = bill - _tokens(requests)
-    return -interruptions * RESERVED <= excess <= (interruptions + cut_short) * RESERVED

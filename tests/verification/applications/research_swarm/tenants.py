@@ -2,7 +2,7 @@
 
 import time
 
-from tests.verification.applications.research_swarm.judge import NOTES_PER_PART, Posting
+from tests.verification.applications.research_swarm.judge import Posting
 
 PATIENCE_S = 500
 
@@ -33,9 +33,8 @@ class Tenant:
     def wait(self, posting):
         self._note(posting, self._chains[posting.version].wait(PATIENCE_S))
 
-    def cancel(self, posting, *, is_idle=False):
-        posting.was_cancelled = True
-        posting.cut_short = 0 if is_idle else posting.size * NOTES_PER_PART
+    def cancel(self, posting):
+        posting.cancelled = time.monotonic()
         self._note(posting, self._chains[posting.version].cancel(PATIENCE_S))
 
     def bill(self):

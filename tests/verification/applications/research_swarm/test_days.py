@@ -1,5 +1,6 @@
 """The research swarm gives its tenants the right results and bills, on real peers."""
 
+import json
 import random
 import threading
 import time
@@ -12,13 +13,20 @@ import pytest
 from mesh import Client
 from tests.support.frameworks.scripted_model import Reply, ScriptedModel
 from tests.support.releases.release import at_hand, mesh_folder
-from tests.verification.applications.research_swarm.judge import Request, answer_to, judge
+from tests.verification.applications.research_swarm.judge import Request, answer_to, judge, uses_in
 from tests.verification.applications.research_swarm.tenants import Tenant, token_for
 
 pytestmark = [pytest.mark.slow, pytest.mark.processes]
 SWARM = Path(__file__).with_name("swarm.py")
-AT_ONCE = 8
-"""The most requests that one tenant has under way."""
+NOTING = """
+import json
+
+def note(*use):
+    with open({path!r}, "a") as file:
+        print(json.dumps(use), file=file)
+
+Model._run = watched(note)
+"""
 LEAST_DOCUMENTS = 6
 
 
@@ -38,8 +46,11 @@ def work(tenant, rng, closing):
 
 
 @pytest.mark.parametrize("victims", [(), ("peer-1", "peer-2")], ids=["calm", "with kills"])
-def test_a_day(victims, rng, monkeypatch):
-    requests, closing = [], threading.Event()
+def test_a_day(victims, rng, monkeypatch, tmp_path):
+    requests, kills, closing = [], [], threading.Event()
+    swarm, notes = tmp_path / SWARM.name, tmp_path / "uses"
+    watching = SWARM.with_name("watching.py").read_text() + NOTING.format(path=str(notes))
+    swarm.write_text(SWARM.read_text() + watching)
 
     def provide(body):
         prompt = body["messages"][-1]["content"]
@@ -50,7 +61,7 @@ def test_a_day(victims, rng, monkeypatch):
     with ScriptedModel(provide) as model, mesh_folder() as folder:
         monkeypatch.setenv("SWARM_MODEL_URL", model.url)
         version = at_hand(folder)
-        version.mesh("up", "-n", "3", "--agents", str(SWARM), "--detach")
+        version.mesh("up", "-n", "3", "--agents", str(swarm), "--detach")
         with (
             Client(dir=folder / "mesh") as operator,
             Client(dir=folder / "mesh", token=token_for(operator, "ada")) as one,
@@ -64,7 +75,9 @@ def test_a_day(victims, rng, monkeypatch):
             try:
                 for victim in victims:
                     time.sleep(5)
+                    began = time.monotonic()
                     version.mesh("kill", victim)
+                    kills.append((began, time.monotonic()))
                     time.sleep(8)
                     version.mesh("up", "--detach")
             finally:
@@ -75,4 +88,5 @@ def test_a_day(victims, rng, monkeypatch):
             bills = {each.name: each.bill() for each in tenants}
     postings = [posting for tenant in tenants for posting in tenant.postings]
     print(f"{len(postings)} chains, {len(requests)} requests, bills {bills}")
-    assert judge(postings, requests, bills, AT_ONCE * len(victims)) == {}
+    uses = uses_in(map(json.loads, notes.read_text().splitlines()))
+    assert judge(postings, requests, uses, bills, kills) == {}

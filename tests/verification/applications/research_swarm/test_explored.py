@@ -1,23 +1,31 @@
 """The research swarm gives its tenants the right results and bills, wherever a fault strikes."""
 
 import json
+import math
 import time
 from pathlib import Path
 
 import pytest
 
+from mesh import Model
 from mesh.testing import ScriptedModel, explore
+from mesh.testing.explorer.aiming import Aiming
 from mesh.testing.model_formats import CHARACTERS_PER_TOKEN
-from tests.verification.applications.research_swarm.judge import Request, answer_to, judge
+from tests.verification.applications.research_swarm.judge import (
+    SETTLING_S,
+    Request,
+    answer_to,
+    judge,
+    uses_in,
+)
 from tests.verification.applications.research_swarm.tenants import Tenant, token_for
+from tests.verification.applications.research_swarm.watching import watched
 
 SWARM = Path(__file__).with_name("swarm.py")
 INTERRUPTING = [
     "crash-before", "crash-after", "crash-during", "freeze", "absence", "split", "restart",
     "cut-off",
 ]  # fmt: skip
-AT_ONCE = 8
-"""The most requests that one tenant has under way."""
 
 
 @pytest.mark.parametrize(
@@ -30,19 +38,35 @@ def test_two_tenants(change, has_kills, tmp_path, monkeypatch, run_seed):
     swarm, requests = {"__name__": __name__, "__file__": str(SWARM)}, []
     exec(compile(SWARM.read_text(), SWARM, "exec"), swarm)
 
+    notes, kills, disrupt = [], [], Aiming._disrupt  # noqa: SLF001
+
+    def disrupt_noted(*arguments):
+        kills.append((time.monotonic(), time.monotonic()))
+        disrupt(*arguments)
+
+    monkeypatch.setattr(Aiming, "_disrupt", disrupt_noted)
+    monkeypatch.setattr(Model, "_run", watched(lambda *note: notes.append(note)))
+
+    class Provider(ScriptedModel):
+        def _answer(self, api, request, fault, is_streamed):
+            data = super()._answer(api, request, fault, is_streamed)
+            if fault == "cut-off":
+                requests[-1].was_cut_off = True
+            return data
+
     def script(request):
         answer = answer_to(request.prompt)
         sizes = len(json.dumps(request.body)), len(answer)
-        tokens = sum(1 + size // CHARACTERS_PER_TOKEN for size in sizes)
+        tokens = sum(math.ceil(size / CHARACTERS_PER_TOKEN) for size in sizes)
         requests.append(Request(time.monotonic(), request.prompt, tokens))
         return answer
 
     @explore(
-        agents=swarm["agent"], model=ScriptedModel(script, takes=0.5), runs=3, seed=run_seed,
+        agents=swarm["agent"], model=Provider(script, takes=0.5), runs=3, seed=run_seed,
         without=[] if has_kills else INTERRUPTING,
     )  # fmt: skip
     def test_two_tenants(mesh):
-        requests.clear()
+        del requests[:], notes[:], kills[:]
         ada, bob = (
             Tenant(name, mesh.connect(home, token=token_for(mesh.client, name)))
             for name, home in (("ada", "peer-2"), ("bob", "peer-3"))
@@ -56,7 +80,8 @@ def test_two_tenants(change, has_kills, tmp_path, monkeypatch, run_seed):
         elif change == "cancel when idle":
             keys = [key for n in "01" for key in (f"claims/ada/0/{n}", f"notes/ada/0/{n}/style")]
             mesh.run_until(lambda: all(map(mesh.client.board.get, keys)))
-            ada.cancel(first, is_idle=True)
+            mesh.run(2 * SETTLING_S)
+            ada.cancel(first)
             mesh.client.resume(reaction="check_claims")
         second = ada.post("0", 1)
         if change == "edit":
@@ -65,6 +90,7 @@ def test_two_tenants(change, has_kills, tmp_path, monkeypatch, run_seed):
         bob.wait(other)
         mesh.run(20)
         bills = {each.name: each.bill() for each in (ada, bob)}
-        assert judge([first, second, other], requests, bills, AT_ONCE * has_kills) == {}
+        verdict = judge([first, second, other], requests, uses_in(notes), bills, kills)
+        assert not verdict, str(verdict)
 
     test_two_tenants()
