@@ -12,6 +12,8 @@ LARGE_OPS = 256
 
 
 class _Reach(msgspec.Struct, array_like=True):
+    """One writer's part of a vector that is passed on (`catch_up.PassedReach`)."""
+
     writer: PeerIdField
     generation: CountField
     prefix: CountField

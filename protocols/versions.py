@@ -183,6 +183,7 @@ INTRODUCED: dict[str, int] = {
     "protocols.tasks.causes.Post": 10,
     "protocols.tasks.causes.Cause:heard": 10,
     "protocols.tasks.causes.Cause:author": 10,
+    "protocols.board_view._Reach": 10,
     "protocols.tasks.causes.Place": 10,
     "protocols.quotes.QuoteRequest:owner": 10,
     "protocols.tasks.options.VoterTerms": 10,
