@@ -69,7 +69,7 @@ VERBS = {
     "blob.ls": ({"all": True}, "leave that out"),
     "export": ({"task": "other"}, "not asked to replay"),
     **dict.fromkeys(("board.sql", "board.events", "board.author", "strong"), ({}, NEVER)),
-    "feedback": ({"task": "other", "score": 1}, "an attempt that it is not running"),
+    "feedback": ({"task": "other", "score": 1, "reviewer": ["mine", 1]}, NEVER),
     "chain.post": ({"edits": [{"key": "hr/1", "value": 1}], "nonce": "n"}, "--board-write"),
     "chain.wait": ({"chain": "0" * 32}, OWN_POSTS),
     "chain.cancel": ({"chain": "0" * 32}, OWN_POSTS),
