@@ -47,7 +47,7 @@ from protocols.blackboard.messages import (
 )
 from protocols.blackboard.sync.garbage_collection import FRONTIER_DOMAIN
 from protocols.wire import Codec, encode, tag_of
-from tests.compatibility.conformance.board_segments import (
+from tests.support.protocols.board_segments import (
     GENERATION,
     READER,
     WALL_MS,

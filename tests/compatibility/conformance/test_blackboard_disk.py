@@ -26,7 +26,7 @@ from protocols.trust import Trust
 from protocols.versions import FIRST_VERSION, NEWEST_VERSION, ActiveVersion
 from protocols.wire import encode
 from simulations.world.store import SimulatedStore, StoreImage
-from tests.compatibility.conformance.board_segments import (
+from tests.support.protocols.board_segments import (
     GENERATION,
     MESH,
     READER,
