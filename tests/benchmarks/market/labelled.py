@@ -16,7 +16,7 @@ TUNING, REPORTED = 60, 200
 WORDS_MOST = 25
 """Longer texts are left out, to save processor time."""
 SENTIMENTS = ("negative", "positive")
-TOPICS = ("world", "sports", "business", "technology")
+TOPICS = ("World", "Sports", "Business", "Science/Tech")
 
 
 class Labelled(NamedTuple):
@@ -82,7 +82,7 @@ def _sentiments(folder: Path) -> list[Labelled]:
 
 def _topics(folder: Path) -> list[Labelled]:
     rows = csv.reader((folder / "ag_news.test.csv").read_text().splitlines())
-    question = "What is the topic of this headline?"
+    question = "Which topic is this article about?"
     return [
         Labelled(f"news-{number}", "topic", title, question, TOPICS, TOPICS[int(label) - 1])
         for number, (label, title, _) in enumerate(rows)
