@@ -110,7 +110,8 @@ def logged_heads(write: Write) -> Iterator[TaskSnapshot]:
 def has_committed_undo(peers: Iterable[SimulatedPeer], task: str) -> bool:
     """Return whether a replica at these peers has applied that a workflow's undo steps are due."""
     tasks = committed_heads(peers, task)
-    return any(each.status is not None and each.status.ending is not None for each in tasks)
+    statuses = filter(None, [each.status for each in tasks])
+    return any(status.ending is not None and not status.falls_back for status in statuses)
 
 
 class PartitionOnDisks:

@@ -10,7 +10,7 @@ from protocols.tasks.commands import RedriveTasks
 from protocols.tasks.events import ChildrenAccepted, Settled, TasksAccepted, TasksResumed
 from protocols.tasks.messages import COMPENSATED
 from protocols.tasks.skill_specs import KnownSkill
-from protocols.tasks.state.task import DEAD, DONE, FAILED, UNFINISHED
+from protocols.tasks.state.task import ACCEPTED, DEAD, DONE, FAILED, UNFINISHED
 from simulations.world.observations import (
     AgentsTold,
     ChildTold,
@@ -75,10 +75,14 @@ class WorkflowFacts:
     def is_undoing(self, world: "World", task: str, at: "SimulatedPeer | None" = None) -> bool:
         """Whether any peer, or the given one, shows that a workflow ends after its undo steps."""
         return self.is_workflow(task) and any(
-            view.state in UNFINISHED and bool(view.ends_as)
+            view.state in UNFINISHED and view.ends_as not in ("", ACCEPTED)
             for peer, view in world.views(task)
             if at in (None, peer)
         )
+
+    def is_falling_back(self, world: "World", task: str) -> bool:
+        """Whether any peer shows that a workflow begins again after its undo steps."""
+        return any(view.ends_as == ACCEPTED for _, view in world.views(task))
 
     def event(self, world: "World", peer: "SimulatedPeer", event: msgspec.Struct) -> None:
         """Takes note of skills, tasks, undo steps and redrives."""

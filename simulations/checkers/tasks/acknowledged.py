@@ -3,6 +3,7 @@
 Invariants:
     acknowledged-counts: a result that a leader acknowledged ends the task, and is not computed
         again. Only a workflow whose undo steps were due by then goes on, and ends after them.
+        Nor does a result count whose work is undone so that its run can fall back.
         A result with deferred memory steps counts only if its attempt had not been given up.
         One that comes after the task has ended without a result does not count, so a redrive
         runs the task again. A redrive takes effect once, between its request and its answer,
@@ -25,8 +26,8 @@ from protocols.tasks.events import (
     TasksSettled,
 )
 from protocols.tasks.lifecycle.redrive_plan import CUT_SHORT
-from protocols.tasks.messages import Results, ResultsAck
-from protocols.tasks.state.task import CANCELLED, DONE
+from protocols.tasks.messages import COMPENSATED, Results, ResultsAck
+from protocols.tasks.state.task import CANCELLED, DONE, UNFINISHED
 from simulations.world import modelled_agents
 from simulations.world.observations import JobHanded, RedriveAsked, Sent
 from simulations.world.peer import SimulatedPeer
@@ -156,6 +157,8 @@ class AcknowledgedResultsCount:
                 if self._is_fenced(world, task, attempt):
                     world.coverage["a late result with deferred steps is discarded"] += 1
                     continue
+                if _was_given_up_for_rival(world, task, attempt):
+                    continue
                 # A deposed leader may hold undo steps to be due that it has never committed.
                 if world.workflows.is_undoing(world, task, at=peer):
                     world.coverage["a result comes when undo steps are due"] += 1
@@ -191,3 +194,15 @@ class AcknowledgedResultsCount:
 
     def finish(self, world: World) -> None:
         """Nothing is left to say."""
+
+
+def _was_given_up_for_rival(world: World, task: str, attempt: int) -> bool:
+    """Return whether a run that goes on has undone, or is undoing, the work of an attempt."""
+    return world.workflows.is_workflow(task) and (
+        world.workflows.is_falling_back(world, task)
+        or any(
+            each.attempt > attempt and each.status == COMPENSATED and view.state in UNFINISHED
+            for _, view in world.views(task)
+            for each in view.history
+        )
+    )

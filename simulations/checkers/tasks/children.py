@@ -457,7 +457,8 @@ class ChildrenFollow:
     def _is_ending(self, world: World, task: str) -> bool:
         """Whether a task is running its undo steps, or was stopped, which may not be told yet."""
         is_stopped = self._of(task).is_stopped or world.shows_end(task, STOPPED)
-        return is_stopped or world.workflows.is_undoing(world, task)
+        facts = world.workflows
+        return is_stopped or facts.is_undoing(world, task) or facts.is_falling_back(world, task)
 
     def _has_moved_on(self, world: World, task: str) -> bool:
         """Whether a peer shows an end or a newer attempt that a crash or a failover left untold."""

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 import httpx2
 import pytest
 
-from mesh import Agent, Bid, Context, Model, NoRetry
+from mesh import Agent, Bid, Context, Model, NoRetry, Restart
 from mesh.agent import current_context
 from protocols.tasks.lifecycle.fallbacks import FALLBACKS, FALLBACKS_LIMIT
 from protocols.versions import INTRODUCED
@@ -480,3 +480,36 @@ def test_both_agents_draw_from_one_budget():
     with market(work, fallback=True) as mesh:
         told = ended(mesh, mesh.client.options(budget={"tokens": 10}).submit("job"))
     assert (told["error"]["kind"], winners(told)[-1]) == ("BudgetExceeded", "dear")
+
+
+def test_a_reader_discards_what_the_first_agent_has_streamed():
+    def teller(name, cost):
+        agent = Agent(name)
+
+        @agent.workflow
+        async def tell(ctx: Context):
+            yield f"{name} begins"
+            await ctx.sleep(60)
+            yield broken(name)
+
+        agent.quote(tell)(lambda: Bid(cost=cost))
+        return agent
+
+    with local_mesh([teller("cheap", 1), teller("dear", 20)]) as mesh:
+        parts = [it if type(it) is not Restart else None for it in mesh.client.stream("tell")]
+    assert parts == ["cheap begins", None, "dear begins", "dear"]
+
+
+def test_an_actors_turn_stays_with_its_agent():
+    def clerk(name, cost):
+        agent = Agent(name)
+
+        @agent.actor("desk", key="user").handler
+        async def job(ctx: Context, user: str) -> str:
+            return await ctx.step(broken, name)
+
+        agent.quote("job")(lambda: Bid(cost=cost))
+        return agent
+
+    with local_mesh([clerk("cheap", 1), clerk("dear", 20)]) as mesh:
+        assert winners(ended(mesh, mesh.client.submit("job", user="ada"))) == ["cheap"]
