@@ -53,6 +53,8 @@ class OwnEntry:
         """Return what the peer has to know in addition to a request."""
         if asked.verb in READS:
             return {"version_of": self.key}
+        if asked.verb == "board.author" and self._is_own(asked.arguments["key"]):
+            return {"seen": self._seen.version}
         if not (actions := self.actions_in(asked)):
             return {}
         seen = self._seen

@@ -22,7 +22,8 @@ class Reviewing(Chains):
         can score only the tasks of that token's principal.
 
         Raises:
-            Refused: ``OwnWork`` if the task was run by this agent, or as for `Client.feedback`.
+            Refused: ``OwnWork`` if the task was run by this agent, ``EntryChanged`` if a reaction's
+                own entry is no longer the one that it has seen, or as for `Client.feedback`.
         """
         arguments = checked_feedback(task, entry, score)
         author = None if entry is None else author_of(entry)

@@ -24,7 +24,7 @@ from protocols.tasks.causes import own_entry_in, without_seen
 from protocols.tasks.commands import LeaseTold
 from protocols.tasks.events import AttemptsStarted, TaskProgressed
 from protocols.tasks.ids import LOCAL, drawn_hint
-from protocols.tasks.lifecycle.blame import learn
+from protocols.tasks.lifecycle.blame import learn, learn_of_cut
 from protocols.tasks.lifecycle.outcomes import (
     LATE,
     Change,
@@ -96,6 +96,7 @@ from protocols.tasks.state.task import (
     CANCELLED,
     CRASHED,
     DONE,
+    EXPIRED,
     FAILED,
     FINISHED,
     LOST,
@@ -397,6 +398,8 @@ class Attempts:
                 self._outcomes.end_after_undo(task, end, now)
             return
         attempt = None if must_compensate(task) else self._call_off(task, now)
+        if attempt is not None and state == EXPIRED:
+            learn_of_cut(self._records, task, attempt, now)
         self._outcomes.end(task, state, kind, message, now, attempt, is_unasked, by, signature)
         self._dirty[task.pool] = None
 

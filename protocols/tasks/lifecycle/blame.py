@@ -4,10 +4,11 @@ A refusal by its provider counts at once. Any other failure may be the input's f
 judged when its task ends:
 
 - If a later attempt succeeds on the same input, it counts. A rejection needs a rival for that.
-- If rivals have failed too, it does not.
-- If no rival has tried, it counts, unless the agent has rejected the input.
+- If its rivals have all failed too, it does not.
+- If a rival has not tried, or there is none, it counts, unless the agent has rejected the input.
 
-An attempt that was lost or cancelled, or whose caller has shortened its timeout, never counts.
+An attempt that was lost or cancelled, or whose caller has shortened its timeout, is no failure.
+One that its caller's time has cut short still shows that its agent is slow.
 """
 
 from collections.abc import Iterator
@@ -15,6 +16,7 @@ from collections.abc import Iterator
 from mesh.limits import USD
 from protocols.machine import Now
 from protocols.tasks.awards import Claim, claim_of
+from protocols.tasks.lifecycle.fallbacks import bidders_at
 from protocols.tasks.lifecycle.outcomes import had_usual_time
 from protocols.tasks.messages import ANEW, AWAY, COMPENSATED, Outcome
 from protocols.tasks.placement.agent_records import AgentRecords
@@ -57,9 +59,18 @@ def _learn_one(
         records.succeeded(record, attempt.peer, claim, principal, outcome.elapsed_us, now)
     elif is_providers_fault(outcome.error_message):
         records.refused(record, attempt.peer, claim, now)
+    elif attempt.status == "timeout" and not had_usual_time(task, attempt):
+        learn_of_cut(records, task, attempt, now)
     if task.state in (FAILED, DEAD) or (task.state == DONE and len(task.history) > 1):
         for peer, blamed in _blamed(task, claim.agent):
             records.failed(records.of(skill, version, blamed.agent), peer, blamed, principal, now)
+
+
+def learn_of_cut(records: AgentRecords, task: Task, attempt: Attempt, now: Now) -> None:
+    """Note how long an attempt had run when its caller's time was up."""
+    if (claim := claim_in(attempt)) is not None:
+        record = records.of(task.pool.skill, task.pool.version, claim.agent)
+        records.cut_short(record, claim, (now.wall_ns - attempt.started_wall) // 1000, now)
 
 
 def _blamed(task: Task, last_agent: str) -> Iterator[tuple[bytes, Claim]]:
@@ -67,8 +78,10 @@ def _blamed(task: Task, last_agent: str) -> Iterator[tuple[bytes, Claim]]:
     failed = [
         (it, claim) for it in task.history if _has_failed(task, it) and (claim := claim_in(it))
     ]
-    recent = [claim for attempt, claim in failed if attempt.started_wall >= task.redriven_wall]
-    if task.state != DONE and any(claim.agent != last_agent for claim in recent):
+    tried = {claim.agent for it, claim in failed if it.started_wall >= task.redriven_wall}
+    # If the cheapest agents used up every task's retries unblamed, no other would ever try.
+    is_hopeless = tried - {last_agent} and tried.issuperset(bidders_at(task, failed[-1][0]))
+    if task.state != DONE and is_hopeless:
         return
     for attempt, claim in failed:
         is_last = attempt.number == task.decided

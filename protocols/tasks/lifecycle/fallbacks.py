@@ -13,6 +13,7 @@ Invariants:
         provider, and has at most `FALLBACKS_LIMIT` failures before that.
 """
 
+from collections.abc import Iterator
 from typing import NamedTuple
 
 import msgspec
@@ -133,15 +134,19 @@ def _has_rival(task: Task, attempt: Attempt, failure: Failure) -> bool:
 
     After a failure that will not pass, it is worth waiting for an agent that only had an outage.
     """
-    award, limits, own = decoded_award(attempt.award), task.bid_limits, winner_of(attempt)
+    own = winner_of(attempt)
     weights, most = failures_by_agent(task), 0 if is_outage(failure.message) else 1
+    return any(it != own and weights.get(it, 0) <= most for it in bidders_at(task, attempt))
+
+
+def bidders_at(task: Task, attempt: Attempt) -> Iterator[str]:
+    """Yield the agents that bid within the caller's limits when an attempt was placed."""
+    award, limits = decoded_award(attempt.award), task.bid_limits
     for bid in () if award is None else award.bids:
         is_beyond = limits and limits.objection(cost_of(bid.cost, bid.usd), bid.confidence)
         is_within = bid.score >= 0 and not is_beyond and bid.outcome != DISPROVED
-        has_bid = is_within or bid.outcome == BEGUN_ELSEWHERE
-        if has_bid and bid.agent != own and weights.get(bid.agent, 0) <= most:
-            return True
-    return False
+        if is_within or bid.outcome == BEGUN_ELSEWHERE:
+            yield bid.agent
 
 
 def _has_effect(store: ResidentTasks, step: StepSnapshot) -> bool:

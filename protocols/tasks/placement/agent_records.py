@@ -266,6 +266,16 @@ class AgentRecords(TimedPart):
             track.failed(_hash(principal), claim.confidence / MILLION, record.moment(now))
         self._changed(record, now)
 
+    def cut_short(self, record: Record, claim: Claim, ran_us: int, now: Now) -> None:
+        """Count an attempt that was stopped, if it had already run for longer than expected.
+
+        It is taken to have needed as long again, as running attempts are in the ranking.
+        """
+        reading = record.read(claim.category, now)
+        if ran_us > max(claim.duration_us * reading.multiplier, reading.expected_us(0)):
+            record.track(claim.category).took(claim.duration_us, 2 * ran_us, 1, record.moment(now))
+            self._changed(record, now)
+
     def refused(self, record: Record, peer: bytes, claim: Claim, now: Now) -> None:
         """Count a refusal by the agent's provider."""
         for track in _tracks(record, peer, claim):

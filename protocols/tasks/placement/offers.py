@@ -1,6 +1,6 @@
 """What the ranking needs to know from the catalogue, for quotes and standing prices alike."""
 
-from protocols.tasks.bounds import NO_WORTH, BidLimits, Worth
+from protocols.tasks.bounds import BidLimits, Worth
 from protocols.tasks.placement.ranking import Terms
 from protocols.tasks.placement.scheduler import Pool
 from protocols.tasks.skills.catalogue import Catalogue
@@ -13,9 +13,17 @@ NAMELESS = "@"
 def terms_of(
     catalogue: Catalogue, pool: Pool, limits: BidLimits | None, worth: Worth | None
 ) -> Terms:
-    """Return the terms of a task. What its caller says overrides what its skill does."""
-    known = pool.known or catalogue.remembered(pool.skill, pool.version)
-    usual = NO_WORTH if known is None else known.worth
+    """Return the terms of a task. What its caller says overrides what its skill does.
+
+    Where hosts declare the skill differently, the highest value that any of them states counts.
+    """
+    specs = [each.known for each in catalogue.variants(pool.skill, pool.version)]
+    if not specs and (known := pool.known or catalogue.remembered(pool.skill, pool.version)):
+        specs = [known]
+    stated = [each.worth for each in specs]
+    seconds = [each.second for each in stated if each.second is not None]
+    errors = [each.error for each in stated if each.error is not None]
+    usual = Worth(max(seconds, default=None), max(errors, default=None))
     return Terms(pool.skill, pool.version, limits, usual if worth is None else worth.over(usual))
 
 

@@ -1,9 +1,11 @@
 """Turns the quotes for one task into offers for `ranking.py`, with the wait at each bidder."""
 
+from math import inf
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from mesh.limits import USD
 from protocols.machine import Now
 from protocols.quotes import Load, Quote, is_same_agent
 from protocols.tasks.awards import WON, ScoredBid
@@ -19,7 +21,7 @@ from protocols.tasks.placement.bound_runs import (
 )
 from protocols.tasks.placement.offers import agent_behind, terms_of
 from protocols.tasks.placement.queue import Queue
-from protocols.tasks.placement.ranking import Offer, cost_of, rank
+from protocols.tasks.placement.ranking import Offer, Terms, cost_of, rank
 from protocols.tasks.placement.scheduler import OVERTAKING_LIMIT
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.failures import failures_by_agent
@@ -167,6 +169,8 @@ class Bidders:
                     others.append(ScoredBid(name, quote.agent, outcome, units=0))
         limits = None if is_bound(task) else task.bid_limits
         terms = terms_of(self._catalogue, task.pool, limits, task.envelope.worth)
+        if task.expires_wall or task.bounds.budgets:
+            terms = _bounded(terms, task, now)
         ranked = rank([self._offer(task, *offer) for offer in offers], terms, self._records, now)
         bids = [each.bid for each in ranked] + others
         if not ranked or ranked[0].is_excluded:
@@ -203,6 +207,17 @@ class Bidders:
             ahead / load.slots, _failures(task, peer, quote),
             doubt="" if quote.answer == "bid" else "made no bid",
         )  # fmt: skip
+
+
+def _bounded(terms: Terms, task: Task, now: Now) -> Terms:
+    """Add the time until a task's deadline, and the smallest of its budgets that nobody raises."""
+    budgets = [
+        each.limit(USD, task.account.raised) for each in task.bounds.budgets if not each.asks
+    ]
+    return terms._replace(
+        left_us=(task.expires_wall - now.wall_ns) / 1000 if task.expires_wall else inf,
+        budget_usd=min(filter(None, budgets), default=inf),
+    )
 
 
 def _barred(task: Task, quote: Quote, is_there: bool) -> str:

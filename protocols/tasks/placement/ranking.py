@@ -10,7 +10,7 @@ had its share of the scores. So without feedback nothing is explored, and a rank
 for a waiting task gives the same answer.
 """
 
-from math import log, sqrt
+from math import inf, log, sqrt
 from typing import NamedTuple
 
 from protocols.machine import MILLISECOND_NS, Now
@@ -39,7 +39,9 @@ DISCREDITED = "under min_confidence after correction"
 DISPROVED = "under min_confidence by its feedback"
 OVERSPENT = "over max_cost after correction"
 DISTRUSTED = "fails far more often than it claims"
-DOUBTS = (DISCREDITED, OVERSPENT, DISTRUSTED)
+TOO_SLOW = "too slow for the deadline"
+TOO_DEAR = "over the budget"
+DOUBTS = (DISCREDITED, OVERSPENT, DISTRUSTED, TOO_SLOW, TOO_DEAR)
 """The outcomes of bids that win only if no other can, because only work can earn trust back."""
 
 
@@ -93,12 +95,14 @@ class Ranked(NamedTuple):
 
 
 class Terms(NamedTuple):
-    """What a ranking depends on in a task."""
+    """What a ranking depends on in a task. `left_us` and `budget_usd` bound what can succeed."""
 
     skill: str
     version: str
     limits: BidLimits | None = None
     worth: Worth = NO_WORTH
+    left_us: float = inf
+    budget_usd: float = inf
 
 
 def rank(offers: list[Offer], terms: Terms, records: AgentRecords, now: Now) -> list[Ranked]:
@@ -184,8 +188,12 @@ class _Scorer(NamedTuple):
         # A caller who has put a price on wrong answers may well prefer many cheap ones.
         if (hopeful if worth.error is None else reliability) < TRUSTED_LEAST:
             doubt = DISTRUSTED
-        doubt = offer.doubt or doubt
         duration_us = price.duration_us or max(1, round(expected_us))
+        if duration_us * (multiplier if price.duration_us else 1) > self.terms.left_us:
+            doubt = TOO_SLOW
+        elif usd > self.terms.budget_usd:
+            doubt = TOO_DEAR
+        doubt = offer.doubt or doubt
         # Attempts that have run for long are expected to run for as long again.
         each_us = max(offer.mean_us or duration_us, offer.full_us)
         second = USD_PER_SECOND if worth.second is None else worth.second

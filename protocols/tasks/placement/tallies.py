@@ -200,6 +200,10 @@ class Track(msgspec.Struct, array_like=True):
         self.totals.successes += count
         self.succeeded_ms, self.refusals.weight = at.wall_ms, 0.0
         _of(self.outcomes, principal, OUTCOMES, at).add(OUTCOMES, at, 1, confidence, count)
+        self.took(claimed_us, real_us, count, at)
+
+    def took(self, claimed_us: int, real_us: int, count: int, at: Moment) -> None:
+        """Count the duration of attempts."""
         if claimed_us:
             pace = min(max(real_us / claimed_us, RATIO_LEAST), RATIO_MOST)
             self.paces.add(DURATIONS, at, pace, count=count)

@@ -233,3 +233,24 @@ def test_feedback_waits_for_the_upgrade_and_records_stay_with_their_leader_until
             mesh.client.feedback(task, score=1)
         with pytest.raises(Refused, match="mesh upgrade finalize"):
             mesh.client.options(usd_per_error=1).call("answer")
+
+
+@pytest.mark.parametrize("kind", ["skill", "workflow"])
+def test_a_reviewer_does_not_score_a_later_write_for_the_value_that_it_saw(kind):
+    reviewer, told = Agent("reviewer"), []
+
+    @reviewer.on("answers/")
+    @getattr(reviewer, kind)
+    async def check(ctx: Context, key: str) -> None:
+        await ctx.sleep(5)
+        try:
+            told.append((await ctx.feedback(entry=key, score=0))["task"])
+        except Refused as refused:
+            told.append(refused.kind)
+
+    with LocalMesh(peers=1, agents=[expert("only"), reviewer], seed=1) as mesh:
+        answered(mesh.client, key="answers/1")
+        mesh.run(2)
+        later, _ = answered(mesh.client, key="answers/1")
+        mesh.run(15)
+    assert told == ["EntryChanged", later]

@@ -144,3 +144,55 @@ def test_an_urgent_task_gets_the_next_free_slot_of_any_leader():
             mesh.client.options(priority=10, key=f"u{number}").call("answer", number=number)
             overtaken += order.index(number) - before
     assert overtaken <= 12
+
+
+def rival(name, usd, *, sleeps=0, is_broken=False):
+    agent = Agent(name)
+
+    @agent.skill(backoff=0.01)
+    async def work(ctx: Context) -> str:
+        await ctx.sleep(sleeps)
+        if is_broken:
+            raise RuntimeError("its key has expired")
+        return name
+
+    agent.quote(work)(lambda: Bid(usd=usd))
+    return agent
+
+
+def ends_of(client, count):
+    ends = []
+    for _ in range(count):
+        try:
+            ends.append(client.call("work"))
+        except TaskFailed as failed:
+            ends.append(failed.kind)
+    return ends
+
+
+def test_broken_agents_that_use_up_all_retries_make_way_for_a_dearer_one():
+    broken = [rival(f"broken-{at}", 0.001, is_broken=True) for at in range(3)]
+    with LocalMesh(peers=1, agents=[*broken, rival("sound", 0.05)], seed=1) as mesh:
+        assert ends_of(mesh.client, 12)[-3:] == ["sound"] * 3
+
+
+def test_an_agent_that_hangs_loses_the_tasks_whose_deadlines_it_misses():
+    agents = [rival("hangs", 0.001, sleeps=1000), rival("sound", 0.05)]
+    with LocalMesh(peers=1, agents=agents, seed=1) as mesh:
+        ends = ends_of(mesh.client.options(deadline=2), 6)
+        assert (ends[0], ends[3:]) == ("Expired", ["sound"] * 3)
+        assert sum(row["failures"] for row in mesh.client.records()) == 0
+
+
+def test_a_quote_that_fits_the_budget_beats_a_better_one_that_does_not():
+    best = seller("best", Bid(usd=0.2), usd_per_error=5)
+    with mesh_of(best, seller("cheap", Bid(usd=0.001, confidence=0.7), usd_per_error=5)) as mesh:
+        assert mesh.client.options(budget={"usd": 1}).call("work") == "best"
+        assert mesh.client.options(budget={"usd": 0.01}).call("work") == "cheap"
+
+
+def test_the_price_of_an_error_counts_at_every_leader_if_only_one_host_states_it():
+    careless = seller("careless", Bid(usd=0.001, confidence=0.5))
+    with mesh_of(careless, seller("careful", Bid(usd=0.02), usd_per_error=1)) as mesh:
+        for peer in mesh.peers:
+            assert mesh.connect(peer).call("work") == "careful"

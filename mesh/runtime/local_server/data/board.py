@@ -109,6 +109,13 @@ class _Key(msgspec.Struct):
     version_of: str = ""
 
 
+class _Author(msgspec.Struct):
+    """`seen` is the version of the entry that a reaction means."""
+
+    key: str
+    seen: str | None = None
+
+
 class _Scan(msgspec.Struct):
     """`paged`: the answer says whether there is more; `embeddings`: they are in it, too."""
 
@@ -230,9 +237,17 @@ class BoardService:
 
     def author(self, arguments: Any) -> dict[str, Any]:
         """Answers ``board.author`` with the task and the attempt that last wrote an entry."""
-        key = full_key(self._spelled(checked(arguments, _Key).key))
+        wanted = checked(arguments, _Author)
+        key = full_key(self._spelled(wanted.key))
         if (entry := self._board.read(key, self._wall_ms())) is None:
             raise Refused("UnknownEntry", f"this peer has no entry {key!r}")
+        read = self._board.key_versions.version(key, Extent(), self._wall_ms())
+        if wanted.seen not in (None, read.digest.hex()):
+            raise Refused(
+                "EntryChanged",
+                f"{key!r} has changed since this reaction saw it, so the score would count for "
+                "another write: skip it, or read the entry again and judge that",
+            )
         if (author := author_in(entry.cause)) is None:
             text = f"the last write of {key!r} does not name a task: score the task by its id"
             raise Refused("UnknownEntry", text)
