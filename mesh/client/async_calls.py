@@ -1091,7 +1091,8 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
             skill: Only tasks of this skill, in any version.
             key: Only the task with this idempotency key.
             tags: Only tasks that have all of these tags.
-            principal: Only tasks that are charged to this principal.
+            principal: Only tasks that run as this principal. The reactions and deliveries that it
+                has caused are not among them, but `erase(owner=…, dry_run=True)` names those too.
             text: Only tasks that contain this text, ignoring case.
             since: Only tasks that were accepted at this time or later. It is a datetime, ISO 8601
                 text or seconds since 1970.

@@ -50,6 +50,7 @@ class ChainHead(msgspec.Struct, frozen=True, array_like=True):
         fingerprint: Identifies the entries and options.
         claim: The id that its last poster has proposed, at the time `posted_ms`.
         is_written: That poster has reported that the entries are written.
+        is_erased: This only keeps a late repetition from posting an erased chain again.
     """
 
     key: Digest
@@ -58,6 +59,7 @@ class ChainHead(msgspec.Struct, frozen=True, array_like=True):
     claim: Digest
     posted_ms: CountField
     is_written: bool = False
+    is_erased: bool = False
 
 
 class ChainFailure(msgspec.Struct, frozen=True, array_like=True):
@@ -217,6 +219,20 @@ class ChainTasks(msgspec.Struct, frozen=True, array_like=True):
     """The answer to `ListChainTasks`, which is empty at the end, and to mere changes."""
 
     tasks: tuple[str, ...] = ()
+
+
+class ListOwnedChains(msgspec.Struct, frozen=True, array_like=True, tag="chains.owned"):
+    """Asks which of the next chains that were posted at a partition belong to an owner."""
+
+    owner: NameField
+    after: Digest | None = None
+
+
+class OwnedChains(msgspec.Struct, frozen=True, array_like=True):
+    """The answer to `ListOwnedChains`. `after` is for the next request, and None at the end."""
+
+    chains: tuple[Digest, ...] = ()
+    after: Digest | None = None
 
 
 class ForgetChain(msgspec.Struct, frozen=True, array_like=True, tag="chains.forget"):

@@ -78,7 +78,8 @@ class ChainReport(msgspec.Struct, frozen=True, kw_only=True):
         superseded: Those of the written keys that somebody else has changed or deleted since.
         failed: The dead letters.
         pending: What keeps the chain from being at rest.
-        is_cut: Whether any of these lists is incomplete, because it would be too long.
+        is_cut: Whether any of these lists is incomplete, because it would be too long, or
+            because `superseded` leaves out a key that the caller's token may not see.
         is_cancelling: Whether it has been cancelled, and some of its tasks have yet to end.
     """
 

@@ -30,6 +30,8 @@ from protocols.tasks.chain_messages import (
     Copy,
     ForgetChain,
     ListChainTasks,
+    ListOwnedChains,
+    OwnedChains,
     PostChain,
     Posted,
     Target,
@@ -51,6 +53,7 @@ CLAIM_MS = 5000
 ROWS_PER_ANSWER = 2048
 """An answer ends with the query that has read this many rows. The waiter asks for the rest."""
 TASKS_PER_PAGE = 1024
+CHAINS_PER_PAGE = 512
 BARRIERS_LIMIT = 4096
 
 Work = Literal["", "open", "ending", "held", "calls"]
@@ -135,10 +138,11 @@ class ChainAnswers:
         if work:
             led.chains.watch(chain, link)
         lists = self._lists(led, chain, tally, items, has_more) if query.wants_lists else None
+        head = None if tally.head is None or tally.head.is_erased else tally.head
         return ChainReading(
             led.number, changes=tally.changes, work=work, copy=copy, vector=tally.vector,
             changed_ms=tally.changed_ms, tasks=tally.tasks, failed=tally.failed, spent=tally.spent,
-            head=tally.head, mark=tally.mark, is_cut_short=tally.is_cut_short, lists=lists,
+            head=head, mark=tally.mark, is_cut_short=tally.is_cut_short, lists=lists,
         )  # fmt: skip
 
     def _copy(
@@ -195,6 +199,12 @@ class ChainAnswers:
         chain = led.chains.chain_of(request.key) or request.chain
         head = (led.chains.get(chain) or Tally()).head
         if head is not None:
+            if head.is_erased:
+                raise Refused(
+                    "KeyConflict",
+                    "the chain of this key was erased, so nothing was written; use another key if "
+                    "these entries are to be handled again",
+                )
             if (head.key, head.owner, head.fingerprint) != (
                 request.key, request.owner, request.fingerprint,
             ):  # fmt: skip
@@ -235,8 +245,17 @@ class ChainAnswers:
         rows = led.chains.page(request.chain, TASKS, TASKS_PER_PAGE, request.after.encode())
         return ChainTasks(tuple([name.decode() for name, _ in rows]))
 
+    def list_owned(self, led: Partition, request: ListOwnedChains) -> OwnedChains:
+        """Answer a `ListOwnedChains`."""
+        page = led.chains.tallies(request.after, CHAINS_PER_PAGE)
+        owned = [chain for chain, it in page if it.head and it.head.owner == request.owner]
+        return OwnedChains(tuple(owned), page[-1][0] if page else None)
+
     def erase(self, led: Partition, request: ForgetChain, now: Now) -> ChainTasks:
-        """Delete a chain's report. A mark stays while keys or events of the chain are waiting."""
+        """Delete a chain's report. A mark stays while keys or events of the chain are waiting.
+
+        The digest of its key stays until the retention is over, so that a late retry is refused.
+        """
         chain = request.chain
         items, has_more = self._open_work.first(led, chain, 1, now)
         tally = led.chains.get(chain)
@@ -249,6 +268,9 @@ class ChainAnswers:
             )
         elif tally is not None:
             self.forget(led, chain, now)
+            if tally.head is not None:
+                erased = ChainHead(tally.head.key, "", b"", chain, 0, is_erased=True)
+                led.chains.set_head(chain, erased)
         return ChainTasks()
 
     def forget(self, led: Partition, chain: bytes, now: Now) -> None:

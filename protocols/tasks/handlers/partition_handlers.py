@@ -15,7 +15,13 @@ from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.actors import administration
 from protocols.tasks.actors.cleaning import Cleaning
-from protocols.tasks.chain_messages import AddWrites, ForgetChain, ListChainTasks, PostChain
+from protocols.tasks.chain_messages import (
+    AddWrites,
+    ForgetChain,
+    ListChainTasks,
+    ListOwnedChains,
+    PostChain,
+)
 from protocols.tasks.chains.answers import ChainAnswers
 from protocols.tasks.handlers import backlog_counts, blob_readers
 from protocols.tasks.handlers.leader_check import ConfirmedLeader, ConfirmLeader
@@ -85,6 +91,7 @@ Request = (
     | PostChain
     | AddWrites
     | ListChainTasks
+    | ListOwnedChains
     | ForgetChain
 )
 _decoder: msgspec.msgpack.Decoder[Request] = msgspec.msgpack.Decoder(Request)
@@ -201,6 +208,8 @@ class PartitionHandlers:
                 return self._chains.add_writes(partition, request)
             case ListChainTasks():
                 return self._chains.list_tasks(partition, request)
+            case ListOwnedChains():
+                return self._chains.list_owned(partition, request)
             case ForgetChain():
                 return self._chains.erase(partition, request, now)
             case ListReactions():

@@ -122,6 +122,14 @@ class ChainRows:
         value = self._rows.get(_key(TALLIES, chain))
         return None if value is None else _tally.decode(value)
 
+    def tallies(self, after: bytes | None, most: int) -> list[tuple[bytes, Tally]]:
+        """Return the next chains with their tallies, in the order of their ids."""
+        start = TALLIES if after is None else _key(TALLIES, after) + b"\0"
+        return [
+            (bytes.fromhex(key.removeprefix(TALLIES).decode()), _tally.decode(value))
+            for key, value in self._rows.scan(start, end_of(TALLIES), most)
+        ]
+
     def change(self, chain: bytes, is_news: bool = True) -> Tally:
         """Return the tally of a chain, which is written when this step ends."""
         if is_news:

@@ -225,7 +225,13 @@ def test_a_chain_is_forgotten_whole_once_it_has_been_at_rest_for_long(monkeypatc
         entries = {"hop/1": ["shout", 3], "hop/2": ["fail"], "hop/3": ["call", "turn"]}
         ended, waiting = board.post(entries, key="k"), board.post({"hop/4": ["ask"]})
         assert board.post({"hop/5": ["undo"]}).cancel().state == "cancelled"
-        assert mesh.client.chain("a" * 32).cancel().state == "cancelled"
+        erased = board.post({"other/1": 1}, key="erased")
+        erased.wait()
+        erased.erase()
+        board.put("hop/6", ["undo"])
+        mesh.run(2)
+        [unposted] = mesh.client.tasks(tags={"key": "hop/6"})
+        assert mesh.client.chain(unposted["trace"].split("-")[1]).cancel().state == "cancelled"
         mesh.run(40)
         with pytest.raises(Refused, match="has expired"):
             ended.status()
@@ -260,7 +266,10 @@ def test_the_tasks_of_a_chain_are_listed_in_pages_and_its_rows_go_only_at_rest(m
             ask(partition, ForgetChain(chain_id))
         mesh.run(1)
         assert (len(tasks), len(set(tasks))) == (5, 5)
-        assert all(key.startswith(rows.EXPIRIES) for key in chain_rows(mesh))
+        left = [key[: len(rows.KEYS)] for key in chain_rows(mesh)]
+        assert sorted(each for each in left if each != rows.EXPIRIES) == [rows.TALLIES, rows.KEYS]
+        with pytest.raises(Refused, match="UnknownChain"):
+            chain.status()
 
 
 def test_a_post_that_was_interrupted_holds_up_its_chain_and_then_fails_it(monkeypatch):

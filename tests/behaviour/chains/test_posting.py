@@ -243,6 +243,43 @@ def test_a_token_sees_only_its_own_chains_and_keys(mesh):
     )
 
 
+def _tenant(mesh, name):
+    made = mesh.client.tokens.create(name, skills=[], board_write=["docs/"])
+    return mesh.connect(token=made.token)
+
+
+def test_a_superseded_key_that_a_token_may_not_see_makes_its_report_incomplete(mesh):
+    chain = _tenant(mesh, "ada").board.post({"docs/1": 1})
+    assert chain.wait().is_complete
+    mesh.client.board.put("notes/0", 7)
+    report = chain.status()
+    assert (report.superseded, report.is_complete) == ([], False)
+
+
+def test_a_late_retry_does_not_post_an_erased_chain_again(mesh):
+    chain = mesh.client.board.post({"docs/1": 0}, key="one")
+    chain.wait()
+    chain.erase()
+    mesh.client.board.delete("docs/1")
+    with pytest.raises(Refused, match=r"KeyConflict.*was erased"):
+        mesh.client.board.post({"docs/1": 0}, key="one")
+    assert mesh.client.board.get("docs/1") is None
+
+
+def test_erasing_an_owner_covers_its_posted_chains(mesh):
+    ada, bob = _tenant(mesh, "ada"), _tenant(mesh, "bob")
+    mesh.client.pause(reaction="split")
+    hers, his = ada.board.post({"docs/ada": 0}), bob.board.post({"docs/bob": 0})
+    with pytest.raises(Refused, match=f"NotEnded.*{hers.id}"):  # It has no task yet.
+        mesh.client.erase(owner="ada")
+    mesh.client.resume(reaction="split")
+    assert hers.wait().is_complete
+    assert len(mesh.client.erase(owner="ada")["runs"]) == 1
+    with pytest.raises(Refused, match="UnknownChain"):
+        mesh.client.chain(hers.id).status()
+    assert his.wait().written == ["docs/bob"]
+
+
 def test_a_trace_shows_what_has_yet_to_begin(mesh):
     def shown(key):
         return [(node["kind"], node["name"]) for node in mesh.client.trace(key)]

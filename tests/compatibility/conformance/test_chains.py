@@ -20,7 +20,7 @@ READING = chains.ChainReading(
     partition=1, changes=2, work="held", copy="fetching", vector=b"v", changed_ms=3, tasks=4,
     failed=5, spent=NOTHING, head=HEAD, mark=MARK, is_cut_short=True, lists=LISTS,
 )  # fmt: skip
-PLAIN_HEAD = [KEY, "o", b"f", ID, 7, True]
+PLAIN_HEAD = [KEY, "o", b"f", ID, 7, True, False]
 PLAIN_READING = [
     1, 2, "held", "fetching", b"v", 3, 4, 5, [0, 0, 0, 0], PLAIN_HEAD, ["me", False], True,
     [
@@ -42,6 +42,8 @@ FROZEN = (
     (chains.Posted(ID, True), [ID, True]),
     (chains.ListChainTasks(ID, "t"), ["chains.tasks", ID, "t"]),
     (chains.ChainTasks(("t",)), [["t"]]),
+    (chains.ListOwnedChains("o", ID), ["chains.owned", "o", ID]),
+    (chains.OwnedChains((ID,), KEY), [[ID], KEY]),
     (chains.ForgetChain(ID), ["chains.forget", ID]),
     (chains.AddWrites(ID, b"v", ("a/1",)), ["chains.writes", ID, b"v", ["a/1"]]),
 )

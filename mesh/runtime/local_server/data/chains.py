@@ -45,6 +45,8 @@ from protocols.tasks.chain_messages import (
     ChainView,
     ForgetChain,
     ListChainTasks,
+    ListOwnedChains,
+    OwnedChains,
     PostChain,
     Posted,
     chain_id,
@@ -256,12 +258,35 @@ class ChainService:
             is_stale |= not await self._has(vector, ends - self._waits.time())
         return {"stale": is_stale}
 
-    async def tasks_at_rest(self, chain: str) -> list[str]:
-        """Return the tasks that a chain has had, unless it is still at work."""
+    async def owned_at_rest(self, owner: str) -> list[str]:
+        """Return the posted chains of an owner, unless one of them is still at work."""
+        posted: list[bytes] = []
+        for partition in range(await self._leaders.count()):
+            asked = ListOwnedChains(owner)
+            ask = partial(self._leaders.ask, partition, kind=OwnedChains, is_write=False)
+            while (page := await ask(asked)).after is not None:
+                posted += page.chains
+                asked = replace(asked, after=page.after)
+        found = []
+        for chain in map(bytes.hex, posted):
+            try:
+                await self._require_rest(chain)
+            except Refused as error:
+                if error.kind != "UnknownChain":  # Otherwise it has just expired.
+                    raise
+            else:
+                found.append(chain)
+        return found
+
+    async def _require_rest(self, chain: str) -> None:
         view = await self._view(chain, 0, None)
         if view.state == "running" or view.is_cancelling:
             text = f"the chain {chain} is still at work; wait for it, or cancel it first"
             raise Refused("NotEnded", text)
+
+    async def tasks_at_rest(self, chain: str) -> list[str]:
+        """Return the tasks that a chain has had, unless it is still at work."""
+        await self._require_rest(chain)
         found: list[str] = []
         for partition in range(await self._leaders.count()):
             asked = ListChainTasks(bytes.fromhex(chain))

@@ -57,6 +57,9 @@ class PostedChains(Protocol):
     def are_allowed(self) -> bool:
         """Whether the mesh version has chains and origins."""
 
+    async def owned_at_rest(self, owner: str) -> list[str]:
+        """Return the posted chains of an owner, unless one of them is still at work."""
+
     async def tasks_at_rest(self, chain: str) -> list[str]:
         """Return the tasks that a chain has had, unless it is still at work."""
 
@@ -89,6 +92,7 @@ class ErasureService:
     async def erase(self, arguments: Any) -> dict[str, Any]:
         """Erases the selected runs, and returns once that is on disk."""
         asked, related = checked(arguments, _Erase), RelatedRuns(self._list, self._name_of)
+        chains = await self._chains_selected(asked)
         plans = await self._plan_selected(asked, related)
         caused, unsearched = await self._caused_by(list(plans), related, asked.with_caused)
         if asked.with_caused:
@@ -104,8 +108,8 @@ class ErasureService:
                     wait_ms * MILLISECOND_NS,
                 )
             await self._erase_all(parts)
-            if asked.chain is not None:
-                await self._posted_chains().forget(asked.chain)
+            for chain in chains:
+                await self._posted_chains().forget(chain)
         key = "" if asked.task is None else parts[asked.task].key
         # No caller has submitted the key of a fork.
         forks = sum(FORK_KEY.match(parts[run].key) is not None for run in plans)
@@ -132,6 +136,12 @@ class ErasureService:
 
     async def _list(self, limit: int, only: Selection) -> TasksListed:
         return await self._lists.ask(partial(ListTasks, limit=limit, only=only))
+
+    async def _chains_selected(self, asked: _Erase) -> list[str]:
+        """Returns the posted chains whose reports are erased after their runs."""
+        if asked.owner is not None and self._chains is not None and self._chains.are_allowed:
+            return await self._chains.owned_at_rest(asked.owner)
+        return [] if asked.chain is None else [asked.chain]
 
     async def _plan_selected(self, asked: _Erase, related: RelatedRuns) -> dict[str, Plan]:
         match asked.task, asked.owner, asked.chain:
