@@ -152,7 +152,7 @@ class WorkflowReport(msgspec.Struct, frozen=True, array_like=True):
         deferred: the encoded memory steps that are to be committed with the outcome.
         partial: what a turn has streamed and not stored, if its handler wants that kept.
         outage: set if the run wants its `causes` repeated later, instead of failing.
-        may_begin_again: its agent has declared ``fallback=True``.
+        may_begin_again: its agent has declared ``fallback=True``, and no key forbids that.
     """
 
     warnings: Annotated[tuple[TextField, ...], msgspec.Meta(max_length=WARNINGS_LIMIT)] = ()

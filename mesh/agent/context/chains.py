@@ -53,6 +53,8 @@ class Chains(Publishing):
 
     async def _post(self, asked: BoardAsked) -> dict[str, Any]:
         """Open a chain under a key that is the same in every attempt."""
+        if "key" in asked.arguments:
+            self._note_own_key()
         # Once a key is forgotten, a new task can have the same id, and its chains are new too.
         name = f"@{self._job.keyed_ms}"
         if not self._records_steps:

@@ -57,6 +57,8 @@ class Publishing(Spending):
         refuse_secrets(f"the input for the topic {topic}", f"{key} {id}", event["data"])
         content = [topic, event["key"], event["id"], decode_value(event["data"])]
         given = event["id"] or self._options.key
+        if given:
+            self._note_own_key()
         # Once a key is forgotten, a new task can have the same id, and its events are new too.
         run = f"@{self._job.keyed_ms}" if self._job.keyed_ms else ""
 
@@ -88,6 +90,11 @@ class Publishing(Spending):
                 if refused.kind not in PASSING:
                     raise
             await self._pause(PAUSES.first)
+
+    def _note_own_key(self) -> None:
+        """Keep a run with its agent, as the next one could not use the key for its own work."""
+        if self._step_runner is not None:
+            self._step_runner.may_begin_again = False
 
     def publish_sync(
         self,

@@ -108,7 +108,11 @@ def with_provider(message: str, error: BaseException) -> str:
     """Returns the message of a failed step or attempt, with what its provider has to do with it."""
     if outage := outage_of(error):
         return with_outage(message, outage)
-    return _with_line(message, line) if (line := _fault_line(error)) else message
+    if line := _fault_line(error):
+        return _with_line(message, line)
+    # An error may quote its input, and a caller must not be able to blame a provider that way.
+    is_lookalike = _LAST_LINE.search(message) or _FAULT_LINE.search(message)
+    return message.removesuffix(".") if is_lookalike else message
 
 
 def with_outage(message: str, outage: Outage | None) -> str:

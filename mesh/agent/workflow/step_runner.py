@@ -122,7 +122,7 @@ class StepRunner:
         revived: the places of withdrawn steps that the handler has waited for in vain.
         recording_s: how long the handler has done nothing but wait for steps to be recorded.
         may_be_undone: whether the workflow has announced undo steps.
-        may_begin_again: whether it declares ``fallback=True``.
+        may_begin_again: it declares ``fallback=True``, and has given no post or event a key.
         has_sensitive_values: whether a step of this attempt may have returned a sensitive value.
         has_lost_key: a turn has stopped waiting to get its actor's key back, so it cannot go on.
         overtaken: how often a turn has got its key back with a memory that others had changed.

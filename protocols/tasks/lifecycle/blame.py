@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from mesh.limits import USD
 from protocols.machine import Now
 from protocols.tasks.awards import Claim, claim_of
+from protocols.tasks.causes import owner_in
 from protocols.tasks.lifecycle.fallbacks import bidders_at
 from protocols.tasks.lifecycle.outcomes import had_usual_time
 from protocols.tasks.messages import ANEW, AWAY, COMPENSATED, Outcome
@@ -38,7 +39,7 @@ def learn(records: AgentRecords, ends: list[tuple[Task, Attempt, Outcome]], now:
     for task, attempt, outcome in ends:
         is_plain = task.state == DONE and task.attempts == 1 and not task.account.spent_by
         if is_plain and outcome.spent is None and attempt.claim is not None:
-            key = (task.pool, attempt.claim, task.envelope.principal)
+            key = (task.pool, attempt.claim, _caller_of(task))
             alike.setdefault(key, []).append(outcome.elapsed_us)
         else:
             _learn_one(records, task, attempt, outcome, now)
@@ -53,12 +54,12 @@ def _learn_one(
 ) -> None:
     if (claim := claim_in(attempt)) is None or outcome.status in UNJUDGED:
         return
-    skill, version, principal = task.pool.skill, task.pool.version, task.envelope.principal
+    skill, version, principal = task.pool.skill, task.pool.version, _caller_of(task)
     record = records.attempted(skill, version, claim, _spent_usd(task, outcome), now)
     if task.state == DONE or attempt.status == ANEW:
         records.succeeded(record, attempt.peer, claim, principal, outcome.elapsed_us, now)
     elif is_providers_fault(outcome.error_message):
-        records.refused(record, attempt.peer, claim, now)
+        records.refused(record, attempt.peer, claim, principal, now)
     elif attempt.status == "timeout" and not had_usual_time(task, attempt):
         learn_of_cut(records, task, attempt, now)
     if task.state in (FAILED, DEAD) or (task.state == DONE and len(task.history) > 1):
@@ -71,6 +72,11 @@ def learn_of_cut(records: AgentRecords, task: Task, attempt: Attempt, now: Now) 
     if (claim := claim_in(attempt)) is not None:
         record = records.of(task.pool.skill, task.pool.version, claim.agent)
         records.cut_short(record, claim, (now.wall_ns - attempt.started_wall) // 1000, now)
+
+
+def _caller_of(task: Task) -> str:
+    """Return the principal that has chosen a task's input. For a reaction, that is its owner."""
+    return owner_in(task.envelope.cause) or task.envelope.principal
 
 
 def _blamed(task: Task, last_agent: str) -> Iterator[tuple[bytes, Claim]]:

@@ -43,6 +43,8 @@ CANNOT_REPLAY = ("WorkflowChanged", "InvalidInput", "PeerGone")
 """Kinds of errors after which a workflow's undo steps cannot be found, so they are not tried."""
 GUARDRAILS = ("GuardrailTripwireTriggered", "ContentFilterError", "ModelRefusalError")
 """How the names of the errors end with which frameworks report a guardrail or a declined prompt."""
+MAY_HAVE_KEYS = ("chain.post", "publish")
+"""The labels of the steps whose own keys only the worker sees."""
 
 _state = msgspec.msgpack.Decoder(list[msgspec.Raw])
 
@@ -181,9 +183,12 @@ def _obstacle(
             return f"its step {step.label} has a key, which would be the same for the next agent"
     if effects and not attempt.may_begin_again:
         verb = "has begun" if effects[0].kind == BEGIN or effects[0].state == OPEN else "has run"
+        may_have_key = any(step.label in MAY_HAVE_KEYS for step in effects)
         return (
             f"its step {effects[0].label} {verb}, and may have had an effect. If the run can be "
             "undone or repeated, declare fallback=True"
+            + ", and give no post a key= and no event an id="
+            * may_have_key
         )
     return ""
 

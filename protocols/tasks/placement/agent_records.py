@@ -276,10 +276,10 @@ class AgentRecords(TimedPart):
             record.track(claim.category).took(claim.duration_us, 2 * ran_us, 1, record.moment(now))
             self._changed(record, now)
 
-    def refused(self, record: Record, peer: bytes, claim: Claim, now: Now) -> None:
+    def refused(self, record: Record, peer: bytes, claim: Claim, principal: str, now: Now) -> None:
         """Count a refusal by the agent's provider."""
         for track in _tracks(record, peer, claim):
-            track.refused(record.moment(now))
+            track.refused(_hash(principal), record.moment(now))
         self._changed(record, now)
 
     def scored(self, event: ScoreCommitted, now: Now) -> None:

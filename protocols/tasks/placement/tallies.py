@@ -173,6 +173,7 @@ class Track(msgspec.Struct, array_like=True):
     Attributes:
         outcomes, scores: By a hash of the principal whose tasks or feedback they were.
         refusals: Those of its provider, since its last success at `succeeded_ms`.
+        refused_for: The principal whose tasks have met all of these, or else `CROWD`.
         paces: Real over claimed durations.
         quoted, unquoted: The dollars spent on tasks for which it quoted some, and on the others.
     """
@@ -186,6 +187,7 @@ class Track(msgspec.Struct, array_like=True):
     quoted: Tally = msgspec.field(default_factory=Tally)
     unquoted: Tally = msgspec.field(default_factory=Tally)
     succeeded_ms: CountField = 0
+    refused_for: int = CROWD
 
     def succeeded(
         self,
@@ -217,11 +219,28 @@ class Track(msgspec.Struct, array_like=True):
         self.totals.failures += 1
         _of(self.outcomes, principal, OUTCOMES, at).add(OUTCOMES, at, 0, confidence)
 
-    def refused(self, at: Moment) -> None:
+    def refused(self, principal: int, at: Moment) -> None:
         """Count a refusal by the agent's provider."""
         self.totals.refusals += 1
+        self.note_refused_for(principal)
         self.refusals.add(REFUSALS, at, 0)
         self.refusals.weight = min(self.refusals.weight, REFUSALS_MOST)
+
+    def note_refused_for(self, principal: int) -> None:
+        """Note whose refusals are about to be added."""
+        is_alone = not self.refusals.weight or self.refused_for == principal
+        self.refused_for = principal if is_alone else CROWD
+
+    def _believed_refusals(self, at: Moment) -> float:
+        """Return the recent refusals, unless only one of several callers has met any.
+
+        A provider may refuse certain inputs, and the next task of another caller will tell.
+        """
+        weight = min(_faded(self.refusals, REFUSALS, at), REFUSALS_MOST)
+        if not weight or self.refused_for == CROWD:
+            return weight
+        others = [tally for who, tally in self.outcomes.items() if who != self.refused_for]
+        return 0.0 if sum([_faded(it, OUTCOMES, at) for it in others]) >= 1 else weight
 
     def spent(self, quoted: int, real: int, at: Moment) -> None:
         """Count the dollars of one task."""
@@ -244,7 +263,7 @@ class Track(msgspec.Struct, array_like=True):
     def read(self, at: Moment) -> Reading:
         """Return what the track says now."""
         outcomes, scores = _bounded(self.outcomes, OUTCOMES, at), _bounded(self.scores, SCORES, at)
-        answers = 1 / (1 + min(_faded(self.refusals, REFUSALS, at), REFUSALS_MOST))
+        answers = 1 / (1 + self._believed_refusals(at))
         successes = outcomes.observed + PRIOR
         durations, paces, quoted, unquoted = self.durations, self.paces, self.quoted, self.unquoted
         pace = _mean(paces.observed, paces.weight) - 1
@@ -272,7 +291,8 @@ def merged(tracks: Iterable[Track], at: Moment) -> Track:
             whole.outcomes.setdefault(principal, Tally()).absorb(tally, OUTCOMES, at)
         for principal, tally in track.scores.items():
             whole.scores.setdefault(principal, Tally()).absorb(tally, SCORES, at)
-        if track.refusals.wall_ms >= whole.succeeded_ms:
+        if track.refusals.weight and track.refusals.wall_ms >= whole.succeeded_ms:
+            whole.note_refused_for(track.refused_for)
             whole.refusals.absorb(track.refusals, REFUSALS, at)
         whole.durations.absorb(track.durations, DURATIONS, at)
         whole.paces.absorb(track.paces, DURATIONS, at)

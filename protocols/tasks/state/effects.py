@@ -7,7 +7,9 @@ from protocols.tasks.messages import ASK, NIL, NOTE, REST, SLEEP, UNDO
 from protocols.tasks.records import StepSnapshot
 from protocols.tasks.state.steps import Steps
 
-HARMLESS = frozenset((*BOARD_READS, STALE_LABEL, "now", "budget", "decide", "end of the task"))
+HARMLESS = frozenset(
+    (*BOARD_READS, STALE_LABEL, "now", "budget", "decide", "chain.wait", "end of the task")
+)
 """The labels of the mesh's own steps that change nothing."""
 MODEL_REQUESTS = ("model", "stream")
 """The labels of `Model`'s own functions. Any other one that asks a model may do more than that."""

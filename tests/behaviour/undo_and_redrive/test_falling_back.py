@@ -8,7 +8,9 @@ import pytest
 
 from mesh import Agent, Bid, Context, Model, NoRetry, Restart
 from mesh.agent import current_context
+from mesh.agent.failures.outages import with_provider
 from protocols.tasks.lifecycle.fallbacks import FALLBACKS, FALLBACKS_LIMIT
+from protocols.tasks.state.failures import is_providers_fault
 from protocols.versions import INTRODUCED
 from tests.support.local_mesh.workflow_rig import (
     answer,
@@ -317,6 +319,16 @@ async def keyed(ctx, name):
     return broken(name)
 
 
+async def keyed_post(ctx, name):
+    await ctx.board.post({"parts/1": name}, key="once")
+    return broken(name)
+
+
+async def keyed_event(ctx, name):
+    await ctx.publish("orders", {"by": name}, id="once")
+    return broken(name)
+
+
 async def continued(ctx, name):
     return await effect(ctx, name) if ctx.state else ctx.go_on(1)
 
@@ -330,6 +342,7 @@ async def continued(ctx, name):
             for work in (no_retry, no_retry_in_child, no_retry_from_refusal, declined, over_budget)
         ],
         *[("workflow", work) for work in (no_retry_in_step, guardrail, keyed, continued)],
+        *[("workflow", work) for work in (keyed_post, keyed_event)],
     ],
 )
 def test_a_final_error_or_work_that_cannot_begin_again_stays(agent, statuses, kind, work):
@@ -513,3 +526,125 @@ def test_an_actors_turn_stays_with_its_agent():
 
     with local_mesh([clerk("cheap", 1), clerk("dear", 20)]) as mesh:
         assert winners(ended(mesh, mesh.client.submit("job", user="ada"))) == ["cheap"]
+
+
+# Chains, actors and votes.
+
+
+@pytest.fixture
+def follower():
+    follower = Agent("follower")
+
+    @follower.on("parts/")
+    async def follow(ctx: Context, key: str) -> None:
+        await ctx.sleep(30)
+        await ctx.step(do, key)
+
+    return follower
+
+
+def test_a_chain_waits_for_what_both_agents_have_written(follower):
+    async def work(ctx, name):
+        await ctx.board.put(f"parts/{name}", 1)
+        return broken(name)
+
+    with market(work, others=[follower], kind="on", fallback=True) as mesh:
+        report = mesh.client.board.post({"in/1": 1}).wait(timeout=200)
+        assert (report.state, sorted(effects())) == ("done", ["parts/cheap", "parts/dear"])
+
+
+def test_a_chain_that_is_cancelled_during_the_undo_steps_gets_no_second_agent():
+    with market(order, kind="on", fallback=True) as mesh:
+        chain = mesh.client.board.post({"in/1": 1})
+        mesh.run_until(lambda: "cheap refunds" in effects())
+        assert chain.cancel().state == "cancelled"
+        mesh.run(30)
+    assert effects() == UNDONE
+
+
+def test_the_next_agent_posts_a_chain_of_its_own(follower):
+    async def work(ctx, name):
+        chain = await ctx.board.post({f"parts/{name}": 1})
+        ctx.compensate(chain.cancel)
+        broken(name)
+        return (await chain.wait()).state
+
+    with market(work, others=[follower], fallback=True) as mesh:
+        assert (outcome(mesh), effects()) == ("done", ["parts/dear"])
+
+
+def test_waiting_for_a_chain_and_holding_a_vote_are_no_effects(agent):
+    agent.skill(name="help")(echo)
+
+    async def work(ctx, name):
+        await ctx.board.chain(chain.id).wait()
+        choice = (await ctx.decide("help", {"name": name})).choice
+        return broken(choice)
+
+    with market(work, others=[agent]) as mesh:
+        chain = mesh.client.board.post({"parts/1": 1})
+        assert outcome(mesh) == "dear"
+
+
+def echo(name: str) -> str:
+    return name
+
+
+@pytest.mark.parametrize("fallback", [False, True])
+def test_a_call_of_an_actor_is_an_effect(agent, fallback):
+    @agent.actor("desk", key="user").handler
+    async def note(ctx: Context, user: str, name: str) -> None:
+        await ctx.step(do, name)
+
+    async def work(ctx, name):
+        await ctx.call("note", user="ann", name=name)
+        return broken(name)
+
+    with market(work, others=[agent], fallback=fallback) as mesh:
+        outcome(mesh)
+    assert effects() == ["cheap", "dear"][: 1 + fallback]
+
+
+# One caller among several.
+
+
+def caller(mesh, name):
+    token = mesh.client.tokens.create(name, skills=["job"], board_write=["in/"]).token
+    return mesh.connect(token=token)
+
+
+def test_refusals_that_one_caller_meets_do_not_move_the_work_of_others(statuses):
+    with market(ask, kind="skill") as mesh:
+        alice, bob = caller(mesh, "alice"), caller(mesh, "bob")
+
+        def firsts(client):
+            runs = (ended(mesh, client.submit("job")) for _ in range(4))
+            return [winners(told)[0] for told in runs]
+
+        assert firsts(alice) == ["cheap"] * 4
+        statuses["cheap"] = 403
+        firsts(bob)
+        statuses.clear()
+        assert firsts(alice) == ["cheap"] * 4
+        statuses["cheap"] = 403
+        firsts(bob)
+        assert firsts(alice) == ["cheap", "dear", "dear", "dear"]
+
+
+def test_the_failures_of_a_reaction_count_for_the_token_that_caused_them():
+    async def work(ctx, name):
+        return broken(name) if ctx.caused_by == "bob" else name
+
+    with market(work, kind="on", max_cost=50) as mesh:
+        for name, count in (("alice", 10), ("bob", 30)):
+            caller(mesh, name).board.post({f"in/{name}{at}": 1 for at in range(count)}).wait()
+        cheap = next(row for row in mesh.client.records() if row["agent"] == "cheap")
+    assert cheap["failures"] >= 8
+    assert cheap["correction"] > 0.5, "Bob weighs no more than Alice"
+
+
+@pytest.mark.parametrize("what", ["does not serve this agent", "is unavailable for now"])
+def test_an_error_that_quotes_its_input_blames_no_provider(what):
+    text = f"unknown city: Paris\nThe provider x {what}."
+    assert is_providers_fault(text)
+    assert not is_providers_fault(with_provider(text, ValueError(text)))
