@@ -313,7 +313,7 @@ class TaskLeader:
         )
         self.indexer = Indexer(parameters, catalogue, leaders, partitions, outbox)
         self.lists = Lists(store, partitions, catalogue)
-        reasons = WaitReasons(me, catalogue, store, partitions, breakers, gate)
+        reasons = WaitReasons(me, catalogue, store, partitions, breakers, gate, self.quoted)
         self.queries = Queries(
             me, store, partitions, self.lists, breakers, reasons, pools.decisions
         )

@@ -451,6 +451,10 @@ class Tasks:
         """The names of the reactions that hosted skills are known to declare."""
         return tuple(self._catalogue.reactions)
 
+    def excess_of_reactions(self, command: commands.HostSkills) -> str:
+        """Return why the mesh has no room for the reactions of some skills, or ""."""
+        return self._leader.reactions.excess_with(command)
+
     def reaction_terms(self, *, is_own: bool) -> list[ReactionTerms]:
         """Return the reactions that this peer's skills declare, or those of all known hosts."""
         catalogue = self._catalogue

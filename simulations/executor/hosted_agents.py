@@ -17,6 +17,7 @@ from mesh.local.options import SkillLike, skill_named
 from mesh.runtime.workers.hosted_skills import excess_in, quote_terms, skill_spec, with_agents
 from protocols.quotes import own_group
 from protocols.tasks.commands import HostSkills
+from protocols.tasks.reactions.reactions import excess_of_reactions
 from protocols.tasks.skill_specs import SkillSpec, SlotGroup, naming_agent
 from simulations.executor.foreign_awaits import RefusingLoop
 from simulations.executor.probes import Probe
@@ -295,6 +296,9 @@ def _skills(agents: list[Agent]) -> list[HandlerSkill]:
             found[key] = hosted
     offers = [(each.agent.name, [each.declaration]) for each in found.values()]
     labels = tuple(sorted({label for agent in agents for label in agent.labels}))
-    if excess := excess_in(with_agents(HostSkills((), labels=labels), offers)):
+    whole = with_agents(HostSkills((), labels=labels), offers)
+    if excess := excess_in(whole):
         raise ValueError(f"{excess}: run some of these agents at another peer")
+    if excess := excess_of_reactions(whole):
+        raise ValueError(excess)
     return list(found.values())

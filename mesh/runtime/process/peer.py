@@ -476,6 +476,7 @@ class PeerProcess:
             secrets=self._entry.secrets,
             version=self._core.version,
             board=self._core.board.catch_up,
+            mesh_excess=self._core.tasks.excess_of_reactions,
             has_lease=lambda *attempt: self._core.tasks.lease_until(*attempt) > time.monotonic_ns(),
         )
         self._membership.watch_hosting_limit(self._workers.limit_to)

@@ -21,6 +21,7 @@ from mesh.runtime.workers.agent_reports import PRICES_LIMIT, REASON_LIMIT, valid
 from mesh.runtime.workers.hosted_skills import (
     GroupKey,
     Key,
+    MeshExcess,
     SkillConflict,
     checked_spec,
     early_excess_in,
@@ -107,7 +108,10 @@ class _Worker(Generic[L]):
 class Fleet(Generic[L]):
     """The remote workers of one peer. `L` is a worker's link."""
 
-    def __init__(self, version: ActiveVersion | None = None) -> None:
+    def __init__(
+        self, version: ActiveVersion | None = None, mesh_excess: MeshExcess = lambda command: ""
+    ) -> None:
+        self._mesh_excess = mesh_excess
         self._version = version or ActiveVersion(NEWEST_VERSION)
         self._workers: dict[L, _Worker[L]] = {}
         self._groups: dict[GroupKey, list[_Slots[L]]] = {}
@@ -150,6 +154,9 @@ class Fleet(Generic[L]):
         if excess := self._excess(own):
             self.drain(link)
             raise Refused("PeerFull", f"{excess}: attach this worker to another peer")
+        if excess := self._mesh_excess(self.added_to(own)):
+            self.drain(link)
+            raise Refused("SkillConflict", excess)
 
     def _take(self, link: L, message: Register, own: HostSkills) -> None:
         worker = self._workers[link]

@@ -50,6 +50,7 @@ from mesh.runtime.workers.forked_worker import ForkedWorker
 from mesh.runtime.workers.hosted_skills import (
     GroupKey,
     HostedSkills,
+    MeshExcess,
     Offers,
     SkillConflict,
     early_excess_in,
@@ -105,6 +106,7 @@ class WorkerHost:
         version: the mesh version, by default the newest.
         has_lease: whether an exclusive attempt, given by task and number, may still run.
         board: how far the peer's copy of the blackboard is.
+        mesh_excess: which limit of the whole mesh some skills would exceed.
     """
 
     def __init__(
@@ -123,6 +125,7 @@ class WorkerHost:
         version: ActiveVersion | None = None,
         has_lease: Callable[[str, int], bool] = lambda task, attempt: False,
         board: BoardCopy | None = None,
+        mesh_excess: MeshExcess = lambda command: "",
     ) -> None:
         name_sources(secrets)
         self._driver = driver
@@ -130,8 +133,8 @@ class WorkerHost:
         self._logs = logs
         self._memory = memory
         self._python = python
-        self._skills: HostedSkills[WorkerLink] = HostedSkills(labels)
-        self.fleet: Fleet[WorkerLink] = Fleet(version)
+        self._skills: HostedSkills[WorkerLink] = HostedSkills(labels, mesh_excess)
+        self.fleet: Fleet[WorkerLink] = Fleet(version, mesh_excess)
         self._own = HostSkills((), labels=labels)
         """What this peer hosts without its remote workers."""
         self._declared: HostSkills | None = None

@@ -10,6 +10,7 @@ calls sick stays so when that process ends, until the next one says otherwise.
 """
 
 from collections import Counter
+from collections.abc import Callable
 from itertools import chain
 from typing import Generic, TypeVar
 from zlib import crc32
@@ -50,6 +51,8 @@ Key = tuple[str, str]
 GroupKey = tuple[str, str, Labels]
 Offers = list[tuple[str, list[SkillDeclaration]]]
 """The names of agents, each with its skills."""
+MeshExcess = Callable[[HostSkills], str]
+"""Returns which limit of the whole mesh a peer would exceed by hosting all this, or ""."""
 L = TypeVar("L")
 
 
@@ -60,8 +63,11 @@ class SkillConflict(Exception):
 class HostedSkills(Generic[L]):
     """The skills of one peer; `L` is a worker's link."""
 
-    def __init__(self, labels: tuple[str, ...] = ()) -> None:
+    def __init__(
+        self, labels: tuple[str, ...] = (), mesh_excess: MeshExcess = lambda command: ""
+    ) -> None:
         """Takes the labels that the peer has without any agent."""
+        self._mesh_excess = mesh_excess
         self._labels = labels
         self.limit: HostingLimit = ()
         """The limit of this peer's credential. Skills outside it are not offered."""
@@ -149,8 +155,11 @@ class HostedSkills(Generic[L]):
 
     def check_room(self, offers: Offers, instead_of: WorkerProcess | None) -> None:
         """Raise `SkillConflict` unless a worker's agents fit, in place of those of a process."""
-        if excess := excess_in(with_agents(self._now(instead_of), offers)):
+        whole = with_agents(self._now(instead_of), offers)
+        if excess := excess_in(whole):
             raise SkillConflict(f"{excess}: run some of these agents at another peer")
+        if excess := self._mesh_excess(whole):
+            raise SkillConflict(excess)
 
     def remove(self, link: L) -> None:
         """A worker is gone; skills of a process that will be restarted stay promised."""

@@ -115,6 +115,11 @@ class _Window:
     most: int = WINDOW
     probe_at: int = 0
 
+    @property
+    def count(self) -> int:
+        """How many of its tasks take room."""
+        return len(self.tasks) - min(self.unbid, UNBID_LIMIT)
+
 
 @dataclass(eq=False, slots=True)
 class _Bidding:
@@ -225,7 +230,7 @@ class QuotedTasks(TimedPart):
 
     def _admit(self, window: _Window, now: Now) -> bool:
         pool = window.pool
-        first, count = pool.queue.first(), len(window.tasks) - min(window.unbid, UNBID_LIMIT)
+        first, count = pool.queue.first(), window.count
         if first is None:
             return False
         if count >= window.most:
@@ -256,6 +261,19 @@ class QuotedTasks(TimedPart):
             task.waits_for = "the quotes of its skill's hosts"
             self._open(bidding, now)
         return True
+
+    def awaited_turn(self, task: Task) -> str:
+        """Return why a queued task is not quoted for although an agent has a free slot, or ""."""
+        pool = self._pools.find(task.envelope)
+        window = None if pool is None else self._windows.get(pool)
+        if window is None or window.count < window.most:
+            return ""
+        if not any(bidder.has_room for bidder in window.bidders):
+            return ""
+        return (
+            f"its turn to be quoted for: its leader already holds {window.count:,} quoted tasks of "
+            "its queue, which wait for their agents"
+        )
 
     def _open(self, bidding: _Bidding, now: Now) -> None:
         task, window, envelope = bidding.task, bidding.window, bidding.task.envelope

@@ -7,6 +7,7 @@ continues the words "waits for".
 
 from protocols.machine import SECOND_NS, Now
 from protocols.quotes import QUOTES_FORMAT
+from protocols.tasks.lifecycle.quoted_tasks import QuotedTasks
 from protocols.tasks.messages import AWAY, CALL, OUTDATED
 from protocols.tasks.parameters import CALLS_CHECKED
 from protocols.tasks.placement import exclusive
@@ -34,6 +35,7 @@ class WaitReasons:
         partitions: LedPartitions,
         breakers: Breakers,
         gate: Gate,
+        quoted: QuotedTasks,
     ) -> None:
         self._me = me
         self._catalogue = catalogue
@@ -41,6 +43,7 @@ class WaitReasons:
         self._partitions = partitions
         self._breakers = breakers
         self._gate = gate
+        self._quoted = quoted
 
     def of(self, task: Task, paged_out: PagedOut | None, now: Now) -> str:
         """Return what a task waits for, or "" if it runs, has ended or only lacks a free slot."""
@@ -88,7 +91,8 @@ class WaitReasons:
         ahead = self._held_ahead(task, paged_out) or task
         if ahead.is_aside and (reason := self._of_held(ahead)):
             return reason
-        return self._of_hosts(task) or ("" if paged_out else _of_queued(task, now))
+        reason = self._of_hosts(task) or self._quoted.awaited_turn(task)
+        return reason or ("" if paged_out else _of_queued(task, now))
 
     def _of_attempt(self, task: Task, attempt: Attempt) -> str:
         if task.lease is not None and task.lease.pending is not None:

@@ -97,12 +97,11 @@ class Pools(Part):
 
     def of(self, envelope: Envelope) -> Pool:
         """Return the pool for tasks with this envelope."""
-        strategy = envelope.strategy
-        placing = strategy if strategy in (LEAST_LOADED, BOARD) else ""
-        band = 0 if envelope.bid_limits is None else band_of(envelope.bid_limits)
-        return self.get(
-            envelope.skill, envelope.version, envelope.to, envelope.requires, placing, band
-        )
+        return self._at(_key_of(envelope))
+
+    def find(self, envelope: Envelope) -> Pool | None:
+        """Return the pool for tasks with this envelope, without creating it."""
+        return self._pools.get(_key_of(envelope))
 
     def get(
         self,
@@ -117,6 +116,9 @@ class Pools(Part):
         key: Key = (skill, version, to, requires, placing)
         if band:
             key = (skill, version, to, requires, placing, band)
+        return self._at(key)
+
+    def _at(self, key: Key) -> Pool:
         pool = self._pools.get(key)
         if pool is None:
             if len(self._pools) >= POOLS_LIMIT:
@@ -731,3 +733,10 @@ def tag_of(key: Key) -> str:
     for text in (key[0], key[1], *key[3]):
         state.update(len(text.encode()).to_bytes(4, "big") + text.encode())
     return state.hexdigest()
+
+
+def _key_of(envelope: Envelope) -> Key:
+    placing = envelope.strategy if envelope.strategy in (LEAST_LOADED, BOARD) else ""
+    key = (envelope.skill, envelope.version, envelope.to, envelope.requires, placing)
+    band = 0 if envelope.bid_limits is None else band_of(envelope.bid_limits)
+    return (*key, band) if band else key

@@ -8,7 +8,7 @@ Invariants:
 """
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from copy import copy
 
 import msgspec
@@ -20,6 +20,7 @@ from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.bounds import REACTION_HISTORY, REACTIONS_FORMAT, UNBOUND, ReactionTerms
 from protocols.tasks.causes import ENTRY, Link, caused, chains_in, decode_cause
 from protocols.tasks.chain_messages import CHAINS
+from protocols.tasks.commands import HostSkills
 from protocols.tasks.events import EntryMissed
 from protocols.tasks.ids import hint_for
 from protocols.tasks.lifecycle.attempts import Attempts
@@ -57,6 +58,7 @@ from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.rows.index import BY_STATE
 from protocols.tasks.rows.kinds import Kind
 from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.skill_specs import reactions_in
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.skills.declarations import NO_CLASH
 from protocols.tasks.state.commit_outbox import CommitOutbox
@@ -80,6 +82,26 @@ RETRY_NS = 100 * MILLISECOND_NS
 """The shortest pause before such a key is looked at again. It grows with the wait."""
 OPS_PER_EVENT = KEYS_PER_EVENT = 16
 """Reading this many ops of a key, or listing this many keys, counts as one event of a portion."""
+
+
+def excess_of_reactions(
+    command: HostSkills, declared: Iterable[ReactionTerms] = (), stored: Iterable[Share] = ()
+) -> str:
+    """Return why a mesh with these reactions has no room for those of a peer's skills, or ""."""
+    origins = {name: share.origin for share in stored for name in share.names}
+
+    def origin_of(terms: ReactionTerms) -> str:
+        first = terms.renamed_from or terms.name
+        return origins.get(terms.name) or origins.get(first, first)
+
+    known = {*origins.values(), *map(origin_of, declared)}
+    every = known | {origin_of(it) for spec, _ in command.skills for it in reactions_in(spec)}
+    if len(every) <= max(len(known), REACTIONS_LIMIT):
+        return ""
+    return (
+        f"the mesh would have {len(every)} reactions, and its limit is {REACTIONS_LIMIT}: let one "
+        "reaction cover more keys, or remove unused ones with `mesh reactions rm`"
+    )
 
 
 class Reactions(Feeder[Share]):
@@ -154,6 +176,12 @@ class Reactions(Feeder[Share]):
     def of_partition(self, partition: int) -> list[Share]:
         """Return the reactions that a partition has stored."""
         return [each[partition] for each in self.shares.values() if partition in each]
+
+    def excess_with(self, command: HostSkills) -> str:
+        """Return why the mesh, as far as this peer knows it, has no room for some skills, or ""."""
+        declared = [terms for _, terms in self._catalogue.reactions.values()]
+        stored = [shares[min(shares)] for shares in self.shares.values() if shares]
+        return excess_of_reactions(command, declared, stored)
 
     def _all(self) -> Iterator[Share]:
         for each in self.shares.values():

@@ -8,11 +8,13 @@ import pytest
 from mesh import Agent, Context, NoRetry, Refused
 from mesh.core.commands import ShowSoftware
 from mesh.core.settings import CoreSettings
+from mesh.runtime.workers.hosted_skills import with_agents
 from mesh.testing import local_mesh
 from protocols.blackboard.blackboard import Blackboard
 from protocols.blackboard.key_versions import KeyVersions
 from protocols.blackboard.messages import Delta, Push
 from protocols.machine import SECOND_NS
+from protocols.tasks.commands import HostSkills
 from protocols.tasks.lifecycle import feeder
 from protocols.tasks.reactions import reactions, share
 from protocols.tasks.routing.leaders import Leaders
@@ -272,7 +274,10 @@ def test_a_removed_reaction_leaves_no_rows_and_begins_anew_if_it_is_declared_aga
 
 def test_a_reaction_beyond_the_limit_says_so(monkeypatch):
     monkeypatch.setattr(reactions, "REACTIONS_LIMIT", 1)
-    with TokenMesh(peers=1, agents=[watching("a")[0], watching("b")[0]]) as mesh:
+    a, b = watching("a")[0], watching("b")[0]
+    with pytest.raises(ValueError, match="would have 2 reactions, and its limit is 1"):
+        TokenMesh(peers=1, agents=[a, b])
+    with TokenMesh(peers=2, agents={"peer-1": a, "peer-2": b}) as mesh:  # They start together.
         first, second = mesh.client.reactions()
     assert first["stalled"] is None
     assert "reactions already" in second["stalled"]
@@ -363,3 +368,17 @@ def test_a_redrive_is_superseded_even_after_the_entry_is_collected():
         mesh.client.redrive(all=True)
         assert (settled(mesh)["failed"], rows(mesh, b"k")) == (0, 0)
     assert seen == [("jobs/b", 2)]
+
+
+def test_a_full_mesh_has_room_only_for_the_reactions_that_it_knows(monkeypatch):
+    def excess(peer, name, **options):
+        agent = watching(name, **options)[0]
+        offers = [(name, [skill.declaration() for skill in agent.skills.values()])]
+        return peer.core.tasks.excess_of_reactions(with_agents(HostSkills(()), offers))
+
+    monkeypatch.setattr(reactions, "REACTIONS_LIMIT", 1)
+    with TokenMesh(peers=2, agents={"peer-1": watching("a")[0]}) as mesh:
+        mesh.run(5)
+        for peer in mesh.world.peers:
+            assert excess(peer, "a") == excess(peer, "b", renamed_from="a") == ""
+            assert "would have 2 reactions" in excess(peer, "b")

@@ -280,3 +280,16 @@ def test_nothing_that_older_peers_could_not_read_is_sent_before_the_finalisation
         mesh.run(1)
         assert mesh.client.call("answer", about=str(EARLY_QUOTES_LIMIT)) == agents[-1].name
         assert len(mesh.client.agents()) == len(agents)
+
+
+@pytest.mark.parametrize("resident_tasks", [64, 1000])
+def test_a_task_behind_a_full_window_says_so(monkeypatch, resident_tasks):
+    monkeypatch.setattr(quoted_tasks, "WINDOW_MOST", 40)
+    settings = CoreSettings(tasks=TaskParameters(resident_tasks=resident_tasks))
+    agents = [expert("db", "db"), expert("net", "net")]
+    with LocalMesh(peers=1, agents=agents, seed=1, takes=100, settings=settings) as mesh:
+        backlog = mesh.client.submit_many("answer", [{"about": "db"}] * 200)
+        last = mesh.client.submit("answer", about="net")
+        mesh.run(2)
+        assert "already holds 40 quoted tasks" in mesh.client.why(last.id)["waits_for"]
+        assert "the best bid" in mesh.client.why(backlog[20].id)["waits_for"]

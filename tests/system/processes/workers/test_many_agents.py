@@ -2,6 +2,7 @@
 
 from protocols.gossip.messages import RECORD_SKILLS_LIMIT
 from protocols.signals import LABELS_LIMIT
+from protocols.tasks.reactions.reactions import REACTIONS_LIMIT
 from tests.support.processes.rig import local_mesh, until
 
 PRICED = """
@@ -25,6 +26,16 @@ for number in range({count}):
     globals()[f"clerk_{{number}}"] = clerk = Agent(f"clerk-{{number}}", labels={labels})
     clerk.skill(name=f"s{{number}}")(lambda: "done")
 del clerk
+"""
+WATCHERS = """
+from mesh import Agent
+
+agent = Agent("watcher")
+for number in range({count}):
+    def watch(key: str) -> None: ...
+    watch.__name__ = f"watch_{{number}}"
+    for each in range(16):
+        watch = agent.on(f"in/{{each}}/", name=f"r{{number}}-{{each}}")(watch)
 """
 
 
@@ -57,3 +68,11 @@ def test_a_file_beyond_a_limit_fails_to_load_with_the_reason(tmp_path):
         mesh.cli("down")
         refused = mesh.cli("up", "-n", "1", "--agents", file, "--detach", expect=2)
         assert f"labels, and its limit is {LABELS_LIMIT}" in refused.err
+
+
+def test_a_file_with_more_reactions_than_a_mesh_can_have_fails_to_load(tmp_path):
+    file = written(tmp_path / "many.py", WATCHERS, count=REACTIONS_LIMIT // 16 + 1)
+    with local_mesh(tmp_path, 1, []) as mesh:
+        mesh.cli("down")
+        refused = mesh.cli("up", "-n", "1", "--agents", file, "--detach", expect=2)
+        assert f"reactions, and its limit is {REACTIONS_LIMIT}" in refused.err

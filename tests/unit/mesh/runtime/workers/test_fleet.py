@@ -248,3 +248,16 @@ def test_in_a_rollout_an_entry_suits_only_the_workers_that_select_it(fleet, old)
     event = TopicEvent(BOARD_TOPIC, "s", "t", 0, 0, "y/1", change=change)
     job = SimpleNamespace(skill="s", version="1", event=event, input=encode({}))
     assert [fleet.is_selected_by(link, job) for link in ("old", "new")] == [False, True]
+
+
+def test_a_limit_of_the_whole_mesh_refuses_remote_and_own_workers():
+    def excess(command):
+        return "too many reactions" * (len(command.skills) > 1)
+
+    fleet, skills = Fleet(None, excess), [SkillDeclaration(name=name) for name in "st"]
+    join(fleet, "a")
+    with pytest.raises(Refused, match="too many reactions"):
+        join(fleet, "b", names=("t",))
+    assert [each.name for each in adverts(fleet)] == ["s"]
+    with pytest.raises(SkillConflict, match="too many reactions"):
+        HostedSkills((), excess).check_room([("a", skills)], None)
