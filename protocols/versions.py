@@ -189,6 +189,7 @@ INTRODUCED: dict[str, int] = {
     "protocols.tasks.options.VoterTerms": 10,
     "protocols.tasks.options.TaskSpec:voter": 10,
     "protocols.tasks.bounds.Budget:asks_for_calls": 10,
+    "protocols.tasks.limits.principals.Balance:asking": 10,
     "protocols.tasks.bounds.ChainTerms:priority": 10,
     "protocols.tasks.bounds.Tab:voted": 10,
     "protocols.tasks.bounds.Account:voted": 10,

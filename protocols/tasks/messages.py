@@ -515,6 +515,8 @@ CLOSE = "close"
 """The step that closes a workflow's mailbox, and takes the messages that are left."""
 REST = "rest"
 """A step that waits for a posted chain, whose id in hexadecimal is its label."""
+OWN = msgspec.Raw(msgspec.msgpack.encode("own"))
+"""The value of a `REST` step that does not wait, but says that its task has posted the chain."""
 WAITING_KINDS = (ASK, SLEEP, RECEIVE, REST)
 """The steps that a timer or something outside their run ends."""
 STEP_KINDS = (CALL, NOTE, BEGIN, *WAITING_KINDS, CLOSE, *TURN_KINDS)
@@ -548,6 +550,7 @@ class Step(msgspec.Struct, frozen=True, array_like=True):
     - `ASK`: a `Question`.
     - `RECEIVE`: the timeout in milliseconds, 0 for none.
     - `REST`: the same. It ends as done in any case, and with ``true`` if the chain is at rest.
+      With the body ``true`` it ends at once, with `OWN`.
     - `WITHDRAW`: a `Withdrawal`.
     - `WARN`: the text.
     - `MEMORY`: `Operations`.

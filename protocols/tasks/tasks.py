@@ -174,8 +174,9 @@ class Tasks:
         self._surveys = Surveys(me, parameters, catalogue, leaders, self._lookups, outbox, version)
         self._streams = Streams(me, catalogue, self._worker, store, leader.partitions, outbox)
         self._board_claims = BoardClaims(me, parameters, catalogue, self._worker, outbox, rng)
-        self._chain_waits = ChainWaits(leaders, store, leader.open_steps, outbox)
+        self._chain_waits = ChainWaits(leaders, store, leader.partitions, leader.open_steps, outbox)
         leader.open_steps.await_chain = self._chain_waits.await_step
+        leader.consequences.cancel_chains = self._chain_waits.cancel_posts
         chain_expiry = ChainExpiry(
             parameters, leader.partitions, leader.open_work, leader.chains, self._chain_waits,
             leader.outbox,

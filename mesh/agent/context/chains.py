@@ -51,6 +51,10 @@ class Chains(Publishing):
     def _records_steps(self) -> bool:
         return self._step_runner is not None and not STEP.get()
 
+    @property
+    def _can_keep_steps(self) -> bool:
+        return self._step_runner is None or self._records_steps
+
     async def _post(self, asked: BoardAsked) -> dict[str, Any]:
         """Open a chain under a key that is the same in every attempt."""
         if "key" in asked.arguments:
@@ -71,20 +75,19 @@ class Chains(Publishing):
         answer = await self._once(asked, send, about)
         if self._job.cause:
             self._note_answer(asked, answer)  # The attempt that ran the step may have crashed.
+        # Others may share a chain that has a key, so it does not stop with this task.
+        if self._can_keep_steps and not asked.arguments.get("key"):
+            await Chains._rest(self._without_label(), answer["chain"], True)
         return answer
 
     async def _follow(self, asked: BoardAsked) -> dict[str, Any]:
         """Wait for a chain or cancel it."""
         chain, wait_ms = asked.arguments["chain"], asked.arguments["wait_ms"]
-        is_in_step = self._step_runner is not None and not self._records_steps
-        if asked.verb == WAIT and wait_ms != 0 and not is_in_step:
+        if asked.verb == WAIT and wait_ms != 0 and self._can_keep_steps:
             seconds = math.inf if wait_ms is None else wait_ms / 1000
-            step = await self._kept(REST, chain, encode_value(wait_ms or 0), seconds=seconds)
-            if step.state != DONE:
-                error, runner = refusal_of(step), self._step_runner
-                raise error if runner is None else runner.blame(error, step.place)
+            is_at_rest = await self._rest(chain, wait_ms or 0, seconds)
             # A failover may hide for a moment that the chain is at rest.
-            wait_ms = wait_ms if decode_value(step.value) else 0
+            wait_ms = wait_ms if is_at_rest else 0
             asked = replace(asked, arguments={"chain": chain, "wait_ms": wait_ms})
 
         async def send() -> Any:
@@ -94,6 +97,14 @@ class Chains(Publishing):
                 return await self._ask_peer(asked)
 
         return await self._once(asked, send, chain)
+
+    async def _rest(self, chain: str, body: int, seconds: float = math.inf) -> Any:
+        """Record a wait of `body` milliseconds or, with True, that a chain is this task's own."""
+        step = await self._kept(REST, chain, encode_value(body), seconds=seconds)
+        if step.state != DONE:
+            error, runner = refusal_of(step), self._step_runner
+            raise error if runner is None else runner.blame(error, step.place)
+        return decode_value(step.value)
 
     async def _once(
         self, asked: BoardAsked, send: Callable[[], Awaitable[Any]], about: str

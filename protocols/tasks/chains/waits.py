@@ -4,7 +4,8 @@ A wave asks each leader once, for many waiters. It is not repeated: a partition 
 means "not yet", and the waiter joins a later wave. That is at once if the chain seems to be at rest
 or its busy partitions have all announced an end, and otherwise after a growing pause.
 
-Nothing is stored. A client asks again at another peer, and a new leader finds the open steps.
+No wait is stored. A client asks again at another peer, and a new leader finds the open steps, and
+the rows of the chains whose posters were stopped.
 
 Invariants:
     waiter-has-a-wave: each waiter is in a wave, or has a time for its next one.
@@ -32,15 +33,19 @@ from protocols.tasks.chain_messages import (
     home_of,
 )
 from protocols.tasks.chains.open_work import holds_of
+from protocols.tasks.chains.own_posts import chains_to_cancel
 from protocols.tasks.chains.verdicts import Snapshot
 from protocols.tasks.commands import AwaitChain
 from protocols.tasks.events import ChainReported
+from protocols.tasks.ids import LOCAL
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.parts import TimedPart
 from protocols.tasks.records import StepSnapshot
 from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.state.resident_tasks import ResidentTasks
+from protocols.tasks.state.steps import Steps
 from protocols.tasks.state.task import UNFINISHED, Task
 from protocols.tasks.workflows.open_steps import OpenSteps
 from protocols.wire import NAME_LIMIT
@@ -59,6 +64,7 @@ SLOW_NS, SLOW_MOST_NS = SECOND_NS, 30 * SECOND_NS
 DOUBT_NS = 256 * MILLISECOND_NS
 """Until its pause is this long, a cancel leaves a chain unmarked that may have ended."""
 CHAINS_PER_STEP = 256
+POSTER = "the task that posted it"
 
 
 class _Waiter:
@@ -68,6 +74,7 @@ class _Waiter:
         tell: Takes the report.
         is_unattended: It goes on with a cancellation after its time is up.
         step: The task and the place of the step that waits, if a step does.
+        partition: That of the chain's poster, if the chain is cancelled because it was stopped.
         busy: The partitions that had open work in the last wave, and have announced no end since.
         stirred: Those that have announced one since the present wave began.
         due: When it joins a wave, or `NEVER` while it is in one.
@@ -79,6 +86,7 @@ class _Waiter:
         self.tell: Callable[[ChainView, Now], None] | None = None
         self.request: int | None = None
         self.step: tuple[Task, str] | None = None
+        self.partition: int | None = None
         self.owner: str | None = None
         self.cancel_by: str | None = None
         self.may_be_unposted = False
@@ -107,8 +115,14 @@ class ChainWaits(TimedPart):
     """The waits of one peer."""
 
     def __init__(
-        self, leaders: Leaders, store: ResidentTasks, open_steps: OpenSteps, outbox: TaskOutbox
+        self,
+        leaders: Leaders,
+        store: ResidentTasks,
+        partitions: LedPartitions,
+        open_steps: OpenSteps,
+        outbox: TaskOutbox,
     ) -> None:
+        self._partitions = partitions
         self._leaders = leaders
         self._store = store
         self._open_steps = open_steps
@@ -160,6 +174,24 @@ class ChainWaits(TimedPart):
             self._steps[*waiter.step, waiter.chain] = None
             self._add(waiter, now)
 
+    def cancel_posts(self, task: Task, steps: Steps, now: Now) -> None:
+        """Cancel the chains that stop with a task. That is committed with the task's own end."""
+        for chain in chains_to_cancel(task, steps, self._store):
+            if task.partition in self._partitions.by_number:
+                self._partitions.change(task.partition).chains.add_orphan(chain)
+            self._cancel_orphan(chain, task.partition, now)
+
+    def leadership_started(self, partition: int, now: Now) -> None:
+        """Go on with the cancellations that an earlier leader has not completed."""
+        for chain in self._partitions.by_number[partition].chains.orphans:
+            self._cancel_orphan(chain, partition, now)
+
+    def _cancel_orphan(self, chain: bytes, partition: int, now: Now) -> None:
+        if all(each.partition != partition for each in self._waiters.get(chain, ())):
+            waiter = _Waiter(chain)
+            waiter.cancel_by, waiter.partition = POSTER, partition
+            self._add(waiter, now)
+
     def look_up(self, chain: bytes, tell: Callable[[ChainView, Now], None], now: Now) -> None:
         """Find the present state of a chain for another part of this machine."""
         waiter = _Waiter(chain, now.monotonic_ns)
@@ -183,6 +215,9 @@ class ChainWaits(TimedPart):
             del self._waiters[waiter.chain]
 
     def _is_abandoned(self, waiter: _Waiter) -> bool:
+        if waiter.partition is not None and waiter.partition != LOCAL:
+            led = self._partitions.by_number.get(waiter.partition)
+            return led is None or waiter.chain not in led.chains.orphans
         if waiter.step is None:
             return False
         task, place = waiter.step
@@ -359,7 +394,8 @@ class ChainWaits(TimedPart):
 
     def _take_mark(self, waiter: _Waiter, found: Snapshot) -> bool:
         """Have a waiter spread a mark: its own, unless the chain has ended, or one that it met."""
-        if found.head is None:
+        # The answer of a poster's partition shows that the poster's end is committed.
+        if found.head is None or waiter.partition in found.missing:
             return False
         may_have_ended = found.is_quiet and waiter.soon < DOUBT_NS
         if found.mark is not None:
@@ -389,6 +425,8 @@ class ChainWaits(TimedPart):
     def _end(self, waiter: _Waiter, report: ChainView, now: Now) -> None:
         self._remove(waiter)
         self._tell(waiter, report, now)
+        if waiter.partition is not None and waiter.partition in self._partitions.by_number:
+            self._partitions.change(waiter.partition).chains.remove_orphan(waiter.chain)
 
     def check(self) -> None:
         """Check the invariant in the module docstring."""

@@ -72,6 +72,7 @@ from protocols.wire import encode
 
 EXCEEDED = "BudgetExceeded"
 ADVICE = "set a larger budget"
+NOT_APPROVED = "an increase was asked for, and not approved"
 SKILLS_LIMIT = 64
 """How many skills an account lists separately. Further ones are counted as `OTHERS`."""
 OTHERS = "…"
@@ -363,7 +364,11 @@ class Budgets:
             advice = f"{ADVICE} for the run that holds the vote"
         elif budget.is_of_chain:
             advice = f"run `mesh budget {budget.principal} --reset`, and redrive this task"
-        if budget.asks_for(unit) and budget.limits[unit]:
+        register = self._principal(budget.principal) if budget.asks_for_calls else None
+        shared = register.balance.asking or None if register else None
+        if shared and shared.is_refused and budget.asks_for(unit):
+            advice = NOT_APPROVED
+        elif budget.asks_for(unit) and budget.limits[unit]:
             asked = [it for it in enumerate(budget.limits) if budget.asks_for(it[0])]
             more = [in_words(*it) for it in asked if 0 < it[1] < AMOUNT_LIMIT]
             text = f"The{name[3:]} is at its end. Allow {' and '.join(more)} more?"
@@ -376,7 +381,8 @@ class Budgets:
             if budget.principal:
                 asking = self._shared_question(budget.principal, key, asking)
             question = self._store.tasks.get(asking)
-            if question is None or question.is_unasked:
+            may_ask = shared is None or shared.partition == task.partition
+            if may_ask and (question is None or question.is_unasked):
                 self._ask(task, key, text, now)
             if question is None or question.is_unasked or question.state in UNFINISHED:
                 task.waits_for = f"an answer to: {text}"
@@ -388,7 +394,9 @@ class Budgets:
                 return asking
             if question.value == YES:
                 return None
-            advice = "an increase was asked for, and not approved"
+            advice = NOT_APPROVED
+            if register and shared:
+                register.refusal = shared._replace(raised=short.raised, is_refused=True)
         parts = ((short.spent, "spent"), (short.held, "reserved"), (need[unit], "wanted"))
         told = ", ".join(f"{in_words(unit, amount)} {what}" for amount, what in parts if amount)
         self._refuse(want, f"{name} is used up ({told}): {advice}", now)

@@ -33,8 +33,24 @@ POLL_LEAST_MS, POLL_MOST_MS = 250, 4_000
 last changed."""
 RECENT_NS = 100 * MILLISECOND_NS
 """A balance of this age is about as current as other leaders' settlements are."""
+ASKING_MS = 60_000
+"""If no task of the asking partition has drawn for this long, another partition may ask."""
 DRAWS_LIMIT = 1024
 """The maximum number of draws that one swap answers."""
+
+
+class Asking(NamedTuple):
+    """The one question about a chain's budget that has been raised `raised` times.
+
+    Attributes:
+        partition: The one that asks. Tasks there still waited for the answer at `time_ms`.
+        is_refused: People have not approved.
+    """
+
+    raised: Amount
+    partition: int
+    time_ms: Amount
+    is_refused: bool = False
 
 
 class Balance(msgspec.Struct, frozen=True):
@@ -50,6 +66,7 @@ class Balance(msgspec.Struct, frozen=True):
     since_ms: Amount = 0
     changed_ms: Amounts = NOTHING
     undo_spent: Amounts = NOTHING
+    asking: Asking | msgspec.UnsetType = msgspec.UNSET
 
 
 class Draw(msgspec.Struct, eq=False):
@@ -77,6 +94,7 @@ class Principal(Register):
 
     Attributes:
         raised: How many times people have raised the budget, according to the answers seen here.
+        refusal: A question that people have refused here, until the register has that.
     """
 
     def __init__(self, name: str, answered: list[Draw]) -> None:
@@ -86,6 +104,7 @@ class Principal(Register):
         self.draws: dict[Draw, None] = {}
         self.settlements: list[Settlement] = []
         self.raised = 0
+        self.refusal: Asking | None = None
         self._drawn: list[Draw] = []
         self._settled = 0
 
@@ -104,6 +123,8 @@ class Principal(Register):
         self._settled = len(self.settlements)
         self._drawn = []
         changed_ms = _stamped(before.changed_ms, minus(before.held, held), time_ms)
+        asking = self.refusal or before.asking or None
+        asking = asking if asking and asking.raised == raised else None
         # Skip the draws that have to wait, because a later one may hold what they are waiting for.
         waiting: set[tuple[Budget, Amounts, bool]] = set()
         for draw in self.draws:
@@ -120,9 +141,12 @@ class Principal(Register):
             short = draw.shortage
             if short is None or short.is_final or time_ms - changed_ms[short.unit] > PATIENCE_MS:
                 self._drawn.append(draw)
+                if short and draw.budget.asks_for_calls and draw.budget.asks_for(short.unit):
+                    asking = _claimed(asking, Asking(raised, draw.task.partition, time_ms))
             else:
                 waiting.add((draw.budget, draw.need, draw.is_new))
-        return encode(Balance(spent, held, raised, before.since_ms or time_ms, changed_ms, undone))
+        since_ms, asks = before.since_ms or time_ms, asking or msgspec.UNSET
+        return encode(Balance(spent, held, raised, since_ms, changed_ms, undone, asks))
 
     def agreed(self, now: int) -> None:
         """Answer the draws that the swap has decided."""
@@ -130,6 +154,10 @@ class Principal(Register):
         self._settled = 0
         if self.balance.raised >= self.raised:
             self.raised = 0
+        if self.refusal and (
+            self.balance.asking == self.refusal or self.balance.raised != self.refusal.raised
+        ):
+            self.refusal = None
         for draw in self._drawn:
             self.draws.pop(draw, None)
         self._answered += self._drawn
@@ -180,6 +208,15 @@ class Principal(Register):
         self.settlements[self._settled :] = merged.values()
         for draw in islice(self.draws, DRAWS_LIMIT):
             draw.task.waits_for = f"the budget of {draw.budget.principal!r}, and for {why}"
+
+
+def _claimed(asking: Asking | None, claim: Asking) -> Asking:
+    """Return who asks, once a partition has found that somebody has to."""
+    if asking is None:
+        return claim
+    patience_ms = ASKING_MS // 4 if claim.partition == asking.partition else ASKING_MS
+    is_old = claim.time_ms - asking.time_ms > patience_ms
+    return claim if is_old and not asking.is_refused else asking
 
 
 def _stamped(times_ms: Amounts, moved: Amounts, time_ms: int) -> Amounts:

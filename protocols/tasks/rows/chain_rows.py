@@ -7,6 +7,7 @@
     C/rID wKNAME  an entry or a topic that was written
     C/kKEY        at the home partition, the id of a key's chain
     C/mID         the `ChainMark` of a cancelled chain that was not posted
+    C/sID         a chain whose poster was stopped here, until its cancellation is complete
     C/xTIME ID    when to ask whether the chain can be forgotten
 
 Tasks and keys are closed when they end. The other kinds are closed by the next wave that finds them
@@ -40,6 +41,7 @@ from protocols.tasks.state.task import (
 from protocols.wire import encode
 
 TALLIES, DETAILS, KEYS, MARKS, EXPIRIES = b"C/c", b"C/r", b"C/k", b"C/m", b"C/x"
+ORPHANS = b"C/s"
 OPEN, TASKS, FAILURES, WRITTEN = b"o", b"t", b"f", b"w"
 TASK: Final = "a"
 STOPPING: Final = "b"
@@ -95,6 +97,7 @@ class ChainRows:
 
     Attributes:
         unposted: The marks of the cancelled chains that were not posted.
+        orphans: The chains that this partition has to cancel, because their posters were stopped.
     """
 
     def __init__(self, number: int, rows: PartitionRows, outbox: CommitOutbox) -> None:
@@ -107,9 +110,12 @@ class ChainRows:
         self._noted: dict[str, _Noted] = {}
         self._watchers: dict[bytes, dict[bytes, None]] = {}
         self.unposted: dict[bytes, ChainMark] = {}
+        self.orphans: dict[bytes, None] = {}
 
     def load(self) -> None:
-        """Read the marks that are kept in memory."""
+        """Read the rows that are kept in memory."""
+        for key, _ in self._rows.all_before_step(ORPHANS):
+            self.orphans[bytes.fromhex(key.removeprefix(ORPHANS).decode())] = None
         for key, value in self._rows.all_before_step(MARKS):
             self.unposted[bytes.fromhex(key.removeprefix(MARKS).decode())] = _mark.decode(value)
 
@@ -194,6 +200,15 @@ class ChainRows:
         if not mark.is_posted:
             self.unposted[chain] = mark
             self._rows.changes[_key(MARKS, chain)] = encode(mark)
+
+    def add_orphan(self, chain: bytes) -> None:
+        """Store that this partition has to cancel a chain."""
+        self.orphans[chain], self._rows.changes[_key(ORPHANS, chain)] = None, b""
+
+    def remove_orphan(self, chain: bytes) -> None:
+        """Store that such a chain has ended."""
+        self.orphans.pop(chain, None)
+        self._rows.changes[_key(ORPHANS, chain)] = None
 
     def cancelled(self, cause: bytes) -> tuple[bytes, ChainMark] | None:
         """Return the outermost cancelled chain that a cause belongs to, and its mark."""

@@ -68,7 +68,7 @@ _BODIES: dict[str, msgspec.msgpack.Decoder[Body]] = {
     SLEEP: msgspec.msgpack.Decoder(int),
     ASK: msgspec.msgpack.Decoder(Question),
     RECEIVE: msgspec.msgpack.Decoder(int),
-    REST: msgspec.msgpack.Decoder(int),
+    REST: msgspec.msgpack.Decoder(int | bool),
     MEMORY: msgspec.msgpack.Decoder(Operations),
     **dict.fromkeys((CLOSE, RELEASE, ACQUIRE, STEER), msgspec.msgpack.Decoder(None)),
 }

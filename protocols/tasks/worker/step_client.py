@@ -109,7 +109,7 @@ _BODIES: dict[str, msgspec.msgpack.Decoder[Any]] = {
     ASK: msgspec.msgpack.Decoder(Question),
     SLEEP: msgspec.msgpack.Decoder(CountField),
     RECEIVE: msgspec.msgpack.Decoder(CountField),
-    REST: msgspec.msgpack.Decoder(CountField),
+    REST: msgspec.msgpack.Decoder(CountField | bool),
     SPEND: msgspec.msgpack.Decoder(Report),
     LIMIT: msgspec.msgpack.Decoder(TurnWanted),
     WARN: msgspec.msgpack.Decoder(TextField),

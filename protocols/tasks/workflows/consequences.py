@@ -6,6 +6,8 @@ happens before any new work starts, except that very many children are stopped i
 keeps those from starting meanwhile.
 """
 
+from collections.abc import Callable
+
 import msgspec
 
 from mesh.limits import UNDECODABLE
@@ -64,6 +66,9 @@ SUPERSEDED = "an earlier attempt of its parent gave the result"
 
 class Consequences(Part):
     """Applies the consequences of the ends of one leader's tasks and attempts."""
+
+    cancel_chains: Callable[[Task, Steps, Now], None]
+    """An upcall: cancels the posted chains that stop with a task."""
 
     def __init__(
         self,
@@ -148,6 +153,7 @@ class Consequences(Part):
                 self._open_steps.wait(task, steps.by_place[place], now)
         elif change.what == UNDO_DUE:
             if task.state in UNFINISHED:
+                self.cancel_chains(task, steps_of(task), now)
                 self._withdrawals.wind_down(task, now)
         elif change.what == LATE:
             assert steps is not None, "nothing-below: it had no steps"
@@ -213,6 +219,7 @@ class Consequences(Part):
                         most = self._parameters.family_tasks
                         set_apart(self._store, led, parent, ended, task, most)
         if steps is not None:
+            self.cancel_chains(task, steps, now)
             self._close(task, steps)
         self._local.ended(task)
         if task.state != DONE:

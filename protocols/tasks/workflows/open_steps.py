@@ -25,6 +25,7 @@ from protocols.tasks.messages import (
     DONE,
     NIL,
     OPEN,
+    OWN,
     RECEIVE,
     REST,
     SLEEP,
@@ -104,6 +105,13 @@ class OpenSteps(Part):
                 taken = taken_of(letter, task)
                 steps.post(taken)
                 return [kept, taken]
+        if kind == REST and body is True:
+            kept = StepSnapshot(
+                place, kind, label, DONE, OWN, begun_wall_ns=wall, ended_wall_ns=wall,
+                fingerprint=step.fingerprint,
+            )  # fmt: skip
+            steps.put(kept)
+            return [kept]
         pause_ms = body.timeout_ms if isinstance(body, Question) else None if body is True else body
         due = wall + pause_ms * MILLISECOND_NS if isinstance(pause_ms, int) and pause_ms else 0
         if kind == SLEEP:

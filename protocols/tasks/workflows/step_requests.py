@@ -568,7 +568,7 @@ class StepRequests(Part):
                 self._open_steps.close_mailbox(task, step, now)
                 before = steps.size  # It comes alone, and has accounted for its bytes.
             elif not isinstance(body, Call):
-                if isinstance(body, Question):
+                if isinstance(body, Question) or step.kind == REST:
                     self._local.replicate(task)
                 recorded += self._open_steps.begin(task, step, body, now)
         if steps.size != before:

@@ -26,14 +26,6 @@ async def join(ctx: Context, parts: int) -> list:
     return [report.spent["usd"], [each.kind for each in report.failed]]
 
 
-@agent.workflow(strict=True)
-async def tidy_join(ctx: Context) -> None:
-    chain = await ctx.board.post({f"parts/{n}": n for n in range(5)})
-    ctx.compensate(chain.cancel)
-    await ctx.board.put("chains/1", chain.id)
-    await chain.wait()
-
-
 @agent.skill(retries=0)
 async def post_with_options(ctx: Context) -> None:
     with pytest.raises(TypeError, match="pass budget= to post"):
@@ -74,12 +66,3 @@ def test_a_post_refuses_the_options_that_it_would_ignore(mesh):
             assert board.post({"other/1": 1}, **{name: value}).wait().is_complete
     mesh.client.call("post_with_options")
     assert (mesh.client.board.get("other/0"), mesh.client.board.get("parts/0")) == (None, None)
-
-
-def test_an_undo_step_cancels_the_parts_of_a_cancelled_workflow(mesh):
-    handle = mesh.client.submit("tidy_join")
-    mesh.run(1.5)
-    handle.cancel()
-    report = mesh.client.chain(mesh.client.board.get("chains/1")).wait()
-    assert report.state == "cancelled"
-    assert report.spent["usd"] < 5

@@ -1,0 +1,35 @@
+"""Says which of the chains that a task has posted are cancelled with it.
+
+After a post, the task records a `REST` step that ends at once with the value `OWN`. The chain is
+then the task's own, like a child, except while its last wait for it has ended.
+"""
+
+from protocols.tasks.messages import OPEN, OWN, REST
+from protocols.tasks.state.resident_tasks import ResidentTasks
+from protocols.tasks.state.steps import Steps, is_undo
+from protocols.tasks.state.task import CANCELLED, DEAD, EXPIRED, FAILED, Task
+
+
+def chains_to_cancel(task: Task, steps: Steps, store: ResidentTasks) -> list[bytes]:
+    """Return the chains that stop with a task that has ended, or whose undo steps are due.
+
+    A failure stops none, also not above the task. Its redrive continues with the same chains, and
+    a cancelled chain cannot be resumed as a child can.
+    """
+    if _end_of(task) not in (CANCELLED, EXPIRED):
+        return []
+    own: dict[str, bool] = {}
+    for step in steps.by_place.values():
+        if step.kind != REST or step.is_inherited or is_undo(step.place):
+            continue
+        if step.value == OWN:
+            own[step.label] = True
+        elif step.label in own:
+            own[step.label] = step.state == OPEN
+    if not own or any(_end_of(each) in (FAILED, DEAD) for each in store.lineage(task)):
+        return []
+    return [bytes.fromhex(chain) for chain, is_wanted in own.items() if is_wanted]
+
+
+def _end_of(task: Task) -> str:
+    return task.state if task.ending is None else task.ending.state
