@@ -194,6 +194,8 @@ INTRODUCED: dict[str, int] = {
     "protocols.tasks.bounds.Tab:voted": 10,
     "protocols.tasks.bounds.Account:voted": 10,
     "protocols.tasks.bounds.Report:voted": 10,
+    "protocols.tasks.bounds.Report:chain": 10,
+    "protocols.tasks.bounds.Account:posted": 10,
     "protocols.tasks.records.StepSnapshot:heard": 10,
     "protocols.tasks.messages.StepTold:heard": 10,
     "tasks.message:heard": 10,

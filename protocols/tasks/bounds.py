@@ -588,7 +588,8 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
         redrive_nonce: The nonce of its last redrive, by which a repetition is recognised.
         undo_spent: The part of its spending that undo steps have caused under a budget.
         quoted: The part of its spending that the quotes for it have caused.
-        voted: The part of its spending that voters have caused.
+        voted: The part of its spending that voters have caused, or the chains that it has posted.
+        posted: The part of `voted` that those chains have caused.
     """
 
     spent_by: tuple[tuple[str, Amounts], ...] = ()
@@ -619,6 +620,7 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
     written: Written = ()
     voted: Amounts = NOTHING
     feedback: tuple[Score, ...] = ()
+    posted: Amounts = NOTHING
 
     @property
     def spent(self) -> Amounts:
@@ -634,6 +636,7 @@ class Report(msgspec.Struct, frozen=True, array_like=True):
 
     If `most` is set, it asks to reserve that amount under this report's number. The number grows
     with each report. A peer's report about a vote has only `voted`, the total of its voters.
+    With a `chain`, that is the total of this posted chain instead.
     """
 
     number: CountField
@@ -641,6 +644,7 @@ class Report(msgspec.Struct, frozen=True, array_like=True):
     open: Annotated[tuple[CountField, ...], msgspec.Meta(max_length=HOLDS_LIMIT)]
     most: Amounts | None = None
     voted: Amounts | None = None
+    chain: Annotated[bytes, msgspec.Meta(max_length=16)] = b""
 
 
 class TurnWanted(msgspec.Struct, frozen=True, array_like=True):

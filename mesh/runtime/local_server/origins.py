@@ -14,6 +14,7 @@ import msgspec
 
 from mesh.core.peer import PeerCore
 from mesh.limits import VOTER_PRINCIPAL
+from mesh.local.amounts import amounts_of
 from mesh.local.messages import Ask
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.connection import Link, LocalConnection
@@ -46,6 +47,8 @@ WAYS: dict[str, Way] = {
     "decide": "vote",
 }  # fmt: skip
 """The verbs that start work."""
+REPORTING = ("chain.wait", "chain.cancel")
+"""The verbs that answer with the report of a chain."""
 FIRST_REQUEST = 2**52
 """The task service counts its own requests for steps from 1."""
 SETTLING_S, SETTLING_LOOKS = 0.05, 40
@@ -83,6 +86,8 @@ class Origins:
 
     def before(self, link: Link, ask: Ask, answer: Answerer) -> Answerer:
         """Return what answers a request. The attempt is looked up now, because it may end soon."""
+        if ask.job and ask.verb in REPORTING:
+            return partial(self._charge_for_chain, answer, link, ask.job)
         token = link if isinstance(link, TokenLink) else None
         is_remote = isinstance(link, LocalConnection) and link.is_remote
         way = WAYS.get(ask.verb) if ask.job or token or is_remote else None
@@ -121,6 +126,18 @@ class Origins:
                 cause = passed_on("post", cause, budget=budget)
         value = answer(_with(arguments, "cause", cause))
         return await value if isawaitable(value) else value
+
+    async def _charge_for_chain(
+        self, answer: Answerer, link: Link, number: int, arguments: Any
+    ) -> Any:
+        """Get a chain's report, and have the run charged if the chain has drawn from its budget."""
+        value = answer(arguments)
+        value = await value if isawaitable(value) else value
+        attempt = self._attempt_of(link, number)
+        job = attempt and self._core.tasks.running_job(*attempt)
+        if job and job.budget is not None and job.principal != VOTER_PRINCIPAL:
+            await self._report(job, amounts_of(value["spent"]), bytes.fromhex(value["chain"]))
+        return value
 
     async def _write_for_voter(self, answer: Answerer, cause: bytes, arguments: Any) -> Any:
         """Write, and tell the voter's chains, because no partition hears of its task's end."""
@@ -162,9 +179,10 @@ class Origins:
                     break
             await self._report(job, plus(balance.spent, balance.held))
 
-    async def _report(self, job: Job, voted: Amounts) -> VoterTerms:
-        """Tell a job's leader what its voters have spent, and return what the next ones inherit."""
-        step = Step("vote", SPEND, "", msgspec.Raw(encode(Report(0, NOTHING, (), voted=voted))))
+    async def _report(self, job: Job, voted: Amounts, chain: bytes = b"") -> VoterTerms:
+        """Tell a job's leader what its voters or a chain have spent. Return what voters inherit."""
+        report = Report(0, NOTHING, (), voted=voted, chain=chain)
+        step = Step("vote", SPEND, "", msgspec.Raw(encode(report)))
         told = await self._reports.ask(lambda number: KeepStep(number, job.task, job.attempt, step))
         if told.step is None:
             retry_ns = None if told.retry_ms < 0 else told.retry_ms * MILLISECOND_NS

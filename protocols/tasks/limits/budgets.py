@@ -51,6 +51,7 @@ from protocols.tasks.bounds import (
     shortage_of,
     total,
 )
+from protocols.tasks.chains.own_posts import pays_for
 from protocols.tasks.commands import TaskSpec
 from protocols.tasks.ids import keyed_id
 from protocols.tasks.lifecycle.attempts import Attempts
@@ -192,6 +193,10 @@ class Budgets:
         """
         task = request.task
         tab = _tab_of(task)
+        if report.voted is not None and report.chain:
+            self._posted(task, report.chain, report.voted)
+            self._voted(request, tab, NOTHING)
+            return
         if report.voted is not None:
             self._voted(request, tab, report.voted)
             return
@@ -217,6 +222,18 @@ class Budgets:
             want = _Want(task, request, report.number, report.most, now.monotonic_ns)
             self._wants[request.key] = want
             self._try(want, now)
+
+    def _posted(self, task: Task, chain: bytes, total: Amounts) -> None:
+        """Charge a run with a chain that it has posted, whose tasks have paid the registers."""
+        partitions = self._submissions.partitions
+        if task.partition not in partitions.by_number or not pays_for(task, chain, self._store):
+            return
+        more = partitions.change(task.partition).chains.charge_poster(chain, total)
+        if more != NOTHING:
+            self._add_up(task, more, NOTHING, NOTHING)
+            for each in self._charged(task):
+                has = each.account
+                self._gate.note(each, voted=plus(has.voted, more), posted=plus(has.posted, more))
 
     def _voted(self, request: Request, tab: Tab, total: Amounts) -> None:
         """Charge a run with its voters, who have paid the registers, and say what they inherit."""

@@ -5,6 +5,7 @@
     C/rID tTASK   a task of the chain, with what it has spent
     C/rID fTASK   a `ChainFailure`
     C/rID wKNAME  an entry or a topic that was written
+    C/rID p       what its poster has been charged for it
     C/kKEY        at the home partition, the id of a key's chain
     C/mID         the `ChainMark` of a cancelled chain that was not posted
     C/sID         a chain whose poster was stopped here, until its cancellation is complete
@@ -41,7 +42,7 @@ from protocols.tasks.state.task import (
 from protocols.wire import encode
 
 TALLIES, DETAILS, KEYS, MARKS, EXPIRIES = b"C/c", b"C/r", b"C/k", b"C/m", b"C/x"
-ORPHANS = b"C/s"
+ORPHANS, CHARGED = b"C/s", b"p"
 OPEN, TASKS, FAILURES, WRITTEN = b"o", b"t", b"f", b"w"
 TASK: Final = "a"
 STOPPING: Final = "b"
@@ -201,6 +202,16 @@ class ChainRows:
             self.unposted[chain] = mark
             self._rows.changes[_key(MARKS, chain)] = encode(mark)
 
+    def charge_poster(self, chain: bytes, total: Amounts) -> Amounts:
+        """Return the part of a chain's total that its poster has not paid, and count it as paid."""
+        row = _key(DETAILS, chain) + CHARGED
+        stored = self._rows.get(row)
+        before = NOTHING if stored is None else _amounts.decode(stored)
+        if (more := minus(total, before)) != NOTHING:
+            self._rows.changes[row] = encode(plus(before, more))
+            self.change(chain)  # The row expires with the tally.
+        return more
+
     def add_orphan(self, chain: bytes) -> None:
         """Store that this partition has to cancel a chain."""
         self.orphans[chain], self._rows.changes[_key(ORPHANS, chain)] = None, b""
@@ -309,7 +320,9 @@ class ChainRows:
         row = _key(DETAILS, chain) + TASKS + task.id.encode()
         stored = self._rows.get(row)
         # The account of a run's first task includes its descendants and the turns that it calls.
-        spent = task.account.spent if _is_first_of_run(task) else NOTHING
+        # The tasks of the chains that it has posted are counted by themselves.
+        account = task.account
+        spent = minus(account.spent, account.posted) if _is_first_of_run(task) else NOTHING
         before = NOTHING if stored is None else _amounts.decode(stored)
         if stored is None or spent != before:
             self._rows.changes[row] = encode(spent)

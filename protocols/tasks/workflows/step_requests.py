@@ -13,7 +13,7 @@ from itertools import islice
 
 import msgspec
 
-from mesh.limits import HELD, HELD_WITH_FALLBACK, UNDECODABLE, merged_tags
+from mesh.limits import HELD, HELD_WITH_FALLBACK, UNDECODABLE, VOTER_PRINCIPAL, merged_tags
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.actors.turn_steps import TurnSteps
@@ -568,7 +568,8 @@ class StepRequests(Part):
                 self._open_steps.close_mailbox(task, step, now)
                 before = steps.size  # It comes alone, and has accounted for its bytes.
             elif not isinstance(body, Call):
-                if isinstance(body, Question) or step.kind == REST:
+                is_voter = task.envelope.principal == VOTER_PRINCIPAL
+                if isinstance(body, Question) or (step.kind == REST and not is_voter):
                     self._local.replicate(task)
                 recorded += self._open_steps.begin(task, step, body, now)
         if steps.size != before:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from mesh import Agent, Context
+from mesh import Agent, Context, StepFailed
 from mesh.testing import LocalMesh
 
 agent = Agent("joins")
@@ -26,6 +26,30 @@ async def join(ctx: Context, parts: int) -> list:
     return [report.spent["usd"], [each.kind for each in report.failed]]
 
 
+async def post_and_pay(ctx: Context) -> int:
+    """Post two parts twice, and then spend all that is left."""
+    for name in "ab":
+        chain = await ctx.board.post({f"parts/{name}/{n}": n for n in range(2)})
+        await chain.wait()
+        await chain.status()
+    for paid in range(10):
+        try:
+            await ctx.step(pay, ctx)
+        except StepFailed:
+            return paid
+    return -1
+
+
+@agent.workflow
+async def spender(ctx: Context) -> int:
+    return await post_and_pay(ctx)
+
+
+@agent.on("outer/", budget={"usd": 5})
+async def outer(ctx: Context) -> None:
+    await ctx.board.put("paid/1", await post_and_pay(ctx))
+
+
 @agent.skill(retries=0)
 async def post_with_options(ctx: Context) -> None:
     with pytest.raises(TypeError, match="pass budget= to post"):
@@ -44,6 +68,15 @@ def test_the_parts_draw_from_the_budget_of_the_run_that_posts_them(mesh, princip
     assert client.call("join", parts=3) == [2, ["BudgetExceeded"]]
     if principal:
         assert mesh.client.budget(principal)["spent"]["usd"] == 2
+
+
+def test_a_run_is_charged_once_for_each_of_its_chains(mesh):
+    assert mesh.client.options(budget={"usd": 5}).call("spender") == 1
+
+
+def test_an_outer_chain_counts_the_parts_once_although_their_poster_is_charged(mesh):
+    assert mesh.client.board.post({"outer/1": 1}).wait().spent["usd"] == 5
+    assert mesh.client.board.get("paid/1") == 1
 
 
 def test_a_chain_whose_entry_was_deleted_before_its_turn_is_not_complete(mesh):
