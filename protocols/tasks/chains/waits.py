@@ -17,7 +17,7 @@ from collections.abc import Callable
 import msgspec
 
 from protocols.errors import Refused
-from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.chain_messages import (
     CHAINS,
     QUERIES_LIMIT,
@@ -55,6 +55,9 @@ WAVE_NS = 2 * SECOND_NS
 """How long a wave waits for a leader."""
 OVERLAP_NS = 100 * MILLISECOND_NS
 """A wave begins when the last one has ended, or is this old. Waiters gather meanwhile."""
+GAP_NS, GAP_MOST_NS = 500 * MICROSECOND_NS, 250 * MILLISECOND_NS
+"""For each further waiter, a wave that was not full is followed by this much of a pause. A wave
+costs the leaders about as much as several tasks, however few chains it serves."""
 GRACE_NS = 2 * SECOND_NS
 """How long a wait may go on after its time, if its chain seems to be at rest."""
 SOON_NS, SOON_MOST_NS = 2 * MILLISECOND_NS, 2 * SECOND_NS
@@ -139,6 +142,7 @@ class ChainWaits(TimedPart):
         """A heap with lazy deletion."""
         self._order = 0
         self._waves: dict[int, _Wave] = {}
+        self._paused_until = 0
         self.due = NEVER
 
     # Who waits.
@@ -242,7 +246,8 @@ class ChainWaits(TimedPart):
         if not self._timers:
             return NEVER
         newest = next(reversed(self._waves.values()), None)
-        return max(self._timers[0][0], 0 if newest is None else newest.begun + OVERLAP_NS)
+        overlap = 0 if newest is None else newest.begun + OVERLAP_NS
+        return max(self._timers[0][0], overlap, self._paused_until)
 
     def _set_due(self) -> None:
         oldest = next(iter(self._waves.values()), None)
@@ -286,6 +291,8 @@ class ChainWaits(TimedPart):
             else:
                 waiters.append(waiter)
         if waiters:
+            if len(waiters) < QUERIES_LIMIT:
+                self._paused_until = mono + min((self._count - 1) * GAP_NS, GAP_MOST_NS)
             self._begin(waiters, now)
         self._set_due()
 

@@ -8,7 +8,9 @@ from pathlib import Path
 from mesh import Agent, AsyncClient, Context
 from tests.benchmarks.figures import REPLICAS, Figure, median, replicated_mesh
 
-HOPS, SINGLES, CHAINS, POSTS_AT_ONCE = 5, 40, 1000, 50
+HOPS, SINGLES, CHAINS, POSTS_AT_ONCE = 5, 30, 1000, 50
+MANY_HOPS = 3
+"""The hops of each chain when there are many."""
 
 agent = Agent("relay")
 
@@ -76,20 +78,20 @@ async def _rate(client: AsyncClient, name: str, way: str) -> float:
     """Start all chains while their reaction is paused, and time them until all waits have ended."""
     before = await _done(client)
     await client.pause(reaction="pass_on")
-    chains = []
+    chains, start = [], HOPS - MANY_HOPS + 1
     for first in range(0, CHAINS, POSTS_AT_ONCE):
-        entries = [{f"hops/{name}-{n}/1": 1} for n in range(first, first + POSTS_AT_ONCE)]
+        entries = [{f"hops/{name}-{n}/0": start} for n in range(first, first + POSTS_AT_ONCE)]
         write = client.board.put_many if way == "put" else client.board.post
         chains += await asyncio.gather(*map(write, entries))
     waits = [asyncio.ensure_future(each.wait(600)) for each in chains if way == "wait"]
     await asyncio.sleep(2)
     began = time.perf_counter()
     await client.resume(reaction="pass_on")
-    while await _done(client) < before + CHAINS * HOPS:  # noqa: ASYNC110
+    while await _done(client) < before + CHAINS * MANY_HOPS:  # noqa: ASYNC110
         await asyncio.sleep(0.2)
     if any(report.state != "done" for report in await asyncio.gather(*waits)):
         raise RuntimeError("a chain has not finished")
-    return CHAINS * HOPS / (time.perf_counter() - began)
+    return CHAINS * MANY_HOPS / (time.perf_counter() - began)
 
 
 async def _done(client: AsyncClient) -> int:
