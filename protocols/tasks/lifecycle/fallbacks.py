@@ -1,7 +1,8 @@
 """Decides whether a failed attempt leaves its task to the next bidder. `outcomes.py` does the rest.
 
     the error is final, or there is no rival or retry     the failure takes its usual course
-    a plain task                                          it goes to the rival
+    a plain task that was refused after it made calls     the same
+    any other plain task                                  it goes to the rival
     a workflow that has had no effect                     the same, without its history
     any other workflow that declares ``fallback=True``    the same, after its undo steps
 
@@ -93,9 +94,10 @@ def fallback_for(
         return None
     if not _has_rival(task, attempt, failure):
         return None
-    if not task.envelope.is_workflow:
-        return Fallback(is_free=is_free)
     effects = [each for each in steps_of(task).by_place.values() if _has_effect(store, each)]
+    if not task.envelope.is_workflow:
+        # Without a rival this failure would be final, so nothing would repeat its calls.
+        return None if effects and failure.status == "rejected" else Fallback(is_free=is_free)
     return Fallback(_obstacle(store, task, attempt, effects), is_free, bool(effects))
 
 

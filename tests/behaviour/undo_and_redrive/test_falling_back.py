@@ -89,6 +89,21 @@ def outcome(mesh, **options):
 # Failures of providers.
 
 
+def test_a_refused_plain_skill_does_not_repeat_its_calls_at_a_rival(statuses):
+    statuses["cheap"], bank, paid = 402, Agent("bank"), []
+
+    @bank.skill
+    def pay() -> None:
+        paid.append(1)
+
+    async def work(ctx, name):
+        await ctx.call("pay")
+        return await ask(ctx, name)
+
+    with market(work, kind="skill", others=[bank]) as mesh:
+        assert (outcome(mesh), paid) == ("failed", [1])
+
+
 @pytest.mark.parametrize("kind", ["skill", "workflow"])
 @pytest.mark.parametrize("status", [400, 401, 402, 429, 503])
 def test_a_healthy_rival_answers_without_a_wait(statuses, kind, status):
