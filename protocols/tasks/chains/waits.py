@@ -37,7 +37,6 @@ from protocols.tasks.chains.own_posts import chains_to_cancel
 from protocols.tasks.chains.verdicts import Snapshot
 from protocols.tasks.commands import AwaitChain
 from protocols.tasks.events import ChainReported
-from protocols.tasks.ids import LOCAL
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.parts import TimedPart
@@ -181,17 +180,19 @@ class ChainWaits(TimedPart):
     def cancel_posts(self, task: Task, steps: Steps, now: Now) -> None:
         """Cancel the chains that stop with a task. That is committed with the task's own end."""
         for chain in chains_to_cancel(task, steps, self._store):
-            if task.partition in self._partitions.by_number:
-                self._partitions.change(task.partition).chains.add_orphan(chain)
-            self._cancel_orphan(chain, task.partition, now)
+            partition = task.partition if task.partition in self._partitions.by_number else None
+            if partition is not None:
+                self._partitions.change(partition).chains.add_orphan(chain)
+            self._cancel_orphan(chain, partition, now)
 
     def leadership_started(self, partition: int, now: Now) -> None:
         """Go on with the cancellations that an earlier leader has not completed."""
         for chain in self._partitions.by_number[partition].chains.orphans:
             self._cancel_orphan(chain, partition, now)
 
-    def _cancel_orphan(self, chain: bytes, partition: int, now: Now) -> None:
-        if all(each.partition != partition for each in self._waiters.get(chain, ())):
+    def _cancel_orphan(self, chain: bytes, partition: int | None, now: Now) -> None:
+        others = self._waiters.get(chain, ())
+        if partition is None or all(each.partition != partition for each in others):
             waiter = _Waiter(chain)
             waiter.cancel_by, waiter.partition = POSTER, partition
             self._add(waiter, now)
@@ -219,7 +220,7 @@ class ChainWaits(TimedPart):
             del self._waiters[waiter.chain]
 
     def _is_abandoned(self, waiter: _Waiter) -> bool:
-        if waiter.partition is not None and waiter.partition != LOCAL:
+        if waiter.partition is not None:
             led = self._partitions.by_number.get(waiter.partition)
             return led is None or waiter.chain not in led.chains.orphans
         if waiter.step is None:
