@@ -63,6 +63,8 @@ SOON_NS, SOON_MOST_NS = 2 * MILLISECOND_NS, 2 * SECOND_NS
 """The first and the longest pause while a leader is missing or behind, or a handler is stopping."""
 SLOW_NS, SLOW_MOST_NS = SECOND_NS, 30 * SECOND_NS
 """The same while work is open, whose end will be announced."""
+SLOW_EACH_NS = 20 * MILLISECOND_NS
+"""That pause is at least this long for each waiter, so that all of them together cost little."""
 DOUBT_NS = 256 * MILLISECOND_NS
 """Until its pause is this long, a cancel leaves a chain unmarked that may have ended."""
 CHAINS_PER_STEP = 256
@@ -395,7 +397,8 @@ class ChainWaits(TimedPart):
         elif waiter.busy <= waiter.stirred:
             pause = waiter.soon = 0
         else:
-            pause, waiter.slow = waiter.slow, min(2 * waiter.slow, SLOW_MOST_NS)
+            pause = min(max(waiter.slow, self._count * SLOW_EACH_NS), SLOW_MOST_NS)
+            waiter.slow = 2 * pause
             waiter.soon = 0
         at = mono + pause
         self._schedule(waiter, at if is_late else min(at, max(mono, waiter.ends)))

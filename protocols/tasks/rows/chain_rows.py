@@ -15,6 +15,7 @@ Tasks and keys are closed when they end. The other kinds are closed by the next 
 over (`chains/open_work.py`).
 """
 
+from collections import OrderedDict
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
@@ -51,6 +52,8 @@ KEY: Final = "c"
 EVENT: Final = "d"
 ROW_KEY_BYTES = 512
 """Enough for the row of any valid key or topic. A longer one could make a commit invalid."""
+RECENT_LIMIT = 4096
+"""How many tallies stay in memory, because each wave reads its chains in every partition."""
 WATCHED_LIMIT = 65_536
 """Beyond this many chains, waiters are not told of ends, and rely on their timers."""
 
@@ -107,6 +110,8 @@ class ChainRows:
         self._outbox = outbox
         self._changed: dict[bytes, Tally] = {}
         self._dated: set[bytes] = set()
+        self._recent: OrderedDict[bytes, bytes] = OrderedDict()
+        """The rows of the tallies that were read last, empty if there is none."""
         self._closed: dict[bytes, None] = {}
         self._noted: dict[str, _Noted] = {}
         self._watchers: dict[bytes, dict[bytes, None]] = {}
@@ -126,8 +131,19 @@ class ChainRows:
         """Return the tally of a chain, for reading."""
         if (tally := self._changed.get(chain)) is not None:
             return tally
-        value = self._rows.get(_key(TALLIES, chain))
-        return None if value is None else _tally.decode(value)
+        if (value := self._recent.get(chain)) is None:
+            value = self._rows.get(_key(TALLIES, chain)) or b""
+            self._remember(chain, value)
+        return _tally.decode(value) if value else None
+
+    def _put(self, chain: bytes, tally: Tally | None) -> None:
+        value = self._rows.changes[_key(TALLIES, chain)] = None if tally is None else encode(tally)
+        self._remember(chain, value or b"")
+
+    def _remember(self, chain: bytes, value: bytes) -> None:
+        self._recent[chain] = value
+        if len(self._recent) > RECENT_LIMIT:
+            self._recent.popitem(last=False)
 
     def tallies(self, after: bytes | None, most: int) -> list[tuple[bytes, Tally]]:
         """Return the next chains with their tallies, in the order of their ids."""
@@ -152,7 +168,7 @@ class ChainRows:
                 self._rows.changes[expiry_key(wall_ms, chain)] = b""
             if chain in self._dated:
                 tally.changed_ms = wall_ms
-            self._rows.changes[_key(TALLIES, chain)] = encode(tally)
+            self._put(chain, tally)
             if chain in self._closed and TASK not in tally.open:
                 for peer in self._watchers.pop(chain, ()):
                     self._outbox.send_for(self._number, peer, ChainStirred(chain, self._number))
@@ -177,7 +193,7 @@ class ChainRows:
             changes[_key(KEYS, tally.head.key)] = None
         if self.unposted.pop(chain, None) is not None:
             changes[_key(MARKS, chain)] = None
-        changes[_key(TALLIES, chain)] = None
+        self._put(chain, None)
         self._changed.pop(chain, None)
         self._watchers.pop(chain, None)
         return _key(DETAILS, chain)
