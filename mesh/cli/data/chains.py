@@ -97,7 +97,8 @@ def show(chain: ChainArgument, folder: DirOption = None, as_json: JsonOption = F
         "task"}], "is_cut", "is_cancelling"}`.
 
         `state` is running, done, failed or cancelled. `superseded` has the written keys that
-        somebody else has changed since. `is_cut` says that a list was too long to be complete.
+        somebody else has changed since. `is_cut` says that a list is incomplete, because it was too
+        long or your token may not see some of its keys.
     """
     with _connected(folder) as client:
         _print(client.chain(chain).status(), as_json)
@@ -236,4 +237,4 @@ def _print(report: "ChainReport", as_json: bool) -> None:
         for each in items:
             print_line(line_of(f"{label:<12}{each}"))
     if report.is_cut:
-        say("a list was too long, and is not complete")
+        say("a list is not complete: it was too long, or your token may not see some of its keys")

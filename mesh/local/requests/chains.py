@@ -79,7 +79,7 @@ class ChainReport(msgspec.Struct, frozen=True, kw_only=True):
         failed: The dead letters.
         pending: What keeps the chain from being at rest.
         is_cut: Whether any of these lists is incomplete, because it would be too long, or
-            because `superseded` leaves out a key that the caller's token may not see.
+            because it leaves out a key that the caller's token may not see.
         is_cancelling: Whether it has been cancelled, and some of its tasks have yet to end.
     """
 

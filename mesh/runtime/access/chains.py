@@ -62,10 +62,11 @@ def shown(report: dict[str, Any], grant: Grant) -> dict[str, Any]:
         return report
     granted = (*(grant.board_read or ()), *(grant.board_write or ()))
     prefixes = tuple(each for prefix in granted for each in spellings(prefix))
-    # Otherwise the report would pass for complete, although a part of the result is not its own.
-    report["is_cut"] |= not all(key.startswith(prefixes) for key in report["superseded"])
     for name in ("written", "superseded"):
-        report[name] = [key for key in report[name] if key.startswith(prefixes)]
+        visible = [key for key in report[name] if key.startswith(prefixes)]
+        # Otherwise a join that cannot see its results would take the report for complete.
+        report["is_cut"] |= len(visible) < len(report[name])
+        report[name] = visible
     for item in (*report["failed"], *report["pending"]):
         if not full_prefix(item["key"]).startswith(prefixes):
             item["key"] = ""

@@ -248,9 +248,16 @@ def _tenant(mesh, name):
     return mesh.connect(token=made.token)
 
 
+@pytest.mark.parametrize("readable", [["parts/"], ["notes/"], ["parts/", "notes/"]])
+def test_a_report_is_complete_only_for_a_token_that_sees_all_its_keys(mesh, readable):
+    report = tenant(mesh, "ada", board_read=readable).board.post({"docs/1": 1}).wait()
+    is_whole = len(readable) == 2
+    assert (report.state, report.is_cut, report.is_complete) == ("done", not is_whole, is_whole)
+
+
 def test_a_superseded_key_that_a_token_may_not_see_makes_its_report_incomplete(mesh):
     chain = _tenant(mesh, "ada").board.post({"docs/1": 1})
-    assert chain.wait().is_complete
+    chain.wait()
     mesh.client.board.put("notes/0", 7)
     report = chain.status()
     assert (report.superseded, report.is_complete) == ([], False)
