@@ -53,6 +53,8 @@ FIRST_REQUEST = 2**52
 """The task service counts its own requests for steps from 1."""
 SETTLING_S, SETTLING_LOOKS = 0.05, 40
 """How voters are awaited to settle. What they still hold after that counts as spent."""
+QUIET_LOOKS = 6
+"""The meter must stay the same for longer than a peer rests between two swaps of a register."""
 
 Answerer = Callable[[Any], Any]
 AttemptOf = Callable[[Link, int], tuple[str, int] | None]
@@ -171,11 +173,12 @@ class Origins:
         if job is None or not meter:
             return
         with suppress(Refused):
-            balance = await self._registers.balance(meter)
+            balance, quiet = await self._registers.balance(meter), 0
             for _ in range(SETTLING_LOOKS):
                 await self._waits.sleep(SETTLING_S)
                 before, balance = balance, await self._registers.balance(meter)
-                if balance == before and balance.held == NOTHING:
+                quiet = quiet + 1 if balance == before else 0
+                if quiet >= QUIET_LOOKS and balance.held == NOTHING:
                     break
             await self._report(job, plus(balance.spent, balance.held))
 
