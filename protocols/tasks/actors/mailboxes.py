@@ -26,6 +26,7 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.actors.cleaning import Cleaning
 from protocols.tasks.actors.memory import Memory
 from protocols.tasks.bounds import Address, Turn
+from protocols.tasks.causes import chains_in
 from protocols.tasks.lifecycle.addressing import chain_below
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.outcomes import Outcomes, told_of
@@ -527,5 +528,7 @@ def _may_join(call: Task, holder: Task) -> bool:
     is_alike = (mine.skill, mine.principal) == (theirs.skill, theirs.principal)
     if mine.version != theirs.version:
         return False  # Its input and its result may have other types.
+    if not set(chains_in(theirs.cause)) <= set(chains_in(mine.cause)):
+        return False  # Its chain would not wait for what the turn causes, or pay for it.
     is_new = call.state in UNFINISHED and not call.attempts
     return is_alike and is_new and turn_in(call).busy == "steer"
