@@ -32,7 +32,7 @@ from mesh.runtime.local_server.origins import AttemptOf
 from mesh.runtime.local_server.tasks.tasks import TaskService
 from mesh.runtime.local_server.views.core_views import Views
 from protocols.identity import text_id
-from protocols.tasks.commands import CancelTasks, RedriveTasks, SubmitTasks
+from protocols.tasks.commands import AwaitChain, CancelTasks, RedriveTasks, SubmitTasks
 from protocols.tasks.events import ChildrenAccepted, SubmissionRefused, TasksAccepted
 from protocols.voting.commands import CastAnswer, PutInOrder, TakeBack
 from protocols.voting.events import PutInOrderDone
@@ -40,7 +40,7 @@ from simulations.clients.voting import Ordered
 from simulations.executor.queries import EventFiles
 from simulations.executor.services import VirtualServices, user_of
 from simulations.executor.waits import After, VirtualWaits
-from simulations.world.observations import CancelAsked
+from simulations.world.observations import CancelAsked, ChainCancelAsked
 from simulations.world.peer import SimulatedPeer
 from simulations.world.world import World
 
@@ -80,6 +80,8 @@ class Driver:
                 command = msgspec.structs.replace(command, value=liar.answering(command.value))
             if isinstance(command, CancelTasks):
                 self._world.observe(self._peer, CancelAsked(command.task, command.gives_up))
+            elif isinstance(command, AwaitChain) and command.cancel_by is not None:
+                self._world.observe(self._peer, ChainCancelAsked(command.chain.hex()))
             elif isinstance(command, CastAnswer | RedriveTasks):
                 self._world.observe(self._peer, command)
             refused = self._peer.submit(command)

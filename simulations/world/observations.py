@@ -222,6 +222,12 @@ class CancelAsked(msgspec.Struct, frozen=True):
     gives_up: bool = False
 
 
+class ChainCancelAsked(msgspec.Struct, frozen=True):
+    """A client is about to cancel a chain."""
+
+    chain: str
+
+
 class RedriveAsked(msgspec.Struct, frozen=True):
     """A client is about to have a task redriven."""
 
@@ -244,6 +250,6 @@ class RequestRefused(msgspec.Struct, frozen=True):
 OF_THE_WORLD = (
     PeerStarted, AgentsTold, PeerStopped, DiskForgot, JobHanded, JobFinished, Asked,
     CancelAsked, RedriveAsked, RequestRefused, AttemptBegan, StepRan, StepSeen, ChildTold,
-    UndoRegistered, UndoRan, MessageSent, HandlerRaised, EraseAsked,
+    UndoRegistered, UndoRan, MessageSent, HandlerRaised, EraseAsked, ChainCancelAsked,
 )  # fmt: skip
 """What no effect of a core tells; `Sent` and events of cores are effects."""

@@ -19,7 +19,7 @@ from protocols.tasks.events import Settled, TasksSettled
 from protocols.tasks.state.task import CANCELLED, DONE, EXPIRED, FAILED
 from simulations.world.actor_facts import BUSY, DEADLOCK, INTERRUPTED, ActorCall
 from simulations.world.clock import SKEW_MOST_NS
-from simulations.world.observations import CancelAsked, JobHanded
+from simulations.world.observations import CancelAsked, ChainCancelAsked, JobHanded
 from simulations.world.peer import SimulatedPeer
 from simulations.world.world import Violation, World
 
@@ -27,10 +27,11 @@ from simulations.world.world import Violation, World
 class TurnsEndByTheRules:
     """Compares the end of each call of an actor with the other calls of that actor."""
 
-    hears = (TasksSettled, JobHanded, CancelAsked)
+    hears = (TasksSettled, JobHanded, CancelAsked, ChainCancelAsked)
 
     def __init__(self) -> None:
         self._cancelled: set[str] = set()
+        self._cancelled_chains: set[str] = set()
         self._given_up: set[str] = set()
         self._results: dict[str, set[bytes]] = {}
         """A key that is used again after its retention has several."""
@@ -42,6 +43,8 @@ class TurnsEndByTheRules:
         match event:
             case CancelAsked():
                 (self._given_up if event.gives_up else self._cancelled).add(event.task)
+            case ChainCancelAsked():
+                self._cancelled_chains.add(event.chain)
             case JobHanded() if event.task in calls and calls[event.task].stands_for:
                 raise Violation(f"answered-by-turn: the stand-in {event.task} runs at {peer.name}")
             case TasksSettled():
@@ -82,6 +85,8 @@ class TurnsEndByTheRules:
             may_deadlock = not call.has_deadline and any(each.may_deadlock for each in callers)
             return may_deadlock and waited_ns >= mailboxes.DEADLOCK_NS
         if end.state != CANCELLED or task in self._cancelled:
+            return True
+        if not self._cancelled_chains.isdisjoint(end.error_message.split()):
             return True
         if task != end.task:
             return False

@@ -36,6 +36,7 @@ from simulations.world.clock import SKEW_MOST_NS
 from simulations.world.observations import (
     Asked,
     CancelAsked,
+    ChainCancelAsked,
     JobHanded,
     RedriveAsked,
     RequestRefused,
@@ -53,7 +54,7 @@ class EndsHaveReasons:
 
     hears = (
         Asked, TasksAccepted, ChildrenAccepted, SubmissionRefused, RequestRefused, TasksSettled,
-        CancelAsked, CancelAnswered,
+        CancelAsked, CancelAnswered, ChainCancelAsked,
     )  # fmt: skip
 
     def __init__(self, can_fail: bool) -> None:
@@ -68,6 +69,7 @@ class EndsHaveReasons:
         """What was accepted, and when it was first asked for."""
         self._due: dict[str, Instant] = {}
         self._cancelled: dict[str, None] = {}
+        self._cancelled_chains: set[str] = set()
         self._insisted: set[str] = set()
         """Those whose cancellation was more than a caller that gave up waiting."""
         self._undoing: dict[str, str] = {}
@@ -97,6 +99,8 @@ class EndsHaveReasons:
                 self._cancelled[event.task] = None
                 if not event.gives_up:
                     self._insisted.add(event.task)
+            case ChainCancelAsked():
+                self._cancelled_chains.add(event.chain)
             case CancelAnswered():
                 world.coverage[f"cancel answered: {event.state or 'unknown'}"] += 1
                 self._answered(world, event)
@@ -187,7 +191,8 @@ class EndsHaveReasons:
             if not spec.deadline_ms or world.now + skipped_ns < earliest:
                 raise Violation(f"reasoned-end: {task} expired before its deadline")
         elif state == "cancelled":
-            if not has_parent and task not in self._cancelled:
+            is_with_chain = not self._cancelled_chains.isdisjoint(message.split())
+            if not (has_parent or is_with_chain) and task not in self._cancelled:
                 raise Violation(f"reasoned-end: nobody asked to cancel {task}")
         elif state in ("failed", "dead") and not self._can_fail:
             may_time_out = spec.deadline_ms or spec.timeout_ms or has_parent

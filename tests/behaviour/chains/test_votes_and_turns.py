@@ -1,0 +1,58 @@
+"""Posted chains whose reactions hold votes or call actors."""
+
+from mesh import Agent, Context
+from mesh.testing import LocalMesh
+
+agent = Agent("panel")
+desk = agent.actor("desk", key="customer")
+
+
+@agent.skill(timeout=60)
+async def judge(ctx: Context, seconds: int) -> str:
+    await ctx.sleep(seconds)
+    ctx.spend(usd=1)
+    return "yes"
+
+
+@agent.on("votes/")
+async def vote(ctx: Context, value: int) -> None:
+    await ctx.decide("judge", {"seconds": value}, options=["yes", "no"])
+
+
+@desk.handler(busy="steer")
+async def chat(ctx: Context, customer: str, text: str) -> None:
+    await ctx.sleep(6)
+    for each in [text] + [call["text"] for call in await ctx.actor.steering()]:
+        await ctx.board.put(f"replies/{each}", customer)
+
+
+@agent.on("letters/")
+async def forward(ctx: Context, value: str) -> None:
+    await ctx.call(chat, customer="ada", text=value)
+
+
+@agent.on("notes/")
+async def leave(ctx: Context, value: str) -> None:
+    await ctx.submit(chat, customer="ada", text=value)
+
+
+def test_the_bill_has_voters_that_spend_at_once_without_a_reservation():
+    with LocalMesh(peers=4, agents=agent, seed=1) as mesh:
+        assert mesh.client.board.post({"votes/1": 1}).wait().spent["usd"] == 4
+
+
+def test_a_turn_does_not_take_the_call_of_another_chain():
+    with LocalMesh(peers=1, agents=agent) as mesh:
+        first = mesh.client.board.post({"letters/1": "a"})
+        mesh.run(2)
+        second = mesh.client.board.post({"letters/2": "b"})
+        assert second.wait().written == ["letters/2", "replies/b"]
+        assert first.wait().written == ["letters/1", "replies/a"]
+
+
+def test_voters_and_turns_that_end_with_their_chain_break_no_invariant():
+    with LocalMesh(peers=1, agents=agent) as mesh:
+        chain = mesh.client.board.post({"votes/1": 5, "letters/1": "a", "notes/1": "b"})
+        mesh.run(2)
+        assert chain.cancel().state == "cancelled"
+        mesh.run(10)
