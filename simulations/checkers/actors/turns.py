@@ -15,6 +15,7 @@ import re
 import msgspec
 
 from protocols.tasks.actors import mailboxes
+from protocols.tasks.chains.waits import POSTER
 from protocols.tasks.events import Settled, TasksSettled
 from protocols.tasks.state.task import CANCELLED, DONE, EXPIRED, FAILED
 from simulations.world.actor_facts import BUSY, DEADLOCK, INTERRUPTED, ActorCall
@@ -86,7 +87,8 @@ class TurnsEndByTheRules:
             return may_deadlock and waited_ns >= mailboxes.DEADLOCK_NS
         if end.state != CANCELLED or task in self._cancelled:
             return True
-        if not self._cancelled_chains.isdisjoint(end.error_message.split()):
+        text = end.error_message
+        if POSTER in text or not self._cancelled_chains.isdisjoint(text.split()):
             return True
         if task != end.task:
             return False

@@ -19,6 +19,7 @@ from functools import partial
 import msgspec
 
 from protocols.machine import MILLISECOND_NS, Instant
+from protocols.tasks.chains.waits import POSTER
 from protocols.tasks.commands import TaskSpec
 from protocols.tasks.events import (
     AttemptsStarted,
@@ -192,7 +193,11 @@ class EndsHaveReasons:
                 raise Violation(f"reasoned-end: {task} expired before its deadline")
         elif state == "cancelled":
             is_with_chain = not self._cancelled_chains.isdisjoint(message.split())
-            if not (has_parent or is_with_chain) and task not in self._cancelled:
+            # The end of a poster may be an expiry or a hop's, of which no client hears.
+            if (
+                not (has_parent or is_with_chain or POSTER in message)
+                and task not in self._cancelled
+            ):
                 raise Violation(f"reasoned-end: nobody asked to cancel {task}")
         elif state in ("failed", "dead") and not self._can_fail:
             may_time_out = spec.deadline_ms or spec.timeout_ms or has_parent

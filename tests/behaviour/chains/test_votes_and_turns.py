@@ -56,3 +56,18 @@ def test_voters_and_turns_that_end_with_their_chain_break_no_invariant():
         mesh.run(2)
         assert chain.cancel().state == "cancelled"
         mesh.run(10)
+
+
+@agent.workflow
+async def hand_over(ctx: Context) -> None:
+    chain = await ctx.board.post({"votes/1": 5, "letters/1": "a", "notes/1": "b"})
+    await chain.wait()
+
+
+def test_neither_do_those_that_end_with_the_poster_of_their_chain():
+    with LocalMesh(peers=4, agents=agent) as mesh:
+        poster = mesh.client.submit(hand_over)
+        mesh.run(2)
+        poster.cancel()
+        mesh.run(20)
+        assert mesh.client.board.get("replies/a") is None
