@@ -13,10 +13,9 @@ from typing import Any
 from msgspec.structs import replace
 
 from mesh.agent.context.publishing import Publishing
-from mesh.agent.failures.transient_errors import PAUSES, Retry
+from mesh.agent.failures.transient_errors import Retry
 from mesh.agent.records.step_records import DONE, REST, refusal_of
 from mesh.agent.workflow.step_positions import STEP
-from mesh.local.errors import Refused
 from mesh.local.ipc.codec import encode_value
 from mesh.local.ipc.value_encoding import canonical, decode_value
 from mesh.local.requests.board_requests import BoardAsked
@@ -116,13 +115,7 @@ class Chains(Publishing):
                 asked.verb, asked.arguments, send, retry, about, is_inconclusive=_is_unfinished
             )
             return dict(told)
-        while True:
-            try:
-                return dict(await send())
-            except Refused as refused:
-                if refused.kind not in PASSING:
-                    raise
-            await self._pause(PAUSES.first)
+        return await self._until_answered(send, PASSING)
 
 
 def _is_unfinished(answer: dict[str, Any]) -> bool:

@@ -1,6 +1,6 @@
 """The `Context` methods for topics."""
 
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Container, Mapping
 from hashlib import blake2b
 from typing import Any
 
@@ -83,11 +83,17 @@ class Publishing(Spending):
             )
         digest = blake2b(canonical(content), digest_size=12).hexdigest()
         number = self._published[digest] = self._published.get(digest, 0) + 1
+        return await self._until_answered(lambda: send(f"{self.task}/{digest}/{number}"), PASSING)
+
+    async def _until_answered(
+        self, send: Callable[[], Awaitable[Any]], passing: Container[str]
+    ) -> dict[str, Any]:
+        """Repeat a plain handler's request for as long as it is refused with one of these kinds."""
         while True:
             try:
-                return await send(f"{self.task}/{digest}/{number}")
+                return dict(await send())
             except Refused as refused:
-                if refused.kind not in PASSING:
+                if refused.kind not in passing:
                     raise
             await self._pause(PAUSES.first)
 

@@ -3,8 +3,7 @@
 from typing import Any
 
 from mesh.agent.context.chains import Chains
-from mesh.agent.failures.transient_errors import PAUSES, Retry
-from mesh.local.errors import Refused
+from mesh.agent.failures.transient_errors import Retry
 from mesh.local.requests.board_requests import BoardAsked
 from mesh.local.requests.feedback import PASSING, author_of, checked_feedback
 
@@ -39,13 +38,7 @@ class Reviewing(Chains):
             about = task or entry or ""
             told = await self._recorded("feedback", [arguments, entry], send, Retry(PASSING), about)
             return dict(told)
-        while True:
-            try:
-                return dict(await send())
-            except Refused as refused:
-                if refused.kind not in PASSING:
-                    raise
-            await self._pause(PAUSES.first)
+        return await self._until_answered(send, PASSING)
 
     def feedback_sync(
         self, task: str | None = None, *, score: float, entry: str | None = None
