@@ -332,7 +332,7 @@ class TaskLeader:
         self.lookup_handlers = LookupHandlers(
             leaders, store, partitions, self.actor_calls, self.schedules, self.loader, self.pager,
             self.queries, self.answers, self.run_requests, self.erasure, cancels, priorities,
-            Feedback(gate, self.records, outbox), outbox,
+            Feedback(gate, local, self.records, outbox), outbox,
         )  # fmt: skip
         self.survey_handlers = SurveyHandlers(
             leaders, local, partitions, self.queries, self.all_questions, self.redrives, outbox

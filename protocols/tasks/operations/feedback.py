@@ -13,11 +13,12 @@ from protocols.tasks.awards import Claim
 from protocols.tasks.bounds import Score
 from protocols.tasks.events import ScoreCommitted
 from protocols.tasks.lifecycle.blame import claim_in
-from protocols.tasks.messages import FeedbackTold, FeedbackWanted, RunAnswer
+from protocols.tasks.messages import PENDING, FeedbackTold, FeedbackWanted, Redirect, RunAnswer
 from protocols.tasks.placement.agent_records import AgentRecords
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.tallies import SCORED
 from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.task import DONE, REFUSED, Attempt, Task
 
 SOURCES_LIMIT = 64
@@ -28,13 +29,20 @@ NO_CLAIM = Claim("", 0, "")
 class Feedback:
     """Carries out the requests for feedback that reach a leader."""
 
-    def __init__(self, gate: Gate, records: AgentRecords, outbox: CommitOutbox) -> None:
+    def __init__(
+        self, gate: Gate, local: LocalStore, records: AgentRecords, outbox: CommitOutbox
+    ) -> None:
+        self._local = local
         self._gate = gate
         self._records = records
         self._outbox = outbox
 
     def answer(self, link: bytes, wanted: FeedbackWanted, task: Task, now: Now) -> None:
         """Store a score, or in a dry run say whom it would be about."""
+        if not (wanted.is_dry_run or self._local.replicate(task)):
+            # A local call can give way to a twin in its partition, which would count it again.
+            self._outbox.send(link, Redirect(wanted.request, PENDING))
+            return
         try:
             answer = RunAnswer(wanted.request, feedback=self._carry_out(wanted, task, now))
         except Refused as error:
