@@ -85,7 +85,7 @@ def fallback_for(
         return None
     if task.ending is not None or task.bounds.turn is not None or _is_final(task, failure):
         return None
-    if failure.status == "timeout" and attempt.has_advanced:
+    if failure.status == "timeout" and _may_have_advanced(task, attempt):
         return None  # A retry goes on from there.
     earlier = [each for each in failed_attempts(task) if each is not attempt]
     is_first = winner_of(attempt) not in map(winner_of, earlier)
@@ -99,6 +99,12 @@ def fallback_for(
         # Without a rival this failure would be final, so nothing would repeat its calls.
         return None if effects and failure.status == "rejected" else Fallback(is_free=is_free)
     return Fallback(_obstacle(store, task, attempt, effects), is_free, bool(effects))
+
+
+def _may_have_advanced(task: Task, attempt: Attempt) -> bool:
+    """Steps do not name their attempts, so any of them may be from one that was taken over."""
+    is_unknown = attempt.is_restored and task.envelope.is_workflow
+    return attempt.has_advanced or (is_unknown and bool(steps_of(task).by_place))
 
 
 def _is_final(task: Task, failure: Failure) -> bool:

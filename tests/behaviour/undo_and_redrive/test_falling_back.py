@@ -240,6 +240,27 @@ def test_a_run_without_effects_goes_to_the_next_bidder(agent, work):
     assert (told["result"], told["warnings"]) == ("dear", [])
 
 
+@pytest.mark.parametrize("has_failover", [False, True])
+def test_a_run_stays_after_the_timeout_of_an_attempt_that_has_recorded_a_step(has_failover):
+    async def work(ctx, name):
+        await ctx.sleep(0.1)
+        if not effects():
+            await ctx.step(do_slowly, "hangs")
+        return name
+
+    agents = [rival("cheap", 1, work, timeout=8), rival("dear", 21, work, timeout=8)]
+    with local_mesh({"peer-3": agents}, 3) as mesh:
+        mesh.run(5)
+        run = mesh.client.submit("job")
+        mesh.run_until(effects)
+        leader = mesh.client.task(run.id)["custodian"]
+        assert leader != "peer-3"
+        if has_failover:
+            mesh.kill(leader)
+        told = ended(mesh, run)
+    assert (told["result"], told["history"][0]["status"]) == ("cheap", "timeout")
+
+
 def test_agents_that_have_failed_are_not_tried_again_after_a_suspension():
     async def work(ctx, name):
         await ctx.sleep(60)
