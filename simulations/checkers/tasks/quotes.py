@@ -4,18 +4,21 @@ Invariants:
     quoted-first: an agent runs only tasks that it has bid for, within their callers' limits.
     best-quote-wins: an award shows the prices that were really quoted, and its winner has the best
         score of those that have not failed at the task. Agents that have earned less than a
-        third of their claims come after all others.
+        third of their claims, or are too slow for the task's deadline, come after all others.
     quotes-are-kept: a running peer does not ask an agent again that has answered for a task.
     quotes-see-named-inputs: an invitation has only the inputs that quote handlers name.
     no-bidder-is-true: a task ends as NoBidder only if no agent would have run it.
 """
 
+from math import inf
+
 import msgspec
 
 from protocols.auction.messages import InviteQuotes
 from protocols.quotes import agent_of
-from protocols.tasks.awards import NO_BIDDER, ScoredBid, decoded_award
+from protocols.tasks.awards import NO_BIDDER, Award, ScoredBid, decoded_award
 from protocols.tasks.events import AttemptsStarted, AttemptView, RunQuote, StopQuote, TasksSettled
+from protocols.tasks.placement.ranking import TOO_SLOW
 from simulations.workloads import quotes
 from simulations.world.observations import Sent
 from simulations.world.peer import SimulatedPeer
@@ -58,10 +61,13 @@ class BestQuotesWin:
             case AttemptsStarted(skill=quotes.SKILL) if peer.core is not None:
                 for key in event.attempts:
                     if (view := peer.core.tasks.view(key.task)) is not None and view.history:
-                        self._awarded(world, key.task, view.history)
+                        task = peer.core.tasks._leader.queries.read(key.task)  # noqa: SLF001
+                        assert task is not None, "it has a view"
+                        self._awarded(world, key.task, view.history, task.expires_wall)
             case TasksSettled():
-                for task in [each.task for each in event.settled if each.error_kind == NO_BIDDER]:
-                    self._unwanted(world, task)
+                for end in event.settled:
+                    if end.error_kind == NO_BIDDER:
+                        self._unwanted(world, end.task)
 
     def _asks(self, peer: SimulatedPeer, run: RunQuote) -> None:
         task = run.request.task
@@ -76,7 +82,9 @@ class BestQuotesWin:
         self._asked[asking] = run
         self._answered.discard(asking)
 
-    def _awarded(self, world: World, task: str, history: tuple[AttemptView, ...]) -> None:
+    def _awarded(
+        self, world: World, task: str, history: tuple[AttemptView, ...], deadline_ns: int
+    ) -> None:
         awards = [decoded_award(attempt.award) for attempt in history]
         if awards[-1] is None:
             raise Violation(f"best-quote-wins: the attempt at {task} has no award")
@@ -87,13 +95,14 @@ class BestQuotesWin:
             if real is None or round(real * 1e6) != bid.cost:
                 raise Violation(f"best-quote-wins: {bid.name} did not ask that price for {task}")
         world.coverage["a busy agent wins"] += bool(winner.delay_us)
+        slow_us = _least_slow_us(task, awards[-1], deadline_ns)
         if None in awards:
             return
         tried = {it.bids[0].agent: history[at].status for at, it in enumerate(awards[:-1]) if it}
         for rival in priced[1:]:
             if rival.agent in tried or not quotes.may_run(rival.agent, index):
                 continue
-            is_better = _place(rival, margin=1.001) < _place(winner)
+            is_better = _place(rival, slow_us, margin=1.001) < _place(winner, slow_us)
             if tried.get(winner.agent) == "failed" or is_better:
                 raise Violation(f"best-quote-wins: {task} goes to {winner.name}, not {rival.name}")
         world.coverage["a task goes to the next best bid"] += bool(tried.keys() - {winner.agent})
@@ -111,7 +120,24 @@ class BestQuotesWin:
         """Do nothing, because other checkers see to it that all tasks end."""
 
 
-def _place(bid: ScoredBid, margin: float = 1.0) -> tuple[bool, float]:
-    price = bid.expected_us * bid.multiplier / 1e6 + bid.delay_us + bid.cost
+def _duration_us(bid: ScoredBid) -> float:
+    return bid.expected_us * bid.multiplier / 1e6
+
+
+def _least_slow_us(task: str, award: Award, deadline_ns: int) -> float:
+    """Return the duration from which on a bid was too slow, whenever in its lot it was ranked."""
+    most_us, least_us = (
+        (deadline_ns - at) / 1000 if deadline_ns else inf
+        for at in (award.opened_wall_ns, award.cleared_wall_ns)
+    )
+    slow = [bid for bid in award.bids if bid.outcome == TOO_SLOW]
+    for bid in slow:
+        if _duration_us(bid) <= least_us:
+            raise Violation(f"best-quote-wins: {bid.name} is not too slow for {task}")
+    return min([most_us + 1, *map(_duration_us, slow)])
+
+
+def _place(bid: ScoredBid, slow_us: float, margin: float = 1.0) -> tuple[bool, float]:
+    price = _duration_us(bid) + bid.delay_us + bid.cost
     score = price / max(0.01, bid.confidence * bid.correction / 1e12)
-    return bid.correction < 333_333, score * margin
+    return bid.correction < 333_333 or _duration_us(bid) >= slow_us, score * margin

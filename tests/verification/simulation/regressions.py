@@ -262,6 +262,12 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("reactions-losses", 443830736312),
     # A clock is set back by an hour after a backoff has begun, and before its task is paged out.
     ("everything-at-once", 251677987822),
+    # An attempt times out under a new leader, which has not seen it record its steps.
+    ("fallbacks", 472346754248),
+    # The best quote is too slow for its task's deadline.
+    ("feedback", 472346754249),
+    # The same in a retry, and a task is scored before it is in its partition.
+    ("feedback", 472346754207),
 )
 """These run exactly as `mesh sim sweep` draws them. Add new seeds here."""
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (

@@ -24,6 +24,7 @@ from simulations.world.world import Violation
         (task_lots, "commitment", lambda *_: bytes(32), "best-quote-wins|quoted-first"),
         (ranking, "score_of", lambda *_: 0, "best-quote-wins"),
         (quote_ranking, "_failures", lambda *_: (0, 0), "best-quote-wins"),
+        (quote_ranking, "_bounded", lambda terms, *_: terms._replace(left_us=0), "not too slow"),
         (BidLimits, "objection", lambda *_: "", "quoted-first"),
         (quoting, "KEPT_LIMIT", 1, "quotes-are-kept"),
         (quoted_tasks, "named_inputs", lambda inputs, _: bytes(inputs), "quotes-see-named-inputs"),
