@@ -7,7 +7,6 @@ from mesh.local.errors import Refused
 from mesh.local.ipc.codec import encode_arguments
 from mesh.local.messages import Ask, LocalMessage
 from mesh.local.options import Options, typed
-from mesh.local.requests.feedback import author_of, checked_feedback
 
 
 class AsyncMarketCalls(ABC):
@@ -40,6 +39,8 @@ class AsyncMarketCalls(ABC):
             Refused: ``UnknownTask``, ``UnknownEntry``, or ``NoResult`` if the task has failed or
                 not begun. After ``Unavailable`` or ``OutcomeUnknown``, trying again is safe.
         """
+        from mesh.local.requests.feedback import author_of, checked_feedback
+
         arguments = checked_feedback(task, entry, score)
         if entry is not None:
             asked = author_of(entry)
@@ -84,6 +85,8 @@ class AsyncMarketCalls(ABC):
         Raises:
             Refused: ``UnknownEntry`` if there is no such entry, or no task has written it.
         """
+        from mesh.local.requests.feedback import author_of
+
         asked = author_of(entry)
         told, story = dict(await self._ask_market(asked.verb, asked.arguments)), {}
         try:

@@ -181,6 +181,7 @@ class Tasks:
             parameters, leader.partitions, leader.open_work, leader.chains, self._chain_waits,
             leader.outbox,
         )  # fmt: skip
+        leader.partitions.watch_chains = chain_expiry.watch
         self._parts.register(
             catalogue, self._worker, self._failover, *leader.parts, self._board_claims,
             self._step_client, self._cache, self._streams, leaders, watches, self._lookups,

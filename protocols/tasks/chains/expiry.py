@@ -46,7 +46,12 @@ class ChainExpiry(TimedPart):
         self.due = NEVER
 
     def leadership_started(self, partition: int, now: Now) -> None:
-        """Begin to sweep."""
+        """Continue what an earlier leader has left."""
+        if self._partitions.by_number[partition].rows.first(EXPIRIES, 1):
+            self.watch(now)
+
+    def watch(self, now: Now) -> None:
+        """Plan a sweep, because a partition has chains."""
         if not self._asked:
             self.due = min(self.due, now.monotonic_ns + SWEEP_NS)
 
@@ -54,7 +59,8 @@ class ChainExpiry(TimedPart):
         """Ask about one portion of the chains that are old enough."""
         if self.due > now.monotonic_ns:
             return
-        self.due = now.monotonic_ns + SWEEP_NS if self._partitions.by_number else NEVER
+        has_any = any(led.rows.first(EXPIRIES, 1) for led in self._partitions.by_number.values())
+        self.due = now.monotonic_ns + SWEEP_NS if has_any else NEVER
         old_ms = now.certain_wall_ns // MILLISECOND_NS - self._age_ms
         for number, led in self._partitions.by_number.items():
             rows = led.rows.scan(EXPIRIES, EXPIRIES + number_key(old_ms), CHAINS_PER_STEP)

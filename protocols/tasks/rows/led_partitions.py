@@ -32,6 +32,8 @@ class LedPartitions(Part):
 
     load_family: Callable[[Partition, str, PagedOut, Now, bool], bool]
     """An upcall to the loader, which loads a paged-out task with its family."""
+    watch_chains: Callable[[Now], None]
+    """An upcall: has the chains that were just stored deleted in time."""
 
     def __init__(
         self,
@@ -228,6 +230,7 @@ class LedPartitions(Part):
             led = self.by_number[number]
             if led.chains.has_changes:
                 led.chains.finish_input(now.wall_ns)
+                self.watch_chains(now)
             led.commit(must_confirm)
         self._touched.clear()
         self.loaded_bytes = 0

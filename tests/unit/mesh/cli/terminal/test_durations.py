@@ -37,4 +37,5 @@ def test_every_option_that_is_a_time_takes_units():
         if flag not in ("--valid", "--retire-after"):  # the verb reads them itself
             assert option.type.convert("1000ms", option, None) == 1, (verb, flag)
     plain = [each for each in found if each[2].type.name.startswith("float")]
-    assert [each for each in plain if "econd" in (each[2].help or "")] == []
+    in_seconds = {flag for _, flag, option in plain if "econd" in (option.help or "")}
+    assert in_seconds == {"--usd-per-second"}  # It is an amount of money.
