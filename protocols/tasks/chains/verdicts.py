@@ -14,7 +14,6 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from protocols.board_view import joined
-from protocols.machine import MILLISECOND_NS
 from protocols.tasks import chain_messages as states
 from protocols.tasks.bounds import total
 from protocols.tasks.chain_messages import (
@@ -104,19 +103,19 @@ class Snapshot:
             return False
         return not self._work or self.is_held
 
-    def confirms(self, before: "Snapshot | None", is_anyone_away: bool) -> bool:
-        """Return whether this wave and the one before it end the wait."""
+    def confirms(self, before: "Snapshot | None", is_anyone_away: bool, lacked_ns: int) -> bool:
+        """Return whether this wave and the last end the wait. A write may be missing for long."""
         if not (self.is_confirmed and self.is_quiet and before and before.counts == self.counts):
             return False
         copies = [each.copy for each in self.readings if each.copy]
         if not copies or self.mark is not None:
             return True
-        age_ns = (self._wall_ms - self.changed_ms) * MILLISECOND_NS
         may_come = is_anyone_away or "fetching" in copies
-        return self._is_lacked_by_all and age_ns >= (AWAY_NS if may_come else LOST_NS)
+        return self.is_lacked_by_all and lacked_ns >= (AWAY_NS if may_come else LOST_NS)
 
     @property
-    def _is_lacked_by_all(self) -> bool:
+    def is_lacked_by_all(self) -> bool:
+        """Whether no leader has all the known writes."""
         return sum(each.copy in ("fetching", "lacking") for each in self.readings) == self._count
 
     def report(self, chain: bytes, is_at_rest: bool, unavailable: dict[int, str]) -> ChainView:
@@ -130,7 +129,7 @@ class Snapshot:
             failed.append(ChainFailure("", "", INTERRUPTED, "Interrupted"))
         elif self._is_posting:
             pending.append(ChainPending("post", "", "", "its entries to be written"))
-        if is_at_rest and self.mark is None and self._is_lacked_by_all:
+        if is_at_rest and self.mark is None and self.is_lacked_by_all:
             failed.append(ChainFailure("", "", LOST, "WriteLost"))
         if not (is_at_rest or pending):
             why = "its writes to reach the leaders of all partitions, and to be looked at there"

@@ -12,6 +12,7 @@ Invariants:
 """
 
 import heapq
+from collections import OrderedDict
 from collections.abc import Callable
 
 import msgspec
@@ -33,10 +34,10 @@ from protocols.tasks.chain_messages import (
     home_of,
 )
 from protocols.tasks.chains.open_work import holds_of
-from protocols.tasks.chains.own_posts import chains_to_cancel
 from protocols.tasks.chains.verdicts import Snapshot
 from protocols.tasks.commands import AwaitChain
 from protocols.tasks.events import ChainReported
+from protocols.tasks.lifecycle.own_posts import chains_to_cancel
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.parts import TimedPart
@@ -144,6 +145,8 @@ class ChainWaits(TimedPart):
         self._order = 0
         self._waves: dict[int, _Wave] = {}
         self._paused_until = 0
+        self._lacked: OrderedDict[tuple[bytes, bytes], int] = OrderedDict()
+        """By chain and vector, when a wave first found that no leader has those writes."""
         self.due = NEVER
 
     # Who waits.
@@ -377,7 +380,9 @@ class ChainWaits(TimedPart):
                 return
             self._schedule(waiter, mono)
             return
-        if found.confirms(before, bool(self._leaders.away())):
+        if found.confirms(
+            before, bool(self._leaders.away()), self._lacked_for(waiter, found, mono)
+        ):
             self._end(waiter, self._report(waiter, found, not found.is_held), now)
             return
         is_newly_marked = waiter.mark is None and self._take_mark(waiter, found)
@@ -402,6 +407,15 @@ class ChainWaits(TimedPart):
             waiter.soon = 0
         at = mono + pause
         self._schedule(waiter, at if is_late else min(at, max(mono, waiter.ends)))
+
+    def _lacked_for(self, waiter: _Waiter, found: Snapshot, now: int) -> int:
+        """Return for how long a write has been missing, by this peer's own clock."""
+        if not found.is_lacked_by_all:
+            return 0
+        since = self._lacked.setdefault((waiter.chain, found.vector), now)
+        if len(self._lacked) > WAITS_LIMIT:
+            self._lacked.popitem(last=False)
+        return now - since
 
     def _take_mark(self, waiter: _Waiter, found: Snapshot) -> bool:
         """Have a waiter spread a mark: its own, unless the chain has ended, or one that it met."""

@@ -51,10 +51,10 @@ from protocols.tasks.bounds import (
     shortage_of,
     total,
 )
-from protocols.tasks.chains.own_posts import pays_for
 from protocols.tasks.commands import TaskSpec
 from protocols.tasks.ids import keyed_id
 from protocols.tasks.lifecycle.attempts import Attempts
+from protocols.tasks.lifecycle.own_posts import pays_for
 from protocols.tasks.lifecycle.submission import Submissions
 from protocols.tasks.limits.principals import PATIENCE_MS, Balance, Draw, Principal, Settlement
 from protocols.tasks.limits.settlements import UncommittedSettlements
