@@ -139,6 +139,9 @@ def note_cause(state: KeyState, version: KeyVersion, link: Link, was_due: bool) 
     elif version.is_new:
         others = (each for each in (version.cause, *version.new_causes) if not is_echo(each, link))
         state.cause = next(others, state.cause if was_due else version.cause)
+    elif version.digest and not version.merges and chains_in(version.cause):
+        # After a loss, a write that the extent already covers can become the key's value.
+        state.cause = state.cause if was_due and state.cause else version.cause
 
 
 def distinct(causes: Iterable[bytes]) -> tuple[bytes, ...]:

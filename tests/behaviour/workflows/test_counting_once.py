@@ -187,7 +187,7 @@ def test_a_run_from_before_the_upgrade_writes_as_it_did(agent, writes, monkeypat
         monkeypatch.setattr(board_writes, "RECEIPTS_VERSION", 9)
         mesh.client.send(run.id, "go")
         result(mesh, run)
-    assert [sorted(each) for each in writes] == [["author", "durability", "edits"]]
+    assert [sorted(each) for each in writes] == [["cause", "durability", "edits"]]  # No receipt.
 
 
 @pytest.mark.parametrize(

@@ -190,6 +190,8 @@ SEEDS_WITHOUT_PAGING: tuple[tuple[str, int], ...] = (
 SEEDS: tuple[tuple[str, int], ...] = (
     # The waiter's clock is ahead, and it takes a write that is on its way for a lost one.
     ("chains-losses", 532729197725),
+    # After a loss, a chain's write becomes due without being new, and its task is in no chain.
+    ("chains-losses", 532729197857),
     # A deposed leader sends an attempt that had waited behind another partition's commit.
     ("custody", 35200030),
     # A redrive resumes children, and its leader is deposed before it can say so.
