@@ -221,11 +221,11 @@ def moved(monkeypatch):
     """How many large values each step has paged in, or written into channels."""
     counts, commit = [], led_partitions.LedPartitions.commit
 
-    def counting(partitions):
+    def counting(partitions, now):
         changes = [row for led in partitions.by_number.values() for row in led.rows.changes.items()]
         posted = sum(len(value or b"") for key, value in changes if key.startswith(b"O/"))
         counts.append(max(posted, partitions.loaded_bytes) // LARGE)
-        commit(partitions)
+        commit(partitions, now)
 
     monkeypatch.setattr(led_partitions, "LOADED_BYTES", 2 * LARGE)
     monkeypatch.setattr(led_partitions.LedPartitions, "commit", counting)

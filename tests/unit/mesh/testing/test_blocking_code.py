@@ -201,9 +201,10 @@ def test_a_plain_step_outlives_its_timeout_but_not_its_peer() -> None:
         mesh.kill(mesh.client.call("order"))
         mesh.run(10)
 
+    before = set(threading.enumerate())  # Real workers in other tests leave idle ones.
     check()
     assert seen == ["begun", "paid", "begun"]
-    assert not [each for each in threading.enumerate() if each.name == "step"]
+    assert not [each for each in set(threading.enumerate()) - before if each.name == "step"]
 
 
 def test_handlers_see_the_context_variables_from_before_the_test_only() -> None:

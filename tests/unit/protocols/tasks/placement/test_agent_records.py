@@ -34,7 +34,9 @@ class Market:
     def ran(self, agent, how="succeeded", principal="", confidence=1, category=""):
         claim = Claim("", round(confidence * MILLION), agent, category)
         record = self.records.attempted("s", "1", claim, 0, self.now)
-        more = {"succeeded": (principal, 1000), "failed": (principal,), "refused": ()}[how]
+        more = {"succeeded": (principal, 1000), "failed": (principal,), "refused": (principal,)}[
+            how
+        ]
         getattr(self.records, how)(record, b"p", claim, *more, self.now)
 
     def score(self, agent, value, principal="", category=""):
