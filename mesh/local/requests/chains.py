@@ -136,7 +136,7 @@ def post_asked(
     """
     if not isinstance(entries, Mapping):
         raise TypeError(
-            f'post takes a dict from keys to values, such as {{"docs/1": text}}, and not a '
+            f'post takes a dict from keys to values, such as {{"notes/1": text}}, and not a '
             f"{type(entries).__name__}"
         )
     edits = Edits()

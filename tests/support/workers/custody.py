@@ -15,6 +15,7 @@ from mesh.agent.process.coroutine_handlers import CoroutineRunner
 from mesh.agent.process.execution import end_away, end_with_error, end_with_value, metered
 from mesh.agent.process.loop import LoopHost
 from mesh.agent.records.step_records import Noted
+from mesh.limits import HELD, HELD_WITH_FALLBACK
 from mesh.local.messages import (
     NIL,
     Accepted,
@@ -213,6 +214,12 @@ class Port:
                 self.start_soon(self._resume)
         elif not (isinstance(message, Keep) and message.kind == "warn"):  # A warning is no step.
             self.start_soon(self._answer, message)
+        elif message.label in (HELD, HELD_WITH_FALLBACK):
+            self.start_soon(self._deny_rival, message)
+
+    async def _deny_rival(self, asked: Keep) -> None:
+        told = KeptStep(place=asked.place, kind=asked.kind, label=asked.label, state="done")
+        self.children.receive(Kept(request=asked.request, steps=[told]))
 
     async def _resume(self) -> None:
         self._parking.resume()
