@@ -61,9 +61,9 @@ class BestQuotesWin:
             case AttemptsStarted(skill=quotes.SKILL) if peer.core is not None:
                 for key in event.attempts:
                     if (view := peer.core.tasks.view(key.task)) is not None and view.history:
-                        task = peer.core.tasks._leader.queries.read(key.task)  # noqa: SLF001
-                        assert task is not None, "it has a view"
-                        self._awarded(world, key.task, view.history, task.expires_wall)
+                        held = peer.core.tasks._leader.queries.read(key.task)  # noqa: SLF001
+                        assert held is not None, "it has a view"
+                        self._awarded(world, key.task, view.history, held.expires_wall)
             case TasksSettled():
                 for end in event.settled:
                     if end.error_kind == NO_BIDDER:
