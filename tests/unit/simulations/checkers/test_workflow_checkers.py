@@ -324,7 +324,7 @@ def test_a_deadline_still_holds_after_an_expiry_was_lost_with_its_leader(monkeyp
 def test_only_undo_steps_that_are_due_at_its_leader_void_a_result(is_deposed, monkeypatch):
     checker = AcknowledgedResultsCount()
     task = Task(checker)
-    view = SimpleNamespace(state="running", ends_as="cancelled")
+    view = SimpleNamespace(state="running", ends_as="cancelled", history=())
     shown_by = object() if is_deposed else task.peer
     monkeypatch.setattr(task.world, "views", lambda _: [(shown_by, view)])
     for message in (Results(5, (Outcome("t", 1, "ok", encoded(1), 1),)), ResultsAck((5,))):
