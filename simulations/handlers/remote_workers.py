@@ -246,7 +246,9 @@ class RemoteWorkers:
             self._detach(world, self._attached.popitem()[1])
         for peer in world.honest:
             if peer.core is not None and isinstance(peer.workers, _Host):
-                left = [table for table, rows in vars(peer.workers.fleet).items() if rows]
+                given = ("_mesh_excess", "_version")  # Its constructor's arguments are no tables.
+                fleet = vars(peer.workers.fleet)
+                left = [table for table, rows in fleet.items() if rows and table not in given]
                 left += ["slots" for each in peer.core.tasks.occupancy if each.skill == SKILL]
                 if left:
                     raise Violation(f"workers-leave-nothing: {peer.name} still has {left}")
