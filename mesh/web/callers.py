@@ -19,12 +19,19 @@ SESSIONS_LIMIT = 10_000
 """Tokens that browsers are signed in with. The one that was used longest ago makes room."""
 TABS_LIMIT = 64
 """The pages of one token that the server keeps at once."""
-SECTIONS = {
-    "Runs": "/", "Skills": "/skills", "Questions": "/questions", "Actors": "/actors",
-    "Topics": "/topics", "Reactions": "/reactions", "Schedules": "/schedules",
-    "Activity": "/activity", "Mesh": "/mesh", "Decisions": "/decisions",
-    "Blackboard": "/blackboard",
+GROUPS = {
+    "Swarm": {
+        "Reactions": "/reactions", "Topics": "/topics", "Blackboard": "/blackboard",
+        "Decisions": "/decisions",
+    },
+    "Work": {
+        "Runs": "/", "Questions": "/questions", "Skills": "/skills", "Actors": "/actors",
+        "Schedules": "/schedules",
+    },
+    "System": {"Activity": "/activity", "Mesh": "/mesh"},
 }  # fmt: skip
+"""The tabs, with the path of each section by its name."""
+SECTIONS = {name: path for group in GROUPS.values() for name, path in group.items()}
 OWN_SECTIONS = ("Runs", "Skills", "Questions", "Actors")
 """The sections in which the peer selects what belongs to a caller."""
 
@@ -37,6 +44,16 @@ def sees_everything(grant: Grant | None) -> bool:
 def sections_for(grant: Grant | None) -> dict[str, str]:
     """Returns the paths of the sections that a viewer may open, by name."""
     return SECTIONS if sees_everything(grant) else {name: SECTIONS[name] for name in OWN_SECTIONS}
+
+
+def groups_for(grant: Grant | None) -> dict[str, dict[str, str]]:
+    """Returns the same sections by their group. A group without any is left out."""
+    allowed = sections_for(grant)
+    groups = {
+        title: {name: path for name, path in group.items() if name in allowed}
+        for title, group in GROUPS.items()
+    }
+    return {title: group for title, group in groups.items() if group}
 
 
 class Caller:

@@ -24,7 +24,7 @@ from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused
 from mesh.local.requests.partition_status import unheard
 from mesh.storage.folder import MeshFolder
 from mesh.telemetry.reading import sources
-from mesh.web.callers import Caller, sections_for, sees_everything
+from mesh.web.callers import Caller, groups_for, sees_everything
 from mesh.web.guard import CALLER, SIGN_OUT
 from mesh.web.hosting import hostless_warning
 from mesh.web.offers import Offers
@@ -92,12 +92,8 @@ class Viewer:
             text("Skip to the content", "skip button", "a").props("href=#content")
             text("stigmesh", "brand", "span")
             with box("", "nav").props("aria-label=Views"):
-                for name, path in sections_for(self.grant).items():
-                    with text(name, tag="a").props(f"href={path}") as link:
-                        if name == section:
-                            link.props("aria-current=page")
-                        if name == "Questions":
-                            self._questions = text("", "count", "span")
+                for title, tabs in groups_for(self.grant).items():
+                    self._draw_tabs(title, tabs, section)
             self._health = text("", "health", "span").props("role=status")
             if self.grant is not None:
                 with box("bar", "form").props(f"method=post action={SIGN_OUT}"):
@@ -107,6 +103,16 @@ class Viewer:
             self._trouble = text(classes="notice bad").props("role=alert")
             self._hostless = text(classes="notice bad").props("role=status")
             self._silent = text(classes="notice warn").props("role=status")
+
+    def _draw_tabs(self, title: str, tabs: dict[str, str], section: str) -> None:
+        with box("tabs").props(f"role=group aria-label={title}"):
+            text(title, tag="small").props("aria-hidden=true")
+            for name, path in tabs.items():
+                with text(name, tag="a").props(f"href={path}") as link:
+                    if name == section:
+                        link.props("aria-current=page")
+                    if name == "Questions":
+                        self._questions = text("", "count", "span")
 
     # For views.
 
