@@ -15,6 +15,7 @@ import unicodedata
 from collections import defaultdict
 from collections.abc import Collection, Iterator
 from functools import cache, lru_cache
+from itertools import chain
 from operator import add
 from typing import Any, NamedTuple
 
@@ -22,8 +23,8 @@ from xxhash import xxh3_64_intdigest
 
 from mesh.where import field_at, path_of
 
-CHARACTERS_LIMIT = 256 * 1024
-"""How much of one entry's text is indexed. Only a log, set or map can have more."""
+PORTION_CHARACTERS = 256 * 1024
+"""A text is read in portions of about this length. Only a log, set or map can have several."""
 KNOWN_LIMIT, KNOWN_CHARACTERS = 50_000, 32
 """The terms of so many short stretches of text between spaces are remembered."""
 STEMMED_CHARACTERS = 64
@@ -110,7 +111,10 @@ def style_of(fields: tuple[str, ...] | None, language: str) -> Style:
 
 
 def terms_of(value: Any, style: Style) -> bytes:
-    """Returns the terms of a value's strings with all repeats, as an array of integers."""
+    """Returns the terms of a value's strings, as an array of integers.
+
+    Repeats count only in the first portion of its text, so a long one adds only its vocabulary.
+    """
     strings, waiting = [], [value]
     if style.fields is not None and not isinstance(value, str):
         waiting = [field_at(path_of(name), value) for name in reversed(style.fields)]
@@ -122,10 +126,25 @@ def terms_of(value: Any, style: Style) -> bytes:
             waiting += reversed(part.values())
         elif isinstance(part, list):
             waiting += reversed(part)
-    text = _folded(" ".join(strings)[:CHARACTERS_LIMIT])
+    portions = map(_chunks, _portions(" ".join(strings)))
+    chunks = next(portions)
+    chunks += dict.fromkeys(chain.from_iterable(portions))
+    return b"".join(map(_known(style.language).__getitem__, chunks))
+
+
+def _portions(text: str) -> Iterator[str]:
+    start = 0
+    while (end := text.find(" ", start + PORTION_CHARACTERS)) >= 0:
+        yield text[start:end]
+        start = end
+    yield text[start:]
+
+
+def _chunks(text: str) -> list[str]:
+    text = _folded(text)
     if not text.isascii():
         text = _UNSPACED.sub(lambda run: f" {' '.join(run[0])} {_pairs(run[0])} ", text)
-    return b"".join(map(_known(style.language).__getitem__, text.split()))
+    return text.split()
 
 
 def words_of(query: str, languages: Collection[str]) -> list[Word]:
@@ -232,7 +251,7 @@ def _stemmer(language: str, thread: int) -> Any:
 def _folded(text: str) -> str:
     if text.isascii():
         return text.lower()
-    text = unicodedata.normalize("NFKC", _INVISIBLE.sub("", text)).casefold()[:CHARACTERS_LIMIT]
+    text = unicodedata.normalize("NFKC", _INVISIBLE.sub("", text)).casefold()
     text = text.replace("\u06a9", "\u0643").replace("\u06cc", "\u064a")  # Persian kaf and yeh
     text = _DIGIT.sub(lambda digit: str(int(digit[0])), text)
     return _UNUSUAL.sub(_plain, text.replace("i\u0307", "i"))

@@ -5,6 +5,8 @@ import sqlite3
 import pytest
 
 from mesh.runtime.local_server.search.words import style_of, terms_of, words_of
+from protocols.blackboard.commands import Edit
+from protocols.wire import encode
 from tests.unit.mesh.runtime.local_server.search.searched_board import put
 
 TEXTS = {
@@ -120,3 +122,9 @@ def test_two_ways_to_type_a_word_find_each_other(language, one, other):
     for text, query in ((one, other), (other, one)):
         terms = memoryview(terms_of(text, style := style_of(None, language))).cast("Q")
         assert {each.terms[0] for each in words_of(query, [style.language])} & set(terms)
+
+
+def test_the_last_words_of_a_long_log_are_found(board):
+    for item in (*["tea " * 10_000] * 14, "Refunds 退款"):
+        board.write(Edit("t/log", "append", encode(item)))
+    assert board.keys(text="refund") == board.keys(text="退款") == ["t/log"]
