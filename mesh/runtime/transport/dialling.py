@@ -56,6 +56,8 @@ CREDENTIALS_LIMIT = 4096
 """Peers whose credentials are remembered; the one that was asked first makes room."""
 KEYS_AT_A_TIME = 16
 """Connections to one door, to find out whose it is."""
+ADDRESSES_AT_A_TIME = 16
+"""Connections to the addresses of one name."""
 FIND_TIMEOUT_S = 10.0
 NOBLOCK = int(zmq.NOBLOCK)
 
@@ -517,11 +519,13 @@ async def _answer_to(said: bytes, connection: Connection, address: Address) -> h
 
 async def _accepts_soon(addresses: list[Address]) -> bool:
     accepting: list[Address] = []
+    limiter = trio.CapacityLimiter(ADDRESSES_AT_A_TIME)
 
     async def try_address(address: Address) -> None:
-        if await is_listening(address):
-            accepting.append(address)
-            scope.cancel()
+        async with limiter:
+            if await is_listening(address):
+                accepting.append(address)
+                scope.cancel()
 
     with trio.move_on_after(HURRIED_S) as scope:
         async with trio.open_nursery() as nursery:
@@ -549,10 +553,12 @@ async def locate(sockets: Sockets, watch: Watch, door: str, curve: bytes) -> Add
         return addresses[0]
     found: list[Address] = []
     failures: list[DialFailed] = []
+    limiter = trio.CapacityLimiter(ADDRESSES_AT_A_TIME)
 
     async def try_address(address: Address) -> None:
         try:
-            await _prove_key(sockets, watch, address, curve)
+            async with limiter:
+                await _prove_key(sockets, watch, address, curve)
         except DialFailed as failed:
             if failed.failure is not Failure.TURNED_AWAY:  # Only the key's owner gets that far.
                 failures.append(failed)

@@ -49,8 +49,8 @@ ANSWERS_HIGH_WATER = 16
 """Messages that ZeroMQ holds for somebody who came to a bound socket; more are dropped."""
 BACKLOG = 256
 RESOLVE_TIMEOUT_S = 2.0
-ADDRESSES_LIMIT = 16
-"""The addresses of one name that are tried."""
+ADDRESSES_LIMIT = 256
+"""A name with more addresses is refused, because a dial could not try them all."""
 PROBE_TIMEOUT_S = 1.0
 _POLLIN = int(zmq.POLLIN)
 
@@ -69,7 +69,7 @@ async def resolve(address: Address) -> list[Address]:
     """Return the same address with each numeric host that its name has, the preferred one first.
 
     Raises:
-        OSError: the name is not known, or not soon enough.
+        OSError: the name is not known, or not soon enough, or has too many addresses.
     """
     try:
         ipaddress.ip_address(address.host)
@@ -82,7 +82,12 @@ async def resolve(address: Address) -> list[Address]:
             address.host, address.port, type=os_socket.SOCK_STREAM
         )
         hosts = list(dict.fromkeys(str(each[4][0]) for each in found))
-        return [Address(host, address.port) for host in hosts[:ADDRESSES_LIMIT]]
+        if len(hosts) > ADDRESSES_LIMIT:
+            raise OSError(
+                f"the name {address.host} has {len(hosts)} addresses, and the limit is "
+                f"{ADDRESSES_LIMIT}: use a name of that one host"
+            )
+        return [Address(host, address.port) for host in hosts]
     raise OSError(f"the name {address.host} was not resolved in {RESOLVE_TIMEOUT_S} s")
 
 

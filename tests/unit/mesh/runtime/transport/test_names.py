@@ -8,7 +8,7 @@ import trio
 import trio.testing
 
 from mesh.core.commands import LinkClosed
-from mesh.runtime.transport.sockets import Address
+from mesh.runtime.transport.sockets import ADDRESSES_LIMIT, Address, resolve
 from protocols.gossip.commands import Contact
 from tests.support.transport.transport_rig import HOST, Authority, Neighbour, pack
 
@@ -16,12 +16,15 @@ NAME, OTHER_HOST = "bert.test", "127.0.0.2"
 
 
 @pytest.fixture(autouse=True)
-def two_addresses(monkeypatch: pytest.MonkeyPatch) -> None:
+def hosts(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    hosts = [OTHER_HOST, HOST]
+
     async def getaddrinfo(host: str, port: int, **_: Any) -> list[Any]:
         assert host == NAME
-        return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (h, port)) for h in (OTHER_HOST, HOST)]
+        return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (h, port)) for h in hosts]
 
     monkeypatch.setattr(trio.socket, "getaddrinfo", getaddrinfo)
+    return hosts
 
 
 def by_name(anna: Neighbour, bert: Neighbour) -> Contact:
@@ -56,3 +59,19 @@ async def test_a_peer_is_gone_when_all_its_addresses_refuse() -> None:
         failure = anna.transport.links.last_failure(bert.id)
         assert HOST in failure
         assert OTHER_HOST in failure
+
+
+async def test_a_peer_is_found_at_the_last_of_many_addresses(hosts: list[str]) -> None:
+    hosts[:0] = [f"127.0.0.{n}" for n in range(3, 23)]
+    anna, bert = Neighbour(Authority(), 2, {}), Neighbour(Authority(), 3, {})
+    async with anna.up(), bert.up():
+        by_name(anna, bert)
+        anna.say(bert, pack(1))
+        await bert.core.until(lambda: bool(bert.core.heard))
+        assert LinkClosed(bert.id, refused=True) not in anna.core.link_events
+
+
+async def test_a_name_with_too_many_addresses_is_refused(hosts: list[str]) -> None:
+    hosts += [f"127.0.1.{n}" for n in range(ADDRESSES_LIMIT - 1)]
+    with pytest.raises(OSError, match=f"has {ADDRESSES_LIMIT + 1} addresses"):
+        await resolve(Address(NAME, 7400))
