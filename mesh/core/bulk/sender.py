@@ -67,7 +67,8 @@ class Sender:
         self.due: Instant = NEVER
         self._bytes = 0
         self._known: dict[Hashable, _Message] = {}
-        """The messages of which a copy is dropped, by their length and both their ends."""
+        """The messages of which a copy is dropped. The key, their length and ends, only finds them:
+        all their bytes are compared."""
         self._delivered: deque[tuple[Instant, _Message]] = deque()
         self._delivered_bytes = 0
         self._session = session
