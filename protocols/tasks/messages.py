@@ -1117,6 +1117,7 @@ class FeedbackTold(msgspec.Struct, frozen=True, array_like=True):
         source: The task whose result it has passed on, from the cache or as a child's.
         calls: A child that has succeeded, for each skill that it has called. If no bid has placed
             the task, also its nearest ancestor that one has, and the hop before it in its chain.
+        has_voted: No bid has placed the task, and it has held a vote.
     """
 
     skill: NameField
@@ -1131,6 +1132,7 @@ class FeedbackTold(msgspec.Struct, frozen=True, array_like=True):
     is_of_token: bool = False
     source: Annotated[str, msgspec.Meta(max_length=64)] = ""
     calls: Annotated[tuple[TaskId, ...], msgspec.Meta(max_length=TOLD_CALLS_LIMIT)] = ()
+    has_voted: bool = False
 
 
 class PausesTold(Message, frozen=True, array_like=True, tag="tasks.pauses"):

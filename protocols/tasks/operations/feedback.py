@@ -32,6 +32,7 @@ from protocols.tasks.messages import (
 from protocols.tasks.placement.agent_records import AgentRecords
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.tallies import SCORED
+from protocols.tasks.state.effects import has_voted
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.task import DONE, REFUSED, Attempt, Task, steps_of
 
@@ -102,6 +103,7 @@ class Feedback:
             envelope.skill, envelope.principal, 0 if attempt is None else attempt.number,
             "" if attempt is None else attempt.agent, claim.agent, category, changes,
             previous, "", bool(envelope.submitted_by), source_task, related,
+            not claim.agent and has_voted(steps_of(task)),
         )  # fmt: skip
 
     def _related(self, task: Task) -> tuple[str, ...]:

@@ -42,6 +42,18 @@ def may_have_had_effects(steps: Steps) -> bool:
     return steps.state != NIL or not all(map(is_harmless, steps.by_place.values()))
 
 
+def has_voted(steps: Steps) -> bool:
+    """Return whether a run has recorded a vote."""
+    return any(
+        step.kind == NOTE and step.label == "decide" and not _is_of_function(step)
+        for step in steps.by_place.values()
+    )
+
+
+def _is_of_function(step: StepSnapshot) -> bool:
+    return bool(step.fingerprint) and not step.fingerprint.startswith(REQUEST_FINGERPRINT)
+
+
 def is_harmless(step: StepSnapshot, counts_failed: bool = True) -> bool:
     """Return whether a step only reads, waits, or asks a model or people.
 
@@ -49,8 +61,7 @@ def is_harmless(step: StepSnapshot, counts_failed: bool = True) -> bool:
     """
     if step.kind != NOTE:
         return step.kind in (SLEEP, ASK, REST) or step.place == UNDO
-    is_function = bool(step.fingerprint) and not step.fingerprint.startswith(REQUEST_FINGERPRINT)
-    is_namesake = is_function and step.label.isidentifier()
+    is_namesake = _is_of_function(step) and step.label.isidentifier()
     if (step.label in HARMLESS and not is_namesake) or "#turn" in step.place:
         return True
     try:

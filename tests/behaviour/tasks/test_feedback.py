@@ -409,3 +409,21 @@ def test_a_handle_can_be_scored():
         (handle := mesh.client.submit("answer")).result()
         assert mesh.client.feedback(handle, score=1)["task"] == handle.id
         assert mesh.client.call("check")["agent"] == "only"
+
+
+def test_a_score_for_the_result_of_a_vote_says_that_no_voter_gets_it():
+    chair = Agent("chair")
+
+    def decide() -> str:
+        return "alone"
+
+    @chair.workflow
+    async def settle(ctx: Context, votes: bool) -> str:
+        return (await ctx.decide("answer")).choice if votes else await ctx.step(decide)
+
+    with LocalMesh(peers=1, agents=[expert("only"), chair], seed=1) as mesh:
+        voted, alone = (mesh.client.submit("settle", votes=each) for each in (True, False))
+        assert (voted.result(), alone.result()) == ("only", "alone")
+        with pytest.raises(Refused, match=r"Unattributed.*held a vote"):
+            mesh.client.feedback(voted, score=0)
+        assert mesh.client.feedback(alone, score=0)["agent"] is None

@@ -31,6 +31,10 @@ TRIES = 8
 LOOKUPS_LIMIT = TOLD_CALLS_LIMIT
 """How many tasks are asked whether the result is theirs, and how many whether a bid placed them."""
 GONE = ("UnknownTask", "NoResult")
+VOTED = (
+    "it has held a vote, whose voters do not bid and have no records. To choose among agents by "
+    "their scores, call the skill instead"
+)
 PAGE = 64
 """How many shares of records are read before the peer's other work has a turn."""
 
@@ -143,11 +147,11 @@ class MarketService:
         raise Refused("TooLarge", text)
 
     async def _bidder_below(self, above: FeedbackTold) -> str:
-        """Say which related task a bid has placed, or return "" if there is none."""
+        """Say which related task a bid has placed, or that it has voted. Otherwise return ""."""
         waiting, advice = list(above.calls), "Score the task that was right or wrong"
         for _ in range(LOOKUPS_LIMIT):
             if not waiting:
-                return ""
+                return VOTED if above.has_voted else ""
             try:
                 told = await self._ask(FeedbackWanted(0, task := waiting.pop(0), is_dry_run=True))
             except Refused as error:
