@@ -28,6 +28,7 @@ from typing import Any
 from uuid import UUID
 
 import msgspec
+from msgspec.structs import astuple
 
 CONDITIONS_LIMIT = 32
 DEPTH_LIMIT = 8
@@ -219,6 +220,37 @@ def missing_dollar(written: Mapping[str, Any] | None) -> str:
         if advice:
             return advice
     return ""
+
+
+def can_miss_text(where: Where) -> bool:
+    """Returns whether `missed_text` has advice for this filter and any value."""
+    return any(map(_passes_no_text, conditions_in(where)))
+
+
+def missed_text(where: Where, value: Any) -> str:
+    """Returns advice if a field fails a condition only because it is stored as text, or ""."""
+    for each in filter(_passes_no_text, conditions_in(where)):
+        field, wanted = field_at(each.path, value), each.operands[0]
+        if not isinstance(field, str):
+            continue
+        name = f"the field {field_name(*each.path)!r}" if each.path else "the value"
+        if isinstance(wanted, str) and wanted in field:
+            return (
+                f"{name} is text, and $contains finds only the elements of a list: search with "
+                "`text` to find words"
+            )
+        if each.operator in RANGES and _passes(_OfDecimal(*astuple(each)), field):
+            return (
+                f"{name} is text, as a stored Decimal is, and {each.operator} compares a number "
+                "only with numbers: store the amount as a number too, such as its cents"
+            )
+    return ""
+
+
+def _passes_no_text(condition: Condition) -> bool:
+    if condition.operator == "$contains":
+        return isinstance(condition.operands[0], str)
+    return condition.operator in RANGES and not isinstance(condition.operands[0], str)
 
 
 def fields_of_elements(elements: list[Any]) -> dict[Any, list[Any]]:

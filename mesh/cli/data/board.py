@@ -581,10 +581,11 @@ def _asked(at: Any, ask: "Callable[[Board], Any]") -> Any:
 @contextmanager
 def _saying_hints() -> Iterator[None]:
     """Prints the client's warnings at once, as lines of this command."""
-    from mesh.local.requests.board_prefixes import MissingSlash
+    from mesh.local.requests.board_prefixes import MissedText, MissingSlash
 
     with warnings.catch_warnings():
         warnings.simplefilter("always", MissingSlash)
+        warnings.simplefilter("always", MissedText)
         warnings.showwarning = lambda message, *_, **__: say(line_of(f"mesh: {message}"))
         yield
 

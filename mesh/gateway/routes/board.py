@@ -26,14 +26,14 @@ from mesh.local.requests.board_requests import (
     Written,
     changes_asked,
     changes_of,
-    full_prefix,
+    search_asked,
 )
 
 Seconds = Annotated[float, Meta(gt=0)]
 Embedding = Annotated[list[float], Meta(min_length=1, max_length=4096)]
 Limit = Annotated[int, Meta(ge=1, le=PAGE)]
 Hint = Annotated[
-    str, Meta(description="Advice, if the prefix matches nothing for lack of a slash.")
+    str, Meta(description="Advice, if the prefix or the filter selects nothing by mistake.")
 ]
 ARGUMENTS = {
     "put": ("value", "type ttl embedding keep_embedding"),
@@ -173,11 +173,14 @@ async def list_entries(caller: Caller, query: EntriesQuery) -> Response:
     with checking_arguments():
         asked = portion_asked(query.prefix, query.after, query.limit, where, query.embeddings)
     entries, after = await caller.client.ask_board(asked)
-    return json_response(EntryPage(entries, after, await _hint(caller, query.prefix, entries)))
+    hint = await _hint(caller, query.prefix, entries, where)
+    return json_response(EntryPage(entries, after, hint))
 
 
-async def _hint(caller: Caller, prefix: str, found: list[Any]) -> str | UnsetType:
-    return UNSET if found else await caller.client.board.hint_for(prefix) or UNSET
+async def _hint(
+    caller: Caller, prefix: str, found: list[Any], where: Any = None
+) -> str | UnsetType:
+    return UNSET if found else await caller.client.board.hint_for(prefix, where) or UNSET
 
 
 async def get_board_status(caller: Caller) -> Response:
@@ -215,12 +218,10 @@ async def search_entries(caller: Caller, body: BoardSearch) -> Response:
     """Searches the entries that the token may read, by vector, by words or by both."""
     if body.vector is None and not body.text and body.where is None:
         raise Refused("InvalidInput", "a search needs at least one of `vector`, `text` and `where`")
-    prefix = full_prefix(body.prefix)  # The hint goes to the caller, and not into our log.
-    with checking_arguments():
-        found = await caller.client.board.search(
-            body.vector, body.k, prefix, text=body.text, where=body.where, offset=body.offset
-        )
-    return json_response(SearchResults(found, await _hint(caller, body.prefix, found)))
+    with checking_arguments():  # `board.search` would put the hint into our log.
+        asked = search_asked(body.vector, body.k, body.prefix, body.text, body.where, body.offset)
+    found = await caller.client.ask_board(asked)
+    return json_response(SearchResults(found, await _hint(caller, body.prefix, found, body.where)))
 
 
 async def put_entry(caller: Caller, key: str, body: NewValue) -> Response:

@@ -17,9 +17,11 @@ from mesh.local.api.async_chain import AsyncChain
 from mesh.local.api.async_strong import AsyncStrongBoard
 from mesh.local.errors import Refused
 from mesh.local.requests.board_prefixes import (
+    MissedText,
     MissingSlash,
     deletion_asked,
     doomed_asked,
+    explanation_asked,
     portion_asked,
     probe_asked,
     require_whole_name,
@@ -55,7 +57,8 @@ from mesh.local.requests.board_requests import (
 )
 from mesh.local.requests.chains import post_asked
 from mesh.local.requests.embedding import Embedder, Vector, async_vector_of
-from mesh.where import missing_dollar
+from mesh.where import can_miss_text, missing_dollar
+from mesh.where import parse as parse_where
 
 T = TypeVar("T")
 
@@ -144,7 +147,7 @@ class AsyncBoard:
                 count += 1
                 yield each
         if after is None and not count:
-            await self._warn_of_slash(prefix)
+            await self._warn_of_mistake(prefix, where)
 
     async def export(
         self, prefix: str = "", *, where: Mapping[str, Any] | None = None
@@ -161,7 +164,7 @@ class AsyncBoard:
                 is_empty = False
                 yield entry
         if is_empty:
-            await self._warn_of_slash(prefix)
+            await self._warn_of_mistake(prefix, where)
 
     async def sense(self, key: str) -> float:
         """Returns the current strength of a pheromone, or 0.0 if the key is absent.
@@ -189,7 +192,7 @@ class AsyncBoard:
         while True:
             answer = await self._ask(changes_asked(prefix, since))
             if is_first and not answer["changes"]:
-                await self._warn_of_slash(prefix)
+                await self._warn_of_mistake(prefix)
             is_first = False
             for each in changes_of(answer):
                 yield each
@@ -231,7 +234,7 @@ class AsyncBoard:
             sql_asked(sql, params, limit, seconds, everywhere, searches)
         )
         for each in (searches or {}).values():
-            await self._warn_of_slash(each.get("prefix", ""))
+            await self._warn_of_mistake(each.get("prefix", ""), each.get("where"))
         return answer
 
     async def search(
@@ -275,11 +278,14 @@ class AsyncBoard:
         if not found:
             if advice := missing_dollar(where):  # Released programs may mean the nested field.
                 warnings.warn(advice, stacklevel=2)
-            await self._warn_of_slash(prefix)
+            await self._warn_of_mistake(prefix, where)
         return found
 
-    async def hint_for(self, prefix: str) -> str:
-        """Returns advice if a prefix matches nothing for lack of its slash, or "". Internal."""
+    async def hint_for(self, prefix: str, where: Mapping[str, Any] | None = None) -> str:
+        """Returns advice if a prefix or a filter selects nothing by mistake, or "". Internal."""
+        return await self._slash_hint(prefix) or await self._filter_hint(prefix, where)
+
+    async def _slash_hint(self, prefix: str) -> str:
         if not prefix or "/" in prefix:
             return ""
         try:
@@ -289,9 +295,19 @@ class AsyncBoard:
             return ""
         return slash_hint(prefix) if is_meant else ""
 
-    async def _warn_of_slash(self, prefix: str) -> None:
-        if hint := await self.hint_for(prefix):
+    async def _filter_hint(self, prefix: str, where: Mapping[str, Any] | None) -> str:
+        if not can_miss_text(parse_where(where)):
+            return ""
+        try:
+            return str(await self._ask(explanation_asked(prefix, where)) or "")
+        except (Refused, TimeoutError):
+            return ""
+
+    async def _warn_of_mistake(self, prefix: str, where: Mapping[str, Any] | None = None) -> None:
+        if hint := await self._slash_hint(prefix):
             warnings.warn(hint, MissingSlash, stacklevel=3)
+        elif hint := await self._filter_hint(prefix, where):
+            warnings.warn(hint, MissedText, stacklevel=3)
 
     async def events(
         self,
@@ -439,7 +455,8 @@ class AsyncBoard:
             Refused: ``Forbidden`` if a token may not read and write all of the prefix, or
                 ``BadKey`` if a partial prefix matches nothing for lack of its slash.
                 ``WrongType``, after the rest is deleted, if only some items of a log, a set or a
-                multivalue pass the filter.
+                multivalue pass the filter. It is also raised if nothing passes a filter that takes
+                a stored text for a number or a list.
         """
         if not partial:
             require_whole_name(prefix)
@@ -455,8 +472,10 @@ class AsyncBoard:
                 f"{count} entries were deleted, but {len(left)} stay, because only some of their "
                 f"items pass the filter: delete or rewrite them by key ({', '.join(left[:10])})",
             )
-        if not count and (hint := await self.hint_for(prefix)):
+        if not count and (hint := await self._slash_hint(prefix)):
             raise Refused("BadKey", f"nothing was deleted, because {hint}")
+        if not count and (hint := await self._filter_hint(prefix, where)):
+            raise Refused("WrongType", f"nothing was deleted, because {hint}")
         return count
 
     async def _delete_keys(self, keys: list[str], where: Mapping[str, Any] | None) -> int:

@@ -18,9 +18,11 @@ from mesh.local.errors import Refused
 from mesh.local.generated.chain import Chain
 from mesh.local.generated.strong import StrongBoard
 from mesh.local.requests.board_prefixes import (
+    MissedText,
     MissingSlash,
     deletion_asked,
     doomed_asked,
+    explanation_asked,
     portion_asked,
     probe_asked,
     require_whole_name,
@@ -56,7 +58,8 @@ from mesh.local.requests.board_requests import (
 )
 from mesh.local.requests.chains import post_asked
 from mesh.local.requests.embedding import Embedder, Vector, vector_of
-from mesh.where import missing_dollar
+from mesh.where import can_miss_text, missing_dollar
+from mesh.where import parse as parse_where
 
 T = TypeVar("T")
 
@@ -145,7 +148,7 @@ class Board:
                 count += 1
                 yield each
         if after is None and not count:
-            self._warn_of_slash(prefix)
+            self._warn_of_mistake(prefix, where)
 
     def export(
         self, prefix: str = "", *, where: Mapping[str, Any] | None = None
@@ -162,7 +165,7 @@ class Board:
                 is_empty = False
                 yield entry
         if is_empty:
-            self._warn_of_slash(prefix)
+            self._warn_of_mistake(prefix, where)
 
     def sense(self, key: str) -> float:
         """Returns the current strength of a pheromone, or 0.0 if the key is absent.
@@ -188,7 +191,7 @@ class Board:
         while True:
             answer = self._ask(changes_asked(prefix, since))
             if is_first and not answer["changes"]:
-                self._warn_of_slash(prefix)
+                self._warn_of_mistake(prefix)
             is_first = False
             yield from changes_of(answer)
             since = answer["cursor"]
@@ -227,7 +230,7 @@ class Board:
         """
         answer: Answer = self._ask(sql_asked(sql, params, limit, seconds, everywhere, searches))
         for each in (searches or {}).values():
-            self._warn_of_slash(each.get("prefix", ""))
+            self._warn_of_mistake(each.get("prefix", ""), each.get("where"))
         return answer
 
     def search(
@@ -271,11 +274,14 @@ class Board:
         if not found:
             if advice := missing_dollar(where):  # Released programs may mean the nested field.
                 warnings.warn(advice, stacklevel=2)
-            self._warn_of_slash(prefix)
+            self._warn_of_mistake(prefix, where)
         return found
 
-    def hint_for(self, prefix: str) -> str:
-        """Returns advice if a prefix matches nothing for lack of its slash, or "". Internal."""
+    def hint_for(self, prefix: str, where: Mapping[str, Any] | None = None) -> str:
+        """Returns advice if a prefix or a filter selects nothing by mistake, or "". Internal."""
+        return self._slash_hint(prefix) or self._filter_hint(prefix, where)
+
+    def _slash_hint(self, prefix: str) -> str:
         if not prefix or "/" in prefix:
             return ""
         try:
@@ -285,9 +291,19 @@ class Board:
             return ""
         return slash_hint(prefix) if is_meant else ""
 
-    def _warn_of_slash(self, prefix: str) -> None:
-        if hint := self.hint_for(prefix):
+    def _filter_hint(self, prefix: str, where: Mapping[str, Any] | None) -> str:
+        if not can_miss_text(parse_where(where)):
+            return ""
+        try:
+            return str(self._ask(explanation_asked(prefix, where)) or "")
+        except (Refused, TimeoutError):
+            return ""
+
+    def _warn_of_mistake(self, prefix: str, where: Mapping[str, Any] | None = None) -> None:
+        if hint := self._slash_hint(prefix):
             warnings.warn(hint, MissingSlash, stacklevel=3)
+        elif hint := self._filter_hint(prefix, where):
+            warnings.warn(hint, MissedText, stacklevel=3)
 
     def events(
         self,
@@ -434,7 +450,8 @@ class Board:
             Refused: ``Forbidden`` if a token may not read and write all of the prefix, or
                 ``BadKey`` if a partial prefix matches nothing for lack of its slash.
                 ``WrongType``, after the rest is deleted, if only some items of a log, a set or a
-                multivalue pass the filter.
+                multivalue pass the filter. It is also raised if nothing passes a filter that takes
+                a stored text for a number or a list.
         """
         if not partial:
             require_whole_name(prefix)
@@ -450,8 +467,10 @@ class Board:
                 f"{count} entries were deleted, but {len(left)} stay, because only some of their "
                 f"items pass the filter: delete or rewrite them by key ({', '.join(left[:10])})",
             )
-        if not count and (hint := self.hint_for(prefix)):
+        if not count and (hint := self._slash_hint(prefix)):
             raise Refused("BadKey", f"nothing was deleted, because {hint}")
+        if not count and (hint := self._filter_hint(prefix, where)):
+            raise Refused("WrongType", f"nothing was deleted, because {hint}")
         return count
 
     def _delete_keys(self, keys: list[str], where: Mapping[str, Any] | None) -> int:

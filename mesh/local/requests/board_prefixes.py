@@ -16,6 +16,8 @@ from mesh.where import InvalidWhere, missing_dollar, parse, plain
 
 PROBES_VERSION = 10
 """The mesh version from which a workflow may have a step for a `Probe`."""
+EXPLAINED = 100
+"""So many entries are read to find out why a filter has selected nothing."""
 NOTHING_NAMED = (
     'say which entries to delete, with a prefix such as "users/7/" or with a filter: without '
     "either, that would be the whole blackboard"
@@ -24,6 +26,10 @@ NOTHING_NAMED = (
 
 class MissingSlash(UserWarning):
     """A prefix such as ``docs`` has matched nothing, although the space ``docs/`` has entries."""
+
+
+class MissedText(UserWarning):
+    """A filter has selected nothing, and takes a stored text for a number or a list."""
 
 
 class Probe(BoardAsked, frozen=True):
@@ -115,6 +121,13 @@ def probe_asked(prefix: str) -> Probe:
     return Probe(
         "board.scan", arguments, lambda it: bool(it if isinstance(it, list) else it["entries"])
     )
+
+
+def explanation_asked(prefix: str, where: Mapping[str, Any] | None) -> Probe:
+    """Returns the request for advice on a filter. No workflow gets to record the values."""
+    arguments = page_asked(prefix, "", EXPLAINED).arguments
+    arguments |= {"where": plain(parse(where)), "keys_only": True, "explain": True}
+    return Probe("board.scan", arguments, lambda it: isinstance(it, dict) and it.get("hint"))
 
 
 def slash_hint(prefix: str) -> str:

@@ -1,12 +1,14 @@
 """Deleting many entries, and what a put, a copy or an export keeps."""
 
+from decimal import Decimal
+
 import pytest
 
 from mesh import Agent, Context, Edits, Refused
 from mesh.core.settings import CoreSettings
 from mesh.local.generated.board import Board
 from mesh.local.requests import board_prefixes
-from mesh.local.requests.board_prefixes import MissingSlash
+from mesh.local.requests.board_prefixes import MissedText, MissingSlash
 from mesh.runtime.local_server.data import board as service
 from mesh.runtime.local_server.search.index import SearchIndex
 from mesh.testing import LocalMesh
@@ -30,8 +32,8 @@ async def forget(ctx: Context) -> int:
 
 
 @clerk.workflow
-async def count_under(ctx: Context, prefix: str) -> int:
-    return len([each async for each in ctx.board.ls(prefix)])
+async def count_under(ctx: Context, prefix: str, where: dict | None = None) -> int:
+    return len([each async for each in ctx.board.ls(prefix, where=where)])
 
 
 @clerk.workflow(strict=True)
@@ -221,6 +223,30 @@ def test_every_reader_of_a_prefix_without_its_slash_gets_a_hint(mesh):
         board.delete_many("notes", partial=True)
     board.put("notes of the default space", 1)
     assert board.search(text="tea", prefix="notes") == keys(board, "absent") == []
+
+
+@pytest.mark.parametrize(
+    ("where", "advice", "failed_anyway"),
+    [
+        ({"total": {"$gt": 10}}, "'total' is text, as a stored Decimal", {"total": {"$gt": 20}}),
+        ({"note": {"$contains": "tea"}}, "'note' is text.*list", {"note": {"$contains": "jam"}}),
+    ],
+)
+def test_a_filter_that_takes_text_for_another_type_gets_a_hint(mesh, where, advice, failed_anyway):
+    board = mesh.client.board
+    board.put("orders/1", {"total": Decimal("12.50"), "note": "green tea"})
+    for read in (
+        lambda: list(board.ls("orders/", where=where)),
+        lambda: list(board.export(where=where)),
+        lambda: board.search(text="tea", where=where),
+        lambda: board.sql("select * from a", searches={"a": {"where": where}}),
+        lambda: mesh.client.call(count_under, prefix="orders/", where=where),
+    ):
+        with pytest.warns(MissedText, match=f"in orders/1, the field {advice}"):
+            assert not read()
+    with pytest.raises(Refused, match=f"WrongType.*nothing was deleted.*{advice}"):
+        board.delete_many("orders/", where=where)
+    assert board.delete_many("orders/", where=failed_anyway) == 0
 
 
 def test_a_run_that_an_older_release_may_replay_has_no_step_for_a_hint():

@@ -22,7 +22,7 @@ from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.data.strong import StrongService
 from mesh.runtime.local_server.waits import Happening, TrioWaits, Waits
-from mesh.where import InvalidWhere, Where, conditions_in, matches, parse
+from mesh.where import InvalidWhere, Where, conditions_in, matches, missed_text, parse
 from protocols.blackboard.change_feed import POSITION_BYTES, Change, Prefix, key_in, with_key
 from protocols.blackboard.commands import Edit, Once, WriteBoard
 from protocols.blackboard.events import BoardWritten, EntriesChanged
@@ -129,6 +129,7 @@ class _Scan(msgspec.Struct):
         embeddings: Its entries are whole, as those of ``board.get`` are.
         where: It applies after the page is cut, so no filter makes a request read more.
         to_delete: The mesh's own entries are left out, unless the prefix asks for them.
+        explain: The answer has a ``hint`` if the filter misses an entry for its type.
     """
 
     prefix: str = ""
@@ -138,6 +139,7 @@ class _Scan(msgspec.Struct):
     embeddings: bool = False
     where: Any = None
     keys_only: bool = False
+    explain: bool = False
     to_delete: bool = False
     version_of: str = ""
     within: list[str] | None = None
@@ -305,6 +307,8 @@ class BoardService:
         )
         if wanted.to_delete:
             goes_on["mixed"] = [it.key for it in found if len(_verdicts(it, where)) > 1]
+        if wanted.explain:
+            goes_on["hint"] = next(filter(None, (_why_missed(it, where) for it in found)), "")
         return {"entries": shown, "more": is_more, **goes_on} if wanted.paged else shown
 
     async def _page(self, prefix: str, after: str, limit: int, size: int) -> list[Entry]:
@@ -568,6 +572,14 @@ def _passes(entry: Entry, where: Where) -> bool:
     except UNDECODABLE:
         return False
     return matches(where, value / MICRO if entry.type == PHEROMONE else value)
+
+
+def _why_missed(entry: Entry, where: Where) -> str:
+    try:
+        advice = missed_text(where, msgspec.msgpack.decode(entry.value))
+    except UNDECODABLE:
+        return ""
+    return advice and f"in {entry.key}, {advice}"
 
 
 def _is_doomed(entry: Entry, where: Where) -> bool:
