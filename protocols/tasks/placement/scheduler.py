@@ -9,6 +9,7 @@ Invariants:
 """
 
 from collections.abc import Iterator
+from heapq import heapreplace
 from itertools import chain, islice
 
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS
@@ -653,10 +654,11 @@ class Pool:
                 # A task that is taking far longer than expected is not worth waiting for.
                 is_unknown = elapsed > OVERRUN_FACTOR * expected + self.target_us
                 overrun = mine if is_unknown else elapsed - 2 * expected
-                first = busy.index(min(busy))
-                busy[first] += max(expected - elapsed, least, overrun)
-            # The first slots to be free are the ones that a recall takes.
-            ready.extend((at, other) for at in sorted(busy)[other.owed :])
+                heapreplace(busy, busy[0] + max(expected - elapsed, least, overrun))
+            # The first slots to be free are the ones that a recall takes. Of the others, no more
+            # can matter than there are tasks to look at.
+            soonest = sorted(busy)[other.owed : other.owed + TAIL_LOOK_LIMIT]
+            ready.extend((at, other) for at in soonest)
             if len(ready) >= TAIL_LOOK_LIMIT:
                 break
         return ready
