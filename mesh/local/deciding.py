@@ -149,7 +149,10 @@ class Decision(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     @property
     def is_certified(self) -> bool:
-        """Whether the outcome is certified, so that dishonest voters cannot have changed it."""
+        """Whether the outcome is certified, so that dishonest voters cannot have changed it.
+
+        That holds for as many of them as `tolerates` says, which is 0 with fewer than four voters.
+        """
         return self.status == "certified"
 
     def save(self, path: str | os.PathLike[str]) -> Path:

@@ -161,16 +161,18 @@ class Ownership:
 
     def _start(self, turn: FileIO) -> None:
         # The supervisor shares the turn, so no second one starts if this process is killed now.
-        supervisor = subprocess.Popen(
-            [sys.executable, "-P", "-m", SUPERVISOR, str(self.folder), str(turn.fileno())],
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            pass_fds=[turn.fileno()],
-            start_new_session=True,
-            env={**os.environ, "PYTHONOPTIMIZE": ""},  # A peer relies on its assertions.
-            errors="replace",
-        )
+        # It gets a copy, because gevent starts programs with `os.fork`, which closes `turn`.
+        with FileIO(fcntl.fcntl(turn, fcntl.F_DUPFD_CLOEXEC, 3)) as copy:
+            supervisor = subprocess.Popen(
+                [sys.executable, "-P", "-m", SUPERVISOR, str(self.folder), str(copy.fileno())],
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                pass_fds=[copy.fileno()],
+                start_new_session=True,
+                env={**os.environ, "PYTHONOPTIMIZE": ""},  # A peer relies on its assertions.
+                errors="replace",
+            )
         threading.Thread(target=supervisor.wait, name="mesh-supervisor", daemon=True).start()
         assert supervisor.stdout is not None, "it has a pipe"
         said = ""

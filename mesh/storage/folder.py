@@ -14,6 +14,8 @@
     restoring/           the files of a restore, while they are written
     restoring.moving/    the files of a restore, while they are moved into this folder
     migrating            while a folder of an earlier release is migrated
+    dev.lock             held by `mesh dev`; it marks a development mesh (mesh.storage.development)
+    enlarging            until the new peers of a development mesh are electors
     before-partitions/   the journals as that release left them
     lock                 held while mesh.json changes
     peers/<name>/        peer.key credential journal.db lock pid peer.log events.jsonl recording/
@@ -78,7 +80,7 @@ IGNORED = (
     "dev-token", "founding", "recovering", "migrating", "last-backup", "metrics-*.log", "lock",
     "dev.lock", "launcher.lock", "owners.lock", "owners-turn.lock", "supervisor.lock", "peers/",
     "before-partitions/", "restoring/", "restoring.moving/", "cards/", "decisions/*.cert",
-    "run/folder",
+    "run/folder", "enlarging",
 )  # fmt: skip
 """They are listed by name, because with ``--dir .`` the folder also holds the user's files."""
 
@@ -148,6 +150,8 @@ class MeshFolder:
         self.founding = self.path / "founding"
         self.recovering = self.path / "recovering"
         self.migrating = self.path / "migrating"
+        self.dev_lock = self.path / "dev.lock"
+        self.enlarging = self.path / "enlarging"
         self.restoring = self.path / "restoring"
         self.restored = self.path / "restoring.moving"
         self.backup = self.path / "before-partitions"
@@ -355,6 +359,7 @@ class MeshFolder:
         disk_quota: int | None = None,
         board_quota: int | None = None,
         chain_tasks: int | None = None,
+        env_file: str | None = None,
     ) -> PeerEntry:
         """Changes what is said of a peer; None leaves as it is, and no change writes nothing.
 
@@ -380,6 +385,7 @@ class MeshFolder:
                 disk_quota=old.disk_quota if disk_quota is None else disk_quota,
                 board_quota=old.board_quota if board_quota is None else board_quota,
                 chain_tasks=old.chain_tasks if chain_tasks is None else chain_tasks,
+                env_file=old.env_file if env_file is None else env_file,
             )
             if new not in read_mesh(self.path, as_stored=True).peers:
                 peers = [new if each.name == name else each for each in mesh.peers]

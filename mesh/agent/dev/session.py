@@ -25,6 +25,7 @@ from mesh.local.workers.dev_channel import (
     DevSetup,
     Editor,
     Loaded,
+    Loading,
     Message,
     Outdated,
     Typed,
@@ -42,6 +43,7 @@ def loading(
     messages = channel.received()
     begin = next(messages)
     assert isinstance(begin, Begin), "the command speaks first"
+    channel.send(Loading(target))
     os.environ.update(begin.environment)
     redirect_output(channel, setup.pipe)
     breakpoints, may_serve = Breakpoints(channel), threading.Event()

@@ -201,6 +201,7 @@ def change_electors(
     Raises:
         ConfigurationError: the key is not there, or such a list makes no sense.
     """
+    from mesh.storage.development import is_development
     from mesh.storage.electorate import present_root
     from protocols.errors import ConfigurationError
     from protocols.identity import peer_of_text
@@ -211,9 +212,11 @@ def change_electors(
     today: list[str] = told["electors"]
     leaving = [_elector_of(entry, today, text) for text in removed]
     coming = [id_of(entry, text, is_live) for text in added]
-    if already := [text for text, each in zip(added, coming, strict=True) if each in today]:
+    already = [text for text, each in zip(added, coming, strict=True) if each in today]
+    # A script may still add the peers that `mesh up` now adds to a development mesh by itself.
+    if already and not is_development(folder):
         raise ConfigurationError(f"{already[0]} is an elector already")
-    places = dict(zip(leaving, coming, strict=False))
+    places = dict(zip(leaving, [each for each in coming if each not in today], strict=False))
     # A successor takes the very place of whom it replaces, and the others keep theirs.
     electors = [places.pop(each, each) for each in today if each not in leaving or each in places]
     electors += [each for each in coming if each not in electors]

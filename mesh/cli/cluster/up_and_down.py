@@ -10,6 +10,7 @@ from typing import Annotated, Any
 import typer
 
 from mesh.cli.cluster.settings import founding_settings, peer_settings, settle
+from mesh.cli.cluster.variables import saved_path, variables_for
 from mesh.cli.observe.metrics import serve_beside
 from mesh.cli.observe.suspects import show_suspects
 from mesh.cli.terminal.hosting_limits import forbidden_lines, limit_words
@@ -79,6 +80,15 @@ def up(
     python: PythonOption = None,
     labels: LabelsOption = None,
     secrets: SecretsOption = None,
+    env_file: Annotated[
+        Path | None,
+        typer.Option(
+            "--env-file",
+            metavar="FILE",
+            help="Give the peers and their agents the variables in this file, such as .env. Only "
+            "its path is saved, and '' forgets it.",
+        ),
+    ] = None,
     notify: NotifyOption = None,
     metrics: MetricsOption = None,
     partitions: PartitionsOption = None,
@@ -109,7 +119,11 @@ def up(
         Whatever --retention says, runs are kept for at least a minute, and keys for 24 hours. Each
         peer applies its own value to the partitions that it leads, so give all peers the same one.
 
-        --electors applies only to a new mesh; `mesh electors` changes them later.
+        --electors applies to a new mesh, and to a development mesh that -n enlarges. That is one in
+        which `mesh dev` has run, and its new peers become electors. `mesh electors` changes them
+        later.
+
+        While `mesh dev` runs in the folder, the peers that `up` starts without --agents join it.
 
         --partitions and --replicas cannot be changed later. `up` returns when the peers see each
         other and their partitions are ready, which means that each has a leader and all its
@@ -124,6 +138,7 @@ def up(
         "tolerates"}`.
     """
     from mesh.runtime.process import launcher
+    from mesh.storage.development import pending_enlargement
     from mesh.storage.folder import MeshFolder
     from protocols.errors import ConfigurationError
 
@@ -131,16 +146,18 @@ def up(
     workers = peer_settings(memory, blobs, python, secrets, notify, retention, quota, board_quota)
     founding = founding_settings(partitions, replicas)
     path = at or Path(os.environ.get("MESH_DIR") or ".mesh")
+    variables = variables_for(MeshFolder(path), env_file, may_join=not agents)
     # It imports while keys are made, and ends with this process at the latest.
     prefork = launcher.Prefork()
     had_electors = MeshFolder(path).exists()
     folder = launcher.prepare(
         path, count, agents or [], recording_mb=recording, founding=founding, electors=electors
     )
-    _tell_of_electors(electors, had_electors, len(folder.peers()))
+    is_fixed = had_electors and pending_enlargement(folder) is None
+    _tell_of_electors(electors, is_fixed, len(folder.peers()))
     if (partitions or replicas) and not folder.founding.exists():
         say("--partitions and --replicas have no effect: they were fixed when the mesh was founded")
-    settle(folder, workers, labels or [])
+    settle(folder, workers | {"env_file": saved_path(env_file)}, labels or [])
     runs = launcher.running(folder)
     missing = _missing(folder, runs)
     if not missing and not runs:
@@ -150,11 +167,11 @@ def up(
         "--agents": agents, "--recording": recording, "--memory": memory, "--blobs": blobs,
         "--python": python, "--labels": labels, "--secrets": secrets,
         "--notify": notify, "--retention": retention, "--quota": quota,
-        "--board-quota": board_quota,
+        "--board-quota": board_quota, "--env-file": env_file,
     }  # fmt: skip
     _tell_kept(runs, [option for option, value in given.items() if value is not None])
     try:
-        prefork.start(folder, missing) if missing else prefork.close()
+        prefork.start(folder, missing, variables) if missing else prefork.close()
         try:
             _converge(folder, missing, begin, as_json)
         except ConfigurationError as error:
@@ -171,14 +188,14 @@ def up(
         _drain(folder)
 
 
-def _tell_of_electors(wanted: int | None, had_electors: bool, peers: int) -> None:
+def _tell_of_electors(wanted: int | None, is_fixed: bool, peers: int) -> None:
     """Say that --electors comes too late, or that a new mesh would be faster with it."""
     from mesh.storage.electorate import RECOMMENDED_ELECTORS
     from protocols.voting.electorate import ELECTORS_LIMIT
 
-    if wanted and had_electors:
+    if wanted and is_fixed:
         say("--electors has no effect on an existing mesh: use `mesh electors add` or `remove`")
-    elif not (wanted or had_electors) and peers > RECOMMENDED_ELECTORS:
+    elif not (wanted or is_fixed) and peers > RECOMMENDED_ELECTORS:
         say(
             f"{min(peers, ELECTORS_LIMIT)} peers are electors, which makes decisions and exclusive "
             f"tasks slow: create such a mesh with `--electors {RECOMMENDED_ELECTORS}`, or run "
@@ -254,11 +271,14 @@ def _why_none(folder: Any) -> str:
 def _converge(folder: Any, started: list[str], begin: float, as_json: bool) -> None:
     import msgspec
 
+    from mesh.cli.cluster.enlarging import appoint_new_peers
     from mesh.cli.data.topics import await_subscriptions
     from mesh.local.ipc.discovery import read_note
     from mesh.runtime.process import converging, launcher
 
     convergence = converging.wait_converged(folder, CONVERGE_S, expected=started)
+    if convergence.converged and convergence.statuses and appoint_new_peers(folder, say):
+        convergence = converging.wait_converged(folder, CONVERGE_S, expected=started)
     if convergence.damaged:
         ended = [f"{name} ended: {why}" for name, why in sorted(convergence.damaged.items())]
         fail("\n".join([*ended, "the other peers keep running; `mesh down` stops them"]), USAGE)

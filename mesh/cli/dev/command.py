@@ -12,8 +12,6 @@ import typer
 from mesh.cli.terminal.options import DirOption, JsonOption
 from mesh.cli.terminal.output import USAGE, fail, say
 
-LOCK = "dev.lock"
-
 
 def _port_option(flag: str, help: str) -> Any:
     return typer.Option(flag, metavar="PORT", min=0, max=65535, help=f"{help} 0 picks a free one.")
@@ -24,6 +22,12 @@ def dev(
         list[str],
         typer.Argument(metavar="FILE...", help="Agent files, modules (`shop.agent`) or folders."),
     ],
+    count: Annotated[
+        int | None,
+        typer.Option(
+            "-n", "--peers", min=1, help="The number of peers. Defaults to 1 for a new mesh."
+        ),
+    ] = None,
     port: Annotated[
         int | None, _port_option("--port", "The gateway's port, by default 7490 if that is free.")
     ] = None,
@@ -46,9 +50,10 @@ def dev(
 ) -> None:
     """Run agents while you edit them, with the web UI, the gateway and a debugger.
 
-    It reloads the agents when a file that they import, or .env, changes. If the new code does not
-    load, the old code keeps running. Prints, logs and tracebacks appear here, and `breakpoint()`
-    opens pdb here. Ctrl-C stops everything, and unfinished runs continue at the next start.
+    Every peer hosts the agents, and reloads them when a file that they import or read, or .env,
+    changes. If the new code does not load, the old code keeps running. Prints, logs and tracebacks
+    appear here, and `breakpoint()` opens pdb here. Ctrl-C stops everything, and unfinished runs
+    continue at the next start.
 
     With --json it prints `{"ui", "gateway", "token"}` once it serves, with null for a server that
     is not installed, and everything else goes to stderr. The exit status is 0 after Ctrl-C, SIGTERM
@@ -56,11 +61,14 @@ def dev(
     """
     import asyncio
 
+    from mesh.cli.dev.peers import already_runs
     from mesh.cli.dev.session import Ports, Session
     from mesh.cli.dev.terminal import Terminal
     from mesh.local.ownership import open_lock
     from mesh.local.workers.agent_files import split_target
+    from mesh.local.workers.dev_channel import DevSetup
     from mesh.runtime.process import launcher
+    from mesh.storage.development import note_session, running_session
     from mesh.storage.folder import MeshFolder
 
     targets = _targets_of(files)
@@ -74,20 +82,26 @@ def dev(
     beside = split_target(targets[0])[0].with_name(".env")
     env_files = [env_file.absolute()] if env_file else [Path.cwd() / ".env", beside]
     path = at or Path(os.environ.get("MESH_DIR") or ".mesh")
-    folder = launcher.prepare(path, None if MeshFolder(path).exists() else 1, [], default_agents=())
+    founders = None if MeshFolder(path).exists() else count or 1
+    folder = launcher.prepare(path, founders, [], default_agents=())
     if folder.read().seeds:
         fail(f"{path} belongs to a mesh with other hosts: develop in another --dir", USAGE)
-    with open_lock(path / LOCK) as lock:
+    if launcher.running(folder) and not folder.dev_lock.exists():
+        raise already_runs(folder)  # The lock would make it a development mesh.
+    place, only = folder.runtime_dir(), "" if debug_port is None else folder.peers()[0].name
+    setup = DevSetup(only, targets, f"{place}/dev.channel", f"{place}/dev.output")
+    with open_lock(folder.dev_lock) as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            other = f"`mesh dev` already runs in {path} (pid {lock.read().decode() or 'unknown'})"
+            pid, _ = running_session(folder) or ("", "")
+            other = f"`mesh dev` already runs in {path} (pid {pid or 'unknown'})"
             fail(f"{other}: stop it with Ctrl-C, or use another --dir", USAGE)
-        lock.truncate(lock.write(b"%d" % os.getpid()))
+        note_session(lock, os.getpid(), setup.text())
         _check_ports({"--port": port, "--ui-port": ui_port, "--debug-port": debug_port})
         terminal = Terminal(sys.stderr if as_json else sys.stdout)
         ports = Ports(ui_port, port, debug_port)
-        asyncio.run(Session(folder, targets, env_files, terminal).run(ports, as_json))
+        asyncio.run(Session(folder, setup, env_files, terminal).run(count, ports, as_json))
 
 
 def _targets_of(files: list[str]) -> list[str]:

@@ -22,9 +22,9 @@ class NewReactions:
         questions: The warnings that await an answer, by the name of the new reaction.
     """
 
-    def __init__(self, folder: MeshFolder, peer: str, files: int) -> None:
+    def __init__(self, folder: MeshFolder, files: int) -> None:
         self.questions: dict[str, str] = {}
-        self._folder, self._peer, self._files = folder, peer, files
+        self._folder, self._files = folder, files
         self._declared: dict[str, list[Row]] = {}
         self._allowed: set[str] = set()
 
@@ -56,11 +56,11 @@ class NewReactions:
     async def _stored(self) -> list[Row]:
         async with asyncio.timeout(WAIT_S):
             while True:
-                socket = Path(self._folder.peer(self._peer).socket)
-                with suppress(NoAnswer, QuestionRefused):
-                    told = await asyncio.to_thread(ask, socket, "reactions", None, ASK_S)
-                    if not told["unavailable"]:
-                        return list(told["reactions"])
+                for socket in [Path(entry.socket) for entry in self._folder.peers()]:
+                    with suppress(NoAnswer, QuestionRefused):
+                        told = await asyncio.to_thread(ask, socket, "reactions", None, ASK_S)
+                        if not told["unavailable"]:
+                            return list(told["reactions"])
                 await asyncio.sleep(POLL_S)
 
     def _pairs(self, stored: list[Row], names: set[str]) -> list[tuple[Row, Row]]:

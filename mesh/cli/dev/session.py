@@ -1,43 +1,38 @@
 """One run of `mesh dev`: it starts the mesh and its servers, reloads the agents, and stops all.
 
-The agents run in ordinary workers of the folder's first peer, and a reload is that of
-`mesh reload`. The peers end with this process, however that ends (`mesh.local.ownership`).
+The agents run in ordinary workers of every peer, and a reload is that of `mesh reload`.
 """
 
 import asyncio
 import os
 import signal
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, closing
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, NamedTuple
 
-import msgspec
-
-from mesh.cli.data.topics import await_subscriptions
-from mesh.cli.dev.env_file import read_env
 from mesh.cli.dev.first_call import curl_line, skills_of, token_for
 from mesh.cli.dev.new_reactions import NewReactions
+from mesh.cli.dev.peers import ANSWER_S, LOOK_S, POLL_S, Peers
 from mesh.cli.dev.servers import start_server
 from mesh.cli.dev.sources import Sources
 from mesh.cli.dev.terminal import DIM, RED, Terminal
 from mesh.cli.dev.workers import Workers
+from mesh.cli.inputs.env_file import read_env
 from mesh.cli.terminal.output import print_json
 from mesh.client import Client
 from mesh.local.errors import Refused
-from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
-from mesh.local.ownership import Ownership
 from mesh.local.workers.agent_files import split_target
-from mesh.local.workers.dev_channel import VARIABLE, DevSetup
+from mesh.local.workers.dev_channel import DevSetup
 from mesh.local.workers.worker_command import BEING_REPLACED, REPLACE_S, STILL_FINISHING
 from mesh.runtime.process import launcher
-from mesh.runtime.process.converging import log_tail
 from mesh.storage.folder import MeshFolder
 from protocols.errors import ConfigurationError
 
-POLL_S, LOOK_S, ANSWER_S = 0.05, 0.5, 30.0
 NAMED_LIMIT = 5
 """How many changed files are named."""
+LEAST_TOLERANT = 4
+"""The fewest electors that tolerate a dishonest one."""
 
 
 class Ports(NamedTuple):
@@ -52,23 +47,20 @@ class Session:
     """See the module. Of `env_files`, the first one that exists is read."""
 
     def __init__(
-        self, folder: MeshFolder, targets: list[str], env_files: list[Path], terminal: Terminal
+        self, folder: MeshFolder, setup: DevSetup, env_files: list[Path], terminal: Terminal
     ) -> None:
-        place = folder.runtime_dir()
-        self._peer = folder.peers()[0].name
-        self._setup = DevSetup(self._peer, targets, f"{place}/dev.channel", f"{place}/dev.output")
+        self._setup, self._peers = setup, Peers(folder, terminal)
         self._folder, self._env_files = folder, env_files
         self._terminal, self._say = terminal, terminal.say
-        self._files = [split_target(target)[0] for target in targets]
+        self._files = [split_target(target)[0] for target in setup.targets]
         self._sources = Sources(self._files, env_files)
-        self._reactions = NewReactions(folder, self._peer, len(targets))
+        self._reactions = NewReactions(folder, len(setup.targets))
         self._workers = Workers(terminal, self._sources, self._reactions.allows)
-        self._ownership = Ownership(folder.path)
         self._stopping = asyncio.Event()
         self._is_hurried = self._has_loaded = False
 
-    async def run(self, ports: Ports, as_json: bool) -> None:
-        """Serve until a signal or `mesh down`.
+    async def run(self, count: int | None, ports: Ports, as_json: bool) -> None:
+        """Serve on `count` peers, or on those that there are, until a signal or `mesh down`.
 
         Raises:
             MeshError: The mesh cannot be started, or somebody else runs it.
@@ -78,12 +70,13 @@ class Session:
                 asyncio.get_running_loop().add_signal_handler(number, self._interrupted, number)
         self._read_env()
         self._workers.wants_debugpy = ports.debug is not None
+        self._workers.expect_load(1 if self._setup.peer else count or len(self._folder.peers()))
         async with self._workers.listening(self._setup):
             with ExitStack() as stack:
-                await self._start_peers(stack)
+                await self._peers.start(self._setup, count, stack)
                 parts = (
                     self._announce(ports, as_json, stack), self._reload_on_changes(),
-                    self._workers.prompts.run(), self._report_pauses(), self._keep_peer(),
+                    self._workers.prompts.run(), self._report_pauses(), self._peers.keep(),
                     self._stopping.wait(),
                 )  # fmt: skip
                 tasks = [asyncio.create_task(part) for part in parts]
@@ -92,7 +85,7 @@ class Session:
                     task.cancel()
                 await asyncio.wait(tasks)
                 if self._folder.exists():
-                    await self._stop_peers()
+                    await self._peers.stop(lambda: self._is_hurried or self._workers.is_paused)
         for task in ended:
             task.result()
         self._say("stopped: unfinished runs continue at the next start")
@@ -103,65 +96,11 @@ class Session:
             self._terminal.answered(is_echoed=False)  # The terminal has written ^C.
         self._stopping.set()
 
-    async def _ask(self, verb: str, arguments: Any = None, timeout_s: float = ANSWER_S) -> Any:
-        """Return the peer's answer, or None if it is not there."""
-        socket = Path(self._folder.peer(self._peer).socket)
-        with suppress(NoAnswer):
-            return await asyncio.to_thread(ask, socket, verb, arguments, timeout_s)
-        return None
-
-    # The peers.
-
-    async def _start_peers(self, stack: ExitStack) -> None:
-        with suppress(QuestionRefused):
-            if self._is_peer_running() and await self._ask("dev.pause", False):
-                await self._stop_peers()  # Their `mesh dev` was killed.
-            os.environ[VARIABLE] = msgspec.json.encode(self._setup).decode()
-            await asyncio.to_thread(stack.enter_context, self._ownership)
-            while not await self._ask("dev.pause", False):
-                if not self._is_peer_running():
-                    why = log_tail(self._folder, self._peer)
-                    raise ConfigurationError(f"{self._peer} does not run: {why}")
-                await asyncio.sleep(POLL_S)
-            return
-        raise ConfigurationError(
-            f"a mesh already runs in {self._folder.path}: stop it with `mesh down`, or use "
-            "another --dir"
-        )
-
-    def _is_peer_running(self) -> bool:
-        return self._folder.peer_folder(self._peer).running_pid() is not None
-
-    async def _keep_peer(self) -> None:
-        while True:
-            await asyncio.sleep(LOOK_S)
-            if not self._is_peer_running():
-                if not self._folder.exists():
-                    raise ConfigurationError(f"{self._folder.path} was deleted: start again")
-                self._say(f"{self._peer} has ended")
-                await asyncio.to_thread(self._ownership.revive)
-                if not self._is_peer_running():
-                    return
-                self._say(f"{self._peer} was started again")
-
     async def _report_pauses(self) -> None:
         while True:
             await self._workers.pause_changed.wait()
             self._workers.pause_changed.clear()
-            await self._ask("dev.pause", self._workers.is_paused)
-
-    async def _stop_peers(self) -> None:
-        names = list(launcher.running(self._folder))
-        stopping = asyncio.create_task(asyncio.to_thread(launcher.stop, self._folder, names))
-        looks = 0
-        while not (await asyncio.wait([stopping], timeout=POLL_S))[0]:
-            looks += 1
-            if self._is_hurried or self._workers.is_paused:
-                with suppress(ConfigurationError, ProcessLookupError):
-                    launcher.send_signal(self._folder, self._peer, signal.SIGTERM)
-            elif looks == round(1 / POLL_S):
-                self._say("waiting for running tasks; Ctrl-C again stops them at once", DIM)
-        stopping.result()
+            await self._peers.tell_pause(self._workers.is_paused)
 
     # The servers.
 
@@ -170,11 +109,12 @@ class Session:
             start_server("ui", ports.ui, self._folder.path, stack, self._say),
             start_server("gateway", ports.gateway, self._folder.path, stack, self._say),
             self._listen_for_editor(ports.debug, stack),
-            self._loaded_agents(),
+            self._settled(),
         )
         self._terminal.ui = ui
         token, skills = await asyncio.to_thread(self._prepare_calls, gateway is not None)
-        rows = {"skills": ", ".join(skills), "web UI": ui, "gateway": gateway, "debugger": debugger}
+        rows = {"peers": self._describe_peers(), "skills": ", ".join(skills)}
+        rows |= {"web UI": ui or "", "gateway": gateway or "", "debugger": debugger or ""}
         lines = [f"  {name:9} {value}" for name, value in rows.items() if value]
         if gateway and token and not as_json:
             lines += ["", curl_line(gateway, token, skills)]
@@ -184,6 +124,21 @@ class Session:
             print_json({"ui": ui, "gateway": gateway, "token": token})
         await self._stopping.wait()
 
+    async def _settled(self) -> None:
+        await self._loaded_agents()
+        await self._peers.settle()
+
+    def _describe_peers(self) -> str:
+        count = len(self._folder.peers())
+        if count > 1 and self._setup.peer:
+            return (
+                f"{count}, but an editor debugs one process, so only {self._setup.peer} hosts "
+                "the agents: for votes, leave out --debug-port"
+            )
+        if count < LEAST_TOLERANT:
+            return f"{count}; a vote tolerates a dishonest voter only from -n {LEAST_TOLERANT}"
+        return str(count)
+
     async def _listen_for_editor(self, port: int | None, stack: ExitStack) -> str | None:
         if port is None:
             return None
@@ -192,7 +147,7 @@ class Session:
         return f"{launcher.LOOPBACK}:{server.sockets[0].getsockname()[1]}"
 
     def _prepare_calls(self, needs_token: bool) -> tuple[str | None, dict[str, dict[str, Any]]]:
-        await_subscriptions(self._folder.peer(self._peer))
+        self._peers.await_subscriptions()
         with Client(dir=self._folder.path) as client:
             try:
                 token = token_for(client, self._folder.path) if needs_token else None
@@ -203,17 +158,30 @@ class Session:
 
     # The agents.
 
-    async def _loaded_agents(self) -> list[dict[str, str]]:
-        """Wait until every agent file has loaded or failed, and return their states."""
+    def _hosts(self) -> list[str]:
+        return [name for name in self._peers.running() if self._setup.peer in ("", name)]
+
+    async def _loaded_agents(self) -> dict[str, list[str]]:
+        """Wait until every agent file has loaded or failed, and return each peer's errors."""
         while True:
-            status = await self._ask("status")
-            if status and all(agent["state"] != "starting" for agent in status["agents"]):
-                return list(status["agents"])
+            told = {name: await self._peers.ask(name, "status") for name in self._peers.running()}
+            if told and all(told.values()):
+                agents = {name: status["agents"] for name, status in told.items()}
+                if all(it["state"] != "starting" for each in agents.values() for it in each):
+                    return {
+                        name: [it["error"] for it in each if it["state"] != "ready"]
+                        for name, each in agents.items()
+                        if each
+                    }
             await asyncio.sleep(POLL_S)
 
     def _read_env(self) -> None:
         file = next(filter(os.path.isfile, self._env_files), None)
-        self._workers.environment = {} if file is None else read_env(file, self._say)
+        self._workers.environment = {}
+        try:
+            self._workers.environment = {} if file is None else read_env(file, self._say)
+        except ConfigurationError as error:
+            self._say(str(error))
 
     async def _reload_on_changes(self) -> None:
         if not find_spec("watchfiles"):
@@ -233,11 +201,11 @@ class Session:
             loading.cancel()
 
     async def _await_first_load(self) -> None:
-        agents = await self._loaded_agents()
+        errors = await self._loaded_agents()
         if await self._agrees_to_repeat():
             await self._load(list(map(str, self._files)))
         else:
-            self._note_load([each["error"] for each in agents if each["state"] != "ready"])
+            self._note_load(errors)
 
     async def _agrees_to_repeat(self) -> bool:
         """Ask the user, if a worker was turned away because it would handle entries again."""
@@ -254,37 +222,47 @@ class Session:
             self._say("the change is loaded when you continue in the editor", DIM)
         while self._workers.editor.is_paused:  # noqa: ASYNC110  # One step is no resumption.
             await asyncio.sleep(LOOK_S)
-        self._workers.has_shown_error = False
+        hosts = self._hosts()
+        self._workers.expect_load(len(hosts))
         self._reactions.questions.clear()
-        errors = list(filter(None, await asyncio.gather(*map(self._reload, {*self._files}))))
+        told: set[str] = set()
+        errors = await asyncio.gather(*(self._reload_peer(name, told) for name in hosts))
         if await self._agrees_to_repeat():
             await self._load(changed)
             return
-        self._note_load(errors)
-        if not errors:
-            await asyncio.to_thread(await_subscriptions, self._folder.peer(self._peer))
+        if self._note_load(dict(zip(hosts, errors, strict=True))):
+            await asyncio.to_thread(self._peers.await_subscriptions)
             names = ", ".join(map(os.path.relpath, changed[:NAMED_LIMIT]))
             self._say(f"reloaded: {names}{', …' * (len(changed) > NAMED_LIMIT)}")
 
-    def _note_load(self, errors: list[str]) -> None:
-        if not errors:
+    def _note_load(self, errors: dict[str, list[str]]) -> bool:
+        """Show what the peers could not load. Return whether all have loaded everything."""
+        if not (failed := [name for name, each in errors.items() if each]):
             self._has_loaded = True
-            return
+            return True
         self._sources.expect_new_files()
-        for error in () if self._workers.has_shown_error else filter(None, errors):
-            self._say(error, 0)
+        texts = {text: None for each in errors.values() for text in each if text}
+        for text in () if self._workers.has_shown_error else texts:
+            self._say(text, 0)
+        where = f" at {', '.join(failed)}" if len(failed) < len(errors) else ""
         then = "the old code keeps running" if self._has_loaded else "fix it, and save the file"
-        self._say(f"the code was not loaded: {then}", RED)
+        self._say(f"the code was not loaded{where}: {then}", RED)
+        return False
 
-    async def _reload(self, file: Path) -> str:
-        """Replace the worker of a file as soon as the peer can, and return any error."""
-        told = ""
+    async def _reload_peer(self, name: str, told: set[str]) -> list[str]:
+        errors = await asyncio.gather(*(self._reload(name, file, told) for file in {*self._files}))
+        return list(filter(None, errors))
+
+    async def _reload(self, name: str, file: Path, told: set[str]) -> str:
+        """Replace a peer's worker of a file as soon as it can, and return any error."""
         while True:
-            rows = await self._ask("reload", {"file": str(file)}, REPLACE_S + ANSWER_S)
+            rows = await self._peers.ask(name, "reload", {"file": str(file)}, REPLACE_S + ANSWER_S)
             error = "\n".join(row["error"] for row in rows or () if row["error"])
             if rows is not None and not error.endswith((BEING_REPLACED, STILL_FINISHING)):
                 return error
-            if error.endswith(STILL_FINISHING) and error != told:
+            if rows is None and name not in self._peers.running():
+                return ""  # It loads the files when it starts.
+            if error.endswith(STILL_FINISHING) and error not in told:
                 self._say(f"the reload waits, because {error}", DIM)
-            told = error
+            told.add(error)
             await asyncio.sleep(2 * POLL_S if error == BEING_REPLACED else LOOK_S)

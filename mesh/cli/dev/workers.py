@@ -3,6 +3,7 @@
 import asyncio
 import codecs
 import os
+from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, closing, suppress
 from pathlib import Path
@@ -20,6 +21,7 @@ from mesh.local.workers.dev_channel import (
     Held,
     Imported,
     Loaded,
+    Loading,
     Outdated,
     Printed,
     Prompt,
@@ -32,9 +34,11 @@ from mesh.local.workers.dev_channel import (
 class Workers:
     """Passes what workers say to the terminal, the debuggers and the watcher of files.
 
+    Every peer loads each agent file, and only the first one's output is shown meanwhile.
+
     Attributes:
         environment: The variables that the next worker gets.
-        has_shown_error: Whether a worker has said why it cannot load. The caller resets this.
+        has_shown_error: Whether a worker has said why it cannot load. `expect_load` resets this.
         pause_changed: Is set when `is_paused` may have changed.
     """
 
@@ -49,11 +53,19 @@ class Workers:
         self.editor = EditorRelay(terminal.say, self.pause_changed.set)
         self._terminal, self._sources = terminal, sources
         self._loading: set[asyncio.StreamWriter] = set()
+        self._hosts = 1
+        self._begun: Counter[str] = Counter()
+        self._muted: set[asyncio.StreamWriter] = set()
 
     @property
     def is_paused(self) -> bool:
         """Whether either debugger has paused a handler."""
         return self.prompts.is_paused or self.editor.is_paused
+
+    def expect_load(self, hosts: int) -> None:
+        """Note that this many peers are about to load each agent file."""
+        self._hosts, self.has_shown_error = hosts, False
+        self._begun.clear()
 
     def end_loading(self) -> None:
         """End the workers that are still importing. The change may be the fix for a hang there."""
@@ -90,6 +102,7 @@ class Workers:
             while (line := await reader.readline()).endswith(b"\n"):
                 await self._take(worker, FROM_WORKER.decode(line), held)
         self._loading.discard(worker)
+        self._muted.discard(worker)
         self.prompts.resumed(worker)
         for task in held.values():
             summary = f"attempt ended with its worker process: see `mesh why {task.id}`"
@@ -99,7 +112,11 @@ class Workers:
         self, worker: asyncio.StreamWriter, message: object, held: dict[int, Task]
     ) -> None:
         match message:
-            case Printed():
+            case Loading():
+                if 0 < self._begun[message.target] < self._hosts:
+                    self._muted.add(worker)
+                self._begun[message.target] += 1
+            case Printed() if worker not in self._muted:
                 self._terminal.printed(message.task, message.text)
             case Reported():
                 self._terminal.reported(message)
@@ -119,8 +136,9 @@ class Workers:
                     worker.write(Outdated().line())
                 elif worker in self._loading:
                     self._loading.remove(worker)
+                    self._muted.discard(worker)
                     await self.editor.move_to(worker, message.debug_port)
-            case Loaded(is_usable=False):
+            case Loaded(is_usable=False) if worker not in self._muted:
                 self.has_shown_error = True
 
 

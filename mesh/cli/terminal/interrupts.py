@@ -6,6 +6,7 @@ It says what goes on, and how to stop it.
 import os
 import signal
 import sys
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -34,6 +35,9 @@ def on_interrupt(what: Callable[[], str]) -> Iterator[None]:
     Raises:
         SystemExit: it was interrupted.
     """
+    if threading.current_thread() is not threading.main_thread():
+        yield  # Signals go to the main thread.
+        return
     before = signal.signal(signal.SIGTERM, _terminate)
     try:
         yield

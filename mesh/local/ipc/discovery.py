@@ -72,6 +72,7 @@ class PeerEntry(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
         labels: what work may ask for, such as ``gpu``.
         secrets: the TOML file that says where secrets come from; "" for the environment alone.
         notify: the command or URL that is told of each new question; "" for nobody.
+        env_file: the file of variables that `mesh up` reads for it; "" for none.
     """
 
     name: str
@@ -92,6 +93,7 @@ class PeerEntry(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     labels: list[str] = []
     secrets: str = ""
     notify: str = ""
+    env_file: str = ""
 
 
 class SeedEntry(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):

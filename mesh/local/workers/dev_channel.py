@@ -20,15 +20,20 @@ CHECKSUMS_LIMIT = 16 * 1024
 
 
 class DevSetup(msgspec.Struct, frozen=True):
-    """Which peer hosts which agent files, and where their workers find the command.
+    """Which agent files the peers host, and where their workers find the command.
 
-    `pipe` takes the output that bypasses Python's streams, such as that of a subprocess.
+    `peer` is the only one that hosts them, or "" for all. `pipe` takes the output that bypasses
+    Python's streams, such as that of a subprocess.
     """
 
     peer: str
     targets: list[str]
     socket: str
     pipe: str
+
+    def text(self) -> str:
+        """Return it as the value of `VARIABLE`."""
+        return msgspec.json.encode(self).decode()
 
 
 def dev_setup() -> DevSetup | None:
@@ -79,6 +84,12 @@ class Task(msgspec.Struct, frozen=True):
 
     skill: str = ""
     id: str = ""
+
+
+class Loading(Message, frozen=True):
+    """The worker's first message: it is about to import this agent file."""
+
+    target: str
 
 
 class Imported(Message, frozen=True):
@@ -157,5 +168,7 @@ class Typed(Message, frozen=True):
     text: str
 
 
-FROM_WORKER = msgspec.json.Decoder(Imported | Loaded | Printed | Reported | Held | Prompt | Resumed)
+FROM_WORKER = msgspec.json.Decoder(
+    Loading | Imported | Loaded | Printed | Reported | Held | Prompt | Resumed
+)
 TO_WORKER = msgspec.json.Decoder(Begin | Editor | Outdated | Typed)

@@ -12,10 +12,10 @@ from protocols.tasks.parameters import NEVER
 
 
 def with_dev_agents(entry: PeerEntry) -> PeerEntry:
-    """Let one peer host the agents in development, and no peer host any others."""
+    """Host the agents in development instead of the saved ones."""
     if (setup := dev_setup()) is None:
         return entry
-    return replace(entry, agents=setup.targets if entry.name == setup.peer else [])
+    return replace(entry, agents=setup.targets if setup.peer in ("", entry.name) else [])
 
 
 def with_dev_timeouts(settings: CoreSettings) -> CoreSettings:

@@ -43,7 +43,7 @@ PEERS_LIMIT = 256
 LOCK = "launcher.lock"
 SETTINGS = (
     "agents", "recording_mb", "worker_memory", "blob_quota", "python", "labels", "secrets",
-    "notify", "retention_ms", "disk_quota", "board_quota", "chain_tasks",
+    "notify", "retention_ms", "disk_quota", "board_quota", "chain_tasks", "env_file",
 )  # fmt: skip
 """What peers of one folder usually have in common."""
 
@@ -70,7 +70,8 @@ def prepare(
             none; None leaves what is set.
         founding: the partitions of a new mesh, which are founded when its peers first start.
         default_agents: see `agents`.
-        electors: how many of a new mesh's peers vote at most; None for as many as can.
+        electors: how many peers of a new mesh, or of a development mesh that grows, vote at most;
+            None for as many as can.
 
     Raises:
         ConfigurationError: with what to try.
@@ -131,6 +132,7 @@ def _prepare(
     electors: int | None,
 ) -> MeshFolder:
     from mesh.storage.authority import create_mesh, enrol
+    from mesh.storage.development import note_enlargement
     from mesh.storage.electorate import found_electorate
     from protocols.voting.electorate import ELECTORS_LIMIT
 
@@ -158,6 +160,7 @@ def _prepare(
     for entry in present:
         if agents:
             folder.update_peer(entry.name, agents=placed[entry.name])
+    note_enlargement(folder, grows=bool(present and fresh), electors=electors)
     shared = _shared(present)
     for peer in fresh:
         enrol(folder, peer, agents=default_agents)
@@ -230,8 +233,10 @@ class Prefork:
             text=True,
         )
 
-    def start(self, folder: MeshFolder, names: Sequence[str]) -> dict[str, int]:
-        """Starts these peers; once.
+    def start(
+        self, folder: MeshFolder, names: Sequence[str], variables: dict[str, str] | None = None
+    ) -> dict[str, int]:
+        """Starts these peers, with these variables added to their environment; once.
 
         Raises:
             ConfigurationError: they could not even be forked.
@@ -241,8 +246,8 @@ class Prefork:
         except BaseException:
             self.close()
             raise
-        order = json.dumps({"folder": str(folder.path), "names": list(names)})
-        told, wrong = self._process.communicate(order + "\n")
+        order = {"folder": str(folder.path), "names": list(names), "variables": variables or {}}
+        told, wrong = self._process.communicate(json.dumps(order) + "\n")
         if self._process.returncode != 0:
             raise ConfigurationError(f"cannot start peers: {wrong.strip()[-2000:]}")
         pids: dict[str, int] = json.loads(told)

@@ -78,7 +78,9 @@ class Supervisor:
     def stop(self) -> None:
         """Drain and stop the peers."""
         with contextlib.suppress(MeshError, OSError):
-            own = launcher.running(self._folder).items() & self._pids.items()
+            running = launcher.running(self._folder).items()
+            # `mesh up` may have started further peers for `mesh dev`, which cannot outlive it.
+            own = running if dev_setup() else running & self._pids.items()
             launcher.stop(self._folder, sorted(name for name, _ in own))
         # If their folder has been deleted, that has not reached them.
         for pid in self._pids.values():

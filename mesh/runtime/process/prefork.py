@@ -42,6 +42,7 @@ from mesh.core.schemas import compile_schema
 from mesh.core.settings import CoreSettings
 from mesh.local.ipc.codec import for_local, for_peer
 from mesh.local.ipc.discovery import running_pid
+from mesh.local.workers.dev_channel import dev_setup
 from mesh.runtime import builtin_agent
 from mesh.runtime.installed import installed_version
 from mesh.runtime.process.launcher import PROBE
@@ -65,10 +66,11 @@ LOG_LIMIT = 16 * 1024 * 1024
 
 
 class StartPeers(msgspec.Struct):
-    """Whom to start."""
+    """Whom to start, and what to add to their environment."""
 
     folder: str
     names: list[str]
+    variables: dict[str, str] = {}
 
 
 class _EmptyStore:
@@ -149,7 +151,7 @@ def start(
 ) -> dict[str, int]:
     """Starts one peer per name, and returns their pids. A forked one calls `in_child` first."""
     pids: dict[str, int] = {}
-    if any(set(entry.agents) - {PROBE} for entry in MeshFolder(folder).peers()):
+    if dev_setup() or any(set(entry.agents) - {PROBE} for entry in MeshFolder(folder).peers()):
         preload_workers()
     calm_collector()
     sys.stdout.flush()
@@ -201,6 +203,7 @@ def main() -> None:
         return  # nobody is to be started after all
     order = msgspec.json.decode(line, type=StartPeers)
     folder = Path(order.folder)
+    os.environ.update(order.variables)
     pids = start(folder, order.names)
     wait_begun(folder, pids)
     print(json.dumps(pids), flush=True)

@@ -16,6 +16,7 @@ NEEDS = {
     "mesh/integrations/a2a/": "a2a",
     "mesh/agent/dev/": "devtools",
     "mesh/cli/dev/": "devtools",
+    "mesh/cli/inputs/env_file.py": "devtools",
     "mesh/archive/": "archive",
     "mesh/client/remote/": "remote",
     "mesh/gateway/": "gateway",

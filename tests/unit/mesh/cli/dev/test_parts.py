@@ -12,13 +12,14 @@ import pytest
 
 from mesh.agent.dev.imports import ImportReporter
 from mesh.agent.dev.output import observe
-from mesh.cli.dev.env_file import FILE_LIMIT, read_env
 from mesh.cli.dev.first_call import curl_line
 from mesh.cli.dev.line_editor import LineEditor
 from mesh.cli.dev.sources import Sources
 from mesh.cli.dev.terminal import Terminal
+from mesh.cli.inputs.env_file import FILE_LIMIT, read_env
 from mesh.local.messages import Log
 from mesh.local.workers.dev_channel import Reported, Task
+from protocols.errors import ConfigurationError
 
 ENV = "DEV_A=café # note\r\n\r\nexport DEV_B = \"${DEV_A}\r\nb\"\r\nDEV_C=\r\nDEV_D='a#b=$c'"
 
@@ -46,9 +47,8 @@ def test_an_unused_line_is_named_without_its_value(tmp_path, monkeypatch, line, 
 
 def test_a_huge_file_of_variables_is_refused(tmp_path):
     (tmp_path / ".env").write_text("A=" + "a" * FILE_LIMIT)
-    said = []
-    assert read_env(tmp_path / ".env", said.append) == {}
-    assert "larger than" in said[0]
+    with pytest.raises(ConfigurationError, match="larger than"):
+        read_env(tmp_path / ".env", pytest.fail)
 
 
 def test_the_curl_line_has_valid_inputs_or_lists_the_skills():

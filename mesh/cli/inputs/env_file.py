@@ -11,19 +11,26 @@ FILE_LIMIT = 1024 * 1024
 
 
 def read_env(path: Path, say: Callable[[str], None]) -> dict[str, str]:
-    """Return the variables that the shell has not set. Problems are reported without any value."""
+    """Return the variables that the shell has not set. Problems are reported without any value.
+
+    Raises:
+        ConfigurationError: The file cannot be read.
+    """
+    from protocols.errors import ConfigurationError
+
     name = os.path.relpath(path)
     if not find_spec("dotenv"):
-        say(f"{name} is not read without the extra `devtools`: pip install 'stigmesh[devtools]'")
-        return {}
+        raise ConfigurationError(
+            f"{name} is not read without the extra `devtools`: pip install 'stigmesh[devtools]'"
+        )
     from dotenv.main import resolve_variables
     from dotenv.parser import parse_stream
 
     try:
         text = _text_of(path)
     except (OSError, ValueError) as error:
-        say(f"cannot read {name}: {getattr(error, 'strerror', error)}")
-        return {}
+        why = getattr(error, "strerror", error)
+        raise ConfigurationError(f"cannot read {name}: {why}") from None
     pairs = []
     for entry in parse_stream(io.StringIO(text, newline=None)):
         source, line = entry.original

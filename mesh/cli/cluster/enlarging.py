@@ -1,0 +1,48 @@
+"""Gives an enlarged development mesh the electors that a new mesh would have."""
+
+from collections.abc import Callable
+
+from mesh.cli.cluster.electors import change_electors
+from mesh.cli.terminal.local_peers import ask_peer, running_peers
+from mesh.runtime.process_table import is_paused
+from mesh.storage.development import pending_enlargement
+from mesh.storage.folder import MeshFolder
+from protocols.errors import ConfigurationError
+from protocols.voting.electorate import ELECTORS_LIMIT
+
+BY_HAND = "`mesh electors add PEER…` adds them"
+
+
+def appoint_new_peers(folder: MeshFolder, say: Callable[[str], None]) -> bool:
+    """Make the new peers electors, if there are any. Return whether the electors have changed.
+
+    Raises:
+        SystemExit: The electors did not commit the change. The next start tries again.
+    """
+    if (noted := pending_enlargement(folder)) is None:
+        return False
+    awake = [
+        entry
+        for entry in running_peers(folder)
+        if (pid := folder.peer_folder(entry.name).running_pid()) and not is_paused(pid)
+    ]
+    if not awake:
+        return False
+    electors = ask_peer(awake[0], "electorate", None)["electors"]
+    others = [entry for entry in awake if entry.id not in electors]
+    room = min(noted.electors or ELECTORS_LIMIT, ELECTORS_LIMIT) - len(electors)
+    added = others[: max(room, 0)]
+    if noted.electors is None and any(entry.id in noted.earlier for entry in others):
+        say(f"the new peers do not vote, because some of the earlier ones do not: {BY_HAND}")
+        added = []
+    elif room < 0:
+        say(f"the mesh has {len(electors)} electors already: `mesh electors remove` removes some")
+    try:
+        if added:
+            change_electors(folder, awake[0], None, [entry.id for entry in added], [])
+            say(f"this is a development mesh, so {len(electors) + len(added)} peers now vote")
+    except ConfigurationError as error:
+        say(f"the new peers do not vote: {error}; {BY_HAND}")
+        added = []
+    folder.enlarging.unlink(missing_ok=True)
+    return bool(added)

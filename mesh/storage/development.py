@@ -1,0 +1,63 @@
+"""What a mesh folder keeps of `mesh dev`.
+
+A *development mesh* is one in which `mesh dev` has run, and which has no other hosts. Its new peers
+become electors, as they would in a new mesh. That needs running peers, so the wish is noted before
+they are enrolled, and outlasts a start that fails.
+"""
+
+import fcntl
+from io import FileIO
+
+import msgspec
+
+from mesh.storage.files import write_atomically
+from mesh.storage.folder import MeshFolder
+
+
+class Enlargement(msgspec.Struct, frozen=True):
+    """The ids of the peers that a mesh had before it grew, and the most electors it is to have."""
+
+    earlier: list[str]
+    electors: int | None = None
+
+
+def is_development(folder: MeshFolder) -> bool:
+    """Return whether a folder holds a development mesh."""
+    return folder.dev_lock.exists() and not folder.read().seeds
+
+
+def note_enlargement(folder: MeshFolder, *, grows: bool, electors: int | None) -> None:
+    """Note that peers are about to be added, or amend the note of an earlier command."""
+    noted = pending_enlargement(folder)
+    if noted is None and grows and is_development(folder):
+        noted = Enlargement([entry.id for entry in folder.peers()])
+    if noted is not None:
+        noted = Enlargement(noted.earlier, electors or noted.electors)
+        write_atomically(folder.enlarging, msgspec.json.encode(noted))
+
+
+def pending_enlargement(folder: MeshFolder) -> Enlargement | None:
+    """Return the enlargement whose electors have yet to be appointed."""
+    try:
+        return msgspec.json.decode(folder.enlarging.read_bytes(), type=Enlargement)
+    except (OSError, msgspec.DecodeError):
+        return None
+
+
+def note_session(lock: FileIO, pid: int, setup: str) -> None:
+    """Write into the lock, which the caller holds, what other commands need to know."""
+    lock.truncate(lock.write(f"{pid}\n{setup}".encode()))
+
+
+def running_session(folder: MeshFolder) -> tuple[str, str] | None:
+    """Return the pid and the setup of the `mesh dev` that runs here. Either may be empty."""
+    try:
+        with folder.dev_lock.open("rb") as lock:
+            try:
+                fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            except BlockingIOError:
+                pid, _, setup = lock.read().decode(errors="replace").partition("\n")
+                return pid, setup
+    except OSError:
+        pass
+    return None
