@@ -32,7 +32,9 @@ if TYPE_CHECKING:
     from mesh.agent import Vote as Vote
     from mesh.agent import WorkflowChanged as WorkflowChanged
     from mesh.client import AsyncClient as AsyncClient
+    from mesh.client import AsyncHandle as AsyncHandle
     from mesh.client import Client as Client
+    from mesh.client import Handle as Handle
     from mesh.embedded_mesh import embedded as embedded
     from mesh.local.api.async_chain import AsyncChain as AsyncChain
     from mesh.local.blob_requests import BlobRef as BlobRef
@@ -48,6 +50,7 @@ if TYPE_CHECKING:
     from mesh.local.escalating import Escalate as Escalate
     from mesh.local.generated.chain import Chain as Chain
     from mesh.local.options import Backoff as Backoff
+    from mesh.local.parsing.durations import Duration as Duration
     from mesh.local.requests.board_requests import Edits as Edits
     from mesh.local.requests.chains import ChainReport as ChainReport
     from mesh.local.requests.resumed_streams import Rewind as Rewind
@@ -64,6 +67,7 @@ _HOMES = {
     "Vote": "mesh.agent",
     "AsyncChain": "mesh.local.api.async_chain",
     "AsyncClient": "mesh.client",
+    "AsyncHandle": "mesh.client",
     "Backoff": "mesh.local.options",
     "BatchRefused": "mesh.local.errors",
     "Bid": "mesh.agent",
@@ -73,9 +77,11 @@ _HOMES = {
     "ChainReport": "mesh.local.requests.chains",
     "Client": "mesh.client",
     "Context": "mesh.agent",
+    "Duration": "mesh.local.parsing.durations",
     "Edits": "mesh.local.requests.board_requests",
     "Escalate": "mesh.local.escalating",
     "Forbidden": "mesh.local.errors",
+    "Handle": "mesh.client",
     "MeshError": "mesh.local.errors",
     "Missing": "mesh.agent",
     "Model": "mesh.models",

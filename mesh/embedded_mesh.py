@@ -22,6 +22,7 @@ from mesh.client.fork_safety import follow
 from mesh.local.ipc.discovery import MESH_FOLDER, is_running, read_mesh
 from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
 from mesh.local.ownership import ANSWER_S, Ownership
+from mesh.local.parsing.durations import Duration, seconds_of
 from mesh.local.peer_watchdog import PeerWatchdog
 from mesh.local.workers.agent_files import BadAgentFile
 
@@ -40,7 +41,7 @@ os.register_at_fork(after_in_child=_started.clear)
 def embedded(
     *agents: Agent,
     dir: str | os.PathLike[str] | None = None,
-    drain: float = DRAIN_S,
+    drain: Duration = DRAIN_S,
     own_loop: bool = False,
 ) -> "EmbeddedMesh":
     """Runs a durable mesh in a folder, and hosts agents in this process.
@@ -54,7 +55,7 @@ def embedded(
             async handlers run on the caller's event loop, and otherwise on one of their own.
         dir: The mesh folder, which is created if necessary. The default is ``$MESH_DIR`` or
             ``.mesh``.
-        drain: How many seconds running steps and skills get to finish when this process leaves.
+        drain: How long running steps and skills get to finish when this process leaves.
         own_loop: Whether async handlers get their own loop under ``async with`` too. They must
             then share no HTTP client, pool or asyncio lock with the application.
 
@@ -73,7 +74,7 @@ def embedded(
                 f"agent {agent.name} asks for another interpreter, so it cannot run in this "
                 "process: remove python=, or run it with `mesh up --agents`"
             )
-    if not drain >= 0:
+    if not (drain := seconds_of(drain, "drain")) >= 0:
         raise ValueError(f"drain must be a number of seconds, not {drain!r}")
     folder = Path(dir or os.environ.get("MESH_DIR") or MESH_FOLDER).expanduser().resolve()
     return EmbeddedMesh(agents, folder, drain, own_loop)

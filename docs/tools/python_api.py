@@ -17,7 +17,7 @@ from docs.tools.markup import link_to, paragraphs, prose, table
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = {
-    "agents": ("Agents", "mesh.Agent mesh.agent.Actor mesh.Sensitive mesh.agent.*"),
+    "agents": ("Agents", "mesh.Agent mesh.agent.Actor mesh.Duration mesh.Sensitive mesh.agent.*"),
     "context": (
         "The context",
         """mesh.Context mesh.agent.ChildHandle mesh.agent.Memory mesh.agent.MemoryBatch
@@ -73,13 +73,13 @@ def _module(name: str) -> griffe.Module | None:
     return None
 
 
-def _find(path: str) -> Any:
+def find(path: str) -> Any:
     """Returns the definition of a name, or None if it belongs to another library."""
     home, _, name = path.rpartition(".")
     if not home or (module := _module(home)) is None:
         return None
     found = module.members[name]
-    return _find(found.target_path) if found.is_alias else found
+    return find(found.target_path) if found.is_alias else found
 
 
 def _expanded(pattern: str) -> list[str]:
@@ -87,21 +87,22 @@ def _expanded(pattern: str) -> list[str]:
     if name != "*":
         return [pattern]
     module = _module(home)
-    own = [name for name, each in module.members.items() if not each.is_alias and _is_shown(each)]
+    own = [name for name, each in module.members.items() if not each.is_alias and is_shown(each)]
     return [f"{home}.{it}" for it in (mesh.__all__ if home == "mesh" else module.exports or own)]
 
 
 @cache
-def _contents() -> dict[str, list[str]]:
+def contents() -> dict[str, list[str]]:
+    """Returns the full names on each page."""
     patterns = [(page, each) for page, (_, names) in PAGES.items() for each in names.split()]
-    placed = {_find(each).path for _, each in patterns if not each.endswith("*")}
-    contents: dict[str, list[str]] = {page: [] for page in PAGES}
+    placed = {find(each).path for _, each in patterns if not each.endswith("*")}
+    names: dict[str, list[str]] = {page: [] for page in PAGES}
     for page, pattern in patterns:
         for path in _expanded(pattern):
-            if path == pattern or _find(path).path not in placed:
-                placed.add(_find(path).path)
-                contents[page].append(path)
-    return contents
+            if path == pattern or find(path).path not in placed:
+                placed.add(find(path).path)
+                names[page].append(path)
+    return names
 
 
 def index() -> str:
@@ -109,7 +110,7 @@ def index() -> str:
     rows = []
     for name, (title, _) in PAGES.items():
         file = f"python/{name}.md"
-        links = (link_to(_heading(path), page=file) for path in _contents()[name])
+        links = (link_to(_heading(path), page=file) for path in contents()[name])
         rows.append((f"[{title}]({file})", ", ".join(links)))
     return table(("Page", "Names"), rows)
 
@@ -117,7 +118,7 @@ def index() -> str:
 def page(name: str) -> str:
     """Returns one of `PAGES`."""
     blocks = [f"# {PAGES[name][0]}"]
-    for number, path in enumerate(_contents()[name]):
+    for number, path in enumerate(contents()[name]):
         blocks += _definition(path)
         if number == 0 and name in ESSAYS:
             blocks.append(prose(_module(ESSAYS[name]).docstring.value.partition("\n\n")[2]))
@@ -130,38 +131,42 @@ def _heading(path: str) -> str:
     return f"{words[2]}.{words[-1]}" if words[1] == "integrations" else words[-1]
 
 
-def _is_shown(member: Any) -> bool:
+def is_shown(member: Any) -> bool:
+    """Returns whether a member gets an entry."""
     if member.name.startswith("_") or member.docstring is None:
         return False
     return not re.search(r"\bInternal[.:]", member.docstring.value)
 
 
-def _members(cls: Any) -> dict[str, Any]:
+def members_of(cls: Any) -> dict[str, Any]:
+    """Returns the members of a class, with those that it inherits."""
     members = {name: each for name, each in cls.members.items() if not each.is_alias}
     for base in cls.bases:
-        if (found := _find(base.canonical_path)) is not None and found.is_class:
-            members = _members(found) | members
+        if (found := find(base.canonical_path)) is not None and found.is_class:
+            members = members_of(found) | members
     return members
 
 
 def _definition(path: str) -> Iterator[str]:
     home, _, name = path.rpartition(".")
-    found = _find(path)
-    if name in mesh.__all__ and _find(f"mesh.{name}") is found:
+    found = find(path)
+    if name in mesh.__all__ and find(f"mesh.{name}") is found:
         home = "mesh"
-    members = _members(found) if found.is_class else {}
+    members = members_of(found) if found.is_class else {}
+    bases = found.bases if found.is_class else []
+    is_record = any(str(base).endswith(("Struct", "NamedTuple")) for base in bases)
     code = [f"from {home} import {name}"] if PUBLIC.fullmatch(home) else []
     if found.is_function:
         code.append(_signature(found))
     elif found.is_attribute:
         code.append(f"{name} = {_double_quoted(str(found.value))}")
-    elif "__init__" in members and "\nArgs:" in found.docstring.value:
+    elif "__init__" in members and (is_record or "\nArgs:" in found.docstring.value):
         code.append(_call(name, _parameters(members["__init__"])))
-    elif any(str(base).endswith(("Struct", "NamedTuple")) for base in found.bases):
+    elif is_record:
         fields = [it for it in members.values() if it.is_attribute and "property" not in it.labels]
         keywords = ["*"] if "kw_only" in found.keywords else []
         code.append(_call(name, keywords + [_typed(f.name, f.annotation, f.value) for f in fields]))
-    elif path in _contents()["errors"]:
+    elif path in contents()["errors"]:
         code.append(_call(f"class {name}", [str(base) for base in found.bases]))
     yield f"## {_heading(path)}"
     yield _code(paragraphs(code))
@@ -171,8 +176,8 @@ def _definition(path: str) -> Iterator[str]:
     if name.startswith("Async"):
         twin = name.removeprefix("Async")
         yield f"It has the members of {link_to(twin)}, as coroutines where they wait."
-        members = {it: members[it] for it in members.keys() - _members(_find(f"{home}.{twin}"))}
-    shown = sorted(word for word, member in members.items() if _is_shown(member))
+        members = {it: members[it] for it in members.keys() - members_of(find(f"{home}.{twin}"))}
+    shown = sorted(word for word, member in members.items() if is_shown(member))
     if len(shown) > 5:
         yield "Members: " + ", ".join(link_to(f"{name}.{word}", word) for word in shown)
     for word in shown:

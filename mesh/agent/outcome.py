@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Any, Generic, TypeVar
 
 from mesh.local.errors import MeshError
-from mesh.local.options import checked_seconds
+from mesh.local.parsing.durations import Duration, checked_seconds
 
 T = TypeVar("T")
 ASKED_PAUSE = "__mesh_asked_pause__"
@@ -16,14 +16,14 @@ class NoRetry(MeshError):
 
 
 class RetryAfter(MeshError):
-    """Raise this in a handler or a step to be retried after at least `seconds` seconds.
+    """Raise this in a handler or a step to be retried no sooner than after `seconds`.
 
     Use it, for example, when a service answers with HTTP status 429 or 503.
     """
 
-    def __init__(self, seconds: float, message: str = "") -> None:
-        super().__init__(message or f"to be tried again in {seconds:g} s")
+    def __init__(self, seconds: Duration, message: str = "") -> None:
         self.seconds = checked_seconds("seconds", seconds)
+        super().__init__(message or f"to be tried again in {self.seconds:g} s")
 
 
 class StepFailed(MeshError):

@@ -68,6 +68,7 @@ from mesh.local.options import (
     skill_named,
     typed,
 )
+from mesh.local.parsing.durations import Duration, optional_seconds, seconds_of
 from mesh.local.requests import chain_trace
 from mesh.local.requests.actor_pages import ActorPage, page_wanted
 from mesh.local.requests.chain_trace import ChainTrace
@@ -157,41 +158,42 @@ class AsyncHandle(Generic[T]):
     def __await__(self) -> Generator[Any, Any, T]:  # async only
         return self.result().__await__()  # async only
 
-    async def result(self, timeout: float | None = None) -> T:
+    async def result(self, timeout: Duration | None = None) -> T:
         """Waits for the task to end and returns its result.
 
         Raises:
             TaskFailed: The task ended without a result.
             Refused: The task was not accepted, or no peer knows its id.
-            TimeoutError: The task did not end within `timeout` seconds. It keeps running.
+            TimeoutError: The task did not end within `timeout`. It keeps running.
         """
         outcome = await self.outcome(timeout)
         value: T = outcome.result()
         return value
 
-    async def outcome(self, timeout: float | None = None) -> Outcome:
+    async def outcome(self, timeout: Duration | None = None) -> Outcome:
         """Waits for the task to end and returns its `Outcome`, whether it succeeded or failed.
 
         Raises:
-            TimeoutError: The task did not end within `timeout` seconds. It keeps running.
+            TimeoutError: The task did not end within `timeout`. It keeps running.
         """
-        end = await self._client.wait_for(self._entry, timeout)
+        seconds = None if timeout is None else seconds_of(timeout, "timeout")
+        end = await self._client.wait_for(self._entry, seconds)
         return outcome_of(end, self._entry.order.read)
 
-    async def parts(self, timeout: float | None = None) -> AsyncIterator[Any]:
+    async def parts(self, timeout: Duration | None = None) -> AsyncIterator[Any]:
         """Yields the values that the task's generator handler produces, starting with the first.
 
         See `Client.stream` for what happens if the stream starts again.
 
         Raises:
             TaskFailed: The task ended without a result.
-            TimeoutError: The task did not end within `timeout` seconds. It keeps running.
+            TimeoutError: The task did not end within `timeout`. It keeps running.
         """
-        async for part in self._client.parts_of(self._entry, timeout):
+        async for part in self._client.parts_of(self._entry, optional_seconds("timeout", timeout)):
             yield part
 
     async def stream(
-        self, start: int | str | None = 0, timeout: float | None = None
+        self, start: int | str | None = 0, timeout: Duration | None = None
     ) -> AsyncIterator[StreamEvent]:
         """Yields the task's stream from a given point, whether the task runs, waits or has ended.
 
@@ -202,15 +204,15 @@ class AsyncHandle(Generic[T]):
             start: The `position` of the last item that you have, or the number of the first part
                 that you want. Only a position detects changes that happened while you were away.
                 None, as for an absent ``Last-Event-ID`` header, starts at the beginning.
-            timeout: The number of seconds to wait for the task's end.
+            timeout: How long to wait for the task's end.
 
         Raises:
             ValueError: `start` is neither a position nor a part number.
             TaskFailed: The task ended without a result.
-            TimeoutError: The task did not end within `timeout` seconds. It keeps running.
+            TimeoutError: The task did not end within `timeout`. It keeps running.
         """
         async for event in self._client.stream_of(
-            self._entry, 0 if start is None else start, timeout
+            self._entry, 0 if start is None else start, optional_seconds("timeout", timeout)
         ):
             yield event
 
@@ -271,25 +273,25 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
     def options(
         self,
         *,
-        timeout: float | None = None,
-        deadline: float | None = None,
+        timeout: Duration | None = None,
+        deadline: Duration | None = None,
         to: str | None = None,
         strategy: str | None = None,
         key: str | None = None,
         retries: int | None = None,
-        weight: float | None = None,
+        weight: Duration | None = None,
         priority: int | None = None,
         version: str | None = None,
         requires: str | Iterable[str] | None = None,
         exclusive: bool | str | None = None,
         traceparent: str | None = None,
         tracestate: str | None = None,
-        patience: float | None = None,
-        backoff: Backoff | float | None = None,
+        patience: Duration | None = None,
+        backoff: Backoff | Duration | None = None,
         awaited: bool | None = None,
         budget: Mapping[str, Any] | None = None,
         principal: str | None = None,
-        delay: float | None = None,
+        delay: Duration | None = None,
         at: datetime | str | float | None = None,
         repeats: int | None = None,
         depth: int | None = None,
@@ -310,14 +312,14 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
         with electors.
 
         Args:
-            timeout: The number of seconds that one attempt may run.
-            deadline: The number of seconds that a task may take, counted from its submission.
+            timeout: How long one attempt may run.
+            deadline: How long a task may take, counted from its submission.
             to: The name or id of the peer that must run the task.
             strategy: How a peer is chosen: ``auction``, ``board``, ``direct`` or ``least_loaded``.
             key: An idempotency key. Calls with the same key refer to the same task, or to the same
                 message for `send`. The tasks of a map get ``key/0``, ``key/1`` and so on.
             retries: How often a failed attempt is retried.
-            weight: The estimated duration in seconds. Long tasks start first.
+            weight: The estimated duration. Long tasks start first.
             priority: Tasks with a higher priority start first.
             version: The skill's version. The default is the version that the call names, or else
                 the highest one that is hosted.
@@ -328,10 +330,10 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
             traceparent: The W3C trace context that the work belongs to. By default a new trace is
                 started.
             tracestate: The W3C ``tracestate`` header that came with `traceparent`.
-            patience: A timeout in seconds for getting the task accepted. If the peers are full or
+            patience: A timeout for getting the task accepted. If the peers are full or
                 the task's partition has no leader for this long, the task is `Refused` as ``Busy``
                 or ``Unavailable``. By default the client waits until the task's deadline.
-            backoff: How long to wait before a retry, as a `Backoff` or in seconds.
+            backoff: How long to wait before a retry, as a `Duration` or a `Backoff`.
             awaited: Whether this program waits for the results. If so, it keeps the inputs and
                 resubmits tasks that are lost with a peer, so it does not wait for replication to a
                 second disk. The default is true for `call` and `map` without a `key`, and false for
@@ -340,7 +342,7 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
                 descendants may spend. With ``"ask": True``, people are asked when it runs out.
             principal: The name that the work is charged to. All runs of a principal, on all peers,
                 share the `budget`.
-            delay: The number of seconds to wait before a task may start.
+            delay: How long to wait before a task may start.
             at: The earliest start time, as a datetime, ISO 8601 text or seconds since 1970.
             repeats: The maximum number of calls of one skill with equal inputs below a task.
             depth: The maximum depth of nested calls below a task.
@@ -789,8 +791,8 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
         distinct: str | Iterable[str] = "peer",
         options: Iterable[Any] = (),
         compare: str = "",
-        close: float | None = None,
-        deadline: float | None = None,
+        close: Duration | None = None,
+        deadline: Duration | None = None,
         escalate: bool | Escalate = False,
     ) -> Decision:
         """Has several peers run a skill independently, and decides the result by their vote.
@@ -807,9 +809,9 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
             options: The valid answers. By default any answer is valid.
             compare: How answers are compared: ``text`` (the default, which ignores case and
                 whitespace) or ``exact``.
-            close: The number of seconds that voters have to answer. The default is one minute.
+            close: How long voters have to answer. The default is one minute.
                 Unless it is less, waiting for a slot does not count.
-            deadline: The number of seconds after which the ballot is abandoned, including its
+            deadline: The time after which the ballot is abandoned, including its
                 time in the queue. By default, a vote waits for its turn for up to a day.
             escalate: If True, people are asked when the electors cannot decide, and their answer is
                 the outcome. An `Escalate` sets further conditions and says whom to ask. This call
@@ -821,6 +823,7 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
             TimeoutError: The peer did not answer.
         """
         when, options = escalation_of(escalate), list(options)
+        deadline = optional_seconds("deadline", deadline or None)
         arguments, patience = wanted(
             skill, input, voters=voters, rule=rule, distinct=distinct, options=options,
             compare=compare, close=close, deadline=deadline,

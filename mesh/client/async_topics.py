@@ -2,7 +2,6 @@
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from datetime import timedelta
 from typing import Any
 
 from mesh.client.async_waiting import AsyncCarrier
@@ -12,7 +11,7 @@ from mesh.local.errors import NoPeer, RateLimited, Refused
 from mesh.local.ipc.codec import encode_arguments
 from mesh.local.messages import Ask, LocalMessage
 from mesh.local.options import Options
-from mesh.local.parsing.durations import retention_ms_of
+from mesh.local.parsing.durations import Duration, retention_ms_of
 from mesh.local.parsing.sizes import bytes_of
 from mesh.local.requests.partition_status import unheard
 from mesh.local.requests.task_search import MeshList
@@ -133,7 +132,7 @@ class AsyncTopicCalls(ABC):
         self,
         topic: str,
         *,
-        age: float | str | timedelta | None = None,
+        age: Duration | None = None,
         size: int | str | None = None,
     ) -> dict[str, Any]:
         """Limits the age and the total size of the events that a topic keeps.
@@ -142,7 +141,7 @@ class AsyncTopicCalls(ABC):
 
         Args:
             topic: The topic's name.
-            age: Seconds, a `timedelta`, or a text such as ``"30d"``. A new topic has seven days.
+            age: How long events are kept, such as ``"30d"``. A new topic has seven days.
             size: Bytes, or a text such as ``"500MB"``. A new topic has 1 GB.
 
         Returns:
@@ -151,7 +150,7 @@ class AsyncTopicCalls(ABC):
         Raises:
             ValueError: Neither limit was given, or one is not valid.
         """
-        wanted = {} if age is None else {"retention_ms": retention_ms_of(age)}
+        wanted = {} if age is None else {"retention_ms": retention_ms_of(age, "age")}
         wanted |= {} if size is None else {"retention_bytes": bytes_of(size)}
         if not (wanted and all(wanted.values())):
             raise ValueError("a retention needs an age or a size above zero, such as 30d or 500MB")

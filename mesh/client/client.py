@@ -10,6 +10,7 @@ from mesh.client.generated.calls import Calls
 from mesh.client.homes import PathLike
 from mesh.client.routes import route_of
 from mesh.client.transport import Transport
+from mesh.local.parsing.durations import Duration, optional_seconds
 from mesh.local.workers.handler_slot import while_waiting
 
 if TYPE_CHECKING:
@@ -30,8 +31,8 @@ class Client(Calls):
         url: The URL of a gateway, or several to fail over between. Use it instead of `dir` on a
             host that runs no peer. It needs a `token`, and the extra ``remote``.
         tls: A file of CA certificates to trust instead of the system's, or an `ssl.SSLContext`.
-        restart_timeout: How many seconds this constructor may wait for a local peer that is
-            restarting. By default it waits for as long as the restart is expected.
+        restart_timeout: How long this constructor may wait for a local peer that is restarting.
+            By default it waits for as long as the restart is expected.
 
     Raises:
         NoPeer: No peer can be reached, or no mesh was found.
@@ -48,13 +49,14 @@ class Client(Calls):
         token: str | None = None,
         url: str | Sequence[str] | None = None,
         tls: "PathLike | SSLContext | None" = None,
-        restart_timeout: float | None = None,
+        restart_timeout: Duration | None = None,
     ) -> None:
+        restart_s = optional_seconds("restart_timeout", restart_timeout)
         addresses, homes, self._options = route_of(dir, address, url, token, tls)
         self._core = ClientCore(os.urandom(8).hex(), token=token)
         self._transport = transport = Transport(self._core, addresses, homes)
         with while_waiting():
-            transport.connect(restart_timeout)
+            transport.connect(restart_s)
 
     def __enter__(self) -> Self:
         return self

@@ -3,9 +3,11 @@
 import math
 import re
 from collections.abc import Mapping, Sequence
+from datetime import timedelta
 from typing import Any, NamedTuple
 
 from mesh.limits import AMOUNT_LIMIT, DURATION_LIMIT_MS, UNITS
+from mesh.local.parsing.durations import seconds_of
 
 REQUESTS = "requests"
 _PERIODS_MS = {
@@ -26,7 +28,9 @@ def amounts_of(given: Mapping[str, Any], absent: int = 0) -> tuple[int, ...]:
         ValueError: there is no such unit, or a number is out of range.
     """
     found = dict.fromkeys(UNITS, absent)
-    for unit, value in given.items():
+    for unit, written in given.items():
+        is_duration = unit == "seconds" and isinstance(written, str | timedelta)
+        value: Any = seconds_of(written, unit) if is_duration else written
         if unit not in UNITS:
             raise ValueError(f"{unit!r} is not a budget unit: the units are {', '.join(UNITS)}")
         if isinstance(value, bool) or not hasattr(value, "__float__"):

@@ -13,6 +13,7 @@ from typing import Any, BinaryIO
 import msgspec
 
 from mesh.local.errors import Refused
+from mesh.local.parsing.durations import Duration, seconds_of
 from mesh.local.requests.board_requests import BoardAsked
 
 
@@ -162,7 +163,7 @@ def _read(file: BinaryIO) -> Iterator[bytes]:
 
 
 def get_steps(
-    given: RefLike, write: Callable[[bytes], object], wait: float, progress: Progress | None
+    given: RefLike, write: Callable[[bytes], object], wait: Duration, progress: Progress | None
 ) -> Steps:
     """Has the peer fetch a blob, and hands its bytes to `write` in order; ends with their number.
 
@@ -171,6 +172,7 @@ def get_steps(
         TimeoutError: not within `wait` seconds.
     """
     ref = ref_of(given)
+    wait = wait if isinstance(wait, IdleTimeout) else seconds_of(wait, "wait")
     until = time.monotonic() + wait
     done = 0
     for attempt in range(1, FETCHES_LIMIT + 1):

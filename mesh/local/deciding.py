@@ -11,7 +11,8 @@ from msgspec import UNSET, UnsetType
 
 from mesh.local.errors import Refused
 from mesh.local.ipc.value_encoding import SHARED, made_plain
-from mesh.local.options import SkillLike, checked_seconds, milliseconds, skill_named
+from mesh.local.options import SkillLike, milliseconds, skill_named
+from mesh.local.parsing.durations import Duration, checked_seconds
 
 CLOSE_S = 60.0
 """How long voters may take where nothing else is said."""
@@ -34,8 +35,8 @@ class Choices(TypedDict, total=False):
     distinct: str | Iterable[str]
     options: Iterable[Any]
     compare: str
-    close: float | None
-    deadline: float | None
+    close: Duration | None
+    deadline: Duration | None
 
 
 class Vote(msgspec.Struct, frozen=True, kw_only=True):
@@ -230,8 +231,8 @@ def wanted(
     distinct: str | Iterable[str] = "peer",
     options: Iterable[Any] = (),
     compare: str = "",
-    close: float | None = None,
-    deadline: float | None = None,
+    close: Duration | None = None,
+    deadline: Duration | None = None,
 ) -> tuple[dict[str, Any], float]:
     """The arguments of the verb ``decide``, and for how many seconds an answer is waited for.
 
@@ -241,11 +242,9 @@ def wanted(
     """
     if (voters or 0) < 0:
         raise ValueError("voters must not be below zero")
-    checked_seconds("close", close or 0)
-    checked_seconds("deadline", deadline or 0)
+    close_s = checked_seconds("close", close or 0) or CLOSE_S
+    deadline_s = checked_seconds("deadline", deadline or 0) or close_s + max(30.0, close_s / 2)
     name, version = skill_named(skill)
-    close_s = close or CLOSE_S
-    deadline_s = deadline or close_s + max(30.0, close_s / 2)
     arguments = {
         "skill": name,
         "version": version,

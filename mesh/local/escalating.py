@@ -2,13 +2,14 @@
 
 import json
 from collections.abc import Iterable, Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from mesh.local.deciding import Decision, Vote
 from mesh.local.errors import Refused
-from mesh.local.options import timeout_ms
+from mesh.local.options import hold_seconds, timeout_ms
+from mesh.local.parsing.durations import Duration
 
 PEOPLE = "mesh.people"
 """The skill of tasks that only people answer; see docs/internals/runs.md."""
@@ -33,7 +34,7 @@ class Escalate(msgspec.Struct, frozen=True, kw_only=True):
             of the options.
         question: The question to ask. The default names the skill and the reason for asking.
         who: The role that a peer must have to answer.
-        timeout: The number of seconds to wait for an answer. None waits indefinitely.
+        timeout: How long to wait for an answer. None waits indefinitely.
     """
 
     below: float = 0.0
@@ -41,6 +42,21 @@ class Escalate(msgspec.Struct, frozen=True, kw_only=True):
     question: str = ""
     who: str = ""
     timeout: float | None = None
+
+    if TYPE_CHECKING:
+
+        def __init__(
+            self,
+            *,
+            below: float = 0.0,
+            disagreeing: bool = False,
+            question: str = "",
+            who: str = "",
+            timeout: Duration | None = None,
+        ) -> None: ...
+
+    def __post_init__(self) -> None:
+        hold_seconds(self, "timeout")
 
 
 class Put(msgspec.Struct, frozen=True):

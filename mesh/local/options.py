@@ -4,23 +4,22 @@ import math
 import re
 import time
 from collections.abc import Callable, Iterable, Mapping
-from datetime import datetime, timedelta
+from datetime import datetime
 from functools import partial
 from numbers import Integral
-from typing import Any, TypedDict, TypeVar, cast
+from typing import TYPE_CHECKING, Any, TypedDict, TypeVar, cast
 
 import msgspec
 
 from mesh.limits import LATEST_MS, UNITS, Tags, fault_of_tags, merged_tags
 from mesh.local.amounts import budget_of
 from mesh.local.messages import Terms
+from mesh.local.parsing.durations import Duration, checked_seconds, seconds_left, seconds_of
 
 T = TypeVar("T")
 
 LABEL_LIMIT = 64
 EXCLUSIVE_LIMIT = 200
-SECONDS_LIMIT = 1_000_000_000
-"""The longest duration, about 31 years."""
 NUMBER_LIMIT = 1_000_000_000
 """The most retries, and the highest priority."""
 MILLION = 1_000_000
@@ -32,25 +31,25 @@ GROWN_MOST = 100
 class Changes(TypedDict, total=False):
     """The keyword arguments of ``options(…)``; see `Options`. None leaves an option unchanged."""
 
-    timeout: float | None
-    deadline: float | None
+    timeout: Duration | None
+    deadline: Duration | None
     to: str | None
     strategy: str | None
     key: str | None
     retries: int | None
-    weight: float | None
+    weight: Duration | None
     priority: int | None
     version: str | None
     traceparent: str | None
     tracestate: str | None
     requires: str | Iterable[str] | None
     exclusive: bool | str | None
-    patience: float | None
-    backoff: "Backoff | float | None"
+    patience: Duration | None
+    backoff: "Backoff | Duration | None"
     awaited: bool | None
     budget: Mapping[str, Any] | None
     principal: str | None
-    delay: float | None
+    delay: Duration | None
     at: datetime | str | float | None
     repeats: int | None
     depth: int | None
@@ -70,14 +69,25 @@ class HandlerChanges(Changes, total=False):
     undoes: str | None
 
 
+def hold_seconds(struct: msgspec.Struct, *names: str) -> None:
+    """Turns these fields of a new struct, which may have been given as any `Duration`, to seconds.
+
+    The fields are declared as numbers, which is what readers get and what msgspec can convert. An
+    ``__init__`` for type checkers says what they take.
+    """
+    for name in names:
+        if (given := getattr(struct, name)) is not None:
+            msgspec.structs.force_setattr(struct, name, seconds_of(given, name))
+
+
 class Backoff(msgspec.Struct, frozen=True):
     """An exponential backoff policy: how long to wait before a retry, and which errors to retry.
 
     Attributes:
-        first: The number of seconds before the first retry. The mesh adds jitter of up to half of
-            each wait, in either direction.
+        first: The wait before the first retry. The mesh adds jitter of up to half of each wait, in
+            either direction.
         growth: The factor by which each wait is longer than the previous one.
-        most: The maximum wait in seconds.
+        most: The longest wait.
         errors: The exception types to retry. Any other error ends the task. If this is empty, all
             errors are retried. It applies to skills, workflows and `Context.step`, but not to
             calls, because a caller does not know a skill's exception types.
@@ -87,6 +97,19 @@ class Backoff(msgspec.Struct, frozen=True):
     growth: float = 2
     most: float = 60
     errors: tuple[type[BaseException], ...] = ()
+
+    if TYPE_CHECKING:
+
+        def __init__(
+            self,
+            first: Duration = 1,
+            growth: float = 2,
+            most: Duration = 60,
+            errors: tuple[type[BaseException], ...] = (),
+        ) -> None: ...
+
+    def __post_init__(self) -> None:
+        hold_seconds(self, "first", "most")
 
     def numbers(self) -> list[int]:
         """Returns the policy as the three integers that are sent to peers. Internal.
@@ -216,8 +239,6 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
             given["tags"] = tags_of(dict(merged_tags(self.tags, given["tags"])))
         if "traceparent" in given:
             given.setdefault("tracestate", "")
-        for name in ("timeout", "deadline", "weight", "patience", "delay"):
-            checked_seconds(name, given.get(name, 0.0))
         for name in ("retries", "priority"):
             if abs(given.get(name, 0)) > NUMBER_LIMIT:
                 raise ValueError(
@@ -302,6 +323,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def _option(name: str, value: Any) -> Any:
+    if name in ("timeout", "deadline", "weight", "patience", "delay"):
+        return float(checked_seconds(name, value))
     if name == "exclusive" and isinstance(value, bool):
         return value
     if name == "awaited":
@@ -396,18 +419,18 @@ _NUMBERS: dict[str, type] = {
 """The options that are numbers, or true or false; the others are texts."""
 
 
-def backoff_of(given: Backoff | float) -> Backoff:
-    """A backoff that can travel; a number of seconds stands for waits that are all the same.
+def backoff_of(given: Backoff | Duration) -> Backoff:
+    """A backoff that can travel; a duration stands for waits that are all the same.
 
     Raises:
         TypeError: it is neither.
         ValueError: a number in it is out of range.
     """
     if not isinstance(given, Backoff):
-        seconds = typed("backoff", given, float)
+        seconds = seconds_of(given, "backoff")
         given = Backoff(first=seconds, growth=1, most=seconds)
     for name in ("first", "most"):
-        checked_seconds(f"backoff: {name}", typed(name, getattr(given, name), float))
+        checked_seconds(f"backoff: {name}", getattr(given, name))
     if not 1 <= typed("growth", given.growth, float) <= GROWTH_MOST:
         raise ValueError(f"backoff: growth must be from 1 to {GROWTH_MOST}, not {given.growth:g}")
     errors: Any = given.errors
@@ -475,32 +498,7 @@ def _digits(value: object) -> object:
     return value if isinstance(value, bool) or not isinstance(value, Integral) else f"{value}"
 
 
-def checked_seconds(name: str, seconds: float) -> float:
-    """A duration that can travel.
-
-    Raises:
-        ValueError: it is below zero, no number, or far too long.
-    """
-    if seconds < 0:
-        raise ValueError(f"{name} must not be below zero")
-    if not seconds <= SECONDS_LIMIT:  # no number is neither
-        raise ValueError(f"{name}={seconds}: must be a number of seconds, {SECONDS_LIMIT} at most")
-    return seconds
-
-
-def seconds_left(name: str, duration: float | timedelta) -> float:
-    """Seconds to wait. A time that has passed, as ``until - now`` may give it, is none.
-
-    Raises:
-        TypeError, ValueError: it is no duration, or far too long.
-    """
-    if isinstance(duration, timedelta):
-        duration = duration.total_seconds()
-    seconds = typed(name, duration, float)
-    return checked_seconds(name, 0.0 if seconds < 0 else seconds)
-
-
-def timeout_ms(timeout: float | timedelta | None) -> int:
+def timeout_ms(timeout: Duration | None) -> int:
     """A timeout as it travels, where 0 means none: one that is over already is the shortest."""
     return 0 if timeout is None else max(1, milliseconds(seconds_left("timeout", timeout)))
 

@@ -21,7 +21,8 @@ from mesh.agent.records.step_records import LABEL_LIMIT
 from mesh.agent.vault import vault
 from mesh.agent.workflow.step_positions import BRANCH, STEP
 from mesh.local.amounts import rate_of
-from mesh.local.options import checked_seconds, typed
+from mesh.local.options import typed
+from mesh.local.parsing.durations import Duration, checked_seconds
 from mesh.models.errors import need
 from mesh.models.exchange import Exchange, Reply
 from mesh.models.failures import Failure
@@ -69,7 +70,7 @@ class Model:
         rate: Mesh-wide rate limits, such as ``"60/min"`` or ``["60/min", "90000 tokens/min"]``.
         retries: How often a request is retried if the endpoint is busy or its answer is invalid.
             With 0, a workflow does not wait for the end of an outage either.
-        timeout: The number of seconds to wait while the endpoint sends nothing.
+        timeout: How long to wait while the endpoint sends nothing.
         settings: Defaults for every request: ``system``, and request fields such as ``max_tokens``
             or ``temperature``. ``extra_body``, ``extra_headers`` and ``extra_query`` work as in the
             `openai` package.
@@ -84,7 +85,7 @@ class Model:
         prices: tuple[float, float] | None = None,
         rate: str | Sequence[str] = (),
         retries: int = 3,
-        timeout: float = 600.0,
+        timeout: Duration = 600.0,
         **settings: Any,
     ) -> None:
         self.name = os.fspath(name)

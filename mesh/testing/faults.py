@@ -5,6 +5,7 @@ from pathlib import Path
 
 import msgspec
 
+from mesh.local.parsing.durations import Duration, seconds_of
 from mesh.testing.long_waits import LongWaits
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from simulations.faults.injector import Injector
@@ -71,8 +72,9 @@ class Faults:
         if fallen.core is None:
             fallen.start()
 
-    def pause(self, peer: str, seconds: float) -> None:
+    def pause(self, peer: str, seconds: Duration) -> None:
         """Pauses a peer and its handlers like SIGSTOP. It resumes by itself after `seconds`."""
+        seconds = seconds_of(seconds, "seconds")
         victim = self._strike(peer)
         until = self._world.now + round(seconds * SECOND_NS)
         victim.paused_until = max(victim.paused_until, until)
@@ -124,14 +126,14 @@ class Faults:
         """Delivers each network message out of order with probability `share` from now on."""
         self._impose(reorder=_probability(share))
 
-    def delay(self, least: float, most: float | None = None) -> None:
-        """Sets the network latency to between `least` and `most` seconds from now on.
+    def delay(self, least: Duration, most: Duration | None = None) -> None:
+        """Sets the network latency to between `least` and `most` from now on.
 
         Without `most`, the latency is exactly `least`. A mesh starts with 0.1 to 0.4 ms.
         """
         self._impose(
-            delay_least_ns=round(least * SECOND_NS),
-            delay_most_ns=round((least if most is None else most) * SECOND_NS),
+            delay_least_ns=round(seconds_of(least, "least") * SECOND_NS),
+            delay_most_ns=round(seconds_of(least if most is None else most, "most") * SECOND_NS),
         )
 
     # Schedules.

@@ -15,6 +15,7 @@ from mesh.client.core import ClientCore
 from mesh.core.settings import CoreSettings
 from mesh.local.errors import Refused
 from mesh.local.options import SkillLike, skill_named
+from mesh.local.parsing.durations import Duration, seconds_of
 from mesh.testing.client import LocalClient, VirtualTransport
 from mesh.testing.electorate import Voters, found_electorate
 from mesh.testing.faults import Deaths, Faults
@@ -60,14 +61,14 @@ class LocalMesh(Faults):
         agents: One agent or several, which every peer runs, or a dict from peer names to agents.
         seed: The random seed, which determines the order of all events. The default is
             ``$MESH_SEED``, or else a new seed. A failing test prints it.
-        takes: How many virtual seconds handlers take, as one value for all or as a dict by skill. A
+        takes: How much virtual time handlers take, as one value for all or as a dict by skill. A
             pair gives the minimum and the maximum. By default they take no time, or as long as was
             recorded.
         record: A file in which to record the results of skills that call external services.
         replay: A file from which to replay those results.
         recorded: The skills to record. The default is the async handlers that await anything other
             than their context.
-        patience: The longest wait, in virtual seconds, of a call without a timeout. Days in which
+        patience: The longest wait, in virtual time, of a call without a timeout. Days in which
             workflows only wait are not counted.
         settings: A `mesh.core.settings.CoreSettings`, to use instead of the production defaults.
         liars: The dishonest peers by name, each with a `FalseVoter` or the name of an adversary,
@@ -90,7 +91,7 @@ class LocalMesh(Faults):
         record: PathLike | None = None,
         replay: PathLike | None = None,
         recorded: Collection[SkillLike] | None = None,
-        patience: float = PATIENCE_S,
+        patience: Duration = PATIENCE_S,
         settings: CoreSettings | None = None,
         liars: Liars | None = None,
         start: datetime | str | None = None,
@@ -112,7 +113,7 @@ class LocalMesh(Faults):
         self._dead_letters = DeadLetters()
         expected = [dead_letters] if isinstance(dead_letters, str) else dead_letters
         self._may_fail = {skill_named(each)[0] for each in expected}
-        self._patience = patience
+        self._patience = seconds_of(patience, "patience")
         names = [f"peer-{index + 1}" for index in range(peers)]
         adversaries = adversaries_of(liars or {}, names)
         self._record = None if record is None else Recording(Path(record), [])
@@ -291,12 +292,12 @@ class LocalMesh(Faults):
 
     # Time.
 
-    def run(self, seconds: float) -> None:
-        """Advances virtual time by this many seconds."""
-        self._advance(lambda: False, seconds)
+    def run(self, seconds: Duration) -> None:
+        """Advances virtual time by a `Duration`."""
+        self._advance(lambda: False, seconds_of(seconds, "seconds"))
 
     def run_until(
-        self, what: Handle[Any] | Callable[[], object], timeout: float | None = None
+        self, what: Handle[Any] | Callable[[], object], timeout: Duration | None = None
     ) -> None:
         """Advances virtual time until a task has ended or a function returns a true value.
 
@@ -305,7 +306,7 @@ class LocalMesh(Faults):
                 is the mesh's `patience`.
         """
         done = what if not isinstance(what, Handle) else lambda: what.state != "accepted"
-        limit = self._patience if timeout is None else timeout
+        limit = self._patience if timeout is None else seconds_of(timeout, "timeout")
         if not self._advance(done, limit, is_patience=timeout is None):
             raise TimeoutError(f"the condition was not met within {limit:g} virtual seconds")
 

@@ -19,6 +19,7 @@ from mesh.agent.workflow.model_requests import api_of, body_of
 from mesh.agent.workflow.step_positions import STEP
 from mesh.local.errors import MeshError
 from mesh.local.ipc.value_encoding import made_plain
+from mesh.local.parsing.durations import Duration, seconds_of
 from mesh.models.hosting import LocalServer, State
 from mesh.testing.model_formats import ModelRequest, ToolCall, read_request, write_answer
 from simulations.executor.context import VirtualContext, block_thread
@@ -53,41 +54,45 @@ class ScriptedModel:
         script: One text for all requests, a dict from parts of prompts to answers, or a function
             from a `ModelRequest` to an answer. An answer is a text, a `ToolCall`, a list of
             those calls, or any other value, which is sent as JSON.
-        takes: The virtual seconds that each answer takes.
+        takes: The virtual time that each answer takes.
 
     Attributes:
         requests: The requests that it has answered in the latest mesh, including repeats.
     """
 
     def __init__(
-        self, script: str | Mapping[str, Any] | Callable[[ModelRequest], Any], *, takes: float = 0.0
+        self,
+        script: str | Mapping[str, Any] | Callable[[ModelRequest], Any],
+        *,
+        takes: Duration = 0.0,
     ) -> None:
         if not (isinstance(script, str | Mapping) or callable(script)):
             raise TypeError(
                 "a script must be a text, a dict or a function. A list would get out of step, "
                 "because faults make requests come again"
             )
-        self._script, self._takes = script, takes
+        self._script, self._takes = script, seconds_of(takes, "takes")
         self._agents: HostedAgents | None = None
         self._failures: dict[str, _Failure] = {}
         self._aimed: dict[str, _Failure] = {}
         self._held_since: float | None = None
         self.requests: list[ModelRequest] = []
 
-    def fail(self, fault: str, seconds: float = 1.0, *, task: str = "") -> None:
+    def fail(self, fault: str, seconds: Duration = 1.0, *, task: str = "") -> None:
         """Makes requests fail from now on. `explore` does this by itself.
 
         Args:
             fault: ``rate-limit`` and ``outage`` answer 429 and 503 for `seconds`. The others
                 affect the next answer: ``slow-answer`` adds `seconds`, ``cut-off`` breaks the
                 connection halfway, and ``garbage`` sends a text that is no valid JSON.
-            seconds: The duration in virtual seconds.
+            seconds: The duration, in virtual time.
             task: The id of the only task to affect.
         """
         if fault not in MODEL_FAULTS:
             raise ValueError(f"a model has no fault {fault!r}; use {', '.join(MODEL_FAULTS)}")
         if self._agents is None:
             raise RuntimeError("call fail inside the with block of a LocalMesh(model=…)")
+        seconds = seconds_of(seconds, "seconds")
         self._failures[task] = _Failure(fault, seconds, self._now() + seconds)
 
     def aim(self, fault: str, seconds: float, task: str) -> None:

@@ -14,6 +14,7 @@ from mesh.agent.context.streaming_steps import GENERATOR
 from mesh.local.errors import MeshError
 from mesh.local.messages import SkillDeclaration
 from mesh.local.options import SkillLike, skill_named
+from mesh.local.parsing.durations import Duration, optional_seconds, seconds_of
 from mesh.runtime.workers.hosted_skills import (
     SkillConflict,
     excess_in,
@@ -35,11 +36,11 @@ from simulations.executor.scripts import Script
 
 ASSERTIONS_KEPT = 10
 
-Duration = float | tuple[float, float]
-"""A duration in virtual seconds, or a minimum and a maximum between which the seed chooses."""
+Span = float | tuple[float, float]
+"""Virtual seconds, or a minimum and a maximum between which the seed chooses."""
 Hosts = Agent | Iterable[Agent] | Mapping[str, Agent | Iterable[Agent]]
 """The agents that every peer runs, or a dict from peer names to the agents of each."""
-Takes = Duration | Mapping[Any, Duration]
+Takes = Duration | tuple[Duration, Duration] | Mapping[Any, Duration | tuple[Duration, Duration]]
 """How long handlers take: one duration for all, or a dict by a skill's name or function.
 
 The dict may also name functions that workflows run as steps.
@@ -143,8 +144,9 @@ class HostedAgents:
         self.labels = {
             name: {label for agent in agents for label in agent.labels} for name, agents in by_peer
         }
-        self._takes = takes if isinstance(takes, Mapping) else {}
-        self._takes_by_default: Duration = 0.0 if isinstance(takes, Mapping) else takes
+        by_what = takes if isinstance(takes, Mapping) else {}
+        self._takes = {what: _span(each) for what, each in by_what.items()}
+        self._takes_by_default = 0.0 if isinstance(takes, Mapping) else _span(takes)
         self._named = {_named(what): duration for what, duration in self._takes.items()}
         self._recorded = None if recorded is None else {_named(what): None for what in recorded}
         hosted = [skill for each in self.skills.values() for skill in each]
@@ -267,7 +269,14 @@ def _named(what: Any) -> Hashable:
     return skill_named(what)[0]
 
 
-def _drawn(duration: Duration | None, rng: random.Random) -> float | None:
+def _span(given: Duration | tuple[Duration, Duration] | None) -> Span | None:
+    if isinstance(given, tuple):
+        least, most = given
+        return seconds_of(least, "takes"), seconds_of(most, "takes")
+    return optional_seconds("takes", given)
+
+
+def _drawn(duration: Span | None, rng: random.Random) -> float | None:
     return rng.uniform(*duration) if isinstance(duration, tuple) else duration
 
 

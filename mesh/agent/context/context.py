@@ -81,6 +81,7 @@ from mesh.local.options import (
     remaining_ms,
     script_of,
 )
+from mesh.local.parsing.durations import Duration, optional_seconds
 from mesh.local.requests.board_requests import BoardAsked
 from mesh.local.requests.streams import PARTS, StreamReader
 
@@ -517,11 +518,12 @@ class Context(Reviewing):
         when = escalation_of(escalate)
         choices["options"] = options = list(choices.get("options", ()))
         ballot, _ = wanted(skill, input, **choices)
-        times, _ = timing(skill, ballot, choices.get("deadline"), needs_all=needs_all(when))
+        deadline = optional_seconds("deadline", choices.get("deadline") or None)
+        times, _ = timing(skill, ballot, deadline, needs_all=needs_all(when))
         held: Decision | Refused
         try:
-            retry = of_ballot(choices.get("deadline"), escalates=when is not None)
-            limit = choices.get("deadline") or choices.get("close")
+            retry = of_ballot(deadline, escalates=when is not None)
+            limit = deadline or optional_seconds("close", choices.get("close") or None)
             asked = VoteAsked(
                 "decide", ballot, decision_of, timing=times, escalate=when, limit_s=limit
             )
@@ -1003,8 +1005,8 @@ class Context(Reviewing):
         """
         return self._blocking(lambda: self.ask(text, **how))
 
-    def sleep_sync(self, seconds: float) -> None:
-        """Blocks for a number of seconds. This is the version of `sleep` for synchronous handlers.
+    def sleep_sync(self, seconds: Duration) -> None:
+        """Blocks for a `Duration`. This is the version of `sleep` for synchronous handlers.
 
         Raises:
             Cancelled: This attempt was stopped while it waited.

@@ -33,6 +33,7 @@ from mesh.local.ipc.codec import encode_value
 from mesh.local.ipc.value_encoding import decode_value
 from mesh.local.messages import Keep, KeptStep
 from mesh.local.options import typed
+from mesh.local.parsing.durations import Duration
 
 if TYPE_CHECKING:
     from mesh.agent.jobs.children import Event
@@ -57,7 +58,7 @@ class Units(TypedDict, total=False):
     tokens: int
     usd: float
     calls: int
-    seconds: float
+    seconds: Duration
 
 
 class Meter:

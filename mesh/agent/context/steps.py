@@ -11,7 +11,6 @@ import math
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from datetime import timedelta
 from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Any, ParamSpec, Self, TypeVar, overload
@@ -45,6 +44,7 @@ from mesh.agent.records.fingerprints import (
     UNKNOWN,
     Fingerprint,
     of_function,
+    of_request,
     of_values,
 )
 from mesh.agent.records.question_records import NOTHING, body_of, check_default, question_of
@@ -94,7 +94,8 @@ from mesh.local.messages import (
     Log,
     WorkflowReport,
 )
-from mesh.local.options import Options, milliseconds, seconds_left, timeout_ms, typed
+from mesh.local.options import Options, milliseconds, timeout_ms, typed
+from mesh.local.parsing.durations import Duration, seconds_left
 from mesh.local.requests.board_prefixes import PROBES_VERSION, Probe, portion_name
 from mesh.local.requests.board_requests import PART_EXPIRY_VERSION, BoardAsked, drop_part_expiry
 from mesh.local.requests.strong_requests import Grant
@@ -108,7 +109,6 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 P = ParamSpec("P")
 
-Duration = float | timedelta
 InThread = Callable[[Callable[[], Any]], Awaitable[Any]]
 UNANSWERED = ("Unanswered", "Expired", "MailboxClosed")
 """Kinds of steps that ended because their time was up, or no message could come."""
@@ -312,8 +312,8 @@ class Steps(Shared):
 
         Args:
             name: The name that the sender passed to `Client.send` or `send`.
-            timeout: The number of seconds to wait. 0 takes only a message that has already arrived,
-                and None waits indefinitely.
+            timeout: How long to wait. 0 takes only a message that has already arrived, and None
+                waits indefinitely.
             type: The type to convert the message's value to.
 
         Raises:
@@ -479,7 +479,7 @@ class Steps(Shared):
             schema: The type of the answer as a JSON Schema.
             about: A plain value that is shown with the question.
             who: The role that a peer must have to answer.
-            timeout: The number of seconds to wait for an answer. None waits indefinitely.
+            timeout: How long to wait for an answer. None waits indefinitely.
             default: The value to return on a timeout. It must be a valid answer, or None.
 
         Raises:
@@ -499,7 +499,7 @@ class Steps(Shared):
         return self._value_of(step, None if is_none else type)
 
     async def sleep(self, seconds: Duration) -> None:
-        """Waits for a number of seconds or a `timedelta`, under any event loop.
+        """Waits for a `Duration`, such as ``"5m"``, under any event loop.
 
         A workflow is suspended during a long wait: it leaves the worker's memory and frees its slot
         (its share of the worker's concurrency) until the time is up. A skill that is not a workflow
@@ -846,7 +846,7 @@ class Steps(Shared):
         Raises:
             Refused, TimeoutError: as the request did.
         """
-        fingerprint = of_values(arguments, None, description)
+        fingerprint = of_request(label, arguments, description)
 
         async def make(wait: Wait) -> Noted:
             if write is not None:

@@ -3,7 +3,6 @@
 import json
 import re
 from collections.abc import Callable
-from datetime import timedelta
 from typing import Any, TypeVar, get_args, overload
 
 from mesh.agent.actors.memory import checked_name
@@ -13,7 +12,7 @@ from mesh.agent.signatures.annotations import wraps_handler
 from mesh.agent.signatures.signature import Signature
 from mesh.local.errors import Refused
 from mesh.local.options import typed
-from mesh.local.parsing.durations import retention_ms_of
+from mesh.local.parsing.durations import Duration, retention_ms_of
 from mesh.local.values.sensitive import is_marked
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -37,7 +36,7 @@ class Actor:
         workflow: Callable[..., Any],
         type: str,
         key: str,
-        expire: float | str | timedelta | None,
+        expire: Duration | None,
     ) -> None:
         self.type = typed("type", type, str)
         self.key = typed("key", key, str)
@@ -48,7 +47,7 @@ class Actor:
             )
         try:
             expire_ms = 0 if expire is None else retention_ms_of(expire)
-        except ValueError:
+        except (TypeError, ValueError):
             raise ValueError(
                 f"actor {type}: expire must be a duration between one second and 31 years, such as "
                 f'"30d", not {expire!r}'

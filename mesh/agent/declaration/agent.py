@@ -6,7 +6,7 @@ import logging
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from datetime import datetime, timedelta
+from datetime import datetime
 from functools import cached_property
 from importlib import import_module
 from typing import Any, Literal, TypedDict, TypeVar, Unpack, overload
@@ -46,14 +46,19 @@ from mesh.local.options import (
     SkillLike,
     backoff_of,
     checked_count,
-    checked_seconds,
     milliseconds,
     skill_named,
     typed,
     worth_of,
 )
 from mesh.local.options import labels as checked_labels
-from mesh.local.parsing.durations import retention_ms_of
+from mesh.local.parsing.durations import (
+    Duration,
+    checked_seconds,
+    optional_seconds,
+    retention_ms_of,
+    seconds_of,
+)
 from mesh.local.parsing.sizes import worker_limit
 from mesh.local.requests.topics import checked_name
 from mesh.local.workers.checkpointer_skills import as_sent
@@ -78,17 +83,17 @@ WORKFLOW_SLOTS, MOST_SLOTS = Default(16), 1000
 class Bounds(TypedDict, total=False):
     """The optional limits of a skill or workflow, by keyword. `Agent.skill` describes each."""
 
-    target: float | None
+    target: Duration | None
     rate: str | None
     concurrency: int | None
     per: str | None
-    cache: float | None
+    cache: Duration | None
     reserve: Mapping[str, float] | None
     repeats: int | None
-    retention: float | str | timedelta | None
+    retention: Duration | None
     index_text: bool
     wait_for_workers: bool
-    max_queue_age: float | None
+    max_queue_age: Duration | None
     fallback: bool
     usd_per_second: float | None
     usd_per_error: float | None
@@ -125,27 +130,27 @@ class Skill:
         *,
         name: str,
         version: str,
-        timeout: float | None,
+        timeout: Duration | None,
         retries: int,
         slots: int,
         inline: bool,
         description: str,
         requires: tuple[str, ...] = (),
-        backoff: Backoff | float | None = None,
+        backoff: Backoff | Duration | None = None,
         is_workflow: bool = False,
         is_strict: bool = False,
-        provider_wait: float | None = None,
-        target: float | None = None,
+        provider_wait: Duration | None = None,
+        target: Duration | None = None,
         rate: str | None = None,
         concurrency: int | None = None,
         per: str | None = None,
-        cache: float | None = None,
+        cache: Duration | None = None,
         reserve: Mapping[str, float] | None = None,
         repeats: int | None = None,
-        retention: float | str | timedelta | None = None,
+        retention: Duration | None = None,
         index_text: bool = False,
         wait_for_workers: bool = False,
-        max_queue_age: float | None = None,
+        max_queue_age: Duration | None = None,
         fallback: bool = False,
         usd_per_second: float | None = None,
         usd_per_error: float | None = None,
@@ -159,7 +164,7 @@ class Skill:
                 self.provider_wait = checked_seconds("provider_wait", provider_wait)
             retries = typed("retries", int(retries) if type(retries) is Default else retries, int)
             slots = typed("slots", slots, int) if is_stated else int(slots)
-            timeout = None if timeout is None else typed("timeout", timeout, float)
+            timeout = optional_seconds("timeout", timeout)
             description = typed("description", description, str)
             self.backoff = None if backoff is None else backoff_of(backoff)
             self.target = _duration("target", target)
@@ -171,7 +176,7 @@ class Skill:
             self._terms = _terms_of(rate, cache, reserve, repeats)
             self._terms |= _scope_of(concurrency, per, rate)
             if retention is not None:
-                self._terms["retention_ms"] = retention_ms_of(retention)
+                self._terms["retention_ms"] = retention_ms_of(retention, "retention")
             if typed("index_text", index_text, bool):
                 self._terms["index_text"] = True
             if typed("wait_for_workers", wait_for_workers, bool):
@@ -436,13 +441,13 @@ class Agent:
         *,
         version: str = "1",
         name: str | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         retries: int = 2,
         slots: int = 1,
         inline: bool = False,
         description: str | None = None,
         requires: str | Iterable[str] = (),
-        backoff: Backoff | float | None = None,
+        backoff: Backoff | Duration | None = None,
         **bounds: Unpack[Bounds],
     ) -> Callable[[F], F]: ...
 
@@ -453,13 +458,13 @@ class Agent:
         *,
         version: str = "1",
         name: str | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         retries: int = 2,
         slots: int = 1,
         inline: bool = False,
         description: str | None = None,
         requires: str | Iterable[str] = (),
-        backoff: Backoff | float | None = None,
+        backoff: Backoff | Duration | None = None,
         **bounds: Unpack[Bounds],
     ) -> Any:
         """Registers a function as a skill. The function can still be called directly.
@@ -468,27 +473,26 @@ class Agent:
             function: The handler, if the decorator is used without parentheses.
             version: The skill's version. Raise it when the inputs or outputs change.
             name: The skill's name. The default is the function's name.
-            timeout: The number of seconds that one attempt may run.
+            timeout: How long one attempt may run.
             retries: How often a failed attempt is retried.
             slots: The number of attempts that one worker runs at once.
             inline: Whether to run the handler in the peer's own event loop. Use it only for short
                 handlers that you trust: trio coroutines, or plain functions that never block.
             description: A description for people. The default is the docstring's first paragraph.
             requires: Labels that a peer must have to run the skill, such as ``"gpu"``.
-            backoff: How long to wait before a retry, in seconds or as a `Backoff`. A `Backoff` can
-                also restrict which errors are retried.
+            backoff: How long to wait before a retry, as a `Duration` or a `Backoff`. A `Backoff`
+                can also restrict which errors are retried.
             **bounds: Further limits. ``rate`` is a mesh-wide rate limit on starts, such as
-                ``"60/min"``. ``cache`` is the number of seconds for which equal calls share a
-                result. ``reserve`` is the most that an attempt may cost, such as ``{"tokens":
-                2000}``. ``repeats`` is the maximum number of equal calls below the task. ``target``
-                is a latency target in seconds. ``retention`` is how long a task is kept after it
-                has ended: seconds, a `timedelta`, or a text such as ``"7d"``. ``index_text`` keeps
+                ``"60/min"``. ``cache`` is how long equal calls share a result.
+                ``reserve`` is the most that an attempt may cost, such as ``{"tokens": 2000}``.
+                ``repeats`` is the maximum number of equal calls below the task. ``target``
+                is a latency target. ``retention`` is how long a task is kept after it
+                has ended, such as ``"7d"``. ``index_text`` keeps
                 an index of the ended tasks' text, so that a search finds old ones quickly.
                 ``concurrency`` is the most tasks that are in progress at once in the whole mesh.
                 ``per`` names an input, and applies it and ``rate`` to each value of that input.
                 ``wait_for_workers`` lets calls wait while no worker can run them.
-                ``max_queue_age`` is the number of seconds after which a task that has not started
-                expires.
+                ``max_queue_age`` is the time after which a task that has not started expires.
                 ``fallback=True`` lets a workflow that has failed after an effect run its undo
                 steps, and begin again at the next bidder. A plain skill goes there in any case.
                 ``usd_per_second`` and ``usd_per_error`` are what a second and a wrong answer are
@@ -521,14 +525,14 @@ class Agent:
         *,
         version: str = "1",
         name: str | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         retries: int = WORKFLOW_RETRIES,
         slots: int = WORKFLOW_SLOTS,
         strict: bool = False,
-        provider_wait: float | None = None,
+        provider_wait: Duration | None = None,
         description: str | None = None,
         requires: str | Iterable[str] = (),
-        backoff: Backoff | float | None = None,
+        backoff: Backoff | Duration | None = None,
         **bounds: Unpack[Bounds],
     ) -> Callable[[F], F]: ...
 
@@ -539,14 +543,14 @@ class Agent:
         *,
         version: str = "1",
         name: str | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         retries: int = WORKFLOW_RETRIES,
         slots: int = WORKFLOW_SLOTS,
         strict: bool = False,
-        provider_wait: float | None = None,
+        provider_wait: Duration | None = None,
         description: str | None = None,
         requires: str | Iterable[str] = (),
-        backoff: Backoff | float | None = None,
+        backoff: Backoff | Duration | None = None,
         **bounds: Unpack[Bounds],
     ) -> Any:
         """Registers an async function as a durable workflow: a skill whose steps are recorded.
@@ -560,7 +564,7 @@ class Agent:
             function: The handler, if the decorator is used without parentheses.
             version: The workflow's version. Raise it when the steps, inputs or outputs change.
             name: The workflow's name. The default is the function's name.
-            timeout: The number of seconds that one attempt may run.
+            timeout: How long one attempt may run.
             retries: How often a failed attempt is retried.
             slots: The number of attempts that one worker runs at once. By default that is 16, and
                 grows to 1,000 while they wait for models or other services, unless the agent has
@@ -569,7 +573,7 @@ class Agent:
             strict: Whether every difference between the code and a run's history is an error.
                 Otherwise some are only warnings. It also makes an event loop timeout around a step
                 an error.
-            provider_wait: The number of seconds that a run waits if a passing error of a model's
+            provider_wait: How long a run waits if a passing error of a model's
                 provider escapes the handler. 0 switches that off. By default it waits for ten
                 minutes or, if you give `retries`, repeats the request that often.
             description: A description for people. The default is the docstring's first paragraph.
@@ -598,7 +602,7 @@ class Agent:
             **bounds,
         )
 
-    def actor(self, type: str, *, key: str, expire: float | str | timedelta | None = None) -> Actor:
+    def actor(self, type: str, *, key: str, expire: Duration | None = None) -> Actor:
         """Declares a type of actor: an entity with durable state that handles one call at a time.
 
         There is one actor for each key, such as a customer's id. Its state is ``ctx.memory``.
@@ -607,8 +611,8 @@ class Agent:
             type: The name of the type. All handlers of a type share the memory of a key, also if
                 they belong to different agents.
             key: The name of the input that holds the key, such as ``"customer"``.
-            expire: How long an idle actor keeps its memory: seconds, a `timedelta`, or a text such
-                as ``"30d"``. By default it is kept until the actor is deleted.
+            expire: How long an idle actor keeps its memory, such as ``"30d"``. By default it is
+                kept until the actor is deleted.
 
         Returns:
             The type, whose `Actor.handler` and `Actor.query` register functions with this agent.
@@ -920,10 +924,12 @@ class Agent:
     def bid(self, function: F, /) -> F: ...
 
     @overload
-    def bid(self, /, *, every: float = EVERY_S, timeout: float = TIMEOUT_S) -> Callable[[F], F]: ...
+    def bid(
+        self, /, *, every: Duration = EVERY_S, timeout: Duration = TIMEOUT_S
+    ) -> Callable[[F], F]: ...
 
     def bid(
-        self, function: Any = None, /, *, every: float = EVERY_S, timeout: float = TIMEOUT_S
+        self, function: Any = None, /, *, every: Duration = EVERY_S, timeout: Duration = TIMEOUT_S
     ) -> Any:
         """Registers the function that prices this agent's skills in the auctions that assign tasks.
 
@@ -933,8 +939,8 @@ class Agent:
 
         Args:
             function: The handler, which may be a plain or an async function.
-            every: The number of seconds between an answer and the next call.
-            timeout: The number of seconds that the function may take for each skill.
+            every: The time between an answer and the next call.
+            timeout: How long the function may take for each skill.
 
         Raises:
             ValueError: The agent already has a bid handler, or a duration is invalid.
@@ -948,7 +954,9 @@ class Agent:
 
         return declare if function is None else declare(function)
 
-    def quote(self, skill: SkillLike, /, *, timeout: float = QUOTE_TIMEOUT_S) -> Callable[[F], F]:
+    def quote(
+        self, skill: SkillLike, /, *, timeout: Duration = QUOTE_TIMEOUT_S
+    ) -> Callable[[F], F]:
         """Registers the function with which this agent bids for each task of one of its skills.
 
         The function takes those of the skill's inputs that it names, optionally after a `Context`,
@@ -957,7 +965,7 @@ class Agent:
 
         Args:
             skill: The skill's name for all its versions, ``"name@version"``, or its function.
-            timeout: The number of seconds that the function may take, up to 60.
+            timeout: How long the function may take, up to a minute.
 
         Raises:
             TypeError: The function takes an input that the skill does not have.
@@ -975,7 +983,8 @@ class Agent:
                 f"agent {self.name} has no skill {name}{version and '@'}{version}: declare the "
                 "skill before its quote handler"
             )
-        if not 0 < typed("timeout", timeout, float) <= QUOTE_TIMEOUT_LIMIT_MS / 1000:
+        seconds = seconds_of(timeout, "timeout")
+        if not 0 < seconds <= QUOTE_TIMEOUT_LIMIT_MS / 1000:
             most = QUOTE_TIMEOUT_LIMIT_MS // 1000
             raise ValueError(f"quote for {name}: timeout must be above 0 and at most {most} s")
 
@@ -983,7 +992,7 @@ class Agent:
             for each in found:
                 if each.quote and not _is_redefined(each.quote.function, handler):
                     raise ValueError(f"agent {self.name} has a quote handler for {name} already")
-                each.quote = QuoteHandler(handler, each, timeout)
+                each.quote = QuoteHandler(handler, each, seconds)
             return handler
 
         return declare
@@ -993,7 +1002,7 @@ class Agent:
 
     @overload
     def health(
-        self, /, *, every: float = EVERY_S, timeout: float = HEALTH_TIMEOUT_S
+        self, /, *, every: Duration = EVERY_S, timeout: Duration = HEALTH_TIMEOUT_S
     ) -> Callable[[F], F]: ...
 
     def health(
@@ -1001,8 +1010,8 @@ class Agent:
         function: Any = None,
         /,
         *,
-        every: float = EVERY_S,
-        timeout: float = HEALTH_TIMEOUT_S,
+        every: Duration = EVERY_S,
+        timeout: Duration = HEALTH_TIMEOUT_S,
     ) -> Any:
         """Registers a function as this agent's health check.
 
@@ -1012,8 +1021,8 @@ class Agent:
 
         Args:
             function: The handler, a plain or an async function without parameters.
-            every: The number of seconds between an answer and the next call.
-            timeout: The number of seconds that the function may take.
+            every: The time between an answer and the next call.
+            timeout: How long the function may take.
 
         Raises:
             ValueError: The agent already has a health check, or a duration is invalid.
@@ -1029,7 +1038,10 @@ class Agent:
 
 
 def _terms_of(
-    rate: str | None, cache: float | None, reserve: Mapping[str, float] | None, repeats: int | None
+    rate: str | None,
+    cache: Duration | None,
+    reserve: Mapping[str, float] | None,
+    repeats: int | None,
 ) -> dict[str, Any]:
     """What custodians hold a skill's tasks to, as its schema says it."""
     terms: dict[str, Any] = {}
@@ -1067,12 +1079,12 @@ def _check_per(skill: str, per: str, input_schema: str) -> None:
         raise ValueError(f"skill {skill}: per={per!r} must name one of its inputs, but {has}")
 
 
-def _duration(name: str, seconds: float | None) -> float | None:
-    if seconds is None:
+def _duration(name: str, duration: Duration | None) -> float | None:
+    if duration is None:
         return None
-    seconds = checked_seconds(name, typed(name, seconds, float))
+    seconds = checked_seconds(name, duration)
     if not seconds:
-        raise ValueError(f"{name} must be a number of seconds above zero, or None")
+        raise ValueError(f"{name} must be a duration above zero, or None")
     return seconds
 
 

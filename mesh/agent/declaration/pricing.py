@@ -1,12 +1,14 @@
 """The inputs and results of an agent's bid handler and health check."""
 
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
 from mesh.limits import AMOUNT_LIMIT, CATEGORY_LIMIT, UNITS
 from mesh.local.messages import SkillPrice
+from mesh.local.options import hold_seconds
+from mesh.local.parsing.durations import Duration, seconds_of
 
 MILLION = 1_000_000
 EVERY_S = 1.0
@@ -37,12 +39,24 @@ class Bid(msgspec.Struct, frozen=True):
     usd: float = 0.0
     category: str = ""
 
+    if TYPE_CHECKING:
+
+        def __init__(
+            self,
+            seconds: Duration = 0.0,
+            cost: float = 0.0,
+            confidence: float = 1.0,
+            usd: float = 0.0,
+            category: str = "",
+        ) -> None: ...
+
     def __post_init__(self) -> None:
         """Validates the bid.
 
         Raises:
             ValueError: A number is out of its range.
         """
+        hold_seconds(self, "seconds")
         if not (0 <= self.seconds < float("inf") and 0 <= self.cost < float("inf")):
             raise ValueError("seconds and cost of a Bid must be finite numbers, 0 or greater")
         if not 0 <= self.confidence <= 1:
@@ -78,12 +92,13 @@ class Handler(NamedTuple):
     timeout: float
 
 
-def asked(what: str, function: Callable[..., Any], every: float, timeout: float) -> Handler:
+def asked(what: str, function: Callable[..., Any], every: Duration, timeout: Duration) -> Handler:
     """A handler of this kind.
 
     Raises:
         ValueError: a time makes no sense.
     """
+    every, timeout = seconds_of(every, "every"), seconds_of(timeout, "timeout")
     if not EVERY_LEAST_S <= every <= EVERY_MOST_S:
         raise ValueError(
             f"{what}: every must be between {EVERY_LEAST_S} and {EVERY_MOST_S:g} seconds"

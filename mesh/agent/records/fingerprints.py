@@ -88,6 +88,8 @@ class Fingerprint(NamedTuple):
         python: the version under which the other digests are sure to come out the same, if any.
         aliases: for a history without portable digests, what `function` may be under another
             Python or release, or None if that cannot be computed. It is not recorded.
+        respelt: what `arguments` is if a duration among them is written in another way, or "". It
+            is not recorded.
     """
 
     function: str = ""
@@ -98,6 +100,7 @@ class Fingerprint(NamedTuple):
     portable: str = ""
     python: str = ""
     aliases: tuple[str, ...] | None = ()
+    respelt: str = ""
 
     @property
     def text(self) -> str:
@@ -117,7 +120,7 @@ class Fingerprint(NamedTuple):
 
     def matches(self, recorded: "Fingerprint") -> bool:
         """Whether a record is of the same step, perhaps under another Python or release."""
-        if self.arguments == recorded.arguments and (
+        if recorded.arguments in (self.arguments, self.respelt or self.arguments) and (
             self.function == recorded.function or recorded.function in (self.aliases or ())
         ):
             return True
@@ -302,6 +305,19 @@ def of_values(essential: Any, incidental: Any = None, description: str = "") -> 
     rest, arguments = _encoded(incidental), _encoded(essential)
     shown = _shown(description.encode(errors="replace"))
     return Fingerprint(_digest(rest, FUNCTION_BYTES), _digest(arguments, ARGUMENTS_BYTES), shown)
+
+
+def of_request(verb: str, arguments: Any, description: str) -> Fingerprint:
+    """The fingerprint of a request to the peer.
+
+    Durations are whole milliseconds in all of them but a query, whose timeout is in seconds. A
+    history may have that as ``2`` or as ``2.0``.
+    """
+    fingerprint = of_values(arguments, None, description)
+    if verb != "board.sql" or (seconds := arguments["seconds"]) % 1:
+        return fingerprint
+    other = float(seconds) if type(seconds) is int else int(seconds)
+    return fingerprint._replace(respelt=of_values(arguments | {"seconds": other}).arguments)
 
 
 def of_inputs(inputs: Mapping[str, Any]) -> Fingerprint:

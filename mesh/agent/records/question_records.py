@@ -2,7 +2,6 @@
 
 import json
 from collections.abc import Iterable, Mapping
-from datetime import timedelta
 from typing import Any
 
 import msgspec
@@ -13,6 +12,7 @@ from mesh.local.ipc.codec import encode_value
 from mesh.local.ipc.value_encoding import decode_value, encode_plain
 from mesh.local.messages import NIL
 from mesh.local.options import timeout_ms, typed
+from mesh.local.parsing.durations import Duration
 from mesh.local.values.conversion import SENT, read_sent, schema_of
 
 TEXT_LIMIT = 4096
@@ -43,7 +43,7 @@ def question_of(
     type: Any,
     about: Any,
     who: str,
-    timeout: float | timedelta | None,
+    timeout: Duration | None,
     default: Any,
 ) -> Question:
     """A question that can travel.

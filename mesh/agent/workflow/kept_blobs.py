@@ -21,6 +21,7 @@ from mesh.local.blob_requests import (
     ref_of,
 )
 from mesh.local.errors import Refused
+from mesh.local.parsing.durations import Duration, optional_seconds
 from mesh.local.requests.board_requests import BoardAsked
 
 T = TypeVar("T")
@@ -54,7 +55,7 @@ class KeptBlobs(AsyncBlobs):
         put = partial(super().put, content, min_copies=min_copies)
         return msgspec.convert(await self._recorded("blobs.put", known_by, put, NEVER), BlobRef)
 
-    async def get(self, ref: RefLike, *, wait: float | None = None) -> bytes:
+    async def get(self, ref: RefLike, *, wait: Duration | None = None) -> bytes:
         """Returns the bytes of a blob. See `AsyncBlobs.get`.
 
         Without `wait`, this keeps waiting for as long as the peer that has the blob is down.
@@ -66,7 +67,7 @@ class KeptBlobs(AsyncBlobs):
         ref: RefLike,
         path: str | os.PathLike[str],
         *,
-        wait: float | None = None,
+        wait: Duration | None = None,
         progress: Progress | None = None,
     ) -> int:
         """Writes a blob to a file and returns its size. It waits for the blob as `get` does."""
@@ -82,9 +83,10 @@ class KeptBlobs(AsyncBlobs):
         return bool(await self._recorded("blobs.rm", ref, partial(super().rm, ref), NEVER))
 
     async def _read(
-        self, name: str, ref: RefLike, read: Callable[..., Awaitable[T]], wait: float | None
+        self, name: str, ref: RefLike, read: Callable[..., Awaitable[T]], wait: Duration | None
     ) -> T:
         found: list[T] = []
+        wait = optional_seconds("wait", wait)
 
         async def once() -> str:
             found.append(await read(wait=PATIENCE_S if wait is None else wait))

@@ -13,8 +13,9 @@ BudgetOption = Annotated[
     typer.Option(
         "--budget",
         metavar="UNIT=N",
-        help="Limit the spending of tokens, usd, calls or seconds, as in tokens=20000. Add "
-        "`--budget ask` to ask a person for more when it runs out. Can be repeated.",
+        help="Limit the spending of tokens, usd, calls or seconds, as in tokens=20000 or "
+        "seconds=5m. Add `--budget ask` to ask a person for more when it runs out. Can be "
+        "repeated.",
     ),
 ]
 PrincipalOption = Annotated[
@@ -30,6 +31,7 @@ PrincipalOption = Annotated[
 def budget_given(words: list[str] | None) -> dict[str, Any] | None:
     """What ``--budget`` says, as the option of a client."""
     from mesh.local.amounts import budget_of
+    from mesh.local.parsing.durations import seconds_of
 
     if not words:
         return None
@@ -37,7 +39,8 @@ def budget_given(words: list[str] | None) -> dict[str, Any] | None:
     for word in words:
         unit, _, number = word.partition("=")
         try:
-            given[unit] = word == "ask" or float(number)
+            read = seconds_of if unit == "seconds" else float
+            given[unit] = word == "ask" or read(number)
         except ValueError:
             text = f"{word!r}: write a unit and a number, such as tokens=20000 or usd=1.5"
             raise typer.BadParameter(text, param_hint="--budget") from None

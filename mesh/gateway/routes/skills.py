@@ -23,7 +23,8 @@ from mesh.gateway.operations import (
 from mesh.gateway.problems import json_response, response_for
 from mesh.gateway.waiting import outcome_response, outcome_within, wait_of
 from mesh.local.errors import MeshError, Refused
-from mesh.local.options import NUMBER_LIMIT, SECONDS_LIMIT
+from mesh.local.options import NUMBER_LIMIT
+from mesh.local.parsing.durations import SECONDS_LIMIT
 
 Seconds = Annotated[float, Meta(ge=0, le=SECONDS_LIMIT)]
 Deadline = Annotated[float, Meta(gt=0, le=SECONDS_LIMIT, description="Seconds until it expires.")]

@@ -17,7 +17,8 @@ from mesh.integrations.a2a.endpoint import Endpoint
 from mesh.integrations.a2a.exchanges import RemoteSkill
 from mesh.integrations.a2a.values import ID_LIMIT, TEXT_LIMIT, quoted
 from mesh.integrations.a2a.workflow import RemoteCall
-from mesh.local.options import checked_seconds, typed
+from mesh.local.options import typed
+from mesh.local.parsing.durations import Duration, checked_seconds
 
 Handler = Callable[..., Any]
 
@@ -44,9 +45,9 @@ def add_skills(
     idempotent: bool | str | Iterable[str] = False,
     actor: Actor | None = None,
     who: str = "",
-    poll: float = 1.0,
-    send_timeout: float = 300.0,
-    start_timeout: float = 30.0,
+    poll: Duration = 1.0,
+    send_timeout: Duration = 300.0,
+    start_timeout: Duration = 30.0,
     each: Mapping[str, Mapping[str, Any]] | None = None,
     **limits: Any,
 ) -> list[Handler]:
@@ -67,9 +68,9 @@ def add_skills(
             whether they arrived: True for all, or their ids.
         actor: The type of actor whose handlers the skills become. Each key continues one context.
         who: The role that may answer the remote agent's questions.
-        poll: The number of seconds before a task is polled again. The pauses grow from there.
-        send_timeout: The number of seconds within which the agent must acknowledge a message.
-        start_timeout: The number of seconds within which it must serve its card.
+        poll: The time before a task is polled again. The pauses grow from there.
+        send_timeout: The time within which the agent must acknowledge a message.
+        start_timeout: The time within which it must serve its card.
         each: Arguments of `Agent.workflow` for individual skills, by id.
         **limits: Arguments of `Agent.workflow` for all skills.
 
@@ -80,10 +81,8 @@ def add_skills(
         AgentUnavailable: Neither the agent, the mesh folder nor `card` has a usable card.
         ValueError: An argument is invalid or names an unknown skill, or two names collide.
     """
-    durations = {"poll": poll, "send_timeout": send_timeout, "start_timeout": start_timeout}
-    for argument, seconds in durations.items():
-        if not checked_seconds(argument, seconds):
-            raise ValueError(f"{argument} must be above zero")
+    poll_s, send_s = _above_zero("poll", poll), _above_zero("send_timeout", send_timeout)
+    start_s = _above_zero("start_timeout", start_timeout)
     if actor is not None and actor.key in CONTENT:
         raise ValueError(f"the input {actor.key!r} is part of the message: rename the actor's key")
     endpoint = Endpoint(typed("url", url, str), headers or {}, _listed(origins))
@@ -115,13 +114,13 @@ def add_skills(
         return planned
 
     use = [start, *sorted(wanted)]
-    found = read_card(endpoint, transport, start_timeout, use=use, given=card, check=options_by_id)
+    found = read_card(endpoint, transport, start_s, use=use, given=card, check=options_by_id)
     planned = options_by_id(found)
     repeatable = _matching("idempotent", safe, list(planned))
     declare = agent.workflow if actor is None else actor.handler
     handlers = []
     for id, options in planned.items():
-        remote = RemoteSkill(endpoint, found, id, id in repeatable, who, poll, send_timeout)
+        remote = RemoteSkill(endpoint, found, id, id in repeatable, who, poll_s, send_s)
         handler = _handler_of(remote, f"a2a-context:{start}")
         handler.__name__ = handler.__qualname__ = options["name"]
         vars(handler).update({GIVEN: (_input_schema(actor), '{"type":"array"}'), STREAMS: True})
@@ -147,6 +146,12 @@ def _input_schema(actor: Actor | None) -> str:
         return json.dumps({**schema, "properties": {**CONTENT, "context": CONTEXT}})
     inputs = {actor.key: {"type": "string"}, **CONTENT}
     return json.dumps({**schema, "properties": inputs, "required": [actor.key]})
+
+
+def _above_zero(name: str, duration: Duration) -> float:
+    if not (seconds := checked_seconds(name, duration)):
+        raise ValueError(f"{name} must be above zero")
+    return seconds
 
 
 def _listed(texts: str | Iterable[str]) -> list[str]:

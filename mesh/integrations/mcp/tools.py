@@ -29,7 +29,7 @@ from mesh.integrations.mcp.errors import (
     without_traceback,
 )
 from mesh.integrations.mcp.values import description_of, schemas_of, value_of
-from mesh.local.options import checked_seconds
+from mesh.local.parsing.durations import Duration, checked_seconds
 
 Handler = Callable[..., Any]
 
@@ -49,7 +49,7 @@ def add_tools(
     env: Mapping[str, str] | None = None,
     cwd: str | PathLike[str] = "",
     headers: Mapping[str, str] | None = None,
-    start_timeout: float = START_S,
+    start_timeout: Duration = START_S,
     each: Mapping[str, Mapping[str, Any]] | None = None,
     **limits: Any,
 ) -> list[Handler]:
@@ -70,7 +70,7 @@ def add_tools(
             ``HOME``.
         cwd: The command's working directory, relative to the agent's file.
         headers: The HTTP headers to send with each request to a URL.
-        start_timeout: The number of seconds within which the server must list its tools.
+        start_timeout: The time within which the server must list its tools.
         each: Arguments of `Agent.skill` for individual tools, by the tool's name.
         **limits: Arguments of `Agent.skill` for all tools, such as ``timeout`` and ``slots`` (4 by
             default).

@@ -16,6 +16,7 @@ from msgspec import UNSET, UnsetType
 from mesh.local.api.async_chain import AsyncChain
 from mesh.local.api.async_strong import AsyncStrongBoard
 from mesh.local.errors import Refused
+from mesh.local.parsing.durations import Duration
 from mesh.local.requests.board_prefixes import (
     MissedText,
     MissingSlash,
@@ -204,7 +205,7 @@ class AsyncBoard:
         params: Parameters = (),
         *,
         limit: int = ROWS,
-        seconds: float = SECONDS,
+        seconds: Duration = SECONDS,
         everywhere: bool = False,
         searches: Mapping[str, Mapping[str, Any]] | None = None,
     ) -> Answer:
@@ -355,7 +356,7 @@ class AsyncBoard:
         value: Any,
         *,
         type: str = "",
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         embedding: Vector | UnsetType | None = UNSET,
         keep_embedding: bool = False,
         durable: bool = False,
@@ -372,7 +373,7 @@ class AsyncBoard:
             key: The key to set.
             value: A value that can be converted to JSON, of at most 48 KiB.
             type: The key's type. "" keeps the existing type, or creates a register.
-            ttl: The number of seconds after which the key expires and reads as absent.
+            ttl: The time after which the key expires and reads as absent.
             embedding: The vector that `search` compares.
             keep_embedding: Whether the new value keeps the embedding of the one that it replaces.
             durable: Whether the write must also survive a power cut.
@@ -386,7 +387,7 @@ class AsyncBoard:
         )
         return await self.write(edits, durable=durable)
 
-    async def put_many(self, values: Mapping[str, Any], *, ttl: float | None = None) -> Written:
+    async def put_many(self, values: Mapping[str, Any], *, ttl: Duration | None = None) -> Written:
         """Sets the values of up to 4,096 keys atomically, each as `put` would."""
         edits = Edits()
         for key, value in values.items():
@@ -508,14 +509,14 @@ class AsyncBoard:
         """Removes one field from the map (a dict) at `key`."""
         return await self.write(Edits().unset(key, field))
 
-    async def append(self, key: str, item: Any, *, ttl: float | None = None) -> Written:
+    async def append(self, key: str, item: Any, *, ttl: Duration | None = None) -> Written:
         """Appends an item to the log (an append-only list) at `key`."""
         return await self.write(Edits().append(key, item, ttl=ttl))
 
     async def deposit(
-        self, key: str, amount: float = 1.0, *, half_life: float | None = None
+        self, key: str, amount: float = 1.0, *, half_life: Duration | None = None
     ) -> Written:
-        """Adds `amount` to the pheromone at `key`, a number that halves every `half_life` seconds.
+        """Adds `amount` to the pheromone at `key`, a number that halves every `half_life`.
 
         Use it for scores that should fade unless they are reinforced, and read it with `sense`. The
         default half-life is that of the key's last deposit, or else ten minutes.
@@ -558,7 +559,7 @@ class AsyncBoardPrefix(Generic[T]):
         self._prefix = prefix.rstrip("/") + "/"
         self._schema = schema
 
-    async def put(self, name: str, value: T, *, ttl: float | None = None) -> Written:
+    async def put(self, name: str, value: T, *, ttl: Duration | None = None) -> Written:
         """Sets the value of the key that consists of this view's prefix and `name`.
 
         Raises:

@@ -26,6 +26,7 @@ from mesh.local.blob_requests import (
     rm_asked,
 )
 from mesh.local.errors import Refused
+from mesh.local.parsing.durations import Duration
 from mesh.local.requests.board_requests import BoardAsked
 
 
@@ -53,12 +54,12 @@ class Blobs:
         ref: BlobRef = self._follow(put_steps(content, min_copies))
         return ref
 
-    def get(self, ref: RefLike, *, wait: float = PATIENCE_S) -> bytes:
+    def get(self, ref: RefLike, *, wait: Duration = PATIENCE_S) -> bytes:
         """Returns the bytes of a blob, fetching them from another peer if necessary.
 
         Args:
             ref: The `BlobRef` that `put` returned, the same as a dict, or the blob's name.
-            wait: The timeout in seconds. The default starts again whenever more has arrived.
+            wait: The timeout. The default starts again whenever more has arrived.
                 A partial download is kept, and the next call resumes it.
 
         Raises:
@@ -74,7 +75,7 @@ class Blobs:
         ref: RefLike,
         path: str | os.PathLike[str],
         *,
-        wait: float = PATIENCE_S,
+        wait: Duration = PATIENCE_S,
         progress: Progress | None = None,
     ) -> int:
         """Writes a blob to a file, and returns its size in bytes.

@@ -17,6 +17,7 @@ from msgspec import UNSET, UnsetType
 from mesh.local.errors import Refused
 from mesh.local.generated.chain import Chain
 from mesh.local.generated.strong import StrongBoard
+from mesh.local.parsing.durations import Duration
 from mesh.local.requests.board_prefixes import (
     MissedText,
     MissingSlash,
@@ -202,7 +203,7 @@ class Board:
         params: Parameters = (),
         *,
         limit: int = ROWS,
-        seconds: float = SECONDS,
+        seconds: Duration = SECONDS,
         everywhere: bool = False,
         searches: Mapping[str, Mapping[str, Any]] | None = None,
     ) -> Answer:
@@ -350,7 +351,7 @@ class Board:
         value: Any,
         *,
         type: str = "",
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         embedding: Vector | UnsetType | None = UNSET,
         keep_embedding: bool = False,
         durable: bool = False,
@@ -367,7 +368,7 @@ class Board:
             key: The key to set.
             value: A value that can be converted to JSON, of at most 48 KiB.
             type: The key's type. "" keeps the existing type, or creates a register.
-            ttl: The number of seconds after which the key expires and reads as absent.
+            ttl: The time after which the key expires and reads as absent.
             embedding: The vector that `search` compares.
             keep_embedding: Whether the new value keeps the embedding of the one that it replaces.
             durable: Whether the write must also survive a power cut.
@@ -381,7 +382,7 @@ class Board:
         )
         return self.write(edits, durable=durable)
 
-    def put_many(self, values: Mapping[str, Any], *, ttl: float | None = None) -> Written:
+    def put_many(self, values: Mapping[str, Any], *, ttl: Duration | None = None) -> Written:
         """Sets the values of up to 4,096 keys atomically, each as `put` would."""
         edits = Edits()
         for key, value in values.items():
@@ -503,12 +504,14 @@ class Board:
         """Removes one field from the map (a dict) at `key`."""
         return self.write(Edits().unset(key, field))
 
-    def append(self, key: str, item: Any, *, ttl: float | None = None) -> Written:
+    def append(self, key: str, item: Any, *, ttl: Duration | None = None) -> Written:
         """Appends an item to the log (an append-only list) at `key`."""
         return self.write(Edits().append(key, item, ttl=ttl))
 
-    def deposit(self, key: str, amount: float = 1.0, *, half_life: float | None = None) -> Written:
-        """Adds `amount` to the pheromone at `key`, a number that halves every `half_life` seconds.
+    def deposit(
+        self, key: str, amount: float = 1.0, *, half_life: Duration | None = None
+    ) -> Written:
+        """Adds `amount` to the pheromone at `key`, a number that halves every `half_life`.
 
         Use it for scores that should fade unless they are reinforced, and read it with `sense`. The
         default half-life is that of the key's last deposit, or else ten minutes.
@@ -551,7 +554,7 @@ class BoardPrefix(Generic[T]):
         self._prefix = prefix.rstrip("/") + "/"
         self._schema = schema
 
-    def put(self, name: str, value: T, *, ttl: float | None = None) -> Written:
+    def put(self, name: str, value: T, *, ttl: Duration | None = None) -> Written:
         """Sets the value of the key that consists of this view's prefix and `name`.
 
         Raises:

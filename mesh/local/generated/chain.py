@@ -2,9 +2,9 @@
 """The handle of a chain, for synchronous code. It does not know how requests travel."""
 
 from collections.abc import Callable, Iterator
-from datetime import timedelta
 from typing import Any
 
+from mesh.local.parsing.durations import Duration, seconds_left
 from mesh.local.requests.board_requests import BoardAsked
 from mesh.local.requests.chains import (
     CANCEL_S,
@@ -40,14 +40,14 @@ class Chain:
         """The chain's id."""
         return self._id
 
-    def wait(self, timeout: float | timedelta | None = None) -> ChainReport:
+    def wait(self, timeout: Duration | None = None) -> ChainReport:
         """Waits until the chain is at rest, and returns its report.
 
         Afterwards, your reads of the blackboard show all that the chain has written. A workflow is
         suspended while it waits, and any other handler frees its slot.
 
         Args:
-            timeout: The seconds to wait at most. Then the report's state is ``running``, and the
+            timeout: The longest wait. Then the report's state is ``running``, and the
                 chain goes on. None waits indefinitely.
         """
         report: ChainReport = self._ask(wait_asked(self._id, wait_ms_of(timeout)))
@@ -57,13 +57,13 @@ class Chain:
         """Returns the chain's report as it is now."""
         return self.wait(0)
 
-    def watch(self, interval: float = 1.0) -> Iterator[ChainReport]:
+    def watch(self, interval: Duration = 1.0) -> Iterator[ChainReport]:
         """Yields the chain's report now, and whenever it has changed, until the chain is at rest.
 
         Args:
-            interval: The seconds between two looks. In a workflow, each look adds to the history.
+            interval: The time between two looks. In a workflow, each look adds to the history.
         """
-        if not wait_ms_of(interval):
+        if not seconds_left("interval", interval):
             raise ValueError(f"interval must be above zero, not {interval!r}")
         report = self.status()
         yield report
@@ -72,14 +72,14 @@ class Chain:
             if report != before:
                 yield report
 
-    def cancel(self, timeout: float | timedelta | None = CANCEL_S) -> ChainReport:
+    def cancel(self, timeout: Duration | None = CANCEL_S) -> ChainReport:
         """Stops the chain, and returns its report. The entries that it has written stay.
 
         Its open tasks are cancelled and run their undo steps. Once the report's state is
         ``cancelled``, they have all ended, and nothing more will start.
 
         Args:
-            timeout: The seconds to wait for that. If the state is still ``running`` then, call
+            timeout: How long to wait for that. If the state is still ``running`` then, call
                 this again until it is not.
         """
         report: ChainReport = self._ask(cancel_asked(self._id, wait_ms_of(timeout)))

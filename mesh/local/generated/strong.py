@@ -10,6 +10,7 @@ from those of the ordinary blackboard.
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
+from mesh.local.parsing.durations import Duration
 from mesh.local.requests.board_requests import BoardAsked
 from mesh.local.requests.strong_requests import (
     TTL_S,
@@ -99,10 +100,10 @@ class StrongBoard:
         done: Transaction = self._ask(transaction_asked(checks or {}, writes or {}, reads, held))
         return done
 
-    def lease(self, name: str, *, ttl: float = TTL_S, holder: str = "") -> Grant | None:
+    def lease(self, name: str, *, ttl: Duration = TTL_S, holder: str = "") -> Grant | None:
         """Acquires a lease (a lock that expires) and returns its `Grant`, or None if it is taken.
 
-        The lease expires after `ttl` seconds. `holder` is a label that is shown to people. Call
+        The lease expires after `ttl`. `holder` is a label that is shown to people. Call
         `held` to find out who has a lease.
         """
         grant: Grant | None = self._ask(lease_asked(name, ttl, holder))
@@ -113,8 +114,8 @@ class StrongBoard:
         holding: Holding | None = self._ask(holding_asked(name))
         return holding
 
-    def renew(self, grant: Grant, *, ttl: float = TTL_S) -> Grant | None:
-        """Extends a lease to `ttl` seconds from now, and returns the new `Grant`.
+    def renew(self, grant: Grant, *, ttl: Duration = TTL_S) -> Grant | None:
+        """Extends a lease to `ttl` from now, and returns the new `Grant`.
 
         It returns None if the lease has already ended.
         """

@@ -2,7 +2,6 @@
 """Creates, lists and revokes access tokens, for synchronous code."""
 
 from collections.abc import Callable, Iterable, Mapping
-from datetime import timedelta
 from typing import Any
 
 import msgspec
@@ -18,7 +17,7 @@ from mesh.local.grants import (
     NewToken,
     restricted_grant,
 )
-from mesh.local.parsing.durations import seconds_of
+from mesh.local.parsing.durations import Duration, seconds_of
 from mesh.local.requests.board_requests import BoardAsked
 from mesh.local.requests.partition_status import unheard
 from mesh.local.requests.task_search import MeshList
@@ -45,7 +44,7 @@ class Tokens:
         person: str | None = None,
         budget: Mapping[str, Any] | None = None,
         rate: str | None = None,
-        expires: float | str | timedelta = DEFAULT_LIFETIME,
+        expires: Duration = DEFAULT_LIFETIME,
         read_only: bool = False,
         all_runs: bool = False,
         board_read: Iterable[str] = (),
@@ -64,7 +63,7 @@ class Tokens:
             person: The name under which its actions are recorded. The default is `name`.
             budget: The principal's spending limits, such as ``{"usd": 5}``.
             rate: The limit on its requests in the whole mesh, such as ``"60/min"``.
-            expires: How long it is valid: seconds, a `timedelta`, or a text such as ``"8h"``.
+            expires: How long it is valid, such as ``"8h"``.
             read_only: Whether it may only read.
             all_runs: Whether it can see and control the runs of every principal.
             board_read: The prefixes of the blackboard, such as ``docs/``, under which it may read,
@@ -110,7 +109,7 @@ class Tokens:
         board_write: Iterable[str] = (),
         principal: str | None = None,
         budget: Mapping[str, Any] | None = None,
-        expires: float | str | timedelta = WORKERS_LIFETIME,
+        expires: Duration = WORKERS_LIFETIME,
     ) -> NewToken:
         """Creates a restricted token for `mesh worker`. Whatever it does not grant is refused.
 
@@ -130,7 +129,7 @@ class Tokens:
             principal: The only principal that they may name. It owns their blobs and keys, and
                 has the budget. The default is `name`.
             budget: The limits on all that their calls, votes, events and writes cause.
-            expires: How long it is valid: seconds, a `timedelta`, or a text such as ``"90d"``.
+            expires: How long it is valid, such as ``"90d"``.
 
         Returns:
             The secret text as `token`, which cannot be shown again, and its `grant`.
@@ -223,10 +222,8 @@ class Tokens:
         return self._ask(BoardAsked(verb, arguments, dict))
 
 
-def _lifetime_s(expires: float | str | timedelta) -> float:
-    if isinstance(expires, timedelta):
-        expires = expires.total_seconds()
-    seconds = seconds_of(str(expires))
+def _lifetime_s(expires: Duration) -> float:
+    seconds = float(seconds_of(expires, "expires"))
     if not 0 < seconds <= LIFETIME_LIMIT_S:
         raise ValueError(f"a token must expire in the next ten years, not after {expires}")
     return seconds

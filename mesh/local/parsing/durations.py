@@ -1,43 +1,111 @@
-"""Durations as people write them, such as ``15m`` or ``7d``."""
+"""Durations as people write them: seconds, a `timedelta`, or a text such as ``15m`` or ``7d``.
+
+Every option of the Python API, the command line and the configuration file is read by `seconds_of`,
+as soon as it is given. So what is sent, recorded or compared is a number, whatever the spelling.
+"""
 
 import re
 from datetime import timedelta
+from enum import Enum
+from typing import Any
 
-from mesh.local.options import SECONDS_LIMIT
+Duration = float | timedelta | str
+"""A length of time: a number of seconds, a `timedelta`, or a text such as ``"5m"``.
 
-_UNITS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86400}
-_PART = r"([0-9]{1,9}(?:\.[0-9]{1,9})?)(ms|[smhd])"
+A text has the units ``ms``, ``s``, ``m``, ``h`` and ``d``, as in ``"500ms"``, ``"1.5h"`` or
+``"1h30m"``, and is seconds without one. The spelling is no part of a declaration or of a recorded
+step, so a run that began with ``timeout=300`` replays with ``timeout="5m"``.
+"""
+
+SECONDS_LIMIT = 1_000_000_000
+"""The longest duration, about 31 years."""
+
+_UNITS_MS = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
+_PART = r"([0-9]{1,9})(?:\.([0-9]{1,9}))?(ms|[smhd])"
 _WHOLE = re.compile(f"(?:{_PART})+")
 
 
-def seconds_of(text: str) -> float:
-    """Return the seconds of ``90``, ``1.5``, ``500ms``, ``15m``, ``2h``, ``7d`` or ``1h30m``.
+def seconds_of(duration: Duration, name: str = "") -> float:
+    """Return the seconds of a duration. A number is not checked against any range.
+
+    Args:
+        duration: What was given.
+        name: The option that an error names.
 
     Raises:
+        TypeError: It is not a number, a `timedelta` or a text.
         ValueError: The text is not a duration.
     """
-    word = text.strip().lower()
+    given: Any = duration
+    if type(given) is float or type(given) is int:
+        return given
+    if isinstance(given, Enum):
+        given = given.value
+    elif hasattr(type(given), "dtype") and given.size == 1:
+        given = given.item()
+    if isinstance(given, timedelta):
+        return given.total_seconds()
+    said = f"{name}={duration!r}" if name else repr(duration)
+    if isinstance(given, str):
+        seconds = _parsed(given.strip().lower())
+        if not 0 <= seconds < float("inf"):
+            raise ValueError(f"{said} is not a duration: write 90s, 15m, 2h or 7d")
+        return seconds
+    if isinstance(given, bool) or not hasattr(given, "__float__") or hasattr(given, "__len__"):
+        raise TypeError(
+            f'{said} is not a duration: give seconds, a timedelta or a text such as "5m"'
+        )
+    return float(given)
+
+
+def _parsed(word: str) -> float:
     if _WHOLE.fullmatch(word):
-        return sum(float(number) * _UNITS[unit] for number, unit in re.findall(_PART, word))
+        # Whole picoseconds are summed, so that "1.1h" is exactly 3960 and "9ms" exactly 0.009.
+        parts = re.findall(_PART, word)
+        return sum(int(f"{n}{digits:0<9}") * _UNITS_MS[unit] for n, digits, unit in parts) / 10**12
     try:
-        seconds = float(word)
+        return float(word)
     except ValueError:
-        seconds = -1
-    if not 0 <= seconds < float("inf"):
-        raise ValueError(f"{text!r} is not a duration: write 90s, 15m, 2h or 7d")
+        return -1
+
+
+def checked_seconds(name: str, duration: Duration) -> float:
+    """Return the seconds of a duration that can be sent to a peer.
+
+    Raises:
+        TypeError, ValueError: It is not a duration, or is below zero or far too long.
+    """
+    seconds = seconds_of(duration, name)
+    if seconds < 0:
+        raise ValueError(f"{name} must not be below zero")
+    if not seconds <= SECONDS_LIMIT:  # NaN is neither.
+        raise ValueError(f"{name}={duration}: must be a number of seconds, {SECONDS_LIMIT} at most")
     return seconds
 
 
-def retention_ms_of(retention: float | str | timedelta) -> int:
-    """Return the milliseconds of a retention, which is seconds, a text or a `timedelta`.
+def seconds_left(name: str, duration: Duration) -> float:
+    """Return the seconds to wait. A time that has passed, as ``until - now`` may give, is none.
 
     Raises:
-        ValueError: It is not a duration, or is shorter than a second or longer than 31 years.
+        TypeError, ValueError: It is not a duration, or is far too long.
     """
-    if isinstance(retention, timedelta):
-        seconds = retention.total_seconds()
-    else:
-        seconds = seconds_of(str(retention))
+    seconds = seconds_of(duration, name)
+    return 0.0 if seconds < 0 else float(checked_seconds(name, seconds))
+
+
+def optional_seconds(name: str, duration: Duration | None) -> float | None:
+    """Return what `seconds_of` does, or None for None."""
+    return None if duration is None else seconds_of(duration, name)
+
+
+def retention_ms_of(retention: Duration, name: str = "") -> int:
+    """Return the milliseconds for which something is kept.
+
+    Raises:
+        TypeError, ValueError: It is not a duration between one second and 31 years.
+    """
+    seconds = seconds_of(retention, name)
     if not 1 <= seconds <= SECONDS_LIMIT:
-        raise ValueError(f"a retention must be between one second and 31 years, not {retention}")
+        text = f"a retention must be between one second and 31 years, not {retention}"
+        raise ValueError(f"{name}: {text}" if name else text)
     return round(seconds * 1000)

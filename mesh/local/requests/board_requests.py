@@ -13,7 +13,8 @@ from msgspec import UNSET, UnsetType
 from mesh.limits import SOURCE_BYTES
 from mesh.local.errors import Refused
 from mesh.local.ipc.value_encoding import SHARED, encode_plain, made_plain
-from mesh.local.options import SECONDS_LIMIT, milliseconds
+from mesh.local.options import milliseconds
+from mesh.local.parsing.durations import SECONDS_LIMIT, Duration, seconds_of
 from mesh.local.requests.embedding import Vector, packed, unpacked
 from mesh.local.values.conversion import converter_of
 from mesh.local.values.differences import Changed, Comparison
@@ -262,21 +263,21 @@ def _edit(key: str, action: str, value: Any = msgspec.UNSET, **more: Any) -> dic
 
 
 def _put(
-    key: str, value: Any, type: str, ttl: float | None, embedding: Vector | None
+    key: str, value: Any, type: str, ttl: Duration | None, embedding: Vector | None
 ) -> dict[str, Any]:
     vector = b"" if embedding is None else packed(embedding)
     if embedding is not None and not vector:
         raise ValueError("an embedding must have 1 to 4096 numbers, but this one is empty")
-    return _edit(key, "put", value, type=type, ttl_ms=_ms(ttl), embedding=vector)
+    return _edit(key, "put", value, type=type, ttl_ms=_ms("ttl", ttl), embedding=vector)
 
 
-def _ms(seconds: float | None) -> int:
-    if seconds is None:
+def _ms(name: str, duration: Duration | None) -> int:
+    if duration is None:
         return 0
+    seconds = seconds_of(duration, name)
     if not 0 < seconds <= SECONDS_LIMIT:  # no number is neither
         raise ValueError(
-            f"a time to live or a half-life must be above zero and at most {SECONDS_LIMIT} "
-            f"seconds, not {seconds}"
+            f"{name} must be above zero and at most {SECONDS_LIMIT} seconds, not {duration}"
         )
     return milliseconds(seconds)
 
@@ -386,7 +387,7 @@ def sql_asked(
     sql: str,
     params: Parameters,
     limit: int,
-    seconds: float,
+    seconds: Duration,
     everywhere: bool,
     searches: Mapping[str, Mapping[str, Any]] | None = None,
 ) -> BoardAsked:
@@ -408,8 +409,11 @@ def sql_asked(
         return kind(answer["columns"], answer["rows"], answer["cut"], *missing)
 
     arguments: dict[str, Any] = {
-        "sql": sql, "params": made_plain(given), "limit": limit, "seconds": seconds,
-    }  # fmt: skip
+        "sql": sql,
+        "params": made_plain(given),
+        "limit": limit,
+        "seconds": seconds_of(seconds, "seconds"),
+    }
     if everywhere:
         arguments["everywhere"] = True
     if searches:
@@ -501,7 +505,7 @@ class Edits:
         value: Any,
         *,
         type: str = "",
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         embedding: Vector | UnsetType | None = UNSET,
         keep_embedding: bool = False,
     ) -> "Edits":
@@ -542,19 +546,23 @@ class Edits:
         """Adds an edit that removes one field from the map (a dict) at `key`."""
         return self._add(_edit(key, "unset", field=field))
 
-    def append(self, key: str, item: Any, *, ttl: float | None = None) -> "Edits":
+    def append(self, key: str, item: Any, *, ttl: Duration | None = None) -> "Edits":
         """Adds an edit that appends an item to the log (an append-only list) at `key`."""
-        edit = _edit(key, "append", item, ttl_ms=_ms(ttl))
+        edit = _edit(key, "append", item, ttl_ms=_ms("ttl", ttl))
         return self._add(edit, is_repeatable=False)
 
-    def deposit(self, key: str, amount: float = 1.0, *, half_life: float | None = None) -> "Edits":
+    def deposit(
+        self, key: str, amount: float = 1.0, *, half_life: Duration | None = None
+    ) -> "Edits":
         """Adds an edit that increases the pheromone at `key` by `amount`.
 
-        A pheromone is a number that decays over time: it halves every `half_life` seconds.
+        A pheromone is a number that decays over time: it halves every `half_life`.
         """
         if not 0.5 < amount * MICRO <= DEPOSIT_MOST * MICRO:
             raise ValueError(f"a deposit must be from 0.000001 to {DEPOSIT_MOST}, not {amount:g}")
-        edit = _edit(key, "deposit", round(amount * MICRO), half_life_ms=_ms(half_life))
+        edit = _edit(
+            key, "deposit", round(amount * MICRO), half_life_ms=_ms("half_life", half_life)
+        )
         return self._add(edit, is_repeatable=False)
 
     def restore(self, entry: Entry, key: str = "") -> "Edits":

@@ -2,13 +2,13 @@
 
 import re
 from collections.abc import Mapping
-from datetime import timedelta
 from typing import Any, Literal
 
 import msgspec
 
 from mesh.local.amounts import budget_of
-from mesh.local.options import NUMBER_LIMIT, Options, milliseconds, seconds_left, typed
+from mesh.local.options import NUMBER_LIMIT, Options, milliseconds, typed
+from mesh.local.parsing.durations import Duration, seconds_left
 from mesh.local.requests.board_requests import BoardAsked, Edits
 
 POST, WAIT, CANCEL = "chain.post", "chain.wait", "chain.cancel"
@@ -175,7 +175,7 @@ def _number(name: str, given: int, least: int) -> int:
     return number
 
 
-def wait_ms_of(timeout: float | timedelta | None) -> int | None:
+def wait_ms_of(timeout: Duration | None) -> int | None:
     """Returns a timeout as it travels, where None means no limit."""
     return None if timeout is None else milliseconds(seconds_left("timeout", timeout))
 

@@ -11,6 +11,7 @@ import msgspec
 from mesh.local.errors import Refused
 from mesh.local.ipc.value_encoding import SHARED, made_plain
 from mesh.local.options import milliseconds
+from mesh.local.parsing.durations import Duration, seconds_of
 from mesh.local.requests.board_requests import BoardAsked
 
 TTL_S = 30.0
@@ -135,19 +136,19 @@ def value_asked(key: str, default: Any) -> BoardAsked:
     return _asked({"do": "transact", "reads": [key]}, value, is_read=True)
 
 
-def lease_asked(name: str, ttl: float, holder: str) -> BoardAsked:
+def lease_asked(name: str, ttl: Duration, holder: str) -> BoardAsked:
     """A lease, if nobody holds it: a `Grant`, or None."""
-    began = time.monotonic()
+    began, seconds = time.monotonic(), seconds_of(ttl, "ttl")
     who = holder or f"process {os.getpid()} on {platform.node() or 'a host without a name'}"
-    action = {"do": "acquire", "name": name, "ttl_ms": _ttl(ttl), "holder": who}
-    return _asked(action, lambda told: _grant(name, told, began + ttl))
+    action = {"do": "acquire", "name": name, "ttl_ms": _ttl(seconds), "holder": who}
+    return _asked(action, lambda told: _grant(name, told, began + seconds))
 
 
-def renewal_asked(grant: Grant, ttl: float) -> BoardAsked:
+def renewal_asked(grant: Grant, ttl: Duration) -> BoardAsked:
     """The same lease for longer: a `Grant`, or None where it has ended."""
-    began = time.monotonic()
-    action = {"do": "renew", "name": grant.name, "token": grant.token, "ttl_ms": _ttl(ttl)}
-    return _asked(action, lambda told: _grant(grant.name, told, began + ttl))
+    began, seconds = time.monotonic(), seconds_of(ttl, "ttl")
+    action = {"do": "renew", "name": grant.name, "token": grant.token, "ttl_ms": _ttl(seconds)}
+    return _asked(action, lambda told: _grant(grant.name, told, began + seconds))
 
 
 def release_asked(grant: Grant) -> BoardAsked:

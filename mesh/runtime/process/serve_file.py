@@ -12,7 +12,7 @@ import msgspec
 
 from mesh.local.ipc.discovery import SeedEntry
 from mesh.local.options import labels
-from mesh.local.parsing.durations import retention_ms_of
+from mesh.local.parsing.durations import retention_ms_of, seconds_of
 from mesh.local.parsing.sizes import bytes_of, disk_quota, worker_limit
 from mesh.local.parsing.texts import parse_toml, read_at_most
 from protocols.errors import ConfigurationError
@@ -26,7 +26,8 @@ _NO_HOST = re.compile(r"[\s/;@\[\]]")
 _HOST_AND_PORT = re.compile(r"([A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\]):([0-9]{1,5})")
 
 Port = Annotated[int, msgspec.Meta(ge=0, le=65535)]
-Seconds = Annotated[float, msgspec.Meta(ge=0, le=3600)]
+DRAIN_LIMIT_S = 3600
+Seconds = Annotated[float, msgspec.Meta(ge=0, le=DRAIN_LIMIT_S)]
 Durability = Literal["process", "disk"]
 
 
@@ -102,7 +103,7 @@ class ServeFile(msgspec.Struct, frozen=True):
     monitor: str | None = None
     durability: Durability = "process"
     temporary_disk: bool = False
-    drain: Seconds = DRAIN_S
+    drain: Seconds | str = DRAIN_S
     listen: Listen = Listen()
     advertise: Advertise = Advertise()
     seeds: list[SeedEntry] = []
@@ -119,12 +120,18 @@ class ServeFile(msgspec.Struct, frozen=True):
             shown_data=self.advertise.data,
             durability=self.durability,
             temporary_disk=self.temporary_disk,
-            drain_s=self.drain,
+            drain_s=_drain_s(self.drain),
             seeds=self.seeds,
             connect=self.connect,
             in_foreground=True,
             monitor=None if self.monitor is None else monitor_address(self.monitor),
         )
+
+
+def _drain_s(drain: float | str) -> float:
+    if (seconds := seconds_of(drain)) > DRAIN_LIMIT_S:
+        raise ValueError(f"{drain!r} is too long: the most is {DRAIN_LIMIT_S} seconds")
+    return seconds
 
 
 def monitor_address(text: str) -> tuple[str, int]:
@@ -215,6 +222,7 @@ def _refuse_unfit(found: ServeFile) -> None:
         "quota": disk_quota,
         "board_quota": disk_quota,
         "retention": retention_ms_of,
+        "drain": _drain_s,
     }
     for key, check in checks.items():
         if (value := getattr(found, key)) is not None:

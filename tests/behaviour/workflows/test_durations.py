@@ -81,7 +81,7 @@ def test_a_timeout_computed_from_the_clock_does_not_change_a_strict_replay(agent
         assert mesh.client.call(flow) == "no"
 
 
-@pytest.mark.parametrize("duration", [math.nan, math.inf, 1e30, "60", True], ids=repr)
+@pytest.mark.parametrize("duration", [math.nan, math.inf, 1e30, "soon", True], ids=repr)
 @pytest.mark.parametrize("wait", ["sleep", "ask", "receive"])
 def test_what_is_no_duration_is_refused_by_name(agent, wait, duration) -> None:
     @agent.workflow(retries=0)

@@ -130,7 +130,7 @@ def test_a_value_that_cannot_travel_is_refused_and_why(value: Any, why: str) -> 
     "wrong",
     [
         {"key": 5}, {"retries": 1.5}, {"retries": "3"}, {"to": b"peer"}, {"traceparent": 7},
-        {"strategy": 3}, {"version": 2.0}, {"timeout": "5"}, {"weight": [1]}, {"exclusive": 5},
+        {"strategy": 3}, {"version": 2.0}, {"timeout": b"5"}, {"weight": [1]}, {"exclusive": 5},
         {"retries": True}, {"key": True},
     ],
     ids=str,

@@ -42,7 +42,7 @@ def test_limits_that_make_no_sense_are_refused(limits: dict[str, int]) -> None:
         ({"rate": "often"}, "is not a valid rate"),
         ({"rate": "5 tokens/s"}, "for tokens write ctx.limit"),
         ({"cache": 0}, "above zero"),
-        ({"cache": True}, "expected float"),
+        ({"cache": True}, "cache=True is not a duration"),
         ({"reserve": {"euro": 1}}, "not a budget unit"),
         ({"repeats": 0}, "from 1 to"),
     ],
@@ -131,7 +131,7 @@ def test_two_functions_of_one_name_are_a_mistake_in_a_cell_and_in_a_file() -> No
     [
         ({"retries": 1.5}, "retries=1.5: expected int, not float"),
         ({"slots": "2"}, "slots='2': expected int, not str"),
-        ({"timeout": "5"}, "timeout='5': expected float, not str"),
+        ({"timeout": "5 h"}, "timeout='5 h' is not a duration"),
         ({"description": 5}, "description=5: expected str, not int"),
         ({"description": "cut \ud83d"}, "cannot be written as UTF-8"),
         ({"requires": [5]}, "label=5: expected str, not int"),

@@ -75,7 +75,7 @@ def test_seconds_alone_are_waits_that_stay_the_same() -> None:
         (-1, "backoff: first must not be below zero"),
         (Backoff(growth=0.5), "growth must be from 1"),
         (Backoff(errors=("OSError",)), "errors must be exception classes"),
-        ("soon", "expected float"),
+        ("soon", "backoff='soon' is not a duration"),
     ],
 )
 def test_a_backoff_that_makes_no_sense_is_refused(backoff: object, said: str) -> None:

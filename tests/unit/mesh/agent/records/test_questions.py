@@ -45,7 +45,7 @@ def test_none_is_a_default_like_any_other() -> None:
         ({"options": [f"{n}" for n in range(OPTIONS_LIMIT + 1)]}, "at most 64 options, not 65"),
         ({"options": [3]}, "option=3: expected str"),
         ({"type": bool, "schema": {}}, "not both"),
-        ({"timeout": "soon"}, "timeout='soon': expected float"),
+        ({"timeout": "soon"}, "timeout='soon' is not a duration"),
         ({"schema": {"description": "x" * SCHEMA_LIMIT}}, "the schema of its answer has"),
         ({"about": "x" * ABOUT_LIMIT}, "what it is about has"),
         ({"default": "x" * ABOUT_LIMIT}, "its default answer has"),

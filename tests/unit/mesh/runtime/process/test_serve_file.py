@@ -27,7 +27,7 @@ blobs = "1GiB"
 recording = 64
 notify = "./tell.sh new"
 durability = "disk"
-drain = 30
+drain = "30s"
 
 [listen]
 host = "0.0.0.0"
@@ -97,6 +97,7 @@ def test_what_is_left_out_is_as_with_up(tmp_path: Path) -> None:
         ('dir = "."\nlisten = 7400', "listen: Expected `object`, got `int`"),
         ('dir = "."\ndurability = "ram"', "durability: Invalid enum value 'ram'"),
         ('dir = "."\nretention = "long"', "retention: 'long' is not a duration"),
+        ('dir = "."\ndrain = "2h"', "drain: '2h' is too long"),
         ('dir = "."\nretention = 0', "retention: a retention must be between one second"),
         ('dir = "."\nquota = "1MB"', "quota: a quota must be at least 32 MB"),
         ('dir = "."\nblobs = "lots"', "blobs: 'lots' is not an amount of memory"),
