@@ -26,6 +26,7 @@ PAGES = {
     "clients": (
         "Clients",
         """mesh.Client mesh.AsyncClient mesh.embedded mesh.client.Handle mesh.client.* mesh.*
+        mesh.local.options.Changes
         mesh.local.generated.tokens.Tokens mesh.local.grants.NewToken mesh.local.grants.Grant""",
     ),
     "data": (
@@ -166,6 +167,9 @@ def _definition(path: str) -> Iterator[str]:
         fields = [it for it in members.values() if it.is_attribute and "property" not in it.labels]
         keywords = ["*"] if "kw_only" in found.keywords else []
         code.append(_call(name, keywords + [_typed(f.name, f.annotation, f.value) for f in fields]))
+    elif "total" in getattr(found, "keywords", ()):
+        keys = (_typed(key.name, key.annotation) for key in members.values())
+        code.append("\n    ".join([f"class {name}(TypedDict, total=False):", *keys]))
     elif path in contents()["errors"]:
         code.append(_call(f"class {name}", [str(base) for base in found.bases]))
     yield f"## {_heading(path)}"

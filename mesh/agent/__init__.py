@@ -74,6 +74,7 @@ from mesh.agent.context.context import ChildHandle, Context
 from mesh.agent.current import current_context
 from mesh.agent.declaration.actor import Actor
 from mesh.agent.declaration.agent import Agent, Skill
+from mesh.agent.declaration.handler_options import HandlerOptions
 from mesh.agent.declaration.pricing import Bid, Offer
 from mesh.agent.mailbox import UnreadMessage
 from mesh.agent.outcome import (
@@ -105,6 +106,7 @@ __all__ = [
     "Context",
     "Deliberate",
     "Escalate",
+    "HandlerOptions",
     "Memory",
     "MemoryBatch",
     "MeshError",

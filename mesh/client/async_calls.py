@@ -9,9 +9,8 @@ import copy
 import hashlib
 import os
 from collections.abc import AsyncIterator, Generator, Iterable, Mapping
-from datetime import datetime
 from functools import partial
-from typing import TYPE_CHECKING, Any, ClassVar, Generic, ParamSpec, Self, TypeVar, overload
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, ParamSpec, Self, TypeVar, Unpack, overload
 
 import anyio.lowlevel
 import msgspec
@@ -60,7 +59,7 @@ from mesh.local.ipc.codec import encode_arguments
 from mesh.local.ipc.value_encoding import decode_answer, encode_inputs
 from mesh.local.messages import Ask, Cancel, LocalMessage, Ping, SettledTask
 from mesh.local.options import (
-    Backoff,
+    Changes,
     Options,
     SkillLike,
     milliseconds,
@@ -69,6 +68,7 @@ from mesh.local.options import (
     typed,
 )
 from mesh.local.parsing.durations import Duration, optional_seconds, seconds_of
+from mesh.local.parsing.keywords import check_keywords
 from mesh.local.requests import chain_trace
 from mesh.local.requests.actor_pages import ActorPage, page_wanted
 from mesh.local.requests.chain_trace import ChainTrace
@@ -270,37 +270,7 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
         """
         return self._core.run
 
-    def options(
-        self,
-        *,
-        timeout: Duration | None = None,
-        deadline: Duration | None = None,
-        to: str | None = None,
-        strategy: str | None = None,
-        key: str | None = None,
-        retries: int | None = None,
-        weight: Duration | None = None,
-        priority: int | None = None,
-        version: str | None = None,
-        requires: str | Iterable[str] | None = None,
-        exclusive: bool | str | None = None,
-        traceparent: str | None = None,
-        tracestate: str | None = None,
-        patience: Duration | None = None,
-        backoff: Backoff | Duration | None = None,
-        awaited: bool | None = None,
-        budget: Mapping[str, Any] | None = None,
-        principal: str | None = None,
-        delay: Duration | None = None,
-        at: datetime | str | float | None = None,
-        repeats: int | None = None,
-        depth: int | None = None,
-        max_cost: float | None = None,
-        min_confidence: float | None = None,
-        usd_per_second: float | None = None,
-        usd_per_error: float | None = None,
-        tags: Mapping[str, str | int] | None = None,
-    ) -> Self:
+    def options(self, **changes: Unpack[Changes]) -> Self:
         """Returns a view of this client whose calls use the given options, such as a timeout.
 
         The view shares this client's connection. None leaves an option unchanged. For `timeout`,
@@ -312,6 +282,7 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
         with electors.
 
         Args:
+            **changes: Any of the following. `Changes` has their types.
             timeout: How long one attempt may run.
             deadline: How long a task may take, counted from its submission.
             to: The name or id of the peer that must run the task.
@@ -356,7 +327,7 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
                 ``{"ticket": "T-7"}``. They are added to those of earlier calls of `options`, and
                 a task's children inherit them.
         """
-        changes = {name: value for name, value in locals().items() if name != "self"}
+        check_keywords(self.options, changes, Changes)
         options, home = self._options.changed(changes), self._transport.welcome
         if options.terms is not None and home is not None and not home.terms:
             text = (

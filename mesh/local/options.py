@@ -15,6 +15,7 @@ from mesh.limits import LATEST_MS, UNITS, Tags, fault_of_tags, merged_tags
 from mesh.local.amounts import budget_of
 from mesh.local.messages import Terms
 from mesh.local.parsing.durations import Duration, checked_seconds, seconds_left, seconds_of
+from mesh.local.parsing.keywords import no_such_option
 
 T = TypeVar("T")
 
@@ -29,7 +30,7 @@ GROWN_MOST = 100
 
 
 class Changes(TypedDict, total=False):
-    """The keyword arguments of ``options(…)``; see `Options`. None leaves an option unchanged."""
+    """The keyword arguments of `Client.options`, which describes each."""
 
     timeout: Duration | None
     deadline: Duration | None
@@ -229,7 +230,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         said = {name: value for name, value in changes.items() if value is not None}
         unknown = [name for name in said if name not in self.__struct_fields__]
         if unknown:
-            raise TypeError(f"there is no option {unknown[0]!r}")
+            raise TypeError(no_such_option(unknown[0], self.__struct_fields__))
         given = {name: _option(name, value) for name, value in said.items()}
         if "requires" in given:
             given["requires"] = labels(given["requires"])

@@ -53,6 +53,7 @@ from mesh.agent.jobs import confidence
 from mesh.agent.masking.egress import refuse_secrets
 from mesh.agent.masking.redaction import SENSITIVE, SensitiveValues, redactor, using
 from mesh.agent.outcome import Cancelled, Missing, Partial, Result
+from mesh.agent.records.question_records import AskOptions
 from mesh.agent.records.step_records import DONE, NOTE, Noted
 from mesh.agent.workflow.history import Request
 from mesh.agent.workflow.step_positions import RACE, Race, Wait
@@ -82,6 +83,7 @@ from mesh.local.options import (
     script_of,
 )
 from mesh.local.parsing.durations import Duration, optional_seconds
+from mesh.local.parsing.keywords import check_keywords
 from mesh.local.requests.board_requests import BoardAsked
 from mesh.local.requests.streams import PARTS, StreamReader
 
@@ -515,6 +517,7 @@ class Context(Reviewing):
             Refused: The ballot cannot be held, or ended without a decision.
             Unanswered: People were asked, and nobody answered in time.
         """
+        check_keywords(self.decide, choices, Choices)
         when = escalation_of(escalate)
         choices["options"] = options = list(choices.get("options", ()))
         ballot, _ = wanted(skill, input, **choices)
@@ -998,11 +1001,12 @@ class Context(Reviewing):
         how = {"return_exceptions": return_exceptions, "fail_fast": fail_fast}
         return self._blocking(lambda: self.map(skill, inputs, **how))
 
-    def ask_sync(self, text: str, **how: Any) -> Any:
+    def ask_sync(self, text: str, **how: Unpack[AskOptions]) -> Any:
         """Asks people a question, and blocks until it can return their answer.
 
         This is the version of `ask` for synchronous handlers, and takes the same arguments.
         """
+        check_keywords(self.ask_sync, how, AskOptions)
         return self._blocking(lambda: self.ask(text, **how))
 
     def sleep_sync(self, seconds: Duration) -> None:

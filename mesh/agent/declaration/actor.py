@@ -3,16 +3,18 @@
 import json
 import re
 from collections.abc import Callable
-from typing import Any, TypeVar, get_args, overload
+from typing import Any, TypeVar, Unpack, get_args, overload
 
 from mesh.agent.actors.memory import checked_name
 from mesh.agent.actors.turn import ActorTerms, Busy
 from mesh.agent.context.steps import begin_turn
+from mesh.agent.declaration.handler_options import HandlerOptions
 from mesh.agent.signatures.annotations import wraps_handler
 from mesh.agent.signatures.signature import Signature
 from mesh.local.errors import Refused
 from mesh.local.options import typed
 from mesh.local.parsing.durations import Duration, retention_ms_of
+from mesh.local.parsing.keywords import check_keywords
 from mesh.local.values.sensitive import is_marked
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -63,7 +65,13 @@ class Actor:
 
     @overload
     def handler(
-        self, /, *, busy: Busy = "queue", keep_partial: str | None = None, **options: Any
+        self,
+        /,
+        *,
+        name: str | None = None,
+        busy: Busy = "queue",
+        keep_partial: str | None = None,
+        **options: Unpack[HandlerOptions],
     ) -> Callable[[F], F]: ...
 
     def handler(
@@ -71,9 +79,10 @@ class Actor:
         function: Any = None,
         /,
         *,
+        name: str | None = None,
         busy: Busy = "queue",
         keep_partial: str | None = None,
-        **options: Any,
+        **options: Unpack[HandlerOptions],
     ) -> Any:
         """Registers a workflow as a handler. Calls with the same key run one at a time, in order.
 
@@ -81,6 +90,7 @@ class Actor:
 
         Args:
             function: The handler, if the decorator is used without parentheses.
+            name: The workflow's name. The default is the function's name.
             busy: What a call does if another turn has the key. With ``"queue"`` it waits, with
                 ``"reject"`` it fails, and with ``"interrupt"`` it cancels that turn. With
                 ``"steer"`` it waits, but the running turn can call `Turn.steering` to handle the
@@ -94,44 +104,54 @@ class Actor:
             TypeError: The key is not a required input of type ``str`` or ``int``.
             ValueError: An option is invalid.
         """
+        check_keywords(self.handler, options, HandlerOptions)
         if busy not in get_args(Busy):
             choices = ", ".join(map(repr, get_args(Busy)))
             raise ValueError(f"actor {self.type}: busy must be one of {choices}, not {busy!r}")
         try:
-            name = "" if keep_partial is None else checked_name(keep_partial)
+            kept = "" if keep_partial is None else checked_name(keep_partial)
         except (TypeError, Refused):
             raise ValueError(
                 f"actor {self.type}: keep_partial must name a list in the actor's memory, such as "
                 f'"messages", not {keep_partial!r}'
             ) from None
-        return self._declared(function, self._terms._replace(busy=busy, keep_partial=name), options)
+        terms = self._terms._replace(busy=busy, keep_partial=kept)
+        return self._declared(function, name, terms, options)
 
     @overload
     def query(self, function: F, /) -> F: ...
 
     @overload
-    def query(self, /, **options: Any) -> Callable[[F], F]: ...
+    def query(
+        self, /, *, name: str | None = None, **options: Unpack[HandlerOptions]
+    ) -> Callable[[F], F]: ...
 
-    def query(self, function: Any = None, /, **options: Any) -> Any:
+    def query(
+        self, function: Any = None, /, *, name: str | None = None, **options: Unpack[HandlerOptions]
+    ) -> Any:
         """Registers a workflow that reads the actor's memory without waiting for a running call.
 
         Args:
             function: The handler, if the decorator is used without parentheses.
+            name: The workflow's name. The default is the function's name.
             **options: The options of `Agent.workflow`, except ``cache``. The default
                 ``retention`` is one minute.
         """
         if "busy" in options:
             raise TypeError(f"actor {self.type}: a query never waits for a turn, so remove busy=")
-        options = {"retention": QUERY_RETENTION_S, **options}
-        return self._declared(function, self._terms._replace(query=True), options)
+        check_keywords(self.query, options, HandlerOptions)
+        options.setdefault("retention", QUERY_RETENTION_S)
+        return self._declared(function, name, self._terms._replace(query=True), options)
 
-    def _declared(self, function: Any, terms: ActorTerms, options: dict[str, Any]) -> Any:
+    def _declared(
+        self, function: Any, name: str | None, terms: ActorTerms, options: HandlerOptions
+    ) -> Any:
         if options.get("cache") is not None:
             raise ValueError(
                 f"actor {self.type}: cache= is not allowed, because the result of a call depends "
                 "on the actor's memory: cache a skill that the handler calls"
             )
-        return self._workflow(function, actor=terms, **options)
+        return self._workflow(function, name=name, actor=terms, **options)
 
 
 def as_turn(

@@ -9,7 +9,7 @@ from contextlib import suppress
 from datetime import datetime
 from functools import cached_property
 from importlib import import_module
-from typing import Any, Literal, TypedDict, TypeVar, Unpack, overload
+from typing import Any, Literal, TypeVar, Unpack, overload
 
 from mesh.agent.actors.turn import ActorTerms
 from mesh.agent.context.context import Context
@@ -19,6 +19,7 @@ from mesh.agent.declaration.adapters import TAKES_TURNS, description_of, handler
 from mesh.agent.declaration.call_state import KEEPS
 from mesh.agent.declaration.filter_types import decimals_in, filter_warnings
 from mesh.agent.declaration.generator_handlers import STREAMS, collecting, yields
+from mesh.agent.declaration.handler_options import Bounds, HandlerOptions
 from mesh.agent.declaration.pricing import EVERY_S, HEALTH_TIMEOUT_S, TIMEOUT_S, Handler, asked
 from mesh.agent.declaration.quotes import (
     QUOTE_SLOTS,
@@ -59,6 +60,7 @@ from mesh.local.parsing.durations import (
     retention_ms_of,
     seconds_of,
 )
+from mesh.local.parsing.keywords import check_keywords
 from mesh.local.parsing.sizes import worker_limit
 from mesh.local.requests.topics import checked_name
 from mesh.local.workers.checkpointer_skills import as_sent
@@ -78,25 +80,6 @@ class Default(int):
 WORKFLOW_RETRIES = Default(2)
 WORKFLOW_SLOTS, MOST_SLOTS = Default(16), 1000
 """The default slots of a workflow, and what they grow to while its attempts only wait."""
-
-
-class Bounds(TypedDict, total=False):
-    """The optional limits of a skill or workflow, by keyword. `Agent.skill` describes each."""
-
-    target: Duration | None
-    rate: str | None
-    concurrency: int | None
-    per: str | None
-    cache: Duration | None
-    reserve: Mapping[str, float] | None
-    repeats: int | None
-    retention: Duration | None
-    index_text: bool
-    wait_for_workers: bool
-    max_queue_age: Duration | None
-    fallback: bool
-    usd_per_second: float | None
-    usd_per_error: float | None
 
 
 class Skill:
@@ -140,21 +123,8 @@ class Skill:
         is_workflow: bool = False,
         is_strict: bool = False,
         provider_wait: Duration | None = None,
-        target: Duration | None = None,
-        rate: str | None = None,
-        concurrency: int | None = None,
-        per: str | None = None,
-        cache: Duration | None = None,
-        reserve: Mapping[str, float] | None = None,
-        repeats: int | None = None,
-        retention: Duration | None = None,
-        index_text: bool = False,
-        wait_for_workers: bool = False,
-        max_queue_age: Duration | None = None,
-        fallback: bool = False,
-        usd_per_second: float | None = None,
-        usd_per_error: float | None = None,
         actor: ActorTerms | None = None,
+        **bounds: Unpack[Bounds],
     ) -> None:
         is_stated = slots is not WORKFLOW_SLOTS
         try:
@@ -167,25 +137,14 @@ class Skill:
             timeout = optional_seconds("timeout", timeout)
             description = typed("description", description, str)
             self.backoff = None if backoff is None else backoff_of(backoff)
-            self.target = _duration("target", target)
-            self.fallback = typed("fallback", fallback, bool)
-            if fallback and (actor is not None or not retries):
+            self.target = _duration("target", bounds.get("target"))
+            self.fallback = typed("fallback", bounds.get("fallback", False), bool)
+            if self.fallback and (actor is not None or not retries):
                 raise ValueError(
                     "fallback=True has no effect with retries=0 or in an actor: remove it"
                 )
-            self._terms = _terms_of(rate, cache, reserve, repeats)
-            self._terms |= _scope_of(concurrency, per, rate)
-            if retention is not None:
-                self._terms["retention_ms"] = retention_ms_of(retention, "retention")
-            if typed("index_text", index_text, bool):
-                self._terms["index_text"] = True
-            if typed("wait_for_workers", wait_for_workers, bool):
-                self._terms["wait_for_workers"] = True
-            if age := _duration("max_queue_age", max_queue_age):
-                self._terms["queue_age_ms"] = milliseconds(age)
-            if worth := worth_of(usd_per_second, usd_per_error):
-                self._terms["worth"] = [worth.get("usd_per_second"), worth.get("usd_per_error")]
-            if is_workflow and reserve:
+            self._terms = _terms_of(bounds)
+            if is_workflow and bounds.get("reserve"):
                 raise ValueError(
                     "a workflow cannot use reserve=: reserve around its steps with "
                     "`async with ctx.reserve(…)`"
@@ -238,7 +197,7 @@ class Skill:
                     "handler has to `yield` its answer"
                 )
             self.function = as_turn(function, actor, lambda: self.signature)
-        if actor is not None or per is not None:
+        if actor is not None or "per" in self._terms:
             with suppress(NameError):  # A hint names a later class, so `declaration` checks it.
                 self._input_schema()
 
@@ -501,6 +460,10 @@ class Agent:
         Raises:
             ValueError: The agent already has this name and version, or a limit is invalid.
         """
+        if "strict" in bounds:
+            raise TypeError("strict= is only for workflows: use @agent.workflow on an `async def`")
+        # `on` and `add` may pass provider_wait= for a function that turns out to be a plain one.
+        check_keywords(self.skill, bounds.keys() - {"provider_wait"}, Bounds)
         return self._declared(
             function,
             version=version,
@@ -585,6 +548,9 @@ class Agent:
             TypeError: The handler is not an ``async def`` function.
             ValueError: As for `skill`.
         """
+        if "inline" in bounds:
+            raise TypeError("inline= is only for skills, because a workflow runs in a worker")
+        check_keywords(self.workflow, bounds.keys() - {"actor"}, Bounds)
         return self._declared(
             function,
             version=version,
@@ -632,7 +598,7 @@ class Agent:
         principal: str = "",
         hops: int | None = None,
         chain_budget: Mapping[str, Any] | None = None,
-        **options: Any,
+        **options: Unpack[HandlerOptions],
     ) -> Callable[[F], F]:
         """Registers a function that is called once for each event of a topic.
 
@@ -658,6 +624,7 @@ class Agent:
         Raises:
             ValueError: An argument is invalid, or another skill has this subscription.
         """
+        check_keywords(self.subscribe, options, HandlerOptions)
         terms = subscription_of(topic, name, start, budget, principal)
         if chain := chain_of(hops, chain_budget):
             terms["chain"] = chain
@@ -691,7 +658,7 @@ class Agent:
         chain_budget: Mapping[str, Any] | None = None,
         priority: int | None = None,
         max_cost: float | None = None,
-        **options: Any,
+        **options: Unpack[HandlerOptions],
     ) -> Callable[[F], F]:
         """Registers a reaction: a function that runs when a blackboard entry appears or changes.
 
@@ -730,6 +697,7 @@ class Agent:
             TypeError: The function needs other inputs, or cannot take the None of a delete.
             ValueError: An argument is invalid, or the agent has this reaction already.
         """
+        check_keywords(self.on, options, HandlerOptions)
         terms = selection_of(prefix, where, deletes, above)
         terms |= charging_of(budget, principal, max_cost) | beginning_of(start, renamed_from)
         if hops == "auto":
@@ -756,7 +724,7 @@ class Agent:
         return declare
 
     def _skill_for(
-        self, handler: Callable[..., Any], title: str, name: str | None, options: dict[str, Any]
+        self, handler: Callable[..., Any], title: str, name: str | None, options: HandlerOptions
     ) -> Skill:
         """Returns the skill of a subscriber or a reaction, and declares it if necessary."""
         if getattr(handler, "__mesh_skill__", None) not in self.skills.values():
@@ -811,11 +779,10 @@ class Agent:
         *,
         method: str = "",
         argument: str = "",
-        description: str | None = None,
         workflow: bool = False,
         factory: Callable[[], Any] | None = None,
         shared: bool | None = None,
-        **limits: Any,
+        **limits: Unpack[HandlerOptions],
     ) -> Any:
         """Registers any callable, or an object from another framework, as a skill.
 
@@ -828,7 +795,6 @@ class Agent:
             method: The name of the method to call, if it is not one of the usual ones.
             argument: The name of the skill's only input, whose value is passed to the object
                 directly. Use it for objects that take a string instead of a dict.
-            description: A description for people. The default is the object's own description.
             workflow: Whether to register a workflow, whose steps are recorded. Integrations set
                 this automatically.
             factory: Instead of `thing`, a class or a plain function without arguments that builds
@@ -836,7 +802,8 @@ class Agent:
             shared: Whether calls may use the object at the same time. By default they do only if
                 it cannot keep a call's data. Otherwise a crew is copied, and others take turns.
             **limits: The options of `skill`, such as ``version``, ``timeout``, ``retries`` and
-                ``slots``. A workflow also takes ``strict`` and ``provider_wait``.
+                ``slots``. A workflow also takes ``strict`` and ``provider_wait``. The default
+                ``description`` is the object's own.
 
         Returns:
             The handler, which callers can pass instead of the skill's name.
@@ -846,6 +813,7 @@ class Agent:
                 skill's input.
             ValueError: As for `skill`.
         """
+        check_keywords(self.add, limits, HandlerOptions)
         if (thing is None) == (factory is None):
             raise TypeError("agent.add needs either an object, or a factory= that builds one")
         if factory is not None:
@@ -883,11 +851,11 @@ class Agent:
                 "shared=False to share the object one call at a time",
                 called, why,
             )  # fmt: skip
-        if description is None:
-            description = description_of(thing)
+        if limits.get("description") is None:
+            limits["description"] = description_of(thing)
         is_workflow = workflow or getattr(handler, "__mesh_workflow__", False)
-        declare = self.workflow if is_workflow else self.skill
-        return declare(name=called, description=description, **limits)(handler)
+        declare: Any = self.workflow if is_workflow else self.skill
+        return declare(name=called, **limits)(handler)
 
     def add_mcp(self, server: str | Sequence[str], /, **how: Any) -> list[Any]:
         """Registers each tool of a Model Context Protocol (MCP) server as a skill.
@@ -1037,24 +1005,29 @@ class Agent:
         return declare if function is None else declare(function)
 
 
-def _terms_of(
-    rate: str | None,
-    cache: Duration | None,
-    reserve: Mapping[str, float] | None,
-    repeats: int | None,
-) -> dict[str, Any]:
-    """What custodians hold a skill's tasks to, as its schema says it."""
+def _terms_of(bounds: Bounds) -> dict[str, Any]:
+    """Returns the limits that leaders enforce, as a skill's schema states them."""
     terms: dict[str, Any] = {}
-    if rate is not None:
+    if (rate := bounds.get("rate")) is not None:
         terms["rate"] = rate_of(rate)
         if terms["rate"].unit != REQUESTS:
             raise ValueError(f"rate= counts calls; for tokens write ctx.limit(name, {rate!r}, …)")
-    if seconds := _duration("cache", cache):
+    if seconds := _duration("cache", bounds.get("cache")):
         terms["cache_ms"] = milliseconds(seconds)
-    if reserve is not None:
+    if (reserve := bounds.get("reserve")) is not None:
         terms["reserve"] = amounts_of(typed("reserve", reserve, dict))
-    if repeats is not None:
+    if (repeats := bounds.get("repeats")) is not None:
         terms["repeats"] = checked_count("repeats", repeats)
+    terms |= _scope_of(bounds.get("concurrency"), bounds.get("per"), rate)
+    if (retention := bounds.get("retention")) is not None:
+        terms["retention_ms"] = retention_ms_of(retention, "retention")
+    for name in ("index_text", "wait_for_workers"):
+        if typed(name, bounds.get(name, False), bool):
+            terms[name] = True
+    if age := _duration("max_queue_age", bounds.get("max_queue_age")):
+        terms["queue_age_ms"] = milliseconds(age)
+    if worth := worth_of(bounds.get("usd_per_second"), bounds.get("usd_per_error")):
+        terms["worth"] = [worth.get("usd_per_second"), worth.get("usd_per_error")]
     return terms
 
 

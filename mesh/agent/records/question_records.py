@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Iterable, Mapping
-from typing import Any
+from typing import Any, TypedDict
 
 import msgspec
 
@@ -34,6 +34,18 @@ class Question(msgspec.Struct, frozen=True, array_like=True):
     who: str = ""
     timeout_ms: int = 0
     default: tuple[msgspec.Raw, ...] = ()
+
+
+class AskOptions(TypedDict, total=False):
+    """The keyword arguments of `Context.ask`, which describes each."""
+
+    options: Iterable[str]
+    type: Any
+    schema: Mapping[str, Any] | None
+    about: Any
+    who: str
+    timeout: Duration | None
+    default: Any
 
 
 def question_of(

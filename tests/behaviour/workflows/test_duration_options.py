@@ -27,9 +27,9 @@ OTHER_NUMBERS = {
 NOT_WRITTEN_BY_USERS = {
     *("ChainReport", "Entry", "Found", "Grant", "Holding", "LogLine", "Outcome", "Refused"),
     *("Forbidden", "RateLimited", "Unauthorized", "Context.__init__", "Skill.__init__"),
-    "MeshDurability.durable_sleep",
+    *("MeshDurability.durable_sleep", "Changes", "HandlerOptions"),
 }
-"""The mesh or a framework makes these calls."""
+"""The mesh or a framework makes these calls. The keys of a dict count where it is unpacked."""
 
 
 def annotations(member):
@@ -94,8 +94,8 @@ def arguments_for(function, option, value):
     samples = {
         "skill": "echo", "values": {"key": 1}, "sql": "SELECT 1", "peer": "peer-3", "least": 0,
         "what": lambda: True, "fault": "outage", "ref": "0" * 64, "skills": ["echo"],
-        "grant": Grant(name="word", token=1, ends=0), "agents": Agent("none"), "agent": Agent("none"),
-        "url": "http://127.0.0.1:1",
+        "grant": Grant(name="word", token=1, ends=0), "agents": Agent("none"),
+        "agent": Agent("none"), "url": "http://127.0.0.1:1",
     }  # fmt: skip
     args, kwargs = [], {option: value}
     for each in inspect.signature(function).parameters.values():
@@ -144,7 +144,7 @@ USING = (
 @pytest.mark.parametrize("owner", DECLARING)
 def test_a_decorator_reads_each_duration(owner):
     for member, option in options_of(owner):
-        if member != "__init__" and (owner, option) != ("Actor", "cache"):
+        if member != "__init__" and (option != "cache" or member in ("skill", "workflow", "add")):
             declare(owner, member, option, "2s")
             with pytest.raises(ValueError, match=rf"\b{option}\b.*'soon'"):
                 declare(owner, member, option, "soon")

@@ -38,6 +38,14 @@ MOVED = {
     "mesh.local.searching:StepList": "mesh.local.requests.task_search:StepList",
 }
 """Classes whose members are public, but for which no release has offered an import path."""
+TYPED_SINCE = {
+    *("Agent.add", "Agent.on", "Agent.subscribe", "Actor.handler", "Actor.query"),
+    "Context.ask_sync",
+}
+"""They were declared with ``**options: Any``, and now list the options that they passed on.
+
+`test_handler_options.py` checks that those are all the keywords of the functions that get them.
+"""
 MODULES[THIRD] = (
     *MODULES[SECOND],
     *MODULES[SECOND_WITH_FRAMEWORKS],
@@ -118,6 +126,8 @@ def test_python_names_take_what_they_took(surfaces):
             for member, call in before["members"].items():
                 if (member == "" and name in MADE_BY_US) or member in before["inherited"]:
                     continue
+                if f"{name}.{member}" in TYPED_SINCE:
+                    call = [each for each in call if each[1] != "VAR_KEYWORD"]
                 if member not in now["members"]:
                     broken.append(f"{module}.{name}.{member} is gone")
                 elif not accepts(now["members"][member], call):

@@ -2,6 +2,7 @@
 
 import enum
 import inspect
+import re
 import uuid
 from typing import Any
 
@@ -49,8 +50,8 @@ def test_two_versions_at_once_are_refused(skill: str) -> None:
 
 def test_what_may_be_given_by_keyword_are_the_options() -> None:
     assert set(HandlerChanges.__annotations__) == set(Options.__struct_fields__)
-    names = set(inspect.signature(Client.options).parameters) - {"self"}
-    assert names == set(Changes.__annotations__)
+    described = re.findall(r"(?m)^    (\w+): ", inspect.getdoc(Client.options))
+    assert set(described) == set(Changes.__annotations__)
 
 
 @pytest.mark.parametrize(
@@ -136,7 +137,9 @@ def test_a_value_that_cannot_travel_is_refused_and_why(value: Any, why: str) -> 
     ids=str,
 )  # fmt: skip
 def test_a_value_of_another_type_is_refused_by_name(wrong: Any) -> None:
-    with pytest.raises(TypeError, match=f"^{next(iter(wrong))}=.*: expected .*, not "):
+    with pytest.raises(
+        TypeError, match=f"^{next(iter(wrong))}=.*(: expected .*, not | is not a duration)"
+    ):
         Options().changed(wrong)
 
 

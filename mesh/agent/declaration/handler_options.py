@@ -1,0 +1,45 @@
+"""The options of skills and workflows, as the decorators take them by keyword."""
+
+from collections.abc import Iterable, Mapping
+from typing import TypedDict
+
+from mesh.local.options import Backoff
+from mesh.local.parsing.durations import Duration
+
+
+class Bounds(TypedDict, total=False):
+    """The optional limits of a skill or workflow, by keyword. `Agent.skill` describes each."""
+
+    target: Duration | None
+    rate: str | None
+    concurrency: int | None
+    per: str | None
+    cache: Duration | None
+    reserve: Mapping[str, float] | None
+    repeats: int | None
+    retention: Duration | None
+    index_text: bool
+    wait_for_workers: bool
+    max_queue_age: Duration | None
+    fallback: bool
+    usd_per_second: float | None
+    usd_per_error: float | None
+
+
+class HandlerOptions(Bounds, total=False):
+    """The options that `Agent.on`, `Agent.subscribe`, `Agent.add` and an `Actor` pass on.
+
+    `Agent.skill` and `Agent.workflow` describe each. ``inline`` is only for skills, and ``strict``
+    and ``provider_wait`` only for workflows. Use this type for options that handlers share.
+    """
+
+    version: str
+    timeout: Duration | None
+    retries: int
+    slots: int
+    inline: bool
+    strict: bool
+    provider_wait: Duration | None
+    description: str | None
+    requires: str | Iterable[str]
+    backoff: Backoff | Duration | None
