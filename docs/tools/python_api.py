@@ -169,7 +169,8 @@ def _definition(path: str) -> Iterator[str]:
         code.append(_call(name, keywords + [_typed(f.name, f.annotation, f.value) for f in fields]))
     elif "total" in getattr(found, "keywords", ()):
         keys = (_typed(key.name, key.annotation) for key in members.values())
-        code.append("\n    ".join([f"class {name}(TypedDict, total=False):", *keys]))
+        body = "\n    ".join([f"class {name}(TypedDict, total=False):", *keys])
+        code = ["\n\n\n".join([*code, body])]
     elif path in contents()["errors"]:
         code.append(_call(f"class {name}", [str(base) for base in found.bases]))
     yield f"## {_heading(path)}"
