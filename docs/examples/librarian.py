@@ -1,8 +1,6 @@
 """Keeps the embeddings of shared notes current, whoever writes, changes or deletes them.
 
-A note at ``notes/NAME`` gets one searchable entry for each paragraph, at ``passages/NAME/N``. The
-reaction never writes the note itself, because that could overwrite a change that was made while the
-model was running.
+A note at ``notes/NAME`` gets one searchable entry for each paragraph, at ``passages/NAME/N``.
 """
 
 import re

@@ -56,8 +56,8 @@ async def chat(ctx: Context, customer: str, text: str) -> AsyncIterator[str]:
     messages, reply = await ctx.memory.tail("messages", 20), ""
     route = await model.ask(messages, system="Route the last message.", type=Route)
     if route.to == "refund":
-        # Unlike a call, an event starts a run that is not the customer's. So it does not depend
-        # on what is left of their budget, and they can neither see nor answer its question.
+        # The subscriber has a principal of its own. So unlike a call, its run does not depend on
+        # what is left of the customer's budget, and they can neither see nor answer its question.
         await ctx.publish("refund.requested", {"customer": customer, "order": route.order})
         yield (reply := "A colleague will look at your refund.")
     elif route.to == "close":

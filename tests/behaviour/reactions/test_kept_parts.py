@@ -63,6 +63,11 @@ def test_arguments_replace_or_remove_them():
     assert (after.expires > before.expires, after.embedding) == (True, None)
 
 
+def test_a_reaction_can_embed_its_own_entry_and_comes_to_rest():
+    _, after = written_back(dict, lambda it: it, {"embedding": [0, 1]})
+    assert (after.value, after.embedding) == (ORDER, [0, 1])
+
+
 def substituted(order):
     order.state, order.lines[0] = "done", Line("jam", 1)
     return order
