@@ -1,7 +1,8 @@
 """`mesh.embedded`: a durable mesh whose agents run in the caller's own process.
 
 It combines a share in the folder's peers (`mesh.local.ownership`), a worker in threads for each
-agent (`mesh.agent.embedded_worker`), and an ordinary client.
+agent (`mesh.agent.embedded_worker`), a watch that logs what goes wrong (`mesh.local.notices`),
+and an ordinary client.
 """
 
 import contextlib
@@ -21,6 +22,7 @@ from mesh.client.client import Client
 from mesh.client.fork_safety import follow
 from mesh.local.ipc.discovery import MESH_FOLDER, is_running, read_mesh
 from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
+from mesh.local.notices.watch import Watch, with_folder
 from mesh.local.ownership import ANSWER_S, Ownership
 from mesh.local.parsing.durations import Duration, seconds_of
 from mesh.local.peer_watchdog import PeerWatchdog
@@ -31,8 +33,13 @@ if TYPE_CHECKING:
     from mesh.client.async_client import AsyncClient
 
 DRAIN_S = 5.0
+STOPPED = (
+    "mesh: the commands above need a running mesh. Use them while this program runs, or between "
+    "`mesh up --detach` and `mesh down`"
+)
 
 _log = logging.getLogger("mesh.embedded")
+_notices = logging.getLogger("mesh.embedded.notices")
 _started: dict[Path, tuple["_Session", Client]] = {}
 """What `EmbeddedMesh.start` has started, by folder."""
 os.register_at_fork(after_in_child=_started.clear)
@@ -48,7 +55,9 @@ def embedded(
 
     ``with`` gives a `Client`, and ``async with`` an `AsyncClient`. In a notebook, call
     `EmbeddedMesh.start`. Processes that name the same folder share one mesh, which stops when the
-    last of them has left or died. Unfinished work continues at the next start.
+    last of them has left or died. Unfinished work continues at the next start. Dead letters,
+    workflows' warnings, stranded runs and calls that queue for a single slot are logged as
+    warnings of the logger ``mesh.embedded.notices``.
 
     Args:
         agents: The agents to host. Plain handlers run in threads. Under ``async with`` in asyncio,
@@ -183,6 +192,7 @@ class _Session:
         self._ownership: Ownership | None = None
         self._hosted: dict[HostedAgent, str] = {}
         self._exits = contextlib.ExitStack()
+        self._watch: Watch | None = None
         self._is_closed = False
         self._lock = threading.Lock()  # A cancelled coroutine closes while its thread still hosts.
         follow(self)
@@ -206,6 +216,9 @@ class _Session:
                 for part in _connect(agent, self._ownership, loop):
                     self._hosted[part] = agent.name
             _await_subscriptions(self._ownership.socket())
+            if self._watch is None:
+                self._watch = Watch(self._folder, _log_notice)
+                self._watch.start()
 
     def client(self) -> Client:
         return self._exits.enter_context(Client(self._folder))
@@ -217,10 +230,19 @@ class _Session:
     def close(self) -> None:
         with self._lock, self._exits:
             self._is_closed = True
-            self._dismiss(self._hosted.values())
+            watch, self._watch = self._watch, None
+            try:
+                if watch is not None:
+                    watch.stop()
+            finally:
+                self._dismiss(self._hosted.values())
+            if watch is not None:
+                watch.report_late_failures()
+        if watch is not None and watch.has_named_command and not self.is_current():
+            _notices.warning(with_folder(STOPPED, self._folder))
 
     def forked(self) -> None:
-        self._lock = threading.Lock()
+        self._lock, self._watch = threading.Lock(), None
         while self._hosted:
             self._hosted.popitem()[0].forked()
 
@@ -234,6 +256,10 @@ class _Session:
                 after_interrupt.callback(agent.close, 0)
             for agent in leaving:
                 agent.close(deadline)
+
+
+def _log_notice(problem: str, remedy: str) -> None:
+    _notices.warning("mesh: %s. Try: %s", problem.removesuffix("."), remedy)
 
 
 def _application_loop() -> "ApplicationLoop | None":

@@ -729,6 +729,7 @@ def serve(
         agent.labels = tuple(sorted({*agent.labels, *labels}))
         for skill in agent.skills.values() if slots else ():
             skill.slots, skill.most_slots, skill.has_own_threads = slots, slots, True
+            skill.has_default_slot = False
     # An inline skill could be neither reloaded nor paused.
     may_inline, code = not chosen and observe is None, code_digest(targets)
     Worker(_connect(at), agents, loop, may_inline=may_inline, code=code, observe=observe).run()

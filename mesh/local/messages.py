@@ -343,6 +343,8 @@ class SkillDeclaration(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=
     """The labels that a peer must have to run the skill."""
     quote: QuoteDeclaration | None = None
     """Set if the agent bids for each task. It is asked by a job with a negative number."""
+    default_slot: bool = False
+    """Whether it has one slot only because its author has not chosen a number."""
 
 
 class Register(LocalMessage, frozen=True, tag="register"):

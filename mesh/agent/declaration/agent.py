@@ -77,6 +77,7 @@ class Default(int):
     """A number that the agent's author has not chosen."""
 
 
+SKILL_SLOTS = Default(1)
 WORKFLOW_RETRIES = Default(2)
 WORKFLOW_SLOTS, MOST_SLOTS = Default(16), 1000
 """The default slots of a workflow, and what they grow to while its attempts only wait."""
@@ -126,7 +127,7 @@ class Skill:
         actor: ActorTerms | None = None,
         **bounds: Unpack[Bounds],
     ) -> None:
-        is_stated = slots is not WORKFLOW_SLOTS
+        is_stated = type(slots) is not Default
         try:
             name, version = typed("name", name, str), typed("version", version, str)
             self.provider_wait = PROVIDER_WAIT_S if retries is WORKFLOW_RETRIES else None
@@ -173,6 +174,7 @@ class Skill:
         self.retries = retries
         self.slots = self.most_slots = slots
         self.has_own_threads = slots > 1 and is_stated
+        self.has_default_slot = slots == 1 and not is_stated
         self.inline = inline
         self.description = description
         self.requires = requires
@@ -280,6 +282,7 @@ class Skill:
             input_schema=self._input_schema(),
             output_schema=self.signature.output_schema,
             slots=self.slots,
+            default_slot=self.has_default_slot,
             timeout_ms=milliseconds(self.timeout or 0),
             retries=self.retries,
             description=self.description,
@@ -402,7 +405,7 @@ class Agent:
         name: str | None = None,
         timeout: Duration | None = None,
         retries: int = 2,
-        slots: int = 1,
+        slots: int = SKILL_SLOTS,
         inline: bool = False,
         description: str | None = None,
         requires: str | Iterable[str] = (),
@@ -419,7 +422,7 @@ class Agent:
         name: str | None = None,
         timeout: Duration | None = None,
         retries: int = 2,
-        slots: int = 1,
+        slots: int = SKILL_SLOTS,
         inline: bool = False,
         description: str | None = None,
         requires: str | Iterable[str] = (),

@@ -80,8 +80,6 @@ def observe(channel: Channel, message: object) -> None:
             task = channel.task(message.job)
             channel.jobs.pop(message.job, None)
             channel.send(Held(message.job, None))
-            for warning in message.workflow.warnings if message.workflow else ():
-                channel.send(Reported(task, f"warning: {warning}"))
             if message.status in ENDS:
                 if message.job >= 0:
                     channel.send(Reported(task, ENDS[message.status]))

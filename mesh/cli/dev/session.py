@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 from mesh.cli.dev.first_call import curl_line, skills_of, token_for
 from mesh.cli.dev.new_reactions import NewReactions
+from mesh.cli.dev.notices import show_notices
 from mesh.cli.dev.peers import ANSWER_S, LOOK_S, POLL_S, Peers
 from mesh.cli.dev.servers import start_server
 from mesh.cli.dev.sources import Sources
@@ -122,7 +123,7 @@ class Session:
         self._say("ready: save a file to reload it, or press Ctrl-C to stop")
         if as_json:
             print_json({"ui": ui, "gateway": gateway, "token": token})
-        await self._stopping.wait()
+        await show_notices(self._folder.path, self._terminal)
 
     async def _settled(self) -> None:
         await self._loaded_agents()

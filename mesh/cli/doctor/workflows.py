@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any
 
 from mesh.cli.doctor.finding import Finding
-from mesh.local.errors import counted
+from mesh.local.notices.failures import of_warned_runs
 from mesh.local.requests.partition_status import unheard
 
 CHECK = "workflows"
@@ -36,20 +36,8 @@ def findings(tasks: Iterable[dict[str, Any]], silent: Sequence[str]) -> Iterator
         tasks: newest first. A peer of an earlier release also sends those without warnings.
         silent: the peers and partitions that did not answer.
     """
-    by_skill: dict[str, list[dict[str, Any]]] = {}
-    for task in tasks:
-        if task.get("warnings"):
-            by_skill.setdefault(task["skill"], []).append(task)
-    for skill, runs in sorted(by_skill.items()):
-        newest = runs[0]
-        yield Finding(
-            CHECK, skill, "warning",
-            f"{counted(len(runs), 'run')} with warnings; the newest ({newest['state']}) says: "
-            f"{newest['warnings'][-1]}",
-            "the result of such a run may be wrong, or its work may not be fully undone",
-            f"`mesh why {newest['task']}` shows all its warnings; with "
-            "`@agent.workflow(strict=True)` a replay that differs stops with an error",
-        )  # fmt: skip
-    if not by_skill:
+    found = of_warned_runs(tasks)
+    yield from found
+    if not found:
         but = f", but {', '.join(silent)} did not answer" if silent else ""
         yield Finding(CHECK, "mesh", "ok", f"no run has a warning{but}")

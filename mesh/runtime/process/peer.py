@@ -77,6 +77,7 @@ from mesh.runtime.installed import installed_version
 from mesh.runtime.local_server.cluster.backlog import BacklogService
 from mesh.runtime.local_server.cluster.partitions import PartitionService
 from mesh.runtime.local_server.cluster.restore_pause import PauseService
+from mesh.runtime.local_server.cluster.signs import SignsService
 from mesh.runtime.local_server.data.actors import ActorService
 from mesh.runtime.local_server.data.ballots import BallotService
 from mesh.runtime.local_server.data.blobs import BlobService
@@ -480,6 +481,7 @@ class PeerProcess:
             mesh_excess=self._core.tasks.excess_of_reactions,
             has_lease=lambda *attempt: self._core.tasks.lease_until(*attempt) > time.monotonic_ns(),
         )
+        self._signs = SignsService(self._core, self._workers.with_default_slot, self._is_loading)
         self._membership.watch_hosting_limit(self._workers.limit_to)
         self._add_agents()
         self._ballots = BallotService(self._core, self._driver, self._views)
@@ -593,7 +595,7 @@ class PeerProcess:
             self._queue, self._market, self._chains,
             self._activity, self._ended_runs, self._leaders, self._versions, self._reloads,
             self._listing, self._search, self._event_search, self._board_gate,
-            self._backup_source, self._backups, self._blobs.copies,
+            self._backup_source, self._backups, self._blobs.copies, self._signs,
         )  # fmt: skip
         self._driver.attach(self)
         self._driver.answer_in(self._server.flusher)
@@ -882,6 +884,7 @@ class PeerProcess:
                 **TopicService(self._core, self._leaders).verbs(),
                 **ReactionService(self._core, self._leaders).verbs(),
                 **BacklogService(self._core, self._driver, self._leaders).verbs(),
+                **self._signs.verbs(),
                 "workers": self._listing.list_all,
                 **ActorService(self._leaders).verbs(),
                 **PauseService(self._leaders).verbs(),
@@ -928,14 +931,16 @@ class PeerProcess:
             return f"agent {ailing['agent']} was reloaded, but cannot work: {ailing['reason']}"
         return str((await TopicService(self._core, self._leaders).ready(None))["problem"] or "")
 
+    def _is_loading(self) -> bool:
+        return any(each.state not in SETTLED_AGENT_STATES for each in self._workers.processes)
+
     def _status(self) -> dict[str, Any]:
         self._versions.refresh()
         agents = [
             {"target": process.target, "state": process.state, "error": process.error}
             for process in self._workers.processes
         ]
-        ready = all(agent["state"] in SETTLED_AGENT_STATES for agent in agents)
-        own = {"ready": ready, "agents": agents, "ailing": self._workers.ailing}
+        own = {"ready": not self._is_loading(), "agents": agents, "ailing": self._workers.ailing}
         own["blobs_lacking_copies"] = self._core.blobs.count_lacking_copies()
         runaways = self._core.tasks.runaway_chains(self._clock.now().monotonic_ns)
         own["runaway_chains"] = [

@@ -254,6 +254,10 @@ class WorkerHost:
         """Raise `Refused` if another script might run the function that a caller has passed."""
         self._rivals.claim(call)
 
+    def with_default_slot(self) -> set[str]:
+        """Return the names of the skills that have a single slot which nobody has chosen."""
+        return self._skills.with_default_slot()
+
     def hosts(self, skill: str, version: str) -> list[LocalConnection]:
         """The connections of the workers that are given the jobs of a skill."""
         if f"{skill}@{version}" in self.forbidden:

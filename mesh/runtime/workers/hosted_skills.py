@@ -297,6 +297,11 @@ class HostedSkills(Generic[L]):
             tuple(PlainAgent(*agent, None, is_sick) for agent, is_sick in sorted(agents.items())),
         )
 
+    def with_default_slot(self) -> set[str]:
+        """Return the names of the skills that have a single slot which nobody has chosen."""
+        every = (skill for _, skills in self._sources() for skill in skills.values())
+        return {skill.name for skill in every if skill.default_slot}
+
     def forbidden(self) -> dict[str, str]:
         """Return why each declared skill outside the limit is not offered, by ``name@version``."""
         return {

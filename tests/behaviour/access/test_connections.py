@@ -16,7 +16,7 @@ from tests.behaviour.access.served import served_verbs
 NEVER = {
     "backup.cut", "backup.end", "backup.keep", "backup.read", "events.search",
     "appoint", "appointments", "clones", "paths",
-    "invite-workers", "backlog.forget", "dev.pause", "decide.queues",
+    "invite-workers", "backlog.forget", "dev.pause", "decide.queues", "signs",
     "abstention", "connect", "decide", "departure", "drain", "evacuate",
     "history.ends", "history.mesh", "invite", "move", "proclaim", "propose-electorate", "reach",
     "ready",

@@ -5,7 +5,7 @@ import time
 import pytest
 
 from mesh import Context
-from mesh.cli.doctor.reactions import of_reaction
+from mesh.local.notices.stalls import of_reaction
 from mesh.testing import LocalMesh
 from tests.support.local_mesh.watchers import settled, watching
 

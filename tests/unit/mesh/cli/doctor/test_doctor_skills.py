@@ -8,6 +8,7 @@ import pytest
 
 from mesh.cli.doctor import skills
 from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused
+from mesh.local.notices import stranded
 
 LED = [{"leader": "peer-1"}]
 
@@ -86,7 +87,7 @@ def test_tasks_of_a_version_without_a_host_are_reported(peer):
 
 
 def test_an_old_version_is_found_behind_a_long_queue(peer):
-    peer.queue, peer.hosted = ["work@2"] * 3 * skills.TASKS_LIMIT + ["work@1"] * 2, ["work@2"]
+    peer.queue, peer.hosted = ["work@2"] * 3 * stranded.TASKS_LIMIT + ["work@1"] * 2, ["work@2"]
     (found,) = look()
     assert found.found.endswith("it has at least 1 queued task")
     assert peer.asked.count("tasks") == 2
@@ -134,8 +135,8 @@ def test_a_failed_request_is_reported_and_not_repeated(peer, verb, error):
 def test_the_check_stops_when_its_time_is_up(peer, monkeypatch):
     peer.queue = peer.hosted = [f"skill{number}@1" for number in range(100)]
     clock = SimpleNamespace(monotonic=lambda: len(peer.asked), time=time.time)
-    monkeypatch.setattr(skills, "time", clock)
+    monkeypatch.setattr(stranded, "time", clock)
     (found,) = look()
     assert found.level == "ok"
     assert "were not checked" in found.found
-    assert len(peer.asked) <= skills.VERSIONS_S + 2
+    assert len(peer.asked) <= stranded.VERSIONS_S + 2

@@ -1,0 +1,118 @@
+"""Describes dead letters, and the runs that have warnings.
+
+The texts come from lists of tasks, in which secrets and sensitive values are already masked.
+"""
+
+import shlex
+from collections.abc import Iterable
+
+from mesh.local.errors import counted
+from mesh.local.notices.finding import Finding
+from mesh.local.requests.partition_status import Row
+
+DEAD_LETTERS, WORKFLOWS = "dead-letters", "workflows"
+NAMED_LIMIT = 3
+"""More dead letters of one skill and one kind of error are summed up."""
+ERROR_LIMIT = 400
+"""The characters of an error's first line that are quoted."""
+FIRST_STEPS = {
+    "invalid": "make the handler's types fit",
+    "no-bidder": "let a quote handler return a bid for such input, or widen the task's limits",
+    "poison": "fix what crashes the worker",
+    "peer-gone": "start that peer",
+    "hops": "end the loop of reactions, or raise hops=",
+    "queue-timeout": "raise slots= or max_queue_age=",
+}
+"""What has to precede a redrive, by the reason of a dead letter."""
+
+
+def of_dead_letters(tasks: Iterable[Row]) -> list[Finding]:
+    """Name each dead letter, or sum up those that are alike. They are given newest first."""
+    alike: dict[tuple[str, str], list[Row]] = {}
+    for task in tasks:
+        alike.setdefault((task["skill"], _error(task)["kind"]), []).append(task)
+    return [
+        _dead_letters(group)
+        for _, every in sorted(alike.items())
+        for group in ([every] if every[NAMED_LIMIT:] else [[each] for each in reversed(every)])
+    ]
+
+
+def total_of_dead_letters(total: int, read: int) -> Finding:
+    """Count the dead letters if there are too many to read."""
+    return Finding(
+        DEAD_LETTERS, "mesh", "warning",
+        f"has {total:,} dead letters in all, of which only the newest {read} were read",
+        "their work is not done",
+        "`mesh tasks --state dead` lists them. Fix the causes, and run `mesh redrive --all`",
+    )  # fmt: skip
+
+
+def _dead_letters(tasks: list[Row]) -> Finding:
+    newest = tasks[0]
+    task, skill, error = newest["task"], newest["skill"], _error(newest)
+    line = error["message"].partition("\n")[0]
+    line = line if len(line) <= ERROR_LIMIT else f"{line[:ERROR_LIMIT]}…"
+    if len(tasks) == 1:
+        found, redrive = f"the task {task}{_origin(newest)} is a dead letter", task
+    else:
+        found = f"{len(tasks)} tasks are dead letters, such as {task}{_origin(newest)}"
+        redrive = f"--skill {shlex.quote(skill)}"
+    first = FIRST_STEPS.get(newest["reason"], "fix the cause")
+    if newest["reason"] == "invalid" and "reaction" in newest["tags"]:
+        first = f"write the entry again, as with `mesh board put KEY JSON --parse`. Or {first}"
+    return Finding(
+        DEAD_LETTERS, skill, "warning", f"{found}: {error['kind']}: {line}",
+        "their work is not done",
+        f"{first}, and run `mesh redrive {redrive}`. "
+        f"`mesh why {task}` shows the details, and `mesh erase {task}` discards that task",
+    )  # fmt: skip
+
+
+def _error(task: Row) -> Row:
+    return task["error"] or {"kind": "", "message": ""}
+
+
+def _origin(task: Row) -> str:
+    """Name the entry or topic that has started a task, if one has."""
+    cause = task.get("cause") or {}
+    if cause.get("kind") not in ("entry", "topic"):
+        return ""
+    # A cause may hold only the start of a long key.
+    source = task["tags"].get("key") if cause["kind"] == "entry" else None
+    return f" (for the {cause['kind']} {source or cause['source']})"
+
+
+def of_warned_runs(tasks: Iterable[Row]) -> list[Finding]:
+    """Return a finding for each version of a workflow that has runs with warnings.
+
+    Args:
+        tasks: Newest first. A peer of an earlier release also sends those without warnings.
+    """
+    by_skill: dict[str, list[Row]] = {}
+    for task in tasks:
+        if task.get("warnings"):
+            by_skill.setdefault(task["skill"], []).append(task)
+    return [_warned_runs(skill, runs) for skill, runs in sorted(by_skill.items())]
+
+
+def total_of_warned_runs(read: int) -> Finding:
+    """Say that there are too many runs with warnings to read."""
+    return Finding(
+        WORKFLOWS, "mesh", "warning",
+        f"has more than {read} runs with warnings, and only the newest {read} were read",
+        "the result of such a run may be wrong", "`mesh doctor` reads more of them",
+    )  # fmt: skip
+
+
+def _warned_runs(skill: str, runs: list[Row]) -> Finding:
+    newest = runs[0]
+    return Finding(
+        WORKFLOWS, skill, "warning",
+        f"{counted(len(runs), 'run')} with warnings; the newest ({newest['state']}) says: "
+        f"{newest['warnings'][-1]}",
+        "the result of such a run may be wrong, or its work may not be fully undone",
+        f"`mesh why {newest['task']}` shows all its warnings. If a replay differs, get random "
+        "values, the time and other input through `ctx.step`, and give changed code a new "
+        "`version`; with `@agent.workflow(strict=True)` such a replay stops with an error",
+    )  # fmt: skip

@@ -1,0 +1,51 @@
+"""Finds stalled reactions and subscriptions, and entries that have failed or were missed."""
+
+import time
+from collections.abc import Iterator
+
+from mesh.local.notices.finding import Finding
+from mesh.local.requests.partition_status import Row
+from mesh.topic_format import is_stuck, missed_advice
+
+MISSED_S = 24 * 3600
+"""How long a missed entry is warned of."""
+
+
+def of_reaction(row: Row) -> Iterator[Finding]:
+    """Judge a row of `mesh reactions`. The check `pauses` reports a pause."""
+    name = row["reaction"]
+    if is_stuck(row["stalled"]):
+        yield Finding(
+            "reactions", name, "warning",
+            f"stalled, with {row['pending']} pending: {row['stalled']}",
+            f"changes under {row['prefix']} wait, and are not counted in `mesh backlog`",
+            f"start or correct its agent. If it is obsolete, run `mesh reactions rm {name}`",
+        )  # fmt: skip
+    if count := row.get("failed_entries"):
+        yield Finding(
+            "reactions", name, "warning",
+            f"the latest state of {count} {'entry' if count == 1 else 'entries'} has failed",
+            "such an entry is not handled until it changes",
+            f"fix the cause, and run `mesh reactions retry {name}`; --dry-run lists the entries",
+        )  # fmt: skip
+    if (last := row.get("last_missed")) and time.time() < last["time"] + MISSED_S:
+        yield Finding(
+            "reactions", name, "warning",
+            f"has missed {row['missed']} of its entries; the latest is {last['key']}, which "
+            f"{last['rival']} wrote back first",
+            "it does not run for those entries, which the log lists as tasks.entry-missed",
+            missed_advice(name, last["rival"]),
+        )  # fmt: skip
+
+
+def of_subscription(row: Row) -> Iterator[Finding]:
+    """Judge a row of `mesh topics`."""
+    if is_stuck(row.get("stalled")):
+        topic, name = row["topic"], row["subscription"]
+        yield Finding(
+            "topics", f"{name} on {topic}", "warning",
+            f"stalled, with a lag of {row['lag']}: {row['stalled']}",
+            "its events wait, and are lost when the topic's retention ends",
+            f"start or correct its agent. If it is no longer needed, run `mesh topics rm {topic} "
+            f"{name}`",
+        )  # fmt: skip
