@@ -22,7 +22,7 @@ from mesh.client.client import Client
 from mesh.client.fork_safety import follow
 from mesh.local.ipc.discovery import MESH_FOLDER, is_running, read_mesh
 from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
-from mesh.local.notices.watch import Watch, with_folder
+from mesh.local.notices.watch import Watch
 from mesh.local.ownership import ANSWER_S, Ownership
 from mesh.local.parsing.durations import Duration, seconds_of
 from mesh.local.peer_watchdog import PeerWatchdog
@@ -34,8 +34,8 @@ if TYPE_CHECKING:
 
 DRAIN_S = 5.0
 STOPPED = (
-    "mesh: the commands above need a running mesh. Use them while this program runs, or between "
-    "`mesh up --detach` and `mesh down`"
+    "mesh: the commands above work only while this program runs. It can also call the client's "
+    "methods for them, such as `client.why(TASK)`, `client.redrive(TASK)` and `client.erase(TASK)`"
 )
 
 _log = logging.getLogger("mesh.embedded")
@@ -239,7 +239,7 @@ class _Session:
             if watch is not None:
                 watch.report_late_failures()
         if watch is not None and watch.has_named_command and not self.is_current():
-            _notices.warning(with_folder(STOPPED, self._folder))
+            _notices.warning(STOPPED)
 
     def forked(self) -> None:
         self._lock, self._watch = threading.Lock(), None

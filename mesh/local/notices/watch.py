@@ -187,10 +187,10 @@ class Watch:
 
     def _show(self, problem: str, remedy: str) -> None:
         self.has_named_command |= _COMMAND.search(remedy) is not None
-        self._tell(_printable(problem), _printable(with_folder(remedy, self._folder)))
+        self._tell(_printable(problem), _printable(_with_folder(remedy, self._folder)))
 
 
-def with_folder(text: str, folder: Path) -> str:
+def _with_folder(text: str, folder: Path) -> str:
     """Add ``--dir`` to the commands in a text, unless they find the folder by themselves."""
     with contextlib.suppress(OSError):
         if folder.resolve() == Path.cwd() / MESH_FOLDER and not os.environ.get("MESH_DIR"):

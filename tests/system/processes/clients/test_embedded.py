@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import json
+import logging
 import os
 import shutil
 import signal
@@ -227,7 +228,9 @@ def test_no_task_fails_or_runs_twice_when_its_hosts_come_and_go(shared):
     assert sorted(ran) == list(range(100))
 
 
-def test_both_programs_are_warned_of_other_code_under_one_name(shared, caplog):
+def test_both_programs_are_warned_of_other_code_under_one_name(shared, caplog, monkeypatch):
+    # Other tests have left unfinished work in this mesh.
+    monkeypatch.setattr(logging.getLogger("mesh.embedded.notices"), "disabled", True)
     edited = Agent("echoer")
 
     @edited.skill
