@@ -437,7 +437,7 @@ class Agent:
             name: The skill's name. The default is the function's name.
             timeout: How long one attempt may run.
             retries: How often a failed attempt is retried.
-            slots: The number of attempts that one worker runs at once.
+            slots: The number of attempts that one worker runs at once, by default 1.
             inline: Whether to run the handler in the peer's own event loop. Use it only for short
                 handlers that you trust: trio coroutines, or plain functions that never block.
             description: A description for people. The default is the docstring's first paragraph.

@@ -131,18 +131,23 @@ agent = desk(is_fixed={is_fixed})
 
 
 @pytest.mark.slow
-def test_the_terminal_of_mesh_dev_shows_them(tmp_path, monkeypatch, request):
+def test_the_terminal_of_mesh_dev_shows_each_once_with_several_peers(
+    tmp_path, monkeypatch, request
+):
     monkeypatch.setenv("PYTHONPATH", str(request.config.rootpath))
     (tmp_path / "app.py").write_text(APP.format(is_fixed=False))
-    with DevTerminal(tmp_path, "--json") as dev:
+    with DevTerminal(tmp_path, "--json", "-n", "2") as dev:
         dev.expect("ready: ")
         with dev.client() as client:
             client.board.put("tickets/2", {"kind": "net"})
             dev.expect(r"warning: .*tickets/2.*NoBidder.*\n  try: .*`mesh redrive \w+")
             client.send(suspended(client, drifts=True).id, "paid")
             dev.expect(r"warning: workflows: order@1: .*on record.*\n  try: .*strict=True")
+            for _ in range(8):
+                client.submit("think", seconds=2)
+            dev.expect(r"warning: slots: think: .*\n  try: .*slots=8")
             suspended(client)
             dev.save("app.py", APP.format(is_fixed=True))
             dev.expect(r"warning: skills: order@1: .*1 suspended run\n")
         dev.interrupt()
-    assert dev.text.count("warning: ") == 3
+    assert dev.text.count("warning: ") == 4
