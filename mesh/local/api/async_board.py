@@ -235,7 +235,8 @@ class AsyncBoard:
             sql_asked(sql, params, limit, seconds, everywhere, searches)
         )
         for each in (searches or {}).values():
-            await self._warn_of_mistake(each.get("prefix", ""), each.get("where"))
+            where = None if answer.rows else each.get("where")
+            await self._warn_of_mistake(each.get("prefix", ""), where)
         return answer
 
     async def search(

@@ -231,7 +231,8 @@ class Board:
         """
         answer: Answer = self._ask(sql_asked(sql, params, limit, seconds, everywhere, searches))
         for each in (searches or {}).values():
-            self._warn_of_mistake(each.get("prefix", ""), each.get("where"))
+            where = None if answer.rows else each.get("where")
+            self._warn_of_mistake(each.get("prefix", ""), where)
         return answer
 
     def search(

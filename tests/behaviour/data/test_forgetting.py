@@ -247,6 +247,7 @@ def test_a_filter_that_takes_text_for_another_type_gets_a_hint(mesh, where, advi
     with pytest.raises(Refused, match=f"WrongType.*nothing was deleted.*{advice}"):
         board.delete_many("orders/", where=where)
     assert board.delete_many("orders/", where=failed_anyway) == 0
+    assert board.sql("select 1", searches={"a": {"where": where}}).rows == [[1]]
 
 
 def test_a_run_that_an_older_release_may_replay_has_no_step_for_a_hint():
