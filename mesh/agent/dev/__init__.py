@@ -1,1 +1,1 @@
-"""A worker's side of `mesh dev`: its output, imports and breakpoints. No other worker loads it."""
+"""A worker's side of `mesh dev`: its output, files and breakpoints. No other worker loads it."""

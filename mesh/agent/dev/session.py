@@ -13,6 +13,7 @@ from mesh.agent.declaration.agent import Agent
 from mesh.agent.dev.breakpoints import Breakpoints
 from mesh.agent.dev.channel import Channel
 from mesh.agent.dev.imports import ImportReporter
+from mesh.agent.dev.opened_files import OpenReporter
 from mesh.agent.dev.output import observe, redirect_output
 from mesh.agent.dev.steps import DevSteps
 from mesh.agent.failures.project_files import is_project_file
@@ -52,12 +53,14 @@ def loading(
     listen = partial(_listen, messages, breakpoints, may_serve)
     threading.Thread(target=listen, name="mesh-dev", daemon=True).start()
     sys.meta_path.insert(0, ImportReporter(channel.send))
+    sys.addaudithook(opened := OpenReporter(channel.send))
     try:
         yield partial(observe, channel)
     except BaseException as error:  # noqa: BLE001  # A user's file may raise anything.
         sys.stderr.write(_described(error))
         channel.send(Loaded(is_usable=False))
         lifetime.leave(EXIT_BAD_AGENT)
+    opened.is_loading = False
     skills = [skill for agent in agents() for skill in agent.skills.values()]
     reactions = [terms for skill in skills for terms in skill.reactions.values()]
     port = _start_debugpy() if begin.wants_debugpy else 0

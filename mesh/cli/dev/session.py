@@ -11,6 +11,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from mesh.cli.dev.data_files import DataFiles
 from mesh.cli.dev.first_call import curl_line, skills_of, token_for
 from mesh.cli.dev.new_reactions import NewReactions
 from mesh.cli.dev.notices import show_notices
@@ -54,7 +55,7 @@ class Session:
         self._folder, self._env_files = folder, env_files
         self._terminal, self._say = terminal, terminal.say
         self._files = [split_target(target)[0] for target in setup.targets]
-        self._sources = Sources(self._files, env_files)
+        self._sources = Sources(self._files, env_files, DataFiles(folder.path, self._say))
         self._reactions = NewReactions(folder, len(setup.targets))
         self._workers = Workers(terminal, self._sources, self._reactions.allows)
         self._stopping = asyncio.Event()

@@ -11,7 +11,8 @@ from collections.abc import AsyncGenerator, Iterable
 from contextlib import aclosing, suppress
 from pathlib import Path
 
-from mesh.local.workers.dev_channel import checksum_of, stamp_of
+from mesh.cli.dev.data_files import DataFiles
+from mesh.local.workers.dev_channel import Read, checksum_of, stamp_of
 
 LOOK_MS = 500
 QUIET_MS = 50
@@ -21,17 +22,27 @@ BLANK = ("", "0")
 
 
 class Sources:
-    """The agent files, the `.env` files, and every file that a worker has imported."""
+    """The agent files, the `.env` files, every file that a worker has imported, and `data`."""
 
-    def __init__(self, agent_files: Iterable[Path], env_files: Iterable[Path]) -> None:
+    def __init__(
+        self, agent_files: Iterable[Path], env_files: Iterable[Path], data: DataFiles
+    ) -> None:
+        self.data = data
         self._agent_files = set(map(str, agent_files))
         paths = (*self._agent_files, *map(str, env_files))
         self._stamps = {path: self._stamp_of(path) for path in paths}
+        self._real_paths = set(map(os.path.realpath, paths))
         self._neighbours: set[str] | None = None
 
     def imported(self, path: str, stamp: str) -> None:
         """Add a file, as it was when a worker read it."""
         self._stamps.setdefault(path, stamp)
+        self._real_paths.add(os.path.realpath(path))
+
+    def read(self, read: Read) -> None:
+        """Add a file that a worker has opened, unless it is one of the others."""
+        if read.path not in self._real_paths:
+            self.data.read(read)
 
     def expect_new_files(self) -> None:
         """Let a new module count as the next change, because a failed import may have lacked it."""
@@ -39,15 +50,19 @@ class Sources:
 
     async def changed(self) -> list[str]:
         """Wait for a change, and return its files."""
-        while not (found := await self._settled_differences()):
+        while True:
+            found, saved = await self._settled_differences(), self.data.saved()
+            if found or saved:
+                break
             known = len(self._stamps)
             async with aclosing(_moments(self._folders())) as moments:
                 async for _ in moments:
-                    if self._differences() or len(self._stamps) != known:
+                    if self._differences() or self.data.saved() or len(self._stamps) != known:
                         break
         self._stamps |= found
         self._neighbours = None
-        return sorted(found)
+        self.data.reloading(is_new_code=bool(found))
+        return sorted({*found, *saved})
 
     async def _settled_differences(self) -> dict[str, str]:
         before, found = None, self._differences()

@@ -25,9 +25,11 @@ from mesh.local.workers.dev_channel import (
     Outdated,
     Printed,
     Prompt,
+    Read,
     Reported,
     Resumed,
     Task,
+    Written,
 )
 
 
@@ -103,6 +105,7 @@ class Workers:
                 await self._take(worker, FROM_WORKER.decode(line), held)
         self._loading.discard(worker)
         self._muted.discard(worker)
+        self._sources.data.load_ended(worker)
         self.prompts.resumed(worker)
         for task in held.values():
             summary = f"attempt ended with its worker process: see `mesh why {task.id}`"
@@ -113,6 +116,7 @@ class Workers:
     ) -> None:
         match message:
             case Loading():
+                self._sources.data.load_begun(worker)
                 if 0 < self._begun[message.target] < self._hosts:
                     self._muted.add(worker)
                 self._begun[message.target] += 1
@@ -126,6 +130,10 @@ class Workers:
                 held.pop(message.job, None)
             case Imported():
                 self._sources.imported(message.path, message.stamp)
+            case Read():
+                self._sources.read(message)
+            case Written():
+                self._sources.data.written(message.path)
             case Prompt():
                 self.prompts.prompted(worker, message)
             case Resumed():
@@ -137,6 +145,7 @@ class Workers:
                 elif worker in self._loading:
                     self._loading.remove(worker)
                     self._muted.discard(worker)
+                    self._sources.data.load_ended(worker)
                     await self.editor.move_to(worker, message.debug_port)
             case Loaded(is_usable=False) if worker not in self._muted:
                 self.has_shown_error = True

@@ -99,6 +99,21 @@ class Imported(Message, frozen=True):
     stamp: str
 
 
+class Read(Message, frozen=True):
+    """The worker is about to read a file. With `is_again`, it has read another version before."""
+
+    path: str
+    stamp: str
+    is_loading: bool = False
+    is_again: bool = False
+
+
+class Written(Message, frozen=True):
+    """The worker is about to write to a file."""
+
+    path: str
+
+
 class Loaded(Message, frozen=True):
     """The worker has imported its agents and waits for `Editor`, or has shown why it cannot."""
 
@@ -169,6 +184,6 @@ class Typed(Message, frozen=True):
 
 
 FROM_WORKER = msgspec.json.Decoder(
-    Loading | Imported | Loaded | Printed | Reported | Held | Prompt | Resumed
+    Loading | Imported | Read | Written | Loaded | Printed | Reported | Held | Prompt | Resumed
 )
 TO_WORKER = msgspec.json.Decoder(Begin | Editor | Outdated | Typed)

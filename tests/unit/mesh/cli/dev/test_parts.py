@@ -12,6 +12,7 @@ import pytest
 
 from mesh.agent.dev.imports import ImportReporter
 from mesh.agent.dev.output import observe
+from mesh.cli.dev.data_files import DataFiles
 from mesh.cli.dev.first_call import curl_line
 from mesh.cli.dev.line_editor import LineEditor
 from mesh.cli.dev.sources import Sources
@@ -87,7 +88,7 @@ def test_a_module_that_is_written_again_counts_only_if_it_differs(tmp_path, monk
     for file in (app, generated):
         file.write_text("A = 1")
         os.utime(file, (0, 0))
-    sources = Sources([app], [])
+    sources = Sources([app], [], DataFiles(tmp_path, pytest.fail))
     reporter = ImportReporter(lambda it: sources.imported(it.path, it.stamp))
     with monkeypatch.context() as patch:
         patch.setattr(sys, "meta_path", [reporter, *sys.meta_path])
