@@ -14,7 +14,7 @@
     restoring/           the files of a restore, while they are written
     restoring.moving/    the files of a restore, while they are moved into this folder
     migrating            while a folder of an earlier release is migrated
-    dev.lock             held by `mesh dev`; it marks a development mesh (mesh.storage.development)
+    dev.lock             held by `mesh dev`; it marks a development mesh
     enlarging            until the new peers of a development mesh are electors
     before-partitions/   the journals as that release left them
     lock                 held while mesh.json changes

@@ -201,7 +201,7 @@ def change_electors(
     Raises:
         ConfigurationError: the key is not there, or such a list makes no sense.
     """
-    from mesh.storage.development import is_development
+    from mesh.runtime.process.development_folder import is_development
     from mesh.storage.electorate import present_root
     from protocols.errors import ConfigurationError
     from protocols.identity import peer_of_text

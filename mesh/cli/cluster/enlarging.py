@@ -4,8 +4,8 @@ from collections.abc import Callable
 
 from mesh.cli.cluster.electors import change_electors
 from mesh.cli.terminal.local_peers import ask_peer, running_peers
+from mesh.runtime.process.development_folder import pending_enlargement
 from mesh.runtime.process_table import is_paused
-from mesh.storage.development import pending_enlargement
 from mesh.storage.folder import MeshFolder
 from protocols.errors import ConfigurationError
 from protocols.voting.electorate import ELECTORS_LIMIT

@@ -138,7 +138,7 @@ def up(
         "tolerates"}`.
     """
     from mesh.runtime.process import launcher
-    from mesh.storage.development import pending_enlargement
+    from mesh.runtime.process.development_folder import pending_enlargement
     from mesh.storage.folder import MeshFolder
     from protocols.errors import ConfigurationError
 

@@ -29,7 +29,7 @@ def variables_for(folder: "MeshFolder", env_file: Path | None, *, may_join: bool
         ConfigurationError: The file cannot be read.
     """
     from mesh.local.workers.dev_channel import VARIABLE
-    from mesh.storage.development import is_development, running_session
+    from mesh.runtime.process.development_folder import is_development, running_session
 
     peers = folder.peers() if folder.exists() else []
     _, setup = running_session(folder) or ("", "")

@@ -68,7 +68,7 @@ def dev(
     from mesh.local.workers.agent_files import split_target
     from mesh.local.workers.dev_channel import DevSetup
     from mesh.runtime.process import launcher
-    from mesh.storage.development import note_session, running_session
+    from mesh.runtime.process.development_folder import note_session, running_session
     from mesh.storage.folder import MeshFolder
 
     targets = _targets_of(files)

@@ -86,17 +86,13 @@ class DataFiles:
     def load_ended(self, worker: object) -> None:
         """Note that it no longer does."""
         if worker in self._loading:
+            self._look(self._clock())
             self._loading.remove(worker)
             self._loaded_at = self._clock()
 
     def saved(self) -> dict[str, str]:
         """Look at the files, and return the stamps of those that call for a reload."""
-        now = self._clock()
-        for path, file in list(self._files.items()):
-            if (stamp := stamp_of(path)) != file.seen:
-                self._note_change(path, file, stamp, now)
-            elif not (stamp or file.is_read_by_load) and now - file.seen_at > QUIET_S[-1]:
-                del self._files[path]  # Temporary files would use up the limit.
+        self._look(now := self._clock())
         if self._loading:
             return {}  # A load that every echo cut short would never end.
         return {
@@ -105,6 +101,13 @@ class DataFiles:
             if file.seen not in ("", file.loaded)  # A deletion is no save.
             and now - file.seen_at >= QUIET_S[min(int(file.echoes), ECHOES_LIMIT)]
         }
+
+    def _look(self, now: float) -> None:
+        for path, file in list(self._files.items()):
+            if (stamp := stamp_of(path)) != file.seen:
+                self._note_change(path, file, stamp, now)
+            elif not (stamp or file.is_read_by_load) and now - file.seen_at > QUIET_S[-1]:
+                del self._files[path]  # Temporary files would use up the limit.
 
     def _note_change(self, path: str, file: _File, stamp: str, now: float) -> None:
         if stamp and file.seen in ("", file.loaded):

@@ -131,8 +131,8 @@ def _prepare(
     default_agents: Sequence[str],
     electors: int | None,
 ) -> MeshFolder:
+    from mesh.runtime.process.development_folder import note_enlargement
     from mesh.storage.authority import create_mesh, enrol
-    from mesh.storage.development import note_enlargement
     from mesh.storage.electorate import found_electorate
     from protocols.voting.electorate import ELECTORS_LIMIT
 

@@ -11,7 +11,7 @@ from mesh.cli.cluster.variables import saved_path, variables_for
 from mesh.local.ownership import open_lock
 from mesh.local.workers.dev_channel import VARIABLE
 from mesh.runtime.process import launcher
-from mesh.storage.development import note_session
+from mesh.runtime.process.development_folder import note_session
 from mesh.storage.folder import PeerFolder
 
 

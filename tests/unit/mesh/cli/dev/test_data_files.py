@@ -35,7 +35,7 @@ class Project:
         self.files.load_begun(self.hook)
         for act in acts:
             act()
-        assert not self.reloads_within(1)
+        self.now += 0.1
         self.hook.is_loading = False
         self.files.load_ended(self.hook)
 
@@ -123,6 +123,15 @@ def test_saves_that_follow_each_load_at_once_count_for_a_while(project):
         project.save()
         reloads.append(project.reloads_within(10))
     assert reloads == [True] * 8 + [False]
+
+
+def test_a_save_waits_for_the_end_of_a_load(project):
+    project.load(project.read)
+    project.files.load_begun("slow")
+    assert not project.reloads_at_a_save()
+    assert not project.reloads_within(10)
+    project.files.load_ended("slow")
+    assert project.reloads_within(1)
 
 
 def test_a_file_that_never_rests_causes_no_loop(project):
