@@ -1,6 +1,7 @@
 """Under `async with mesh.embedded`, handlers share the application's event loop."""
 
 import asyncio
+import logging
 import socket
 import sys
 import threading
@@ -23,6 +24,12 @@ def folder(tmp_path_factory):
     folder = tmp_path_factory.mktemp("state")
     with mesh.embedded(dir=folder):
         yield folder
+
+
+@pytest.fixture(autouse=True)
+def without_notices(monkeypatch):
+    """The tests share a mesh, so each would be told of the work that the others have left."""
+    monkeypatch.setattr(logging.getLogger("mesh.embedded.notices"), "disabled", True)
 
 
 @pytest.fixture(params=[asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
