@@ -129,11 +129,11 @@ class Caller(Protocol):
         """The blackboard."""
 
     @property
-    def sees_confidence(self) -> bool:
+    def _sees_confidence(self) -> bool:
         """Whether a replay of this run would see the confidence of its calls too."""
 
     @property
-    def has_rated_calls(self) -> bool:
+    def _has_rated_calls(self) -> bool:
         """Whether any call of this attempt has stated a confidence."""
 
     async def call(self, skill: Any, /, **inputs: Any) -> Any:
@@ -151,7 +151,7 @@ class Caller(Protocol):
     def log(self, text: str, level: str) -> None:
         """Writes a log line."""
 
-    def joined_error(self, errors: Sequence[Exception]) -> Exception:
+    def _joined_error(self, errors: Sequence[Exception]) -> Exception:
         """Returns the first error, for which a redrive then repeats all these calls."""
 
 
@@ -164,7 +164,7 @@ async def combine(ctx: Caller, answers: Iterable[Any], how: How) -> Any:
     """
     rated, is_guess = confidence.restored(answers)
     is_weighed = how.weigh == CONFIDENCE if isinstance(how, Vote) else how != ALL
-    if is_weighed and (is_guess or (ctx.has_rated_calls and _are_bare(rated))):
+    if is_weighed and (is_guess or (ctx._has_rated_calls and _are_bare(rated))):  # noqa: SLF001
         ctx.log(UNTRACED, "warning")
     given = [_answer(each, stated=stated) for each, stated in rated if each is not None]
     match how:
@@ -192,7 +192,7 @@ async def consult(ctx: Caller, skill: SkillLike, inputs: Mapping[str, Any]) -> A
 
 def require_confidence(ctx: Caller, feature: str) -> None:
     """Refuses a feature that would take every call of an older run for fully confident."""
-    if not ctx.sees_confidence:
+    if not ctx._sees_confidence:  # noqa: SLF001
         raise Refused(
             "OlderPeer",
             f"{feature} needs the confidence of calls, which this run's history does not record: "
@@ -347,7 +347,7 @@ async def _round(
         try:
             return await consult(ctx, agent, inputs)
         except (TaskFailed, msgspec.ValidationError) as error:
-            if not ctx.sees_confidence:
+            if not ctx._sees_confidence:  # noqa: SLF001
                 raise  # An older run may have caught this error, and has to replay as it ran.
             return error
 
@@ -355,7 +355,7 @@ async def _round(
     failed = [(agent, each) for agent, each in said if isinstance(each, Exception)]
     left = [(agent, each) for agent, each in said if isinstance(each, Answer)]
     if len(left) < needed:
-        raise ctx.joined_error([error for _, error in failed])
+        raise ctx._joined_error([error for _, error in failed])  # noqa: SLF001
     for agent, error in failed:
         reason = str(error).partition("\n")[0]
         ctx.missing.append(f"the debater {skill_named(agent)[0]} from round {number}: {reason}")

@@ -54,6 +54,7 @@ from mesh.local.escalating import (
     settled,
     task_of,
 )
+from mesh.local.former_names import former_names
 from mesh.local.grants import Grant
 from mesh.local.ipc.codec import encode_arguments
 from mesh.local.ipc.value_encoding import decode_answer, encode_inputs
@@ -151,7 +152,7 @@ class AsyncHandle(Generic[T]):
         """The last state that this client knows: ``accepted``, or the task's final state."""
         outcome = self._entry.outcome
         if outcome is None:
-            self._client.attach(self._entry)
+            self._client._attach(self._entry)  # noqa: SLF001
             return "accepted"
         return "refused" if isinstance(outcome, Refused) else outcome.state
 
@@ -177,7 +178,7 @@ class AsyncHandle(Generic[T]):
             TimeoutError: The task did not end within `timeout`. It keeps running.
         """
         seconds = None if timeout is None else seconds_of(timeout, "timeout")
-        end = await self._client.wait_for(self._entry, seconds)
+        end = await self._client._wait_for(self._entry, seconds)  # noqa: SLF001
         return outcome_of(end, self._entry.order.read)
 
     async def parts(self, timeout: Duration | None = None) -> AsyncIterator[Any]:
@@ -189,7 +190,8 @@ class AsyncHandle(Generic[T]):
             TaskFailed: The task ended without a result.
             TimeoutError: The task did not end within `timeout`. It keeps running.
         """
-        async for part in self._client.parts_of(self._entry, optional_seconds("timeout", timeout)):
+        seconds = optional_seconds("timeout", timeout)
+        async for part in self._client._parts_of(self._entry, seconds):  # noqa: SLF001
             yield part
 
     async def stream(
@@ -211,7 +213,7 @@ class AsyncHandle(Generic[T]):
             TaskFailed: The task ended without a result.
             TimeoutError: The task did not end within `timeout`. It keeps running.
         """
-        async for event in self._client.stream_of(
+        async for event in self._client._stream_of(  # noqa: SLF001
             self._entry, 0 if start is None else start, optional_seconds("timeout", timeout)
         ):
             yield event
@@ -226,9 +228,10 @@ class AsyncHandle(Generic[T]):
         A task that was submitted with your own idempotency `key`, or looked up by its id, keeps
         running.
         """
-        self._client.give_up(self._entry)
+        self._client._give_up(self._entry)  # noqa: SLF001
 
 
+@former_names("attach", "give_up", "parts_of", "stream_of", "wait_for")
 class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
     """The methods of `AsyncClient`, except those that open and close the connection."""
 
@@ -1546,7 +1549,8 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
     async def ask(self, verb: str, arguments: Any = None) -> Any:
         """Sends a low-level command to the peer that this client is connected to.
 
-        `verb` is the name of any command of the local protocol. This returns the peer's reply.
+        `verb` is the name of any command of the local protocol. This returns the peer's reply. It
+        does not ask a person, as `Context.ask` does; `questions` and `answer` are for those.
 
         Raises:
             Refused: The peer does not know the command `verb`, or cannot answer it.
@@ -1573,12 +1577,10 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
 
     # Inside.
 
-    async def wait_for(
+    async def _wait_for(
         self, entry: ClientTask, timeout: float | None = None
     ) -> SettledTask | Refused:
         """Waits for a task to end and returns its final record or its refusal. Used by `Handle`.
-
-        Internal.
 
         Raises:
             TimeoutError: The task did not end within `timeout` seconds.
@@ -1588,7 +1590,7 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
             entry = carrier.core.like(entry)
             carrier.do(partial(carrier.core.submit, [entry]))
         elif entry.neighbours is not None:
-            self.attach(entry)
+            self._attach(entry)
         elif not carrier.core.knows([entry]):
             carrier.do(partial(carrier.core.resume, [entry]))
         if not await wait_for_end(carrier, entry, timeout):
@@ -1596,22 +1598,20 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
         assert entry.outcome is not None, "waited for"
         return entry.outcome
 
-    async def parts_of(self, entry: ClientTask, timeout: float | None) -> AsyncIterator[Any]:
+    async def _parts_of(self, entry: ClientTask, timeout: float | None) -> AsyncIterator[Any]:
         """Yields the values that a task streams, as they arrive. This implements `Handle.parts`.
 
         Values that had not arrived when the task ended are taken from its result.
-
-        Internal.
         """
         async for part in self._read_stream(
             entry, StreamReader(entry.id, entry.order.read), timeout
         ):
             yield part
 
-    async def stream_of(
+    async def _stream_of(
         self, entry: ClientTask, start: int | str, timeout: float | None
     ) -> AsyncIterator[StreamEvent]:
-        """Yields a task's stream from a given point. This implements `Handle.stream`. Internal."""
+        """Yields a task's stream from a given point. This implements `Handle.stream`."""
         reader = ResumingReader(entry.id, entry.order.read, start)
         try:
             async for event in self._read_stream(entry, reader, timeout):
@@ -1636,7 +1636,7 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
     async def _read_stream(
         self, entry: ClientTask, reader: StreamReader | ResumingReader, timeout: float | None
     ) -> AsyncIterator[Any]:
-        self.attach(entry)
+        self._attach(entry)
         clock = self._core.clock
         until = None if timeout is None else clock() + timeout
 
@@ -1661,7 +1661,7 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
             for part in reader.take(told):
                 yield part
         try:
-            result = value_of(await self.wait_for(entry, until and max(0, until - clock())))
+            result = value_of(await self._wait_for(entry, until and max(0, until - clock())))
         except TimeoutError:
             raise TimeoutError(f"task {entry.id} has not ended within {timeout} s") from None
         if isinstance(result, Exception):
@@ -1676,17 +1676,14 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
             for part in page:
                 yield part
 
-    def attach(self, entry: ClientTask) -> None:
-        """Asks the peer to report a task's outcome, unless already asked. Used by `Handle`.
-
-        Internal.
-        """
+    def _attach(self, entry: ClientTask) -> None:
+        """Asks the peer to report a task's outcome, unless already asked. Used by `Handle`."""
         if entry.neighbours is not None:
             with contextlib.suppress(ConnectionLost, NoPeer):  # The waiting calls raise it.
                 self._transport.do(partial(self._core.attach, entry))
 
-    def give_up(self, entry: ClientTask) -> None:
-        """Stops waiting for a task. This implements `Handle.give_up`. Internal."""
+    def _give_up(self, entry: ClientTask) -> None:
+        """Stops waiting for a task. This implements `Handle.give_up`."""
         with contextlib.suppress(ConnectionLost, NoPeer):  # then there is nobody to tell
             self._transport.do(partial(self._core.give_up, entry))
 

@@ -342,8 +342,8 @@ class LocalClient(Client):
         self._seen.discard(handle.id)
         return handle
 
-    def wait_for(self, entry: ClientTask, *args: Any, **named: Any) -> Any:
-        """Internal. Waits for a task's end, which the test then has."""
-        end = super().wait_for(entry, *args, **named)
+    def _wait_for(self, entry: ClientTask, *args: Any, **named: Any) -> Any:
+        """Waits for a task's end, which the test then has."""
+        end = super()._wait_for(entry, *args, **named)
         self._seen.add(entry.id)
         return end

@@ -306,7 +306,7 @@ class HandlerExecutor:
             self._finish(job, end_stopped(job.number, 0, reason))
             return
         if job.context is not None:
-            job.context.stop(reason)
+            job.context._stop(reason)  # noqa: SLF001
         self.soon(job, script.stop)
         self.later(round(GRACE_S * SECOND_NS), job, partial(self._kill, job))
 
@@ -414,7 +414,7 @@ class HandlerExecutor:
             function = partial(job.skill.function, context, **inputs)
             if job.skill.is_workflow:
                 function = partial(
-                    context.follow,
+                    context._follow_handler,  # noqa: SLF001
                     job.skill.function,
                     inputs,
                     leave=partial(self._put_away, job, script),
@@ -505,8 +505,8 @@ class HandlerExecutor:
             return
         if job.stopped:
             self._finish(job, end_stopped(job.number, 0, job.stopped))
-        elif job.context is not None and job.context.awaited:
-            self._finish(job, end_away(job.number, 0, job.context.awaited))
+        elif job.context is not None and job.context._awaited:  # noqa: SLF001
+            self._finish(job, end_away(job.number, 0, job.context._awaited))  # noqa: SLF001
         else:
             seconds = 0.0
             if self.agents.must_record(job.skill):

@@ -69,6 +69,7 @@ from mesh.local.deciding import (
 )
 from mesh.local.errors import Refused, TaskFailed
 from mesh.local.escalating import Escalate, escalation_of, needs_all, put_after, settled
+from mesh.local.former_names import former_names
 from mesh.local.ipc.codec import encode_value
 from mesh.local.ipc.value_encoding import decode_value, encode_inputs, encode_plain
 from mesh.local.messages import NIL, LocalJob, Log, Part, Progress, Submit
@@ -168,9 +169,15 @@ class ChildHandle(Generic[ValueT]):
             # What the loser of a race cleans up follows from the end of that race.
             lineage = (each for each in step_runner.asking.lineage() if not each.is_cancelled)
             step_runner.causes.note((self._place,), next(lineage, step_runner.asking))
-        self._context.cancel_child(self._child)
+        self._context._cancel_child(self._child)  # noqa: SLF001
 
 
+@former_names(
+    "awaited", "begin_stream", "cancel_child", "changes_asked", "from_thread", "gone_on",
+    "has_rated_calls", "joined_error", "listed_writes", "meter", "on_loop", "reserving",
+    "sees_confidence", "send_part", "settle", "stop", "wait_for", "written_to",
+    follow="_follow_handler",
+)  # fmt: skip
 class Context(Reviewing):
     """The ``ctx`` argument of a handler: its interface to the mesh during one attempt at a task.
 
@@ -240,13 +247,13 @@ class Context(Reviewing):
         self._fraction = 0.0
         self._sensitive = SENSITIVE.get()  # A handler may pass its context to any thread.
         self._published = {}
-        self.written_to = {}
-        self.listed_writes = {}
-        self.changes_asked = set()
+        self._written_to = {}
+        self._listed_writes = {}
+        self._changes_asked = set()
         self._own_entry = OwnEntry.of(job)
         self._stale_reads = set()
         self._awaited_writes = {}
-        self.meter = Meter()
+        self._meter = Meter()
         self.missing: list[str] = []
         self._is_rated = [False]  # It is shared with the copies that `options` makes.
         confidence.begin_attempt()
@@ -334,8 +341,8 @@ class Context(Reviewing):
         """
         return bool(self._stops)
 
-    def stop(self, reason: str) -> None:
-        """Marks this attempt as cancelled. The worker calls this; handlers do not. Internal."""
+    def _stop(self, reason: str) -> None:
+        """Marks this attempt as cancelled. The worker calls this; handlers do not."""
         self._stops.append(reason)
         if self._step_runner is not None:
             self._step_runner.annotator.stop()
@@ -461,7 +468,7 @@ class Context(Reviewing):
         refuse_unnamed(args)
         if self._step_runner is None:
             children = await self._submit(skill, [inputs])
-            return self._returned(await self.wait_for(children), children)
+            return self._returned(await self._wait_for(children), children)
         with self._place(skill) as place:
             calls = self._calls(skill, place, {place: inputs})
             await calls.run()
@@ -751,7 +758,7 @@ class Context(Reviewing):
             if fail_fast:
                 waits = [self._result_of(child, outlives_race=False) for child in children]
                 return self._rated(list(await self.gather(*waits, fail_fast=True)), children)
-            values = self._rated(await self.wait_for(children), children)
+            values = self._rated(await self._wait_for(children), children)
             return values if return_exceptions else _raised(values)
         if fail_fast:
             step_runner.needs_withdrawal("fail_fast")
@@ -788,7 +795,7 @@ class Context(Reviewing):
         values, errors = await self._side_by_side(awaitables, "fail_fast" if fail_fast else "")
         missing = [Missing(index, errors[index]) for index in sorted(errors)]
         if missing and not allow_partial:
-            raise self.joined_error([gap.error for gap in missing])
+            raise self._joined_error([gap.error for gap in missing])
         self.missing.extend(f"{gap.index}: {text_of(gap.error)}" for gap in missing)
         ends = [values.get(index, (None, None)) for index in range(len(awaitables))]
         results = Partial([value for value, _ in ends], missing)
@@ -1028,13 +1035,13 @@ class Context(Reviewing):
 
         return self._port.run_on_loop(self._job.job, run)
 
-    def begin_stream(self) -> Yielded:
-        """Returns the stream to which a generator handler's parts are added. Internal."""
-        self._parts = Yielded(self.send_part)
+    def _begin_stream(self) -> Yielded:
+        """Returns the stream to which a generator handler's parts are added."""
+        self._parts = Yielded(self._send_part)
         return self._parts
 
-    def send_part(self, number: int, value: msgspec.Raw) -> None:
-        """Sends a value that a generator handler yielded to its stream's readers. Internal."""
+    def _send_part(self, number: int, value: msgspec.Raw) -> None:
+        """Sends a value that a generator handler yielded to its stream's readers."""
         is_replay = self._step_runner is not None
         self._port.send(
             Part(task=self.task, attempt=self.attempt, number=number, value=value, replay=is_replay)
@@ -1105,24 +1112,24 @@ class Context(Reviewing):
         return values
 
     @property
-    def sees_confidence(self) -> bool:
-        """Whether a replay of this run would see the confidence of its calls too. Internal."""
+    def _sees_confidence(self) -> bool:
+        """Whether a replay of this run would see the confidence of its calls too."""
         step_runner = self._step_runner
         return step_runner is None or step_runner.mesh_version >= confidence.CONFIDENCE_SINCE
 
     @property
-    def has_rated_calls(self) -> bool:
-        """Whether any call of this attempt has stated a confidence. Internal."""
+    def _has_rated_calls(self) -> bool:
+        """Whether any call of this attempt has stated a confidence."""
         return self._is_rated[0]
 
     def _confidence_of(self, child: "Child") -> float | None:
-        if (stated := child.confidence) is None or not self.sees_confidence:
+        if (stated := child.confidence) is None or not self._sees_confidence:
             return None
         self._is_rated[0] = True
         return stated
 
-    def joined_error(self, errors: Sequence[Exception]) -> Exception:
-        """Returns the first error, for which a redrive then repeats all these calls. Internal."""
+    def _joined_error(self, errors: Sequence[Exception]) -> Exception:
+        """Returns the first error, for which a redrive then repeats all these calls."""
         if self._step_runner is not None:
             self._step_runner.causes.join(errors[0], errors[1:])
         return errors[0]
@@ -1222,8 +1229,8 @@ class Context(Reviewing):
         """The value of a plain handler's child."""
         return self._returned(await self._ends_of([child], outlives_race=outlives_race), [child])
 
-    async def wait_for(self, children: list["Child"]) -> list[Any]:
-        """Waits for child tasks and returns the result or the error of each. Internal.
+    async def _wait_for(self, children: list["Child"]) -> list[Any]:
+        """Waits for child tasks and returns the result or the error of each.
 
         The worker may run another task in this attempt's slot meanwhile.
         """
@@ -1243,15 +1250,12 @@ class Context(Reviewing):
             is_stopped = self._job.steps and self._stops
             if not is_stopped and not (outlives_race and race is not None and race.is_over):
                 for child in children:
-                    self.cancel_child(child)
+                    self._cancel_child(child)
             raise
         return [_value_or_error(child) for child in children]
 
-    def cancel_child(self, child: "Child") -> None:
-        """Requests the cancellation of a child task. Handlers use `ChildHandle.cancel`.
-
-        Internal.
-        """
+    def _cancel_child(self, child: "Child") -> None:
+        """Requests the cancellation of a child task. Handlers use `ChildHandle.cancel`."""
         step_runner = self._step_runner
         if step_runner is None:
             self._port.children.cancel(child)

@@ -147,7 +147,8 @@ class Observation:
 
     def _log_of(self, context: "Context", operation: Operation) -> Log:
         attributes = attributes_of(operation, shown_name(self.call_id), self._cache_writes)
-        if context.awaited:  # A suspension unwinds the handler, but nothing has failed.
+        # A suspension unwinds the handler, but nothing has failed.
+        if context._awaited:  # noqa: SLF001
             attributes.pop("error.type", None)
         fields = {
             "traceparent": context.traceparent,

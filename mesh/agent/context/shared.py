@@ -77,12 +77,12 @@ class Shared:
     """Not empty after a read from a stale copy. All copies of a context share it."""
     _awaited_writes: dict[bytes, None]
     """The version vectors of the chains that it has waited for, until its peer has them."""
-    written_to: dict[tuple[str, str], None]
-    """The first keys and topics that this task of a chain has written to. Internal."""
-    listed_writes: dict[tuple[str, str], None]
-    """More of them, for the report of a posted chain. One too many shows a cut. Internal."""
-    changes_asked: set[str]
-    """The verbs by which it may have changed something, even without an answer. Internal."""
+    _written_to: dict[tuple[str, str], None]
+    """The first keys and topics that this task of a chain has written to."""
+    _listed_writes: dict[tuple[str, str], None]
+    """More of them, for the report of a posted chain. One too many shows a cut."""
+    _changes_asked: set[str]
+    """The verbs by which it may have changed something, even without an answer."""
 
     @property
     def board(self) -> AsyncBoard:
@@ -131,7 +131,7 @@ class Shared:
         if self._awaited_writes:
             await self._await_writes()
         if asked.verb in CHANGES or (asked.verb == "strong" and _writes_strongly(asked)):
-            self.changes_asked.add(asked.verb)
+            self._changes_asked.add(asked.verb)
         asked = msgspec.structs.replace(asked, on_stale=self._note_stale)
         if self._job.is_board_stale and asked.verb in BOARD_READS:
             self._note_stale_read()
@@ -152,7 +152,7 @@ class Shared:
 
     async def _has_rival(self) -> bool:
         """Return whether another agent would take over if this attempt paused now."""
-        if self._job.job < 0 or self.changes_asked:
+        if self._job.job < 0 or self._changes_asked:
             return False
         try:
             told = await self._port.children.keep(self._job, NOWHERE, WARN, BUSY, encode_value(""))
@@ -203,11 +203,11 @@ class Shared:
             if own.actions_in(asked):
                 # The leader needs the fate of a write-back, however much else was written.
                 fate = "entry" if targets else "yielded", own.key
-                if fate not in self.written_to and len(self.written_to) >= WRITTEN_LIMIT:
-                    del self.written_to[[it for it in self.written_to if it[1] != own.key][-1]]
-                self.written_to[fate] = None
+                if fate not in self._written_to and len(self._written_to) >= WRITTEN_LIMIT:
+                    del self._written_to[[it for it in self._written_to if it[1] != own.key][-1]]
+                self._written_to[fate] = None
         for target in targets:
-            if len(self.written_to) < WRITTEN_LIMIT:
-                self.written_to[target] = None
-            if len(self.listed_writes) <= LISTED_WRITES_LIMIT:
-                self.listed_writes[target] = None
+            if len(self._written_to) < WRITTEN_LIMIT:
+                self._written_to[target] = None
+            if len(self._listed_writes) <= LISTED_WRITES_LIMIT:
+                self._listed_writes[target] = None

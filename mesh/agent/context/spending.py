@@ -114,7 +114,7 @@ class Reservation:
 
     async def __aenter__(self) -> None:
         if self._context.budget:
-            await self._context.on_loop(self._context.reserving(self))
+            await self._context._on_loop(self._context._reserving(self))  # noqa: SLF001
         self._open()
 
     async def __aexit__(self, *error: object) -> None:
@@ -122,7 +122,8 @@ class Reservation:
 
     def __enter__(self) -> None:
         if self._context.budget:
-            self._context.from_thread(self._context.reserving(self), "async with ctx.reserve(…)")
+            wait = self._context._reserving(self)  # noqa: SLF001
+            self._context._from_thread(wait, "async with ctx.reserve(…)")  # noqa: SLF001
         self._open()
 
     def __exit__(self, *error: object) -> None:
@@ -130,7 +131,8 @@ class Reservation:
         if _RESERVED.get() is self:  # a generator may be closed from elsewhere
             _RESERVED.set(self._outer)
         if self.number or self.spent is not None:
-            self._context.settle(self.most if self.spent is None else self.spent, self.number)
+            spent = self.most if self.spent is None else self.spent
+            self._context._settle(spent, self.number)  # noqa: SLF001
 
     def take(self, spent: Amounts) -> Amounts:
         """Adds a cost to this reservation, and returns the excess that must be reported at once.
@@ -167,7 +169,7 @@ class _Optional:
 class Spending(StreamingSteps):
     """The members of `Context` for budgets and rate limits."""
 
-    meter: Meter
+    _meter: Meter
 
     @property
     def budget(self) -> dict[str, Any]:
@@ -205,13 +207,13 @@ class Spending(StreamingSteps):
             if within.number or not self._is_catching_up:
                 excess = within.take(spent)
                 if any(excess):
-                    self.settle(excess)
+                    self._settle(excess)
             return _Optional()
         if not self._is_catching_up:
-            self.settle(spent)
+            self._settle(spent)
         if self._job.budget is None:
             return _Optional()
-        check = self.reserving(Reservation(self, NOTHING))
+        check = self._reserving(Reservation(self, NOTHING))
         if self._port.is_on_loop:
             return _Optional(check)
         self._port.run_on_loop(self._job.job, check)
@@ -231,25 +233,25 @@ class Spending(StreamingSteps):
         Raises:
             Refused: The rate can never allow this many tokens (``TooLarge``).
         """
-        await self.on_loop(self._limiting(name, rate, tokens))
+        await self._on_loop(self._limiting(name, rate, tokens))
 
     def limit_sync(self, name: str, rate: str, *, tokens: int | None = None) -> None:
         """Blocks until a mesh-wide rate limit allows the handler to continue.
 
         This is the version of `limit` for synchronous handlers.
         """
-        self.from_thread(self._limiting(name, rate, tokens), "await ctx.limit(…)")
+        self._from_thread(self._limiting(name, rate, tokens), "await ctx.limit(…)")
 
     # For reservations.
 
-    def reserving(self, reservation: Reservation) -> Waiting:
-        """Returns an async function that waits until a budget reservation is granted. Internal."""
+    def _reserving(self, reservation: Reservation) -> Waiting:
+        """Returns an async function that waits until a budget reservation is granted."""
         is_replayed = self._step_runner is not None and not STEP.get() and self._port.is_on_loop
         return partial(self._reserve_as_step if is_replayed else self._reserve, reservation)
 
-    def settle(self, spent: Amounts | None, reservation: int = 0) -> None:
-        """Reports a cost to the peer that manages this task, without awaiting a reply. Internal."""
-        job, report = self._job, self.meter.report(spent, closed=reservation)
+    def _settle(self, spent: Amounts | None, reservation: int = 0) -> None:
+        """Reports a cost to the peer that manages this task, without awaiting a reply."""
+        job, report = self._job, self._meter.report(spent, closed=reservation)
         self._port.send(
             Keep(
                 request=UNAWAITED, task=job.task, attempt=job.attempt, place=NOWHERE, kind=SPEND,
@@ -257,8 +259,8 @@ class Spending(StreamingSteps):
             )
         )  # fmt: skip
 
-    async def on_loop(self, wait: Waiting) -> None:
-        """Runs `wait` on the worker's event loop, even if called from another loop. Internal."""
+    async def _on_loop(self, wait: Waiting) -> None:
+        """Runs `wait` on the worker's event loop, even if called from another loop."""
         if self._port.is_on_loop:
             await wait()
             return
@@ -266,8 +268,8 @@ class Spending(StreamingSteps):
 
         await run_sync(self._port.run_on_loop, self._job.job, wait)
 
-    def from_thread(self, wait: Waiting, instead: str) -> None:
-        """Runs `wait` on the worker's event loop, and blocks this thread meanwhile. Internal."""
+    def _from_thread(self, wait: Waiting, instead: str) -> None:
+        """Runs `wait` on the worker's event loop, and blocks this thread meanwhile."""
         if self._port.is_on_loop:
             raise TypeError(f"this blocking call would deadlock the event loop: write `{instead}`")
         self._port.run_on_loop(self._job.job, wait)
@@ -279,15 +281,15 @@ class Spending(StreamingSteps):
         return self._step_runner is not None and self._step_runner.is_catching_up
 
     async def _reserve(self, reservation: Reservation) -> None:
-        if any(reservation.most) and len(self.meter.open) >= OPEN_LIMIT:
+        if any(reservation.most) and len(self._meter.open) >= OPEN_LIMIT:
             text = f"this attempt has {OPEN_LIMIT} open budget reservations already"
             raise Refused(
                 "TooLarge", f"{text}: make fewer at once, or split the work into several tasks"
             )
         try:
-            await self._granted(SPEND, SPEND, self.meter.report(wanted=reservation))
+            await self._granted(SPEND, SPEND, self._meter.report(wanted=reservation))
         except BaseException:
-            self.settle(None, reservation.number)
+            self._settle(None, reservation.number)
             raise
 
     async def _reserve_as_step(self, reservation: Reservation) -> None:
@@ -386,7 +388,7 @@ class Spending(StreamingSteps):
 
     def _may_leave(self) -> bool:
         """A reservation belongs to its attempt, so a workflow that holds one stays in memory."""
-        return not self.meter.open
+        return not self._meter.open
 
     async def _at_most(self, event: "Event", seconds: float) -> None:
         import anyio

@@ -683,7 +683,7 @@ class Steps(Shared):
 
     # Inside.
 
-    async def follow(
+    async def _follow_handler(
         self,
         function: Callable[..., Coroutine[Any, Any, Any]],
         inputs: Mapping[str, Any],
@@ -696,7 +696,7 @@ class Steps(Shared):
         retries: int = 0,
         fallback: bool = False,
     ) -> Any:
-        """Runs a workflow's handler, replaying recorded steps and recording new ones. Internal.
+        """Runs a workflow's handler, replaying recorded steps and recording new ones.
 
         Args:
             function: The handler.
@@ -753,12 +753,12 @@ class Steps(Shared):
         return self._run
 
     @property
-    def awaited(self) -> list[str]:
-        """The positions of the steps that a suspended workflow is waiting for. Internal."""
+    def _awaited(self) -> list[str]:
+        """The positions of the steps that a suspended workflow is waiting for."""
         return [] if self._step_runner is None else self._step_runner.scheduler.awaited
 
-    def gone_on(self, state: Any) -> msgspec.Raw:
-        """Encodes the state that `go_on` passes to the workflow's next run. Internal.
+    def _gone_on(self, state: Any) -> msgspec.Raw:
+        """Encodes the state that `go_on` passes to the workflow's next run.
 
         The encoding includes how often the workflow has restarted in this way (continue-as-new).
 

@@ -16,7 +16,7 @@ from mesh.local.messages import INPUT_LIMIT
 from mesh.local.requests.streams import Restart
 
 STREAMS = "__mesh_streams__"
-"""The attribute of a handler that is no generator, but streams with `Context.begin_stream`."""
+"""The attribute of a handler that is no generator, but streams with `Context._begin_stream`."""
 
 
 def yields(function: Callable[..., Any]) -> bool:
@@ -57,7 +57,7 @@ class _Parts:
         assert context is not None, "it runs as a handler"
         self.context = context
         self._signature = signature
-        self._yielded = context.begin_stream()
+        self._yielded = context._begin_stream()  # noqa: SLF001
 
     @property
     def values(self) -> list[Any]:

@@ -113,7 +113,7 @@ class CoroutineRunner:
             is_held_up = self._elastic is not None and self._elastic.gate.holds_up(job)
             self._stops[job] = NO_THREAD if is_held_up and reason == "timeout" else reason
             if job in self._contexts:
-                self._contexts[job].stop(reason)
+                self._contexts[job]._stop(reason)  # noqa: SLF001
             self._cancels[job]()
 
     def abandon(self, job: int) -> None:
@@ -175,7 +175,7 @@ class CoroutineRunner:
                 context = self._context(job)
                 if skill.is_workflow:
                     leave = partial(self._put_away, job.job)
-                    value = await context.follow(
+                    value = await context._follow_handler(  # noqa: SLF001
                         skill.function,
                         inputs,
                         leave=leave,
@@ -225,7 +225,7 @@ class CoroutineRunner:
         context = self._contexts.pop(job.job, None)
         reason = self._stops.pop(job.job, "")
         if reason == AWAY and context is not None:
-            end = end_away(job.job, started_ns, context.awaited)
+            end = end_away(job.job, started_ns, context._awaited)  # noqa: SLF001
         elif reason or end is None:
             end = end_stopped(job, started_ns, reason)
         # A job that ends while parked has given its slot back already; `Worker` says so.

@@ -70,7 +70,7 @@ def end_with_value(
         return JobEnd(
             job=job,
             status="anew",
-            value=context.gone_on(value.state),
+            value=context._gone_on(value.state),  # noqa: SLF001
             elapsed_us=(clock_ns() - started_ns) // 1000,
             workflow=WorkflowReport(version=value.version),
         )
@@ -217,16 +217,18 @@ def metered(end: JobEnd, context: Context | None) -> JobEnd:
     # The leader settles for a stopped attempt by itself, but knows nothing of a quote, or of what
     # a plain attempt that it has cancelled has spent while it was cut off.
     is_stopped = end.status in ("cancelled", "timeout", "crashed") and end.job >= 0
-    if more := [it for it in context.listed_writes if is_stopped or it not in context.written_to]:
+    listed, written = context._listed_writes, context._written_to  # noqa: SLF001
+    if more := [it for it in listed if is_stopped or it not in written]:
         end = msgspec.structs.replace(end, more_written=tuple(more))
-    spent = context.meter.total()
+    spent = context._meter.total()  # noqa: SLF001
     if is_stopped:
         is_told = spent is not None and end.status == "cancelled" and end.workflow is None
         return msgspec.structs.replace(end, spent=spent) if is_told else end
-    if context.changes_asked and end.status in ("failed", "rejected") and end.workflow is None:
+    may_have_changed = context._changes_asked  # noqa: SLF001
+    if may_have_changed and end.status in ("failed", "rejected") and end.workflow is None:
         end = msgspec.structs.replace(end, has_written=True)
-    if context.written_to:
-        end = msgspec.structs.replace(end, written=tuple(context.written_to))
+    if written:
+        end = msgspec.structs.replace(end, written=tuple(written))
     return end if spent is None else msgspec.structs.replace(end, spent=spent)
 
 

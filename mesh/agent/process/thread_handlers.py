@@ -82,7 +82,7 @@ class ThreadRunner:
             self._stops[job] = reason
             context = self._contexts.get(job)
         if context is not None:
-            context.stop(reason)
+            context._stop(reason)  # noqa: SLF001
 
     def close(self) -> None:
         """End each thread as soon as it runs no job."""

@@ -151,7 +151,7 @@ class _Replaying(Context):
         except Exception as error:  # noqa: BLE001  # It is reported as a difference.
             return end_with_error(0, 0, error)
         finally:
-            self.stop("the replay has ended")
+            self._stop("the replay has ended")
             CURRENT.reset(reset)
             for cancel in timers:
                 cancel()

@@ -54,6 +54,7 @@ from mesh.local.escalating import (
     settled,
     task_of,
 )
+from mesh.local.former_names import former_names
 from mesh.local.grants import Grant
 from mesh.local.ipc.codec import encode_arguments
 from mesh.local.ipc.value_encoding import decode_answer, encode_inputs
@@ -151,7 +152,7 @@ class Handle(Generic[T]):
         """The last state that this client knows: ``accepted``, or the task's final state."""
         outcome = self._entry.outcome
         if outcome is None:
-            self._client.attach(self._entry)
+            self._client._attach(self._entry)
             return "accepted"
         return "refused" if isinstance(outcome, Refused) else outcome.state
 
@@ -174,7 +175,7 @@ class Handle(Generic[T]):
             TimeoutError: The task did not end within `timeout`. It keeps running.
         """
         seconds = None if timeout is None else seconds_of(timeout, "timeout")
-        end = self._client.wait_for(self._entry, seconds)
+        end = self._client._wait_for(self._entry, seconds)
         return outcome_of(end, self._entry.order.read)
 
     def parts(self, timeout: Duration | None = None) -> Iterator[Any]:
@@ -186,7 +187,8 @@ class Handle(Generic[T]):
             TaskFailed: The task ended without a result.
             TimeoutError: The task did not end within `timeout`. It keeps running.
         """
-        yield from self._client.parts_of(self._entry, optional_seconds("timeout", timeout))
+        seconds = optional_seconds("timeout", timeout)
+        yield from self._client._parts_of(self._entry, seconds)
 
     def stream(
         self, start: int | str | None = 0, timeout: Duration | None = None
@@ -207,7 +209,7 @@ class Handle(Generic[T]):
             TaskFailed: The task ended without a result.
             TimeoutError: The task did not end within `timeout`. It keeps running.
         """
-        yield from self._client.stream_of(
+        yield from self._client._stream_of(
             self._entry, 0 if start is None else start, optional_seconds("timeout", timeout)
         )
 
@@ -221,9 +223,10 @@ class Handle(Generic[T]):
         A task that was submitted with your own idempotency `key`, or looked up by its id, keeps
         running.
         """
-        self._client.give_up(self._entry)
+        self._client._give_up(self._entry)
 
 
+@former_names("attach", "give_up", "parts_of", "stream_of", "wait_for")
 class Calls(TopicCalls, QueueCalls, MarketCalls):
     """The methods of `Client`, except those that open and close the connection."""
 
@@ -1538,7 +1541,8 @@ class Calls(TopicCalls, QueueCalls, MarketCalls):
     def ask(self, verb: str, arguments: Any = None) -> Any:
         """Sends a low-level command to the peer that this client is connected to.
 
-        `verb` is the name of any command of the local protocol. This returns the peer's reply.
+        `verb` is the name of any command of the local protocol. This returns the peer's reply. It
+        does not ask a person, as `Context.ask` does; `questions` and `answer` are for those.
 
         Raises:
             Refused: The peer does not know the command `verb`, or cannot answer it.
@@ -1565,10 +1569,8 @@ class Calls(TopicCalls, QueueCalls, MarketCalls):
 
     # Inside.
 
-    def wait_for(self, entry: ClientTask, timeout: float | None = None) -> SettledTask | Refused:
+    def _wait_for(self, entry: ClientTask, timeout: float | None = None) -> SettledTask | Refused:
         """Waits for a task to end and returns its final record or its refusal. Used by `Handle`.
-
-        Internal.
 
         Raises:
             TimeoutError: The task did not end within `timeout` seconds.
@@ -1578,7 +1580,7 @@ class Calls(TopicCalls, QueueCalls, MarketCalls):
             entry = carrier.core.like(entry)
             carrier.do(partial(carrier.core.submit, [entry]))
         elif entry.neighbours is not None:
-            self.attach(entry)
+            self._attach(entry)
         elif not carrier.core.knows([entry]):
             carrier.do(partial(carrier.core.resume, [entry]))
         if not wait_for_end(carrier, entry, timeout):
@@ -1586,19 +1588,17 @@ class Calls(TopicCalls, QueueCalls, MarketCalls):
         assert entry.outcome is not None, "waited for"
         return entry.outcome
 
-    def parts_of(self, entry: ClientTask, timeout: float | None) -> Iterator[Any]:
+    def _parts_of(self, entry: ClientTask, timeout: float | None) -> Iterator[Any]:
         """Yields the values that a task streams, as they arrive. This implements `Handle.parts`.
 
         Values that had not arrived when the task ended are taken from its result.
-
-        Internal.
         """
         yield from self._read_stream(entry, StreamReader(entry.id, entry.order.read), timeout)
 
-    def stream_of(
+    def _stream_of(
         self, entry: ClientTask, start: int | str, timeout: float | None
     ) -> Iterator[StreamEvent]:
-        """Yields a task's stream from a given point. This implements `Handle.stream`. Internal."""
+        """Yields a task's stream from a given point. This implements `Handle.stream`."""
         reader = ResumingReader(entry.id, entry.order.read, start)
         try:
             for event in self._read_stream(entry, reader, timeout):
@@ -1623,7 +1623,7 @@ class Calls(TopicCalls, QueueCalls, MarketCalls):
     def _read_stream(
         self, entry: ClientTask, reader: StreamReader | ResumingReader, timeout: float | None
     ) -> Iterator[Any]:
-        self.attach(entry)
+        self._attach(entry)
         clock = self._core.clock
         until = None if timeout is None else clock() + timeout
 
@@ -1648,7 +1648,7 @@ class Calls(TopicCalls, QueueCalls, MarketCalls):
             for part in reader.take(told):
                 yield part
         try:
-            result = value_of(self.wait_for(entry, until and max(0, until - clock())))
+            result = value_of(self._wait_for(entry, until and max(0, until - clock())))
         except TimeoutError:
             raise TimeoutError(f"task {entry.id} has not ended within {timeout} s") from None
         if isinstance(result, Exception):
@@ -1662,17 +1662,14 @@ class Calls(TopicCalls, QueueCalls, MarketCalls):
             for part in page:
                 yield part
 
-    def attach(self, entry: ClientTask) -> None:
-        """Asks the peer to report a task's outcome, unless already asked. Used by `Handle`.
-
-        Internal.
-        """
+    def _attach(self, entry: ClientTask) -> None:
+        """Asks the peer to report a task's outcome, unless already asked. Used by `Handle`."""
         if entry.neighbours is not None:
             with contextlib.suppress(ConnectionLost, NoPeer):  # The waiting calls raise it.
                 self._transport.do(partial(self._core.attach, entry))
 
-    def give_up(self, entry: ClientTask) -> None:
-        """Stops waiting for a task. This implements `Handle.give_up`. Internal."""
+    def _give_up(self, entry: ClientTask) -> None:
+        """Stops waiting for a task. This implements `Handle.give_up`."""
         with contextlib.suppress(ConnectionLost, NoPeer):  # then there is nobody to tell
             self._transport.do(partial(self._core.give_up, entry))
 

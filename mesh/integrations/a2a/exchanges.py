@@ -92,7 +92,7 @@ class Exchanges:
         self.step_runner = step_runner
         self._ctx = ctx
         self._remote = remote
-        self._stream = ctx.begin_stream()
+        self._stream = ctx._begin_stream()  # noqa: SLF001
 
     def send_message(self, outgoing: Outgoing) -> Reply:
         """Sends a message once. It raises only if the message has certainly not been delivered."""

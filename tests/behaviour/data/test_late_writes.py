@@ -65,7 +65,7 @@ def test_a_plain_reaction_cannot_write_once_it_is_stopped(outputs):
 
     @agent.on("in/", retries=0)
     def copy(ctx: Context, value: int) -> None:
-        ctx.stop("timeout")
+        ctx._stop("timeout")  # noqa: SLF001
         try:
             ctx.board_sync.put("out/a", value)
         except Cancelled:

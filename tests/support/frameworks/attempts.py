@@ -44,7 +44,7 @@ class Workflow(Custody):
         async def follow():
             CURRENT.set(lambda: context)
             skill = self.skill
-            return await context.follow(
+            return await context._follow_handler(  # noqa: SLF001
                 skill.function,
                 self.inputs,
                 leave=task.cancel,
@@ -59,7 +59,7 @@ class Workflow(Custody):
             await asyncio.wait([task], timeout=PATIENCE_S)
             await anyio.wait_all_tasks_blocked()
             group.cancel_scope.cancel()
-        return AWAY if context.awaited else task.result()
+        return AWAY if context._awaited else task.result()  # noqa: SLF001
 
     def cut(self, count):
         """As if it had been lost after so many steps."""

@@ -106,7 +106,7 @@ class Custody:
             context = Context(job, port, clock=trio.current_time)
             with trio.CancelScope() as scope:
                 try:
-                    value = await context.follow(
+                    value = await context._follow_handler(  # noqa: SLF001
                         self.skill.function,
                         inputs,
                         leave=scope.cancel,
@@ -116,8 +116,8 @@ class Custody:
                     end = end_with_value(self.skill, 1, 0, value, context)
                 except Exception as error:  # noqa: BLE001  # it ends the attempt
                     end = end_with_error(1, 0, error, self.skill.backoff)
-            if context.awaited:
-                end = end_away(1, 0, context.awaited)
+            if context._awaited:  # noqa: SLF001
+                end = end_away(1, 0, context._awaited)  # noqa: SLF001
             nursery.cancel_scope.cancel()
         if end.status == "anew":
             self.steps, self.ended, self.values, self.state = {}, [], {}, end.value

@@ -10,7 +10,7 @@ import typer.main
 from typer.core import TyperCommand, TyperGroup
 
 import mesh
-from docs.tools import reference
+from docs.tools import python_api, reference
 from mesh.agent import rules
 from mesh.cli.app import app
 from mesh.local.generated.board import Board
@@ -68,12 +68,30 @@ def test_every_public_method_is_shown_with_its_real_signature(page, cls):
         ]
 
     for name, method in inspect.getmembers(cls, inspect.isfunction):
-        if name[0] != "_" and "Internal." not in method.__doc__:
+        if method.__name__[0] != "_" and "Internal." not in method.__doc__:
             text = section(f"python/{page}.md", f"{cls.__name__}.{name}")
             code = text.partition("```python\n")[2].partition("\n```")[0]
             scope = dict(inspect.unwrap(method).__globals__)
             exec(f"from __future__ import annotations\n{code}: ...", scope)
             assert shape(scope[name]) == shape(method), name
+
+
+@pytest.mark.parametrize(
+    ("page", "name"),
+    [
+        ("context", "Context"),
+        *(("clients", name) for name in ("Client", "AsyncClient", "Handle", "AsyncHandle")),
+    ],
+)
+def test_every_name_that_completion_offers_has_an_entry(page, name):
+    # An editor reads the source, which has the attributes too. A notebook asks the object.
+    offered = {*python_api.members_of(python_api.find(f"mesh.{name}"))}
+    offered |= {*dir(object.__new__(getattr(mesh, name)))}
+    text = pages()[reference.FOLDER / "python" / f"{page}.md"]
+    described = re.findall(rf"(?m)^### (?:{name}|{name.removeprefix('Async')})\.(\w+)$", text)
+    attributes = section(f"python/{page}.md", name).partition("| Attribute |")[2]
+    described += re.findall(r"(?m)^\| `(\w+)` \|", attributes)
+    assert sorted(it for it in offered - {*described} if it[0] != "_") == []
 
 
 def test_a_limit_follows_its_constant(monkeypatch):

@@ -12,7 +12,7 @@ from tests.support.frameworks.pydantic_agent import agent_of, output
 
 
 def test_a_paused_agent_calls_no_tool_until_it_is_resumed(monkeypatch):
-    keep, follow = Children.keep, Context.follow
+    keep, follow = Children.keep, Context._follow_handler  # noqa: SLF001
 
     async def keep_paused(*arguments):
         seen.append(len(ran))
@@ -22,7 +22,7 @@ def test_a_paused_agent_calls_no_tool_until_it_is_resumed(monkeypatch):
         return follow(*arguments, **options, after=asyncio.get_running_loop().call_later)
 
     monkeypatch.setattr(Children, "keep", keep_paused)
-    monkeypatch.setattr(Context, "follow", follow_with_timers)
+    monkeypatch.setattr(Context, "_follow_handler", follow_with_timers)
     monkeypatch.setattr(step_runner, "PAUSED_S", 0.001)
     asked, ran, seen = [], [], []
     agent = agent_of(("look", {"at": "a"}), ("look", {"at": "b"}), asked=asked)

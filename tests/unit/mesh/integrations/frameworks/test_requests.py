@@ -27,8 +27,8 @@ def budget(monkeypatch):
         pass
 
     monkeypatch.setattr(Spending, "budget", {"tokens": 4000})
-    monkeypatch.setattr(Spending, "reserving", lambda *_: granted)
-    monkeypatch.setattr(Spending, "on_loop", lambda ctx, wait: wait())
+    monkeypatch.setattr(Spending, "_reserving", lambda *_: granted)
+    monkeypatch.setattr(Spending, "_on_loop", lambda ctx, wait: wait())
     yield
     lengths_of.cache_clear()  # a later endpoint may get the same port
 
