@@ -73,7 +73,10 @@ class Faults:
             fallen.start()
 
     def pause(self, peer: str, seconds: Duration) -> None:
-        """Pauses a peer and its handlers like SIGSTOP. It resumes by itself after `seconds`."""
+        """Pauses a peer and its handlers like SIGSTOP. It resumes by itself after `seconds`.
+
+        This is a fault, like ``mesh pause``. To hold back work, use `Client.pause`.
+        """
         seconds = seconds_of(seconds, "seconds")
         victim = self._strike(peer)
         until = self._world.now + round(seconds * SECOND_NS)

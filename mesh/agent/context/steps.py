@@ -470,7 +470,8 @@ class Steps(Shared):
     ) -> Any:
         """Asks people a question, and waits for and returns the answer.
 
-        ``mesh questions`` lists the question at every peer. A program may answer it too.
+        ``mesh questions`` lists the question at every peer. A program may answer it too. To ask a
+        model, use `Model.ask`. `Client.ask` is unrelated: it sends a low-level command to a peer.
 
         Args:
             text: The question.

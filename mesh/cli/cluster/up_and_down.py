@@ -619,7 +619,9 @@ def kill(peer: PeerArgument, at: DirOption = None, as_json: JsonOption = False) 
 
 
 def pause(peer: PeerArgument, at: DirOption = None, as_json: JsonOption = False) -> None:
-    """Freeze a peer's process (SIGSTOP) until `mesh resume`.
+    """Freeze a peer's process (SIGSTOP) until `mesh resume`, to simulate a hang.
+
+    To hold back work while the peers keep running, use `mesh queue pause`.
 
     Notes:
         --json prints `{"name", "pid", "signal"}`.
@@ -628,7 +630,9 @@ def pause(peer: PeerArgument, at: DirOption = None, as_json: JsonOption = False)
 
 
 def resume(peer: PeerArgument, at: DirOption = None, as_json: JsonOption = False) -> None:
-    """Resume a paused peer (SIGCONT).
+    """Let a peer's process continue (SIGCONT) after `mesh pause` has frozen it.
+
+    To release work that `mesh queue pause` has held back, use `mesh queue resume`.
 
     Notes:
         --json prints `{"name", "pid", "signal"}`.

@@ -80,6 +80,8 @@ def pause(
 ) -> None:
     """Pause a run, a skill, an actor, a subscription or a reaction in the whole mesh.
 
+    This holds back work, and stops no process. `mesh pause` freezes a peer, to simulate a fault.
+
     Tasks are still accepted, but do not start. Running functions finish, and running workflows are
     suspended after at most one more step. Exits with status 1 if a partition has not confirmed it.
 

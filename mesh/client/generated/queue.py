@@ -36,6 +36,9 @@ class QueueCalls(ABC):
         Tasks are still accepted, but do not start. Running functions finish, and running workflows
         are suspended after at most one more step. Deadlines keep running.
 
+        This is ``mesh queue pause``. It stops no process, unlike ``mesh pause`` and
+        `LocalMesh.pause`, which freeze a peer to simulate a fault.
+
         Args:
             task: The id of a run, which is paused with its descendants.
             skill: The name of a skill or workflow, in all its versions.

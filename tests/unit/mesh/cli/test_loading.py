@@ -70,6 +70,11 @@ def test_the_help_has_each_verb_under_its_heading_with_all_of_its_summary():
         assert f"{heading}: {rows}" in told
 
 
+def test_commands_that_inject_faults_have_a_heading_of_their_own():
+    (faults,) = [verbs for heading, verbs in MESH.sections.items() if "Fault" in heading]
+    assert list(faults) == ["kill", "pause", "resume"]
+
+
 def test_no_name_is_under_two_headings():
     assert sum(map(len, MESH.sections.values())) == len(MESH.verbs)
 
