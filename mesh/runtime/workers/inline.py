@@ -214,7 +214,7 @@ class InlineHost:
         if running is not None:
             scope, context = running
             if context is not None:
-                context.stop(reason)
+                context._stop(reason)  # noqa: SLF001
             scope.cancel()
         elif not any(queued.job == job for queued in self._queue):
             return  # it has ended already

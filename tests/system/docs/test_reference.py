@@ -68,7 +68,7 @@ def test_every_public_method_is_shown_with_its_real_signature(page, cls):
         ]
 
     for name, method in inspect.getmembers(cls, inspect.isfunction):
-        if method.__name__[0] != "_" and "Internal." not in method.__doc__:
+        if "_" not in (name[0], method.__name__[0]) and "Internal." not in method.__doc__:
             text = section(f"python/{page}.md", f"{cls.__name__}.{name}")
             code = text.partition("```python\n")[2].partition("\n```")[0]
             scope = dict(inspect.unwrap(method).__globals__)
