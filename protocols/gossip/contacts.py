@@ -176,7 +176,7 @@ class Contacts:
             self.due = now + self._wait_ns
 
     def attempt(self, now: Instant) -> list[bytes]:
-        """Whom to turn to now; empty when no attempt is due."""
+        """Return the contacts that are due for a connection attempt."""
         if now < self.due:
             return []
         self.due = now + self._wait_ns

@@ -244,7 +244,7 @@ def _given_back_by_anybody() -> Patch:
 
 
 class _RunsOn(contextlib.ExitStack):
-    """Workers that know of no lease's end."""
+    """Mutant: workers ignore lease expiry."""
 
     def __enter__(self) -> "_RunsOn":
         for module in (jobs, worker):

@@ -816,7 +816,7 @@ class Steps(Shared):
         *,
         is_harmless: bool = False,
     ) -> KeptStep:
-        """What `make` came to at this place, now or in an earlier attempt."""
+        """Returns the recorded step, or calls `make` and records its outcome."""
         with self._note_request(label, fingerprint, is_harmless=is_harmless) as request:
             step_runner = self._workflow("step")
             return await step_runner.note(request, make, is_repeatable=self._options.repeatable)

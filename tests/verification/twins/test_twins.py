@@ -35,10 +35,11 @@ def _cut(cut: Cut, naming: tuple[int, ...]) -> Cut:
 
 def test_a_canonical_scenario_stands_for_its_renamings() -> None:
     one = ((0, (0, 0, 1, 0, 1)), (3, (0, 1, 1, 0, 0)))
-    other = ((2, (0, 1, 1, 0, 1)), (4 - 1, (0, 0, 1, 1, 1)))
+    renamed = ((2, (0, 1, 1, 0, 1)), (3, (0, 0, 1, 1, 1)))  # 0 and 2 swap, and so do the twins.
+    led_from_the_minority = ((2, one[0][1]), one[1])
     assert canonical(one) == canonical(canonical(one))
     assert len({canonical((each,)) for each in ROUNDS}) < len(ROUNDS) / 4
-    assert canonical(other) in {canonical(scenario) for scenario in (one, other)}
+    assert canonical(one) == canonical(renamed) != canonical(led_from_the_minority)
 
 
 def test_twins_of_three_to_seven_rounds_do_not_divide_the_others() -> None:
