@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from mesh.local.errors import ConnectionLost, NoPeer, Refused
+from mesh.local.parsing.durations import Duration
 from mesh.testing.explorer.aiming import DISRUPTIONS, Aiming
 from mesh.testing.explorer.module_locks import ModuleLocks
 from mesh.testing.explorer.patches import probing_frameworks
@@ -66,7 +67,7 @@ class ExploredMesh(LocalMesh):
         self._was_hurried = self._has_prolonged = False
         self._variables = copy_context()
 
-    def run(self, seconds: float) -> None:
+    def run(self, seconds: Duration) -> None:
         """As `LocalMesh.run`."""
         self.overtaking.is_sleeping = True
         super().run(seconds)
