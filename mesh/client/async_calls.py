@@ -152,7 +152,7 @@ class AsyncHandle(Generic[T]):
         """The last state that this client knows: ``accepted``, or the task's final state."""
         outcome = self._entry.outcome
         if outcome is None:
-            self._client._attach(self._entry)  # noqa: SLF001
+            self._client._attach(self._entry)
             return "accepted"
         return "refused" if isinstance(outcome, Refused) else outcome.state
 
@@ -178,7 +178,7 @@ class AsyncHandle(Generic[T]):
             TimeoutError: The task did not end within `timeout`. It keeps running.
         """
         seconds = None if timeout is None else seconds_of(timeout, "timeout")
-        end = await self._client._wait_for(self._entry, seconds)  # noqa: SLF001
+        end = await self._client._wait_for(self._entry, seconds)
         return outcome_of(end, self._entry.order.read)
 
     async def parts(self, timeout: Duration | None = None) -> AsyncIterator[Any]:
@@ -191,7 +191,7 @@ class AsyncHandle(Generic[T]):
             TimeoutError: The task did not end within `timeout`. It keeps running.
         """
         seconds = optional_seconds("timeout", timeout)
-        async for part in self._client._parts_of(self._entry, seconds):  # noqa: SLF001
+        async for part in self._client._parts_of(self._entry, seconds):
             yield part
 
     async def stream(
@@ -213,7 +213,7 @@ class AsyncHandle(Generic[T]):
             TaskFailed: The task ended without a result.
             TimeoutError: The task did not end within `timeout`. It keeps running.
         """
-        async for event in self._client._stream_of(  # noqa: SLF001
+        async for event in self._client._stream_of(
             self._entry, 0 if start is None else start, optional_seconds("timeout", timeout)
         ):
             yield event
@@ -228,7 +228,7 @@ class AsyncHandle(Generic[T]):
         A task that was submitted with your own idempotency `key`, or looked up by its id, keeps
         running.
         """
-        self._client._give_up(self._entry)  # noqa: SLF001
+        self._client._give_up(self._entry)
 
 
 @former_names("attach", "give_up", "parts_of", "stream_of", "wait_for")

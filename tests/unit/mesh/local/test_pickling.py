@@ -25,8 +25,8 @@ from mesh.local.options import Options
 TASK_FAILED = TaskFailed("t1", "dead", "ValueError", "ink is out\nTraceback", 3)
 REFUSED = Refused("Busy", "too much at once", 2, retry_after=1.5)
 LIVE = {
-    "Agent", "AsyncChain", "AsyncClient", "Chain", "ChildHandle", "Client", "Context", "Edits",
-    "Handle", "Sensitive", "Model", "Skill",
+    "Agent", "AsyncChain", "AsyncClient", "AsyncHandle", "Chain", "ChildHandle", "Client",
+    "Context", "Edits", "Handle", "Sensitive", "Model", "Skill",
 }  # fmt: skip
 """What belongs to its process, or is no class."""
 MADE: dict[type, Any] = {
