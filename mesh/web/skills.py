@@ -4,10 +4,11 @@ from typing import Any
 
 import msgspec
 
+from mesh.local.values.sensitive import is_marked
 from mesh.local.wording.skills import terms_of
 from mesh.runtime.local_server.views.step_masks import masked
 from mesh.web.fields import Field, fields_of
-from mesh.web.wording import whole
+from mesh.web.wording import as_json, whole
 
 MESSAGE_INPUTS = ("text", "message", "prompt", "question", "input", "query")
 """The usual names of the input that holds what a person says, in order of preference."""
@@ -26,6 +27,12 @@ class Skill(msgspec.Struct):
     def streams(self) -> bool:
         """Whether its handler yields."""
         return bool(terms_of(self.input_schema).get("stream"))
+
+    @property
+    def has_secrets(self) -> bool:
+        """Whether its input or its result may have a sensitive part."""
+        schemas = [self.input_schema, self.output_schema]
+        return None in schemas or is_marked(msgspec.json.encode(schemas).decode())
 
     @property
     def actor(self) -> dict[str, Any]:
@@ -58,8 +65,12 @@ class Skill(msgspec.Struct):
         return masked(value, None if schema is None else msgspec.json.encode(schema))
 
     def worded(self, result: Any) -> str:
+        """`text_of` a result, which says what is left out of a long one."""
+        return whole(self.text_of(result))
+
+    def text_of(self, result: Any) -> str:
         """A result, or the parts of a stream so far, as masked text."""
         shown = self.shown(result)
         are_parts = self.streams and isinstance(shown, list)
         are_words = are_parts and all(isinstance(part, str) for part in shown)
-        return whole("".join(shown) if are_words else shown)
+        return "".join(shown) if are_words or isinstance(shown, str) else as_json(shown)

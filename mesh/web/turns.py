@@ -13,7 +13,7 @@ from mesh.local.requests.streams import PARTS, Restart, StreamReader
 from mesh.web.skills import Skill
 from mesh.web.viewer import AT_ONCE, Viewer
 from mesh.web.widgets import run_url
-from mesh.web.wording import amounts, error_of, line, whole
+from mesh.web.wording import amounts, as_json, error_of, line
 
 PAGE = 20
 Row = dict[str, Any]
@@ -40,7 +40,7 @@ class Turn:
         self.task, is_done = task, task["state"] == "done"
         self.may_have_parts = self.skill.streams and bool(task["history"]) and not is_done
         if is_done:
-            self._answer = "" if task["result"] is None else self.skill.worded(task["result"])
+            self._answer = "" if task["result"] is None else self.skill.text_of(task["result"])
 
     async def read_parts(self, viewer: Viewer) -> None:
         """Waits a moment for the next parts."""
@@ -58,7 +58,7 @@ class Turn:
             else:
                 self._parts.append(part)
         if told is not None and self.task["state"] != "done":
-            self._answer = self.skill.worded(self._parts)
+            self._answer = self.skill.text_of(self._parts)
         elif asks_everybody and task is self.task and task["state"] != "running":
             self.may_have_parts = False
 
@@ -67,7 +67,8 @@ class Turn:
         task, given, state = self.task, self.task["input"], self.task["state"]
         said = given.get(self.skill.message_input, "") if isinstance(given, dict) else given
         text = "(This message is not stored, or is too large to show.)" if said is None else said
-        asked = {"role": "user", "content": whole(text), "time": task["accepted"]}
+        text = text if isinstance(text, str) else as_json(text)
+        asked = {"role": "user", "content": text, "time": task["accepted"]}
         if state == "done" and not (task["history"] or task["cached"]):
             return [asked | {"note": "answered together with an earlier message"}]
         note = "stopping…" if task.get("ends_as") == "cancelled" else NOTES.get(state, state)
@@ -78,10 +79,11 @@ class Turn:
             "content": self._answer,
             "note": " · ".join(filter(None, (note, amounts(task["spent"])))),
             "href": run_url(task["task"]),
+            "is_growing": not task["settled"],
         }
         if task["settled"] and state not in ("done", "cancelled"):
             why = line(error_of(task).partition("\n")[0])
-            answer |= {"content": f"{self._answer}\n\n{why}".strip(), "tone": "bad"}
+            answer |= {"content": [self._answer, why], "tone": "bad"}
         return [asked, answer]
 
 

@@ -10,6 +10,8 @@ from mesh.local.values.json_values import json_bytes
 LINE_LIMIT = 200
 TEXT_LIMIT = 50_000
 """Characters of one value that go to the browser."""
+ONE_LINE = 72
+"""Data that is longer than this is indented."""
 UNITS = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 
 
@@ -26,6 +28,13 @@ def whole(value: Any) -> str:
     text = value if isinstance(value, str) else as_json(value)
     more = len(text) - TEXT_LIMIT
     return f"{text[:TEXT_LIMIT]}\n… and {more:,} more characters" if more > 0 else text
+
+
+def compact(value: Any) -> str:
+    """As `whole`, but short data stays on one line."""
+    if not isinstance(value, str) and len(short := as_json(value, 0)) <= ONE_LINE:
+        return short
+    return whole(value)
 
 
 def line(value: Any) -> str:

@@ -51,7 +51,7 @@ class ChatView:
             with box("card messages").props("tabindex=0"), box("stack"):
                 self._pager = Pager("Later", "Earlier", viewer.refresh)
                 self._empty = text(classes="muted")
-                self._messages = Conversation("Messages")
+                self._messages = Conversation("Messages", has_markdown=True)
                 self._questions = QuestionCards(viewer)
             self._refusal = text(classes="notice warn").props("role=status")
             self._problem = text(classes="notice bad").props("role=alert")

@@ -39,7 +39,7 @@ class TranscriptCard:
         with card("Transcript") as self._card:
             self._lists = ui.select([], label="List").props("outlined dense")
             self._pager = Pager("Later", "Earlier", viewer.refresh)
-            self._messages = Conversation("Messages")
+            self._messages = Conversation("Messages", has_markdown=True)
         self._lists.on_value_change(self._pager.reset)
         self._card.visible = False
 

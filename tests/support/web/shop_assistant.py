@@ -63,6 +63,16 @@ async def shout(text: str, times: int = 1) -> str:
     return text.upper() * times
 
 
+@agent.skill
+async def recite(ctx: Context, text: str) -> AsyncIterator[str]:
+    """Repeats a text, and waits at a tilde until the entry cues/recite exists."""
+    first, _, rest = text.partition("~")
+    yield first
+    async for _ in ctx.board.watch("cues/recite", since=""):
+        break
+    yield rest
+
+
 @dataclass
 class Item:
     name: str

@@ -9,6 +9,22 @@ from tests.support.web import shop_assistant
 from tests.support.web.chromium import choose, group, press, rows, visit
 from tests.system.browser.markup import MARKUP
 
+MARKDOWN = """\
+## Plan
+1. Add **an in~dex**, as [the manual](http://127.0.0.1:9/manual) says.
+2. Check it with `EXPLAIN`:
+   ```sql
+   explain select * from orders where id = 7;
+   ```
+
+| Fix | Cost |
+|---|--:|
+| index | 1 |
+
+> ![a chart](http://127.0.0.1:9/chart.png)
+
+<img src=x onerror=hit=1> {{hit=2}} [run](javascript:hit=3)"""
+
 
 @pytest.fixture(scope="module")
 def mesh(browser, tmp_path_factory):
@@ -85,9 +101,23 @@ def test_a_chat_streams_is_stopped_remembers_and_asks(page):
 def test_a_plain_skill_is_chatted_with_and_its_failure_is_shown(page):
     visit(page, "/chat?skill=shout")
     page.get_by_label("times").fill("2")
-    for said, answered in (("ho", "HOHO"), (MARKUP, MARKUP.upper()), ("fail", "I am hoarse")):
+    for said, answered in (("ho", "HOHO"), (MARKUP, "<IMG SRC=X"), ("fail", "I am hoarse")):
         say(page, said)
         expect(group(page, "Messages")).to_contain_text(answered)
+    assert page.evaluate("[window.hit, document.images.length]") == [None, 0]
+
+
+def test_markdown_is_formatted_while_it_grows_and_loads_nothing(page, client):
+    answer = page.get_by_role("article", name="assistant")
+    visit(page, "/chat?skill=recite")
+    say(page, MARKDOWN)
+    expect(answer.locator("strong")).to_have_text("an in")
+    client.board.put("cues/recite", True)
+    expect(answer.locator("strong")).to_have_text("an index")
+    expect(answer.get_by_role("heading")).to_have_text("Plan")
+    expect(answer.get_by_role("cell")).to_have_text(["index", "1"])
+    expect(answer.locator(".markdown a")).to_have_text(["the manual", "[image: a chart]"])
+    expect(answer).to_contain_text("<img src=x onerror=hit=1> {{hit=2}} [run](javascript:hit=3)")
     assert page.evaluate("[window.hit, document.images.length]") == [None, 0]
 
 

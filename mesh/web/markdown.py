@@ -1,0 +1,84 @@
+"""Turns a model's answer into HTML that runs nothing and loads nothing.
+
+HTML in the answer stays text, an image becomes a link to it, and only links to other sites and to
+mail addresses are live. See docs/decisions/0108-a-trace-is-read-from-the-records-of-its-runs.md.
+"""
+
+import html
+import json
+import re
+from collections.abc import Sequence
+from typing import Any
+
+from markdown_it import MarkdownIt
+from markdown_it.token import Token
+
+LIVE = re.compile(r"https?://[^/\\]|mailto:", re.IGNORECASE)
+"""An address within this site is not among them, because it would open with the reader's rights."""
+UNFINISHED_LINK = re.compile(r"!?\[([^\[\]\n]*)\]\([^()\s]*\Z")
+MARKS = ("`", "**", "*", "~~")
+
+
+class _Parser(MarkdownIt):
+    def validateLink(self, url: str) -> bool:  # noqa: N802
+        return bool(LIVE.match(url))
+
+
+def _opening(address: object) -> str:
+    shown = html.escape(str(address))
+    return f'<a href="{shown}" title="{shown}" target="_blank" rel="noopener noreferrer">'
+
+
+def _link(renderer: Any, tokens: Sequence[Token], at: int, *_: Any) -> str:
+    return _opening(tokens[at].attrs["href"])
+
+
+def _image(renderer: Any, tokens: Sequence[Token], at: int, *_: Any) -> str:
+    image = tokens[at]
+    label = html.escape(f"[image: {image.content}]" if image.content else "[image]")
+    return label if image.level else f"{_opening(image.attrs['src'])}{label}</a>"
+
+
+# The definition of a reference would vanish, and a list that has just begun would make a heading
+# of the line above it.
+_PARSER = _Parser("js-default", {"html": False, "breaks": True}).disable(["reference", "lheading"])
+_PARSER.add_render_rule("link_open", _link)
+_PARSER.add_render_rule("image", _image)
+
+
+def rendered(text: str, *, is_growing: bool = False) -> str:
+    """Returns the HTML of an answer. One that `is_growing` may end in the middle of any markup."""
+    if _is_json(text):
+        return f"<pre>{html.escape(text)}</pre>"
+    return str(_PARSER.render(_completed(text) if is_growing else text))
+
+
+def _is_json(text: str) -> bool:
+    """Markdown would drop the indentation and the backslashes of a structured answer."""
+    try:
+        return text.lstrip().startswith(("{", "[")) and json.loads(text) is not None
+    except (ValueError, RecursionError):
+        return False
+
+
+def _completed(text: str) -> str:
+    """Closes what is open in the last paragraph, so that its marks do not flicker."""
+    leaves = [each for each in _PARSER.parse(text) if each.nesting == 0]
+    last, text_end = leaves[-1].content if leaves else "", text.rstrip()
+    if not last or leaves[-1].type != "inline" or not text_end.endswith(last.rpartition("\n")[2]):
+        return text
+    lines = last.split("\n")
+    if len(lines) <= 2 and all(line.startswith("|") for line in lines):  # A table begins.
+        return text_end.removesuffix(last)
+    closed = UNFINISHED_LINK.sub(r"\1", lines[-1]).rstrip("`*~ ")
+    for mark in MARKS:
+        if _stray_marks(closed + mark) < _stray_marks(closed):
+            closed += mark
+    is_better = _stray_marks(closed) < _stray_marks(lines[-1])
+    return text_end.removesuffix(lines[-1]) + closed if is_better else text
+
+
+def _stray_marks(line: str) -> int:
+    """Counts the characters of markup that would be shown as they are."""
+    parts = _PARSER.parseInline(line)[0].children or ()
+    return sum(each.content.count(mark) for each in parts if each.type == "text" for mark in "`*~[")
