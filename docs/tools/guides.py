@@ -21,6 +21,7 @@ GUIDES = {
     "mesh budget": "docs/build/keep-within-bounds.md",
     "mesh call": "docs/build/stream-results.md",
     "mesh cancel": "docs/build/steer-a-task.md",
+    "mesh chain trace": "docs/build/limit-and-trace-chains.md",
     "mesh chain wait": "docs/build/post-and-wait.md",
     "mesh compact": "docs/operate/limit-disk-space.md",
     "mesh connect": "docs/operate/many-hosts.md",

@@ -106,9 +106,10 @@ _TOPICS = _group(
     default="ls",
 )
 _CHAIN = _group(
-    "Show, await, cancel or erase a chain: all that follows from a `mesh board post`.",
+    "Show, trace, await, cancel or erase a chain: all that follows from a `mesh board post`.",
     {
         "show": Verb("data.chains:show", remote=True),
+        "trace": Verb("observe.trace:trace_chain", remote=True),
         "wait": Verb("data.chains:wait", remote=True),
         "cancel": Verb("data.chains:cancel", remote=True),
         "erase": Verb("data.chains:erase", remote=True),

@@ -1428,7 +1428,8 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
         page = await self._listed({"limit": chain_trace.TASKS_LIMIT, "only": {"chain": chain}})
         nodes = chain_trace.nodes_of(page, key)
         trace = await self._with_pending(nodes, key, page.unanswered or unanswered)
-        trace.is_cut_short = bool(page.next)
+        trace.is_cut_short, trace.chain = bool(page.next), chain
+        trace.spent = chain_trace.spent_by_runs(page)
         return trace
 
     async def _with_pending(

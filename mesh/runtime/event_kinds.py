@@ -294,6 +294,7 @@ PUBLIC = {
         "A task's question (`ask`), timer (`sleep`) or wait for a message (`receive`) has ended. "
         "`by` says who answered, as a peer's id and the system user's name.",
     ),
+    "tasks.voted": Described("task ballot", "A vote that a task has held here is decided."),
     "tasks.settled": Described("count states tasks", "Tasks have ended."),
     "upgrade.finalized": Described(
         "previous mesh_version", "This peer has stored a higher mesh version."

@@ -150,9 +150,10 @@ def application(folder: MeshFolder, decisions: Path, examine: Examine) -> FastAP
         await viewer.show(DecisionsView(viewer, certificates).read)
 
     @page("/decisions/{ballot}", under="/decisions")
-    async def decision(ballot: str) -> None:
+    async def decision(ballot: str, task: str = "", step: str = "") -> None:
         viewer = Viewer(folder, "Decisions")
-        await viewer.show(DecisionView(viewer, certificates, ballot).read)
+        view = DecisionView(viewer, certificates, ballot, task, step)
+        await viewer.show(view.read, view.read_run)
 
     @page("/blackboard")
     async def blackboard(
@@ -163,6 +164,7 @@ def application(folder: MeshFolder, decisions: Path, examine: Examine) -> FastAP
         await viewer.show(BlackboardView(viewer, wanted).read)
 
     ui.add_head_html(f"<style>{asset('page.css')}</style>", shared=True)
+    ui.add_head_html(f"<style>{asset('chain.css')}{asset('markdown.css')}</style>", shared=True)
     ui.add_head_html(f"<script>{asset('steady.js')}</script>", shared=True)
     app.colors(primary="var(--accent)")
     site = FastAPI(openapi_url=None)

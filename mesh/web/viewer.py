@@ -143,6 +143,10 @@ class Viewer:
 
     async def ask(self, verb: str, **arguments: Any) -> Any:
         """A question of the local protocol."""
+        return await self.ask_with(verb, arguments)
+
+    async def ask_with(self, verb: str, arguments: Any) -> Any:
+        """`ask` with the signature that a client's has."""
         async with asyncio.timeout(ANSWER_S):
             return await (await self.client()).ask(verb, arguments)
 

@@ -67,6 +67,11 @@ def chat_url(skill: str, key: str = "") -> str:
     return f"/chat?{urlencode({'skill': skill, 'key': key})}"
 
 
+def decision_url(ballot: str, task: str, place: str) -> str:
+    """Where a decision is shown. The step that has recorded it outlasts the electors' memory."""
+    return f"/decisions/{quote(ballot, safe='')}?{urlencode({'task': task, 'step': place})}"
+
+
 def trace_url(**query: str) -> str:
     """Where the chain of a `key`, or the one with the id `chain`, is drawn."""
     return f"/trace?{urlencode(query)}"

@@ -202,7 +202,9 @@ class SimulatedLocalServer:
         elif ask.verb == PARTS:
             self._tasks.parts(link, ask.request, arguments)
         elif ask.verb == "tasks":
-            self._tasks.list_tasks(link, ask.request, arguments, self._views.listed)
+            self._tasks.list_tasks(
+                link, ask.request, arguments, self._views.listed, self._views.why
+            )
         elif ask.verb == "redrive":
             self._tasks.redrive(link, ask.request, arguments)
         elif self.questions.knows(ask.verb):

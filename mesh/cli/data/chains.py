@@ -91,6 +91,8 @@ def post(
 def show(chain: ChainArgument, folder: DirOption = None, as_json: JsonOption = False) -> None:
     """Show a chain's state, its cost, what it wrote, what has failed, and what it waits for.
 
+    `mesh chain trace` shows its values, bids and votes.
+
     Notes:
         --json prints `{"chain", "state", "tasks", "spent", "written", "superseded", "failed":
         [{"kind", "why", "name", "key", "task"}], "pending": [{"kind", "why", "name", "key",

@@ -1,5 +1,6 @@
 """The trace command: a task and its descendants, as a tree with timings."""
 
+import re
 import shutil
 from typing import Annotated, Any
 
@@ -26,7 +27,7 @@ def trace(
     full: Annotated[
         bool,
         typer.Option(
-            "--full", help="Show every task, instead of summarising long lists of similar ones."
+            "--full", help="Do not summarise long lists of similar tasks, or shorten long values."
         ),
     ] = False,
     folder: DirOption = None,
@@ -36,8 +37,8 @@ def trace(
 
     This reads the events of all hosts. While no local peer runs, it reads only this folder's.
 
-    With a blackboard key such as incidents/7, it asks the running mesh instead, and shows what led
-    to that entry, the runs that it caused, and the entries that they wrote.
+    With a blackboard key such as incidents/7, it is `mesh chain trace`, which shows what led to
+    that entry and what followed from it, with values, bids, votes and the bill.
 
     Notes:
         It also takes a traceparent. With a key, the status is 1 if no run is found, and 4 if a
@@ -46,17 +47,15 @@ def trace(
         --json prints a line for each task: `{"task", "skill", "trace", "parent", "depth",
         "submitted_by", "custodian", "state", "at_ms", "ms", "attempts", "steps"}`.
 
-        With a key, it prints a line for each node: `{"kind", "name", "depth"}`, and for a run
-        `{"task", "hop", "state", "error"}` too. What has yet to begin has the kind `pending`, and
-        `why`.
+        With a key, it prints the lines of `mesh chain trace`.
     """
-    from mesh.cli.observe.entry_trace import trace_entry
+    from mesh.cli.observe.entry_trace import print_trace
     from mesh.local.ipc.discovery import find_folder
     from mesh.telemetry.finding import NotFound, find
     from mesh.telemetry.mesh_events import MeshEvents
 
     if "/" in text:
-        trace_entry(text, folder, as_json)
+        print_trace(text, folder, as_json, full)
         return
     events = MeshEvents(find_folder(folder), say)
     try:
@@ -70,6 +69,40 @@ def trace(
         return
     for line in drawn(found.trace, rows, shutil.get_terminal_size().columns, full):
         print(line_of(line))
+
+
+def trace_chain(
+    chain: Annotated[
+        str, typer.Argument(metavar="CHAIN", help="A chain's id, or the full key of an entry.")
+    ],
+    full: Annotated[bool, typer.Option("--full", help="Do not shorten long values.")] = False,
+    folder: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Show a chain's entries with their values, its runs with their bids and votes, and its bill.
+
+    With a key, this shows what led to that entry and what followed from it, in its latest chain.
+    Exits with status 1 if no run is found, and with 4 if a partition did not answer.
+
+    Notes:
+        --json prints a line for each node: `{"kind", "name", "depth", "omitted"}`. The first also
+        has the `bill`: `{"chain", "is_posted", "state", "spent", "untraced"}`. `omitted` says in
+        words what is missing. What has yet to begin has the kind `pending`, and `why`.
+
+        An entry has `content`: `{"source", "value"}`. The source is `seen` (by the reaction `by`)
+        or `written` if the value is this chain's. Otherwise it is `last`, `merged`, `current`,
+        `later`, `gone` or `unknown`. A value over 64 KiB is left out, and `bytes` has its size.
+
+        A run has `{"task", "hop", "state", "error", "agent", "peer", "auction", "earlier", "spent",
+        "feedback", "calls", "votes", "waits_for", "has_budget", "may_pass_on"}`, and `given` if it
+        got an event or another value than its entry shows.
+    """
+    from mesh.cli.observe.entry_trace import print_trace
+    from mesh.local.requests.chains import CHAIN_ID
+
+    if "/" not in chain and not re.fullmatch(CHAIN_ID, chain):
+        raise typer.BadParameter("give a chain's 32 hexadecimal digits, or a key such as notes/7")
+    print_trace(chain, folder, as_json, full)
 
 
 def _rows(found: Any, names: Any) -> list[dict[str, Any]]:

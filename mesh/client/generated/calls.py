@@ -1420,7 +1420,8 @@ class Calls(TopicCalls, QueueCalls, MarketCalls):
         page = self._listed({"limit": chain_trace.TASKS_LIMIT, "only": {"chain": chain}})
         nodes = chain_trace.nodes_of(page, key)
         trace = self._with_pending(nodes, key, page.unanswered or unanswered)
-        trace.is_cut_short = bool(page.next)
+        trace.is_cut_short, trace.chain = bool(page.next), chain
+        trace.spent = chain_trace.spent_by_runs(page)
         return trace
 
     def _with_pending(

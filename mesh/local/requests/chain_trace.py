@@ -1,6 +1,7 @@
 """Turns the tasks of a chain into a tree of entries, topics and the runs between them."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from types import MappingProxyType
 from typing import Any
 from unicodedata import normalize
 
@@ -20,9 +21,24 @@ class ChainTrace(MeshList):
 
     Attributes:
         is_cut_short: Whether the chain has older tasks, which are left out.
+        chain: The chain's id, or "" if no run has handled or written the entry.
+        spent: What the listed runs of the whole chain have spent, by the units of a budget.
     """
 
     is_cut_short = False
+    chain = ""
+    spent: Mapping[str, float] = MappingProxyType({})
+
+
+def spent_by_runs(tasks: Iterable[Row]) -> dict[str, float]:
+    """Add up the hops among a chain's tasks. A hop's account includes all that it has called."""
+    hops: dict[str, Row] = {}
+    for task in (each for each in tasks if each.get("cause")):
+        run = task["cause"]["run"]
+        if run == task["task"] or (run == task["called_by"] and run not in hops):
+            hops[run] = task
+    units = dict.fromkeys(unit for task in hops.values() for unit in task["spent"])
+    return {unit: round(sum(it["spent"][unit] for it in hops.values()), 9) for unit in units}
 
 
 def nodes_of(tasks: Iterable[Row], key: str = "") -> list[Row]:

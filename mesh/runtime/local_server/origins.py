@@ -72,8 +72,10 @@ class Origins:
         attempt_of: AttemptOf,
         chains: ChainService,
         waits: Waits | None = None,
+        log: Callable[[dict[str, Any]], None] = lambda event: None,
     ) -> None:
-        """Take the core, which is only read, and the ways to it and to the workers."""
+        """Take the core, which is only read, and the ways to it, the workers and the event log."""
+        self._log = log
         self._core = core
         self._registers = registers
         self._attempt_of = attempt_of
@@ -165,6 +167,8 @@ class Origins:
         except Refused:
             await self._charge(job, terms.meter)
             raise
+        if job is not None:  # Nothing in a certificate names the task that has asked for it.
+            self._log({"event": "tasks.voted", "task": job.task, "ballot": value["ballot"]})
         await self._charge(job, terms.meter)
         return value
 

@@ -854,6 +854,7 @@ class PeerProcess:
                 self._driver,
                 attempt_of=self._workers.attempt_of,
                 chains=self._chains,
+                log=self._events.write,
             ),
             overload=self._driver.overload,
             answers={

@@ -6,17 +6,37 @@ from urllib.parse import quote
 
 from nicegui import ui
 
+from mesh.local.errors import Refused
+from mesh.local.requests.trace_facts import decided_in
 from mesh.telemetry.event_text import Names
+from mesh.telemetry.mesh_events import MeshEvents
 from mesh.web.certificates import NAME_DIGITS, Certificate, Certificates
 from mesh.web.skills import Skill
 from mesh.web.viewer import Viewer
-from mesh.web.widgets import Facts, Pager, Row, Table, badge, box, button, card, code, text
+from mesh.web.widgets import (
+    Cell,
+    Facts,
+    Pager,
+    Row,
+    Table,
+    badge,
+    box,
+    button,
+    card,
+    code,
+    run_url,
+    text,
+    trace_url,
+)
 from mesh.web.wording import counted, line, whole
+from protocols.event_search import EventQuery
 
 PAGE = 50
 COLUMNS = ("Decision", "Status", "Outcome", "Margin", "Dissent", "Decided")
 NOTHING = "No decisions yet.\nPut a question to the electors with “mesh decide SKILL key=value”."
 UNKNOWN = "No elector on this machine remembers this decision, and no certificate of it is kept."
+NO_RUN = "a client, or a run that no reachable event log names any more"
+VOTED = "tasks.voted"
 
 
 async def _known(
@@ -72,13 +92,21 @@ class DecisionsView:
 
 
 class DecisionView:
-    """One decision, which never changes: it is drawn once."""
+    """One decision, which never changes: it is drawn once.
 
-    def __init__(self, viewer: Viewer, certificates: Certificates, ballot: str) -> None:
+    Takes the ballot, and perhaps the task and the place of the step that has recorded it.
+    """
+
+    def __init__(
+        self, viewer: Viewer, certificates: Certificates, ballot: str, task: str, place: str
+    ) -> None:
         self._viewer = viewer
         self._certificates = certificates
         self._names = (ballot, ballot[:NAME_DIGITS])
-        self._is_drawn = False
+        self._step = (task, place)
+        self._ballot, self._task = "", ""
+        self._is_drawn = asyncio.Event()
+        self._has_run = False
         with viewer.main, box(""):
             self._title = text("Decision", tag="h1")
             text(ballot, "mono muted")
@@ -87,20 +115,67 @@ class DecisionView:
 
     async def read(self) -> None:
         """See `viewer.Read`."""
-        if self._is_drawn:
+        if self._is_drawn.is_set():
             return
         known, names = await _known(self._viewer, self._certificates, of_all=True)
-        found = next((each for each in known if each.name in self._names), None)
+        recorded = await self._recorded()
+        found = next((each for each in known if each.name in self._names), recorded)
         if found is None:
             self._problem.text = UNKNOWN
             return
         it = await asyncio.to_thread(self._certificates.verified, found, names)
+        if it["valid"] and found is recorded and not it["ballot"].startswith(self._names[0]):
+            it = {"valid": False, "reason": "the step holds the certificate of another decision"}
         self._problem.text = (
             "" if it["valid"] else f"This decision's certificate is invalid: {it['reason']}"
         )
         if it["valid"]:
+            self._ballot = it["ballot"]
             self._draw(found, it, await self._viewer.skill(it["skill"]))
-            self._is_drawn = True
+            self._is_drawn.set()
+
+    async def _recorded(self) -> Certificate | None:
+        """Returns the certificate in the step that the address names, if it is of this ballot."""
+        task, place = self._step
+        if not (task and place):
+            return None
+        try:
+            (step,) = (await self._viewer.ask("steps", task=task, place=place))["steps"]
+        except Refused:
+            return None
+        decided = decided_in(step)
+        if decided is None or decided.ballot != self._names[0]:
+            return None
+        self._task, data = task, step["value"][1].get("certificate")
+        return Certificate(self._names[1], step["ended"], data) if type(data) is bytes else None
+
+    async def read_run(self) -> None:
+        """Finds the run that has held the vote, apart from `read`, as it may search long logs."""
+        await self._is_drawn.wait()
+        if self._has_run:
+            return
+        task = self._task or await asyncio.to_thread(self._voted_by)
+        facts: dict[str, Cell | None] = {"Held by": NO_RUN}
+        if task:
+            try:
+                row = await self._viewer.ask("task", task=task)
+            except Refused as refused:
+                if refused.kind != "UnknownTask":
+                    raise
+                facts = {"Held by": {"text": "a run that is no longer stored", "id": task}}
+            else:
+                name, cause = row["skill"].rpartition("@")[0], row.get("cause")
+                facts = {"Held by": {"text": name, "href": run_url(task), "id": task}}
+                if cause:
+                    link = {"text": line(cause["source"]), "href": trace_url(chain=cause["chain"])}
+                    facts["In the chain of"] = link
+        self._run.show(facts)
+        self._has_run = True
+
+    def _voted_by(self) -> str:
+        query = EventQuery((VOTED,), (self._ballot,))
+        events = (each.event for each in MeshEvents(self._viewer.folder.path).search(query))
+        return next((str(it["task"]) for it in events if it["event"] == VOTED), "")
 
     def _draw(self, found: Certificate, it: dict[str, Any], skill: Skill) -> None:
         self._title.text = skill.skill
@@ -116,6 +191,7 @@ class DecisionView:
                 }
             )
             code(whole(skill.shown(it["input"], is_input=True)))
+            self._run = Facts("Its run")
         with box("halves"):
             with card("Votes"):
                 _draw_votes(it, skill)
@@ -129,10 +205,11 @@ class DecisionView:
                         "No valid vote was cast.",
                     )
                 with card("Certificate"):
-                    _draw_certificate(found, it)
+                    is_open = self._viewer.grant is None or not skill.has_secrets
+                    _draw_certificate(found, it, may_download=is_open)
 
 
-def _draw_certificate(found: Certificate, it: dict[str, Any]) -> None:
+def _draw_certificate(found: Certificate, it: dict[str, Any], *, may_download: bool) -> None:
     file = f"{found.name}.cert"
     Facts("Verification").show(
         {
@@ -141,6 +218,9 @@ def _draw_certificate(found: Certificate, it: dict[str, Any]) -> None:
             "Electors": f"{it['electors']}, in epoch {it['epoch']}",
         }
     )
+    if not may_download:
+        text("A token does not get this file, because it may hold sensitive values.", "muted")
+        return
     text("Anyone can verify this file offline. It has the input and answers, unmasked.", "muted")
     code(f"mesh verify {file} --mesh root.pub")
     with box("bar"):

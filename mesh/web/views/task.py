@@ -18,6 +18,7 @@ from mesh.web.offers import is_workflow
 from mesh.web.skills import Skill
 from mesh.web.viewer import AT_ONCE, Viewer
 from mesh.web.views.fork import ForkButton
+from mesh.web.views.votes import VotesTable
 from mesh.web.widgets import (
     Cell,
     Facts,
@@ -185,6 +186,7 @@ class TaskCard:
             self._attempts = Table("Attempts", ("Attempt", "Outcome", "Started", "Took"))
             self._bids_title = text("Bids", tag="h3")
             self._bids = Table("Bids", ("Bidder", "Outcome", "Score"))
+            self._votes = VotesTable(viewer)
 
     async def show(self, task: dict[str, Any], is_top: bool, parent: dict[str, Any] | None) -> None:
         """Takes a task as `mesh why` has it, and its parent if that is shown too."""
@@ -216,6 +218,7 @@ class TaskCard:
         self._attempts.show(map(_attempt, task["history"]), "No attempt has started.")
         self._bids.show(row for attempt in task["history"] for row in _bids(attempt))
         self._bids_title.visible = self._bids.visible
+        await self._votes.show(task)
         if task["settled"] or not self._skill.streams:
             self._reader = None
             self._streaming.clear()

@@ -27,7 +27,7 @@ ASKING: dict[str, list[str]] = {
     "topics rm": ["closed", "billing"], "reactions ls": [], "reactions rm": ["review"],
     "reactions retry": ["review"], "board post": ["docs/1=text"],
     "chain show": ["a" * 32], "chain wait": ["a" * 32], "chain cancel": ["a" * 32],
-    "chain erase": ["a" * 32], "agents": [], "board author": ["key"],
+    "chain erase": ["a" * 32], "chain trace": ["a" * 32], "agents": [], "board author": ["key"],
     "skills": [],
     "token create": ["ada"], "token ls": [], "token revoke": ["ada"], "token resume": ["ada"],
     "fork": ["abcdefghij", "--from", "1"],

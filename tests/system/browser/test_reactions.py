@@ -65,7 +65,9 @@ def printed(mesh, *words):
 def test_the_commands_and_the_metrics_show_what_is_pending_and_what_failed(mesh):
     assert re.search(r"appeal +verdicts/ +0 +0 +0 +1", printed(mesh, "reactions"))
     assert "declares" in mesh.cli("reactions", "rm", "appeal", expect=1).err
-    assert re.sub(r" \S+ \(", " (", printed(mesh, "trace", "incidents/7")) == TRACE
+    lines = printed(mesh, "trace", "incidents/7").splitlines(keepends=True)
+    tree = "".join(line for line in lines if re.match(r"entry |.*[→─] ", line))
+    assert re.sub(r" \S+ \(", " (", tree) == TRACE
     assert "no stored run" in mesh.cli("trace", "incidents/8", expect=1).err
     collector = MeshCollector(mesh.path)
     samples = [sample for each in collector.collect() for sample in each.samples]

@@ -19,6 +19,7 @@ SOURCES = (
     "mesh/client/async_moves.py",
     "mesh/client/async_queue.py",
     "mesh/client/async_topics.py",
+    "mesh/client/async_trace_facts.py",
     "mesh/client/async_waiting.py",
     "mesh/local/api/async_blobs.py",
     "mesh/local/api/async_board.py",

@@ -41,6 +41,7 @@ from protocols.machine import MILLISECOND_NS, Now
 from protocols.signals import BoardCopy
 from protocols.tasks.causes import (
     author_in,
+    chains_in,
     decode_cause,
     is_dispensable,
     seen_in,
@@ -53,6 +54,8 @@ from protocols.wire import encode
 
 ENTRIES_LIMIT = 10_000
 """Entries in one answer."""
+TRACED_BYTES = 64 * 1024
+"""A trace gets only the size of a larger value, as it does not get a larger input either."""
 PAGE_BYTES = 8 * 1024 * 1024
 """About what the entries of one page have at most, where whoever asks knows of pages."""
 FILTERED_BYTES = 1024 * 1024
@@ -112,6 +115,11 @@ class Names(Protocol):
 class _Key(msgspec.Struct):
     key: str
     version_of: str = ""
+
+
+class _Chain(msgspec.Struct):
+    key: str
+    with_write: bool = False
 
 
 class _Author(msgspec.Struct):
@@ -250,12 +258,26 @@ class BoardService:
         entry = self._board.read(full_key(self._spelled(wanted.key)), self._wall_ms())
         return None if entry is None else self.shown(entry, True, wanted.version_of)
 
-    def chain(self, arguments: Any) -> dict[str, str]:
+    def chain(self, arguments: Any) -> dict[str, Any]:
         """Answers ``board.chain`` with the full key, and the chain of its newest write or ""."""
-        key = full_key(self._spelled(checked(arguments, _Key).key))
+        wanted = checked(arguments, _Chain)
+        key = full_key(self._spelled(wanted.key))
         entry = self._board.read(key, self._wall_ms())
         cause = None if entry is None else decode_cause(entry.cause)
-        return {"key": key, "chain": "" if cause is None else cause.chain.hex()}
+        told: dict[str, Any] = {"key": key, "chain": "" if cause is None else cause.chain.hex()}
+        return told | {"write": entry and self._write_of(entry)} if wanted.with_write else told
+
+    def _write_of(self, entry: Entry) -> dict[str, Any]:
+        """The value and its origin come from one read, so that they belong together."""
+        cause, author = decode_cause(entry.cause), author_in(entry.cause)
+        is_small = len(entry.value) <= TRACED_BYTES
+        return {
+            "type": entry.type,
+            "bytes": len(entry.value),
+            "run": cause.run if cause else author[0] if author else "",
+            "posts": [each.hex() for each in chains_in(entry.cause)],
+            **({"value": self.shown(entry)["value"]} if is_small else {}),
+        }
 
     def author(self, arguments: Any) -> dict[str, Any]:
         """Answers ``board.author`` with the task and the attempt that last wrote an entry."""

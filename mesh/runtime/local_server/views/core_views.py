@@ -462,7 +462,12 @@ class Views:
             "usd_per_second": None if second is None else second / 1e9,
             "usd_per_error": None if error is None else error / 1e9,
             "feedback": [
-                {"by": it.by, "principal": it.principal or None, "score": it.value / 1_000_000}
+                {
+                    "by": it.by,
+                    "principal": it.principal or None,
+                    "score": it.value / 1_000_000,
+                    "agent": it.agent or None,
+                }
                 for it in view.feedback
             ],
             "history": history,

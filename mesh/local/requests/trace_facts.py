@@ -1,0 +1,153 @@
+"""Reads the values, bids, votes and scores of a trace from the peers' answers. This does no I/O.
+
+The blackboard keeps no earlier values. So an entry's value comes from the input of a run that it
+has caused, or else from the blackboard, together with the run that has written it. Each value says
+which of these it is. See docs/decisions/0108-a-trace-is-read-from-the-records-of-its-runs.md.
+"""
+
+import json
+from typing import Any
+
+import msgspec
+
+from mesh.local.values.sensitive import MASK, Marks, holds_any
+
+Row = dict[str, Any]
+JOURNAL_STEPS = 256
+"""How many of a task's latest steps ``why`` lists."""
+
+
+class _Cast(msgspec.Struct):
+    peer: str
+    answer: Any
+    abstains: bool = False
+    contradicts: list[Any] = []
+
+
+class Decided(msgspec.Struct):
+    """What the step of a vote has recorded. The releases before 0.3.0 lack some fields."""
+
+    ballot: str
+    skill: str
+    status: str
+    outcome: Any
+    votes: list[_Cast]
+    dissent: list[_Cast]
+    missing: list[str]
+    choice: Any = msgspec.UNSET
+    invalid: list[_Cast] = []
+    unanswered: list[str] = []
+
+
+def given_to(task: Row) -> Row | None:
+    """Return the ``value`` that a hop was started with, or None if its input does not have it."""
+    given = task["input"]
+    if task["cause"]["kind"] != "entry":
+        return {"value": given} if given else None
+    if given == MASK:
+        return {"value": MASK}
+    return {"value": given["value"]} if isinstance(given, dict) and "value" in given else None
+
+
+def is_masked(value: Any) -> bool:
+    """Return whether a part of a value is hidden."""
+    return holds_any(value, [MASK])
+
+
+def on_the_board(told: Row, chain: str, writer: str | None) -> Row:
+    """Return an entry's present value, with what it is to a chain as its ``source``.
+
+    Args:
+        told: The answer to ``board.chain`` with ``with_write``.
+        chain: The chain's id.
+        writer: The run whose write the trace means, "" for a client, or None if that is not known.
+    """
+    if "write" not in told:  # The peer is of an older release.
+        return {"source": "unknown"}
+    if (write := told["write"]) is None:
+        return {"source": "gone"}
+    if writer is None or not (writer or write["run"] or write["posts"]):
+        source = "current"  # Nothing tells one plain write of a client from the next.
+    elif write["run"] != writer or not (writer or chain in write["posts"]):
+        source = "later"
+    else:
+        source = "written" if write["type"] == "register" else "merged"
+    return {"source": source, **{name: write[name] for name in ("value", "bytes") if name in write}}
+
+
+def placement_of(task: Row) -> Row:
+    """Return who has run a task, the bids that they won against, and the scores of the result."""
+    ran = [each for each in task["history"] if each["status"] != "refused"]
+    agent = ran[-1].get("agent") if ran else None
+    rivals = [each for each in ran if each.get("agent") != agent]
+    awards = [each["award"] for each in ran if each.get("award") and each.get("agent") == agent]
+    award = next((each for each in awards if each["agents"]), None)
+    return {
+        "agent": agent,
+        "peer": ran[-1]["peer"] if ran else None,
+        "auction": award and _auction(award),
+        "earlier": [
+            {"agent": it.get("agent"), "status": it["status"], "message": it["message"]}
+            for it in {each.get("agent"): each for each in rivals}.values()
+        ],
+        "spent": task["spent"],
+        "feedback": task.get("feedback", []),
+    }
+
+
+def _auction(award: Row) -> Row:
+    """Each agent is shown with its best bid. Its other hosts only compete to serve it."""
+    bids = award["bids"]
+    named = {place for agent in award["agents"] for place in agent["bids"]}
+    groups = [(it["agent"], it["bids"]) for it in award["agents"]]
+    groups += [(None, [place]) for place in range(len(bids)) if place not in named]
+    return {
+        "reason": award["reason"],
+        "is_full": award["is_full"],
+        "bids": [
+            bids[places[0]] | {"agent": agent, "hosts": len(places), "won": places[0] == 0}
+            for agent, places in sorted(groups, key=lambda group: group[1][0])
+        ],
+    }
+
+
+def places_of_votes(task: Row) -> list[str]:
+    """Return the places of the steps that may be votes. A step of the user's can have that name."""
+    steps = task.get("journal", ())
+    return [it["place"] for it in steps if (it["kind"], it["label"]) == ("note", "decide")]
+
+
+def decided_in(step: Row) -> Decided | None:
+    """Return the decision in a row of ``steps``, or None if it has none."""
+    try:
+        return msgspec.convert(step["value"], tuple[float, Decided])[1]
+    except msgspec.ValidationError:
+        return None
+
+
+def vote_of(decided: Decided, output_schema: Any) -> Row:
+    """Return a decision with its answers masked by the schema of its skill, if that is known."""
+    marks = None if output_schema is None else Marks(json.dumps(output_schema))
+
+    def shown(answer: Any) -> Any:
+        return MASK if marks is None else marks.masked(answer)
+
+    def cast(each: _Cast) -> Row:
+        stance = "dissents" if each in decided.dissent else "agrees"
+        if each.contradicts:
+            return {"peer": each.peer, "stance": "contradicts itself"}
+        if each.abstains:
+            stance = "no answer" if each.peer in decided.unanswered else "abstains"
+            return {"peer": each.peer, "stance": stance}
+        stance = "invalid" if each in decided.invalid else stance
+        return {"peer": each.peer, "stance": stance, "answer": shown(each.answer)}
+
+    choice = decided.outcome if decided.choice is msgspec.UNSET else decided.choice
+    absent = [{"peer": peer, "stance": "no answer"} for peer in decided.missing]
+    return {
+        "ballot": decided.ballot,
+        "skill": decided.skill.rpartition("@")[0],
+        "status": decided.status,
+        "choice": None if decided.status == "undecided" else shown(choice),
+        "voters": [*map(cast, decided.votes), *absent],
+    }

@@ -1,0 +1,101 @@
+"""The facts of a trace in words, for the command line and the web UI."""
+
+from typing import Any
+
+Row = dict[str, Any]
+SOURCES = {
+    "seen": "as {by} got it",
+    "written": "as this chain wrote it",
+    "last": "as the run last wrote it; the runs that it caused may have had an earlier value",
+    "merged": "its value now, which may include other writes",
+    "current": "its value now, which may be a later one",
+    "later": "a later value, from another write; the earlier one is not stored",
+    "gone": "it has been deleted or has expired, and its value is not stored",
+    "unknown": "its value is not known, because this peer is of an older release",
+}
+EXACT = ("seen", "written")
+"""The sources of a value that is known to be the chain's own."""
+NAMED_LIMIT = 5
+NOBODY = "counts for nobody"
+
+
+def source_of(content: Row) -> str:
+    """Say what an entry's value is to the chain, and why it is missing if it is."""
+    words = SOURCES[content["source"]].format(by=content.get("by"))
+    if "value" not in content and "bytes" in content:
+        words += f"; its {content['bytes']:,} bytes are too many to show, so use `mesh board get`"
+    return words
+
+
+def runner_of(run: Row) -> str:
+    """Return the agent and the peer of a run's last attempt, or "" if it has had none."""
+    return " at ".join(filter(None, (run.get("agent"), run.get("peer"))))
+
+
+def earlier_of(run: Row) -> list[str]:
+    """Say which other agents have had a task before, and how they ended."""
+    lines = []
+    for each in run.get("earlier", ()):
+        why = each["message"].partition("\n")[0]
+        ended = f"{each['status']}: {why}" if why else each["status"]
+        lines.append(f"{each['agent'] or 'another agent'} had it before ({ended})")
+    return lines
+
+
+def scores_of(run: Row) -> list[tuple[str, bool]]:
+    """Describe each score of a task, and say whether it is known to count for an agent."""
+    lines = []
+    for each in run.get("feedback", ()):
+        said = f"scored {each['score']:g} by {each['by']}"
+        if each.get("agent"):
+            said += f", which counts for {each['agent']}"
+        elif "agent" in each:  # An older peer does not say.
+            said += f", which {NOBODY}"
+            said += ", unless this run has passed on a result" * bool(run.get("may_pass_on"))
+        lines.append((said, bool(each.get("agent"))))
+    return lines
+
+
+def tally_of(vote: Row) -> str:
+    """Say how many voters agree, or why a vote has no decision."""
+    if vote["status"] == "masked":
+        return "it is masked, because this run has sensitive values"
+    if vote["status"] == "failed":
+        return f"{vote['error']['kind']}: {vote['error']['message']}".partition("\n")[0]
+    if vote["status"] == "undecided":
+        answered = sum("answer" in each for each in vote["voters"])
+        return f"{answered} of {len(vote['voters'])} voters answered"
+    agreeing = sum(each["stance"] == "agrees" for each in vote["voters"])
+    return f"{agreeing} of {len(vote['voters'])} voters agree"
+
+
+def notes_of(node: Row) -> list[str]:
+    """Say what a node waits for, and what the trace or the bill lacks of it."""
+    waits = node.get("waits_for") and f"it waits for {node['waits_for']}"
+    return [each for each in (waits, _unbilled(node), *node["omitted"]) if each]
+
+
+def untraced_of(bill: Row) -> str:
+    """Name the keys that a posted chain has written, and that no node shows."""
+    if not (keys := bill["untraced"]):
+        return ""
+    more = f" and {len(keys) - NAMED_LIMIT:,} more, which `mesh chain show` lists"
+    more *= len(keys) > NAMED_LIMIT
+    return f"Also written: {', '.join(keys[:NAMED_LIMIT])}{more}"
+
+
+def _unbilled(run: Row) -> str:
+    """Say which voters of a run the bill may lack, or return ""."""
+    voters = [each for vote in run.get("votes", ()) for each in vote.get("voters", ())]
+    if voters and not run["has_budget"]:
+        return "its voters are not in the bill, because this run has no budget"
+    if any(each["stance"] == "no answer" for each in voters):
+        return "what a voter spends after its vote has closed can be missing from the bill"
+    return ""
+
+
+def basis_of(bill: Row, is_cut_short: bool) -> str:
+    """Say what a bill is the sum of."""
+    if bill["is_posted"]:
+        return "the whole chain"
+    return "the newest runs of the chain only" if is_cut_short else "the chain's stored runs"

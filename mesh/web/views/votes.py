@@ -1,0 +1,53 @@
+"""The votes that a task has held, each with a link to its decision."""
+
+from typing import Any
+
+from mesh.client.async_trace_facts import read_votes
+from mesh.local.requests.trace_facts import places_of_votes
+from mesh.local.wording.traces import tally_of
+from mesh.web.callers import sees_everything
+from mesh.web.viewer import Viewer
+from mesh.web.widgets import Cell, Pager, Row, Table, badge, box, decision_url, text
+from mesh.web.wording import counted, line
+
+PAGE = 10
+
+
+def vote_cells(vote: dict[str, Any], *, is_linked: bool) -> tuple[Cell, Cell, Cell]:
+    """Returns the skill, the status and the outcome of a vote from `read_votes`."""
+    if "ballot" not in vote:
+        return "vote", badge(vote["status"]), line(tally_of(vote))
+    name = {"text": vote["skill"]}
+    if is_linked:
+        name["href"] = decision_url(vote["ballot"], vote["task"], vote["place"])
+    choice = "none" if vote["status"] == "undecided" else line(vote["choice"])
+    return name, badge(vote["status"]), {"text": choice, "note": tally_of(vote)}
+
+
+class VotesTable:
+    """Takes no room if the task has held no vote."""
+
+    def __init__(self, viewer: Viewer) -> None:
+        self._viewer = viewer
+        self._shown: tuple[Any, ...] = ("",)
+        with box("stack tight") as self._all:
+            text("Votes", tag="h3")
+            self._table = Table("Votes", ("Decision", "Status", "Outcome"))
+            self._pager = Pager("Earlier", "Later", viewer.refresh)
+        self._all.visible = False
+
+    async def show(self, task: dict[str, Any]) -> None:
+        """Takes a task as `mesh why` has it."""
+        if task["task"] != self._shown[0] and self._pager.cursor is not None:
+            self._pager.reset()
+        places, first = places_of_votes(task), self._pager.cursor or 0
+        shown = (task["task"], task["attempts"], task["redriven"], places, first)
+        if shown != self._shown:
+            votes = await read_votes(self._viewer.ask_with, task, places[first : first + PAGE])
+            self._table.show(map(self._row, votes))
+            following = first + PAGE if len(places) > first + PAGE else None
+            self._pager.show(counted(len(places), "vote") * (len(places) > PAGE), following)
+            self._all.visible, self._shown = bool(votes) or len(places) > PAGE, shown
+
+    def _row(self, vote: dict[str, Any]) -> Row:
+        return vote["place"], vote_cells(vote, is_linked=sees_everything(self._viewer.grant))
