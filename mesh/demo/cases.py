@@ -19,14 +19,20 @@ from mesh.demo.review import CONFIRMED
 FINDINGS, REVIEWS, DISPUTES, VERDICTS = "findings/", "reviews/", "disputes/", "verdicts/"
 
 
+def key_of(prefix: str, number: int) -> str:
+    """Returns the key of a case under one of the prefixes."""
+    return f"{prefix}{number:02}"
+
+
 class Case(msgspec.Struct, frozen=True, kw_only=True):
     """A finding under review.
 
     Attributes:
         audit: Tells this audit's entries from those of an earlier one.
         root: The audited tree.
-        number: The finding's rank, from 1.
+        number: Counts the audit's cases from 1, in the order in which they were opened.
         finding: What a tool found.
+        is_highest: Whether no higher finding was known when the case was opened.
         reviews: What reviewers have said so far.
         tasks: The id of each review's task, under which the mesh keeps its auction.
     """
@@ -35,12 +41,13 @@ class Case(msgspec.Struct, frozen=True, kw_only=True):
     root: str
     number: int
     finding: Finding
+    is_highest: bool = False
     reviews: tuple[Verdict, ...] = ()
     tasks: tuple[str, ...] = ()
 
     def key(self, prefix: str) -> str:
         """Returns its key under one of the prefixes."""
-        return f"{prefix}{self.number:02}"
+        return key_of(prefix, self.number)
 
     @property
     def field(self) -> str:
@@ -56,7 +63,7 @@ class Case(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def needs_vote(self) -> bool:
         """Whether the jurors decide. The worst finding is never left to two reviewers."""
-        return self.is_disputed or self.number == 1
+        return self.is_disputed or self.is_highest
 
 
 class Ruling(msgspec.Struct, frozen=True):

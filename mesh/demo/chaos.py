@@ -14,8 +14,6 @@ HALF = 0.5
 """The share of the work that is done before the kill."""
 GONE = ("dead", "left", "crashed", "down")
 """The words for a member that is no more."""
-RETOLD = 5
-"""Re-run tasks that are told one by one; the rest are counted."""
 
 
 class Kill(msgspec.Struct, kw_only=True):
@@ -70,11 +68,9 @@ class Chaos:
 
     def _tell_rerun(self, outcome: Outcome, what: str) -> None:
         self.rerun.append(what)
-        if len(self.rerun) <= RETOLD:
+        if len(self.rerun) == 1:
             who = f" by {outcome.producer}" if outcome.producer else ""
             self._narrator.say(about(TASKS, f"re-run: {what}, attempt {outcome.attempts}{who}"))
-        elif len(self.rerun) == RETOLD + 1:
-            self._narrator.say(about(TASKS, "re-run: further tasks are counted in the summary"))
 
     def _kill(self, done: int) -> None:
         client = self._mesh.connect()

@@ -3,9 +3,13 @@
 import queue
 import threading
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
+
+import msgspec
 
 from mesh.demo.face import DemoClient, DemoMesh, Outcome
+
+T = TypeVar("T")
 
 
 class Stream(NamedTuple):
@@ -95,3 +99,16 @@ def gather_all(mesh: DemoMesh, streams: Sequence[Stream]) -> dict[str, list[Outc
         if missing:
             raise TaskWentWrong(f"{stream.name}: {missing} tasks did not finish")
     return {name: [by_index[i] for i in sorted(by_index)] for name, by_index in ended.items()}
+
+
+def run_one(mesh: DemoMesh, kind: type[T], skill: str, **inputs: Any) -> T:
+    """Runs one task, and returns its value as a type.
+
+    Raises:
+        TaskWentWrong: the task ended without such a value.
+    """
+    outcome = gather_all(mesh, [Stream(skill, skill, [inputs])])[skill][0]
+    try:
+        return msgspec.convert(outcome.value, kind)
+    except msgspec.ValidationError as error:
+        raise TaskWentWrong(f"{skill} returned an unexpected result: {error}") from error

@@ -1,14 +1,9 @@
 """Deduplicates and ranks findings, and leaves the highest on the blackboard."""
 
-from msgspec.structs import replace
-
 from mesh.agent import Agent, Context
 from mesh.demo import merging
 from mesh.demo.cases import FINDINGS, Case
 from mesh.demo.findings import Finding
-
-MESSAGE_LIMIT = 1_000
-"""Characters of a posted message. A tool may quote a literal that is too long for an entry."""
 
 agent = Agent("merger")
 
@@ -26,12 +21,7 @@ def rank_findings(candidates: list[Finding], top: int) -> list[Finding]:
 
 
 @agent.skill(version="1", timeout=120, retries=3)
-async def post_findings(ctx: Context, root: str, findings: list[Finding]) -> str:
-    """Opens a case for each finding, for whoever wants to review it. Returns the audit's id."""
-    findings = [replace(each, message=each.message[:MESSAGE_LIMIT]) for each in findings]
-    cases = [
-        Case(audit=ctx.task, root=root, number=number, finding=finding)
-        for number, finding in enumerate(findings, 1)
-    ]
+async def post_findings(ctx: Context, cases: list[Case]) -> int:
+    """Leaves cases for whoever wants to review them, and returns how many."""
     await ctx.board.put_many({case.key(FINDINGS): case for case in cases})
-    return ctx.task
+    return len(cases)

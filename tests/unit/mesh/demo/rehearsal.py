@@ -44,6 +44,8 @@ class Rehearsal:
         self.killed: list[str] = []
         self.called: list[str] = []
         self.reruns_due = 0
+        self.pause_s = 0.0
+        """The virtual time that the swarm gets after each post."""
         self._hosted: dict[str, list[str]] = {}
         self._skills: dict[str, Any] = {}
         for peer, files in AGENTS_BY_PEER.items():
@@ -67,7 +69,9 @@ class Rehearsal:
         """One task, through the very encodings that a worker uses."""
         self.called.append(skill)
         if skill == "post_findings":
-            return Ended("t", "done", self.swarm.client.call(skill, **inputs), None, 1, None)
+            posted = self.swarm.client.call(skill, **inputs)
+            self.swarm.run(self.pause_s)
+            return Ended("t", "done", posted, None, 1, None)
         signature = self._skills[skill].signature
         hosts = [peer for peer in self._hosted[skill] if peer not in self.killed]
         assert hosts, f"nobody is left for {skill}"

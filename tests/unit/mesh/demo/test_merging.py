@@ -2,9 +2,9 @@ import random
 
 import pytest
 
-from mesh.demo.audit import BATCH, batches
 from mesh.demo.findings import Finding, Scan, Verdict
 from mesh.demo.merging import highest, judge, merge
+from mesh.demo.shortlist import BATCH, batches
 from tests.unit.mesh.demo.trees import finding
 
 

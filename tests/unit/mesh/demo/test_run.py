@@ -51,7 +51,9 @@ def test_a_run_with_a_kill_loses_nothing_and_verifies(swarm, tmp_path: Path) -> 
     assert mesh.killed == ["peer-1"]
     assert any("killed peer-1, which leads the audit's tasks" in line for line in lines)
     assert any("is known to be dead" in line for line in lines)
-    assert sum(line.startswith("re-run:") for line in lines) == 2
+    first, summary = (line for line in lines if line.startswith("re-run:"))
+    assert ", attempt 2 by " in first
+    assert summary == "re-run: 2 tasks in all; see the report"
     assert "18 of 18 tasks done, 100% of the work" in lines
 
     verified = verify(chosen, outcome, PlainNarrator(stream))
