@@ -18,7 +18,7 @@ import signal
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import msgspec
@@ -116,6 +116,13 @@ def run(page: Path, *, downloads: bool = False, installed: Path | None = None) -
     Returns:
         What it printed.
     """
+    return run_in_order([page], downloads=downloads, installed=installed)[0]
+
+
+def run_in_order(
+    pages: Sequence[Path], *, downloads: bool = False, installed: Path | None = None
+) -> list[str]:
+    """As `run`, for pages that share a folder. Each finds what the earlier ones have left."""
     # Sockets have short names, and a page finds no mesh but its own.
     folder = Path(tempfile.mkdtemp(prefix="page-"))
     venv = installed or Path(sys.prefix)
@@ -138,6 +145,13 @@ def run(page: Path, *, downloads: bool = False, installed: Path | None = None) -
         environment["PIP_TARGET"] = str(folder / "installed")
         environment["PYTHONPATH"] += f":{folder / 'installed'}"
     environment.pop("MESH_DIR", None)
+    try:
+        return [_run_in(folder, page, environment, downloads) for page in pages]
+    finally:
+        shutil.rmtree(folder, ignore_errors=True)
+
+
+def _run_in(folder: Path, page: Path, environment: dict[str, str], downloads: bool) -> str:
     process = subprocess.Popen(
         ["bash", "-c", script(page, downloads=downloads)],
         cwd=folder,
@@ -154,7 +168,5 @@ def run(page: Path, *, downloads: bool = False, installed: Path | None = None) -
         process.send_signal(signal.SIGTERM)
         printed, _ = process.communicate()
         printed += f"\nnot done within {LONGEST_S} s"
-    finally:
-        shutil.rmtree(folder, ignore_errors=True)
     assert process.returncode == 0, f"{page.relative_to(ROOT)}:\n{printed[-6000:]}"
     return printed

@@ -89,12 +89,7 @@ class Release(NamedTuple):
             archive.seek(0)
             with tarfile.open(fileobj=archive) as files:
                 files.extractall(source, filter="data")
-        pins = [
-            re.sub(r"\[.*\]", "", line.removesuffix("\\").strip())  # constraints name no extras
-            for line in (source / "requirements.lock").read_text().splitlines()
-            if "==" in line and not line.startswith((" ", "#"))
-        ]
-        install(kept, python, source, pins, self.extras, self.packages)
+        install(kept, python, source, pins_of(source), self.extras, self.packages)
 
 
 FIRST = Release("08ce342", "08ce342")
@@ -224,6 +219,15 @@ def socket_of(folder, name):
     """Where a peer of the mesh in a folder listens."""
     peers = json.loads((folder / "mesh" / "mesh.json").read_text())["peers"]
     return next(peer["socket"] for peer in peers if peer["name"] == name)
+
+
+def pins_of(source):
+    """The releases that the lock of a source tree names, as ``name==release``."""
+    return [
+        re.sub(r"\[.*\]", "", line.removesuffix("\\").strip())  # constraints name no extras
+        for line in (source / "requirements.lock").read_text().splitlines()
+        if "==" in line and not line.startswith((" ", "#"))
+    ]
 
 
 def install(folder, python, source, pins, extras, packages=()):

@@ -7,11 +7,13 @@ import sys
 
 import pytest
 
-from tests.support.pages import run
+from tests.support.pages import run, run_in_order
 from tests.support.paths import ROOT
-from tests.support.releases.release import install
+from tests.support.releases.release import install, pins_of
 from tests.support.tree import PACKAGES, modules, parsed
 
+README = ROOT / "README.md"
+TUTORIALS = [ROOT / "docs" / "start" / name for name in ("first-agent.md", "first-swarm.md")]
 NOT_IN_A_WHEEL = re.compile(
     r"(?<![\w/])(docs|tests)/\w|README|CONTRIBUTING|CHANGELOG|Makefile|requirements[\w-]*\.lock"
     r"|`make \w"
@@ -39,10 +41,50 @@ def test_the_example_of_the_readme_runs_outside_the_checkout(tmp_path, installat
     environment = tmp_path / "environment"
     installation(tmp_path, environment / "bin" / "python")
     assert (environment / "bin" / "mesh").exists()
-    printed = run(ROOT / "README.md", installed=environment)
-    assert "add an index: approved" in printed
+    check_the_readme(run(README, installed=environment))
+
+
+def check_the_readme(printed):
+    assert re.search(r"chain \w+ is done: \d tasks, 3 written", printed)
+    assert "\nadd an index: approved\n" in printed
     assert "A new teapot is on its way." in printed.rpartition("Send this reply?")[2]
     assert printed.count("Answer this complaint") == 1, "the model is asked once"
+
+
+@pytest.fixture(scope="module")
+def readers_environment(tmp_path_factory):
+    """The wheel, with only those extras that the tutorials tell their reader to install."""
+    folder = tmp_path_factory.mktemp("reader")
+    text = "".join(page.read_text() for page in TUTORIALS)
+    extras = re.findall(r"pip install .*whl\)\[([\w,-]+)\]", text)
+    environment = folder / "environment"
+    install(folder, environment / "bin" / "python", ROOT, pins_of(ROOT), extras, ["pytest"])
+    return environment
+
+
+@pytest.mark.slow
+@pytest.mark.processes
+@pytest.mark.downloads
+@pytest.mark.parametrize("before", [[README], []], ids=["after-the-readme", "alone"])
+def test_a_reader_follows_the_tutorials_in_one_folder(readers_environment, readers_model, before):
+    """The README leaves a mesh of four peers. Without it, `mesh dev` makes a mesh of one."""
+    *readme, agent, swarm = run_in_order([*before, *TUTORIALS], installed=readers_environment)
+    for printed in readme:
+        check_the_readme(printed)
+
+    for text in ("Hello, Ada!", "KeyError", "refunded 30 for teapot", "1 passed"):
+        assert text in agent
+    assert agent.count("refunded 4 for tea\n") == 2, "on the command line, and from Python"
+
+    assert re.search(r"chain \w+ is done: \d tasks, 6 written", swarm)
+    assert re.search(r"^spent +8 calls", swarm, re.M), "four reactions and four voters"
+    assert "\nadd an index\npage a person\n" in swarm
+    assert "a quorum is 3 of 4, and f=1 may be faulty" in swarm
+    voters = re.findall(r"^  (peer-\d): False$", swarm, re.M)
+    assert sorted(voters) == ["peer-1", "peer-2", "peer-3", "peer-4"]
+    assert "3 passed" in swarm
+    assert "\nrenew the certificate\n" in swarm
+    assert len(readers_model.requests) == 1, "the analyst leaves the earlier incidents alone"
 
 
 def texts_for_users(name, source):

@@ -26,6 +26,7 @@ RUN = [page for page in PAGES if is_run(page)]
 
 @pytest.mark.slow
 @pytest.mark.processes
+@pytest.mark.usefixtures("readers_model")
 @pytest.mark.parametrize("page", RUN, ids=lambda page: str(page.relative_to(ROOT)))
 def test_the_commands_of_a_page_work(page: Path) -> None:
     run(page)

@@ -1,5 +1,6 @@
 """Every agent in the README and the manual gives what its page promises, under faults."""
 
+import sys
 from importlib import import_module
 from pathlib import Path
 
@@ -26,14 +27,21 @@ ELSEWHERE = [
 """test_gemini_page.py explores these."""
 
 
-def example(page, *markers, assumed=dict, **options):
-    """Explore a test with the agents in those blocks of a page that have these texts."""
+def example(page, *markers, assumed=dict, with_all=False, **options):
+    """Explore a test with the agents in those blocks of a page that have these texts.
+
+    Only the agents of the last file run, unless `with_all` is set.
+    """
     markers = markers or ("Agent(",)
     EXPLORED.extend((page, marker) for marker in markers)
 
     def decorate(test):
         def run(monkeypatch, run_seed):
-            explored(test, load(page, markers, monkeypatch, assumed), run_seed, **options)
+            module = load(page, markers, monkeypatch, assumed)
+            for marker in markers[:-1] if with_all else ():
+                earlier = vars(sys.modules[Path(block_of(page, marker).file).stem])
+                vars(module).update({k: v for k, v in earlier.items() if isinstance(v, Agent)})
+            explored(test, module, run_seed, **options)
 
         return run
 
@@ -90,6 +98,18 @@ def test_the_first_swarm(mesh, app):
     mesh.client.board.put("incidents/2", app.Incident("net", "packets are lost"))
     mesh.run_until(lambda: len(entries(mesh, "actions/")) == 2)
     assert entries(mesh, "actions/") == {"1": "add an index", "2": "page a person"}
+
+
+ANALYST = ScriptedModel({"expired": {"value": "renew the certificate"}})
+
+
+@example("start/first-swarm.md", "# oncall.py", "# analyst.py", model=ANALYST, with_all=True)
+def test_the_first_swarm_with_a_model(mesh, app):
+    chain = mesh.client.board.post({"incidents/3": app.Incident("net", "it has expired")})
+    assert chain.wait(timeout=3600).state == "done"
+    by = mesh.client.board.get("proposals/3")["by"]  # A fault of the model leads to a fallback.
+    action = {"analyst": "renew the certificate", "generalist": "page a person"}[by]
+    assert entries(mesh, "actions/") == {"3": action}
 
 
 # Workflows.
