@@ -89,6 +89,9 @@ def test_a_chain_is_cancelled_by_whoever_may(page, client):
     assert "swordfish" not in page.content()
     hop(page, "run lottery").get_by_role("link", name="draw").click()
     expect(page.get_by_text("A token does not get this file")).to_be_visible()
+    visit(page, group(page, "Its run").get_by_role("link").first.get_attribute("href") + "?step=1")
+    expect(group(page, "Value")).to_contain_text("[sensitive]")
+    assert "swordfish" not in page.content()
 
     stranger = client.tokens.create("stranger").token
     headers = {"authorization": f"Bearer {stranger}"}
