@@ -15,8 +15,8 @@ from collections import deque
 from collections.abc import Hashable
 
 from mesh.core.bulk.messages import PIECE_BYTES, Mark, Marked, Piece
-from mesh.core.bulk.window import Window
 from protocols.lags import NOTICED_NS, RESUMES_NS
+from protocols.line_window import Window
 from protocols.machine import MILLISECOND_NS, NEVER, SECOND_NS, Instant
 from protocols.wire import BULK_LIMIT, MESSAGE_LIMIT, encode
 

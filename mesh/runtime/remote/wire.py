@@ -4,9 +4,9 @@ from typing import Annotated
 
 import msgspec
 
-from mesh.core.bulk import window
 from mesh.runtime.remote.clock import now
 from mesh.runtime.transport.worker_frames import NAME_PATTERN, WORKER_MARK
+from protocols import line_window
 from protocols.machine import SECOND_NS
 from protocols.wire import Signed
 
@@ -15,7 +15,7 @@ DOMAIN = "worker-link"
 """The signature domain of `Attach.signature`."""
 WINDOW_BYTES = 512 * 1024
 """The most bytes of a stream that may be sent before the other side has taken them."""
-REPORT_BYTES = window.LEAST_BYTES // window.STEPS
+REPORT_BYTES = line_window.LEAST_BYTES // line_window.STEPS
 """A receiver says what it has taken once that is this much."""
 TO_PEER_BYTES, TO_WORKER_BYTES = 4000, 128 * 1024
 """The size of one `Data`. The handshake port accepts only small frames."""
@@ -145,7 +145,7 @@ class Window:
 
     def __init__(self, chunk_bytes: int) -> None:
         self._chunk_bytes = chunk_bytes
-        self._line = window.Window()
+        self._line = line_window.Window()
         self._is_paced = self._has_reported = False
         self._unreported = 0
 
@@ -156,7 +156,7 @@ class Window:
         chunks, line, at = [], self._line, int(now() * SECOND_NS)
         limit, most = WINDOW_BYTES, self._chunk_bytes
         if self._is_paced:
-            limit, most = min(limit, line.size(at)), min(most, line.size(at) // window.STEPS)
+            limit, most = min(limit, line.size(at)), min(most, line.size(at) // line_window.STEPS)
         while (size := min(len(outgoing), limit - line.sent + line.confirmed, most)) > 0:
             chunks.append(Data(bytes(outgoing[:size])))
             del outgoing[:size]
