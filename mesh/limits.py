@@ -17,6 +17,8 @@ try:
 except ImportError:  # an agent's own environment needs msgspec and anyio alone
     msgpack = None
 
+LOCAL_MESSAGE_LIMIT = 32 * 1024 * 1024
+"""Bytes in one message between a peer and a client or a worker, either way."""
 RECEIPT_MESSAGE = "mesh.a2a.answer"
 """The name of messages that only claim their key. No handler gets them, and none is unread."""
 CLOSING_BYTES = 4 * 1024 * 1024

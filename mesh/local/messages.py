@@ -13,7 +13,7 @@ from typing import Annotated
 
 import msgspec
 
-from mesh.limits import AMOUNT_LIMIT, VALUE_LIMIT
+from mesh.limits import AMOUNT_LIMIT, LOCAL_MESSAGE_LIMIT, VALUE_LIMIT
 from mesh.local.grants import Grant
 from mesh.topic_format import TopicEvent
 
@@ -21,8 +21,7 @@ PROTOCOL = 1
 """The version of this protocol; a peer and its clients must agree on it."""
 HISTORY_VERSION = 10
 """The newest mesh version whose histories the workers of this release can replay."""
-MESSAGE_LIMIT = 32 * 1024 * 1024
-"""Bytes in one message, either way."""
+MESSAGE_LIMIT = LOCAL_MESSAGE_LIMIT
 INPUT_LIMIT = VALUE_LIMIT
 
 NIL = msgspec.Raw(b"\xc0")

@@ -14,9 +14,9 @@ import warnings
 from collections import Counter
 from typing import Any, BinaryIO
 
-from mesh.local.messages import MESSAGE_LIMIT
+from mesh.limits import LOCAL_MESSAGE_LIMIT
 
-TEXT_LIMIT = MESSAGE_LIMIT
+TEXT_LIMIT = LOCAL_MESSAGE_LIMIT
 """Bytes of one text that somebody gives; what is longer fits no message."""
 SHOWN = 60
 """Characters of a text that are quoted in what is wrong with it."""
