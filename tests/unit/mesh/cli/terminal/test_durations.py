@@ -2,6 +2,7 @@ import pytest
 import typer
 
 from mesh.cli.app import app
+from mesh.cli.tasks.budgets import budget_given
 from mesh.cli.terminal.options import parse_seconds
 
 
@@ -39,3 +40,7 @@ def test_every_option_that_is_a_time_takes_units():
     plain = [each for each in found if each[2].type.name.startswith("float")]
     in_seconds = {flag for _, flag, option in plain if "econd" in (option.help or "")}
     assert in_seconds == {"--usd-per-second"}  # It is an amount of money.
+
+
+def test_a_budget_of_seconds_takes_units():
+    assert budget_given(["seconds=5m", "usd=2"]) == {"seconds": 300, "usd": 2}
