@@ -26,6 +26,7 @@ from mesh.web.views.run import RunView
 from mesh.web.views.runs import RunsView
 from mesh.web.views.schedules import SchedulesView
 from mesh.web.views.skills import SkillsView, StartView
+from mesh.web.views.swarm import AgentsView, AgentView, MapView
 from mesh.web.views.topics import TopicsView
 from mesh.web.widgets import asset
 
@@ -113,10 +114,25 @@ def application(folder: MeshFolder, decisions: Path, examine: Examine) -> FastAP
         view = ActorView(viewer, type, key)
         await viewer.show(view.read, view.read_turns, view.transcript.turns.read_parts)
 
+    @page("/map")
+    async def swarm(span: str = "") -> None:
+        viewer = Viewer(folder, "Map")
+        await viewer.show(MapView(viewer, span).read)
+
+    @page("/agents")
+    async def agents(span: str = "") -> None:
+        viewer = Viewer(folder, "Agents")
+        await viewer.show(AgentsView(viewer, span).read)
+
+    @page("/agent", under="/agents")
+    async def agent(name: str = "", span: str = "") -> None:
+        viewer = Viewer(folder, "Agents")
+        await viewer.show(AgentView(viewer, name, span).read)
+
     @page("/topics")
-    async def topics() -> None:
+    async def topics(name: str = "") -> None:
         viewer = Viewer(folder, "Topics")
-        await viewer.show(TopicsView(viewer).read)
+        await viewer.show(TopicsView(viewer, name).read)
 
     @page("/reactions")
     async def reactions() -> None:
@@ -165,6 +181,7 @@ def application(folder: MeshFolder, decisions: Path, examine: Examine) -> FastAP
 
     ui.add_head_html(f"<style>{asset('page.css')}</style>", shared=True)
     ui.add_head_html(f"<style>{asset('chain.css')}{asset('markdown.css')}</style>", shared=True)
+    ui.add_head_html(f"<style>{asset('map.css')}</style>", shared=True)
     ui.add_head_html(f"<script>{asset('steady.js')}</script>", shared=True)
     app.colors(primary="var(--accent)")
     site = FastAPI(openapi_url=None)

@@ -21,8 +21,8 @@ TABS_LIMIT = 64
 """The pages of one token that the server keeps at once."""
 GROUPS = {
     "Swarm": {
-        "Reactions": "/reactions", "Topics": "/topics", "Blackboard": "/blackboard",
-        "Decisions": "/decisions",
+        "Map": "/map", "Agents": "/agents", "Reactions": "/reactions", "Topics": "/topics",
+        "Blackboard": "/blackboard", "Decisions": "/decisions",
     },
     "Work": {
         "Runs": "/", "Questions": "/questions", "Skills": "/skills", "Actors": "/actors",

@@ -1,19 +1,41 @@
 """The commands that show how agents do, and which of them has written an entry."""
 
+import time
 from typing import Annotated, Any
 
+import msgspec
 import typer
 
-from mesh.cli.terminal.options import DirOption, JsonOption
-from mesh.cli.terminal.output import FAILED, fail, line_of, print_json, print_table, say
+from mesh.cli.terminal.options import DirOption, JsonOption, duration_option
+from mesh.cli.terminal.output import (
+    FAILED,
+    USAGE,
+    fail,
+    fail_refused,
+    line_of,
+    print_json,
+    print_table,
+    say,
+)
 from mesh.cli.terminal.target import connect
 
 COLUMNS = ["agent", "skill", "hosts", "wins", "success", "feedback", "quoted", "spent"]
 HOSTS_NAMED = 3
+NODE_COLUMNS = ["kind", "name", "backlog", "tasks", "wins", "failures", "spent"]
+ARROW_COLUMNS = ["source", "verb", "target", "tasks"]
+SINCE_S = 3600.0
+NO_AGENT = "no agent is hosted; start yours with `mesh dev FILE` or `mesh up --agents FILE`"
 
 
 def agents(
     skill: Annotated[str, typer.Argument(metavar="[SKILL]", help="Show only this skill.")] = "",
+    as_map: Annotated[
+        bool, typer.Option("--map", help="Show who reacts to what, and who writes where.")
+    ] = False,
+    since: Annotated[
+        float | None,
+        duration_option("--since", "How far back --map counts tasks. Defaults to 1h."),
+    ] = None,
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -31,7 +53,22 @@ def agents(
         "successes", "failures", "refusals", "success", "scores", "feedback", "quoted_usd",
         "spent_usd", "records"}`. `hosts` and `sick` list the names of peers, and `records` has the
         rows of `client.records`, one for each category.
+
+        --map prints the web UI's map, and exits with status 4 if a partition did not answer. With
+        --json that is one object, `{"nodes", "arrows", "since", "tasks", "is_cut_short", "gaps",
+        "unanswered"}`. A node is `{"kind", "name", "backlog", "running", "tasks", "wins",
+        "failures", "usd", "tokens", "skills", "hosts", "trouble"}`, of the kind `prefix`, `agent`
+        or `topic`. An arrow is `{"source", "verb", "target", "tasks", "is_lower_bound", "latest"}`.
+        Its ends are written `kind:name`, and its verb is `triggers`, `writes`, `publishes`, `calls`
+        or `polls` (asks to vote).
     """
+    if as_map and skill:
+        fail("--map shows all skills: leave out SKILL", USAGE)
+    if since is not None and not as_map:
+        fail("--since needs --map, because an agent's record covers all time", USAGE)
+    if as_map:
+        _print_map(folder, SINCE_S if since is None else since, as_json)
+        return
     with connect(folder) as client:
         rows = client.agents(skill)
     if skill and not rows:
@@ -48,7 +85,39 @@ def agents(
                     "ones share the record '…': let its bids name fewer"
                 )
     else:
-        say("no agent is hosted; start yours with `mesh dev FILE` or `mesh up --agents FILE`")
+        say(NO_AGENT)
+
+
+def _print_map(folder: DirOption, seconds: float, as_json: bool) -> None:
+    from mesh.telemetry.swarm_reader import read_once  # The other commands start sooner without it.
+
+    with connect(folder) as client:
+        now = time.time()
+        swarm = read_once(client.ask, now - seconds, now)
+    told = msgspec.to_builtins(swarm)
+    if as_json:
+        print_json(told)
+    elif swarm.nodes:
+        nodes = [
+            row | {"spent": _dollars(row["usd"]) if row["usd"] else ""} for row in told["nodes"]
+        ]
+        print_table(nodes, NODE_COLUMNS)
+        print()
+        counts = [f"{it.tasks}{'+' * it.is_lower_bound}" for it in swarm.arrows]
+        arrows = [row | {"tasks": n} for row, n in zip(told["arrows"], counts, strict=True)]
+        print_table(arrows, ARROW_COLUMNS)
+        for node in (each for each in swarm.nodes if each.trouble):
+            say(line_of(f"{node.kind} {node.name}: {node.trouble}"))
+    else:
+        say(NO_AGENT)
+    if swarm.is_cut_short:
+        span = f"{now - swarm.since:.0f}s"
+        say(f"only the last {span} are counted, which had the newest {swarm.tasks:,} tasks")
+    for gap in swarm.gaps:
+        say(gap)
+    if swarm.unanswered:
+        silent = ", ".join(swarm.unanswered)
+        fail_refused("Unavailable", f"the numbers may be too low, because {silent} did not answer")
 
 
 def _cells(row: dict[str, Any]) -> dict[str, Any]:

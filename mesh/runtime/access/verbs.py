@@ -151,7 +151,7 @@ RULES = {
     "steps": Rule(runs.steps, "task place after"),
     "outcome": Rule(runs.results, "task again"),
     "parts": Rule(runs.results, "task source attempt take count"),
-    "tasks": Rule(runs.listed, "states limit workflows everywhere only"),
+    "tasks": Rule(runs.listed, "states limit workflows everywhere only histories"),
     "redrive": Rule(runs.redrive, "tasks skill all failed raise_budget everywhere", writes=True),
     "send": Rule(runs.send, "task name value key", writes=True, has_values=True),
     "feedback": Rule(runs.feedback, "task score attempt principal", writes=True),

@@ -28,13 +28,14 @@ class ReactionsView:
         told = await self._viewer.ask("reactions")
         self._viewer.tell_silent(told)
         first, found = self._pager.cursor or 0, told["reactions"]
-        rows = [_row(each) for each in found[first : first + PAGE]]
+        rows = [row_of(each) for each in found[first : first + PAGE]]
         self._table.show(rows, "No reaction was found." if told["unavailable"] else NOTHING)
         count = counted(len(found), "reaction") if found else ""
         self._pager.show(count, first + PAGE if first + PAGE < len(found) else None)
 
 
-def _row(row: dict[str, Any]) -> Row:
+def row_of(row: dict[str, Any]) -> Row:
+    """Return the cells of a reaction under `COLUMNS`."""
     name, prefix = row["reaction"], row["prefix"]
     runs = f"/?{urlencode({'tags': f'reaction={name}'})}"
     note = row["stalled"] or ("looking through the blackboard" if row["scanning"] else "")

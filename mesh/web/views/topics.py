@@ -12,12 +12,13 @@ NOTHING = "No topics yet.\nPublish an event with “mesh publish TOPIC”, and i
 
 
 class TopicsView:
-    """Shows one page of subscriptions at a time."""
+    """Shows one page of subscriptions at a time: those of the named topic, or else of all."""
 
-    def __init__(self, viewer: Viewer) -> None:
+    def __init__(self, viewer: Viewer, name: str) -> None:
         self._viewer = viewer
+        self._name = name
         with viewer.main:
-            text("Topics", tag="h1")
+            text(line(f"Topic {name}") if name else "Topics", tag="h1")
             with box("card flush"):
                 self._table = Table("Topics", COLUMNS)
             self._pager = Pager("Previous", "Next", viewer.refresh)
@@ -26,9 +27,11 @@ class TopicsView:
         """See `viewer.Read`."""
         told = await self._viewer.ask("topics")
         self._viewer.tell_silent(told)
-        first, found = self._pager.cursor or 0, told["topics"]
+        first = self._pager.cursor or 0
+        found = [each for each in told["topics"] if self._name in ("", each["topic"])]
         rows = [_row(each) for each in found[first : first + PAGE]]
-        self._table.show(rows, "No topic was found." if told["unavailable"] else NOTHING)
+        is_partial = told["unavailable"] or self._name
+        self._table.show(rows, "No topic was found." if is_partial else NOTHING)
         topics = counted(len({each["topic"] for each in found}), "topic") if found else ""
         self._pager.show(topics, first + PAGE if first + PAGE < len(found) else None)
 

@@ -12,14 +12,25 @@ from playwright.sync_api import Browser
 from mesh import Client
 from tests.support.paths import ROOT
 from tests.support.processes.rig import local_mesh, until
+from tests.support.web import incident_swarm, large_swarm
 from tests.support.web.chromium import chromium, visit
 from tests.support.web.serving import NEWSROOM, served
 from tests.system.browser.chat_desk import Desk, conversation, send
 
-SECTIONS = ("questions", "schedules", "activity", "mesh", "decisions", "blackboard")
+SECTIONS = (
+    "map",
+    "agents",
+    "questions",
+    "schedules",
+    "activity",
+    "mesh",
+    "decisions",
+    "blackboard",
+)
 VIEWS = {"runs": "", **{name: name for name in SECTIONS}}
 SETTLE_MS = 1_200
 THINKING_S = 8
+TIPS = 24
 
 
 def crowd(client: Client) -> dict[str, str]:
@@ -55,6 +66,8 @@ def shoot(browser: Browser, url: str, file: Path, size: tuple[int, int], scheme:
     viewport = {"width": size[0], "height": size[1]}
     with browser.new_page(viewport=viewport, color_scheme=scheme, locale="en-GB") as page:
         visit(page, url)
+        if url.endswith("/map"):
+            page.locator(".map-card, .empty:has-text('No agents')").first.wait_for(timeout=0)
         page.wait_for_timeout(SETTLE_MS)
         page.screenshot(path=file)
     print(file, flush=True)
@@ -73,6 +86,32 @@ def shoot_chat(browser: Browser, file: Path) -> None:
             send(page, text)
             conversation(page)
         page.screenshot(path=file)
+
+
+def shoot_maps(browser: Browser, images: Path) -> None:
+    def report(client: Client) -> None:
+        for name, text in enumerate(incident_swarm.INCIDENTS):
+            client.submit("report", name=str(name), text=text).result()
+        until(lambda: len([*client.board.ls("reports/")]) == 6 and client.questions(), "reports")
+
+    def tip_off(client: Client) -> None:
+        for number in range(TIPS):
+            client.board.put(f"tips/{number}", 1)
+        until(lambda: len([*client.board.ls("editions/")]) == TIPS, "the editions", 300)
+        until(lambda: not any(row["pending"] for row in client.reactions()), "the rest")
+
+    for name, swarm, peers, work, size, scheme in (
+        ("map", incident_swarm, 4, report, (1280, 560), "light"),
+        ("map-large", large_swarm, 1, tip_off, (1440, 860), "dark"),
+    ):
+        with (
+            tempfile.TemporaryDirectory() as scratch,
+            local_mesh(Path(scratch), peers, [swarm.__file__]) as mesh,
+            served(mesh.path) as (url, _),
+            mesh.client() as client,
+        ):
+            work(client)
+            shoot(browser, f"{url}map", images / f"{name}.png", size, scheme)
 
 
 def main() -> None:
@@ -100,6 +139,7 @@ def main() -> None:
             shoot(browser, url + crowd(client)["run"], images / "run.png", (1440, 940), "light")
             shoot(browser, url, images / "runs.png", (1440, 940), "dark")
             shoot_chat(browser, images / "chat.png")
+            shoot_maps(browser, images)
         for task in client.tasks("running"):
             client.cancel(task["task"])
 

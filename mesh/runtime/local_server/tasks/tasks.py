@@ -109,6 +109,8 @@ class _TasksWanted(msgspec.Struct):
     everywhere: bool = False
     """The answer is an object that also says what is missing. The tasks are the same."""
     only: Selection | None = None
+    histories: bool = False
+    """Each task also lists the agent and the status of its attempts."""
 
 
 class _Redrive(msgspec.Struct):
@@ -368,6 +370,8 @@ class TaskService:
             def shown() -> Any:
                 views, paging = page_of(event)
                 tasks = [show(view) for view in views]
+                if wanted.histories and not is_run:
+                    tasks = [row | _history(view) for row, view in zip(tasks, views, strict=True)]
                 told = {"tasks": tasks, "left": event.left, **paging}
                 return self._with_missing(told, event) if wanted.everywhere else tasks
 
@@ -376,7 +380,7 @@ class TaskService:
         number = self._question(answered)
         command = ListTasks(
             number, wanted.states, wanted.limit, wanted.workflows,
-            histories=is_run, only=wanted.only,
+            histories=is_run or wanted.histories, only=wanted.only,
         )  # fmt: skip
         self._command(connection, request, number, command)
 
@@ -731,6 +735,10 @@ def page_of(event: events.TasksListed) -> tuple[list[events.TaskView], dict[str,
         last = (views[-1].accepted_wall_ns, views[-1].task)
         return views, {"next": last, "unsearched_before": None}
     return views, {"next": frontier, "unsearched_before": frontier}
+
+
+def _history(view: events.TaskView) -> dict[str, Any]:
+    return {"history": [{"agent": it.agent or None, "status": it.status} for it in view.history]}
 
 
 def refusal_message(request: int, error: Refused) -> RefusedMessage:
