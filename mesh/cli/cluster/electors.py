@@ -174,6 +174,7 @@ def _change(
     folder = open_folder(at)
     entry, _ = some_peer(folder)
     row = change_electors(folder, entry, root_key, added or [], removed or [])
+    folder.enlarging.unlink(missing_ok=True)  # No later start may undo this choice.
     if as_json:
         print_json(row)
         return
@@ -214,9 +215,9 @@ def change_electors(
     coming = [id_of(entry, text, is_live) for text in added]
     already = [text for text, each in zip(added, coming, strict=True) if each in today]
     # A script may still add the peers that `mesh up` now adds to a development mesh by itself.
-    if already and not is_development(folder):
+    if already and (leaving or not is_development(folder)):
         raise ConfigurationError(f"{already[0]} is an elector already")
-    places = dict(zip(leaving, [each for each in coming if each not in today], strict=False))
+    places = dict(zip(leaving, coming, strict=False))
     # A successor takes the very place of whom it replaces, and the others keep theirs.
     electors = [places.pop(each, each) for each in today if each not in leaving or each in places]
     electors += [each for each in coming if each not in electors]

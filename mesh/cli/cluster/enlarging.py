@@ -29,20 +29,29 @@ def appoint_new_peers(folder: MeshFolder, say: Callable[[str], None]) -> bool:
     if not awake:
         return False
     electors = ask_peer(awake[0], "electorate", None)["electors"]
-    others = [entry for entry in awake if entry.id not in electors]
+    others = [
+        entry
+        for entry in folder.peers()
+        if entry.id not in electors and not folder.peer_folder(entry.name).revoked.exists()
+    ]
     room = min(noted.electors or ELECTORS_LIMIT, ELECTORS_LIMIT) - len(electors)
-    added = others[: max(room, 0)]
     if noted.electors is None and any(entry.id in noted.earlier for entry in others):
         say(f"the new peers do not vote, because some of the earlier ones do not: {BY_HAND}")
-        added = []
+        others = []
     elif room < 0:
         say(f"the mesh has {len(electors)} electors already: `mesh electors remove` removes some")
+    present = {entry.id for entry in awake}
+    added = [entry.id for entry in others if entry.id in present][: max(room, 0)]
+    awaited = [entry.name for entry in others if entry.id not in present and len(added) < room]
     try:
         if added:
-            change_electors(folder, awake[0], None, [entry.id for entry in added], [])
+            change_electors(folder, awake[0], None, added, [])
             say(f"this is a development mesh, so {len(electors) + len(added)} peers now vote")
     except ConfigurationError as error:
         say(f"the new peers do not vote: {error}; {BY_HAND}")
-        added = []
-    folder.enlarging.unlink(missing_ok=True)
+        added, awaited = [], []
+    if awaited:
+        say(f"not running, and so not voting yet: {', '.join(awaited)}. `mesh up` tries again")
+    else:
+        folder.enlarging.unlink(missing_ok=True)
     return bool(added)

@@ -34,7 +34,9 @@ def variables_for(folder: "MeshFolder", env_file: Path | None, *, may_join: bool
     peers = folder.peers() if folder.exists() else []
     _, setup = running_session(folder) or ("", "")
     if setup and may_join:
-        return {VARIABLE: setup}  # It has variables of its own for the workers.
+        if saved_path(env_file):
+            fail("--env-file: these peers join `mesh dev`, so give the file to that command", USAGE)
+        return {VARIABLE: setup}
     if (file := saved_path(env_file)) is None:
         file = next((entry.env_file for entry in peers if entry.env_file), "")
         if not file and peers and is_development(folder) and os.path.isfile(".env"):

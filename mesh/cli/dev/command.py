@@ -82,12 +82,17 @@ def dev(
     beside = split_target(targets[0])[0].with_name(".env")
     env_files = [env_file.absolute()] if env_file else [Path.cwd() / ".env", beside]
     path = at or Path(os.environ.get("MESH_DIR") or ".mesh")
-    founders = None if MeshFolder(path).exists() else count or 1
+    # This founds a new mesh, and refuses a smaller one. Peers are only added under the lock.
+    known = len(MeshFolder(path).peers()) if MeshFolder(path).exists() else 0
+    founders = min(count or known, known) or count or 1
     folder = launcher.prepare(path, founders, [], default_agents=())
     if folder.read().seeds:
         fail(f"{path} belongs to a mesh with other hosts: develop in another --dir", USAGE)
+    # The lock makes it a development mesh for good, so a refused command must not create it.
     if launcher.running(folder) and not folder.dev_lock.exists():
-        raise already_runs(folder)  # The lock would make it a development mesh.
+        raise already_runs(folder)
+    if running_session(folder) is None:
+        _check_ports({"--port": port, "--ui-port": ui_port, "--debug-port": debug_port})
     place, only = folder.runtime_dir(), "" if debug_port is None else folder.peers()[0].name
     setup = DevSetup(only, targets, f"{place}/dev.channel", f"{place}/dev.output")
     with open_lock(folder.dev_lock) as lock:
@@ -98,7 +103,6 @@ def dev(
             other = f"`mesh dev` already runs in {path} (pid {pid or 'unknown'})"
             fail(f"{other}: stop it with Ctrl-C, or use another --dir", USAGE)
         note_session(lock, os.getpid(), setup.text())
-        _check_ports({"--port": port, "--ui-port": ui_port, "--debug-port": debug_port})
         terminal = Terminal(sys.stderr if as_json else sys.stdout)
         ports = Ports(ui_port, port, debug_port)
         asyncio.run(Session(folder, setup, env_files, terminal).run(count, ports, as_json))

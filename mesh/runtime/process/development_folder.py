@@ -39,9 +39,10 @@ def note_enlargement(folder: MeshFolder, *, grows: bool, electors: int | None) -
 def pending_enlargement(folder: MeshFolder) -> Enlargement | None:
     """Return the enlargement whose electors have yet to be appointed."""
     try:
-        return msgspec.json.decode(folder.enlarging.read_bytes(), type=Enlargement)
+        noted = msgspec.json.decode(folder.enlarging.read_bytes(), type=Enlargement)
     except (OSError, msgspec.DecodeError):
         return None
+    return noted if is_development(folder) else None  # Another host may have joined since.
 
 
 def note_session(lock: FileIO, pid: int, setup: str) -> None:
