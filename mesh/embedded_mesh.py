@@ -20,6 +20,7 @@ from mesh.agent.vault import name_sources
 from mesh.agent.worker import check_skills
 from mesh.client.client import Client
 from mesh.client.fork_safety import follow
+from mesh.client.outcome import has_logged
 from mesh.local.ipc.discovery import MESH_FOLDER, is_running, read_mesh
 from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
 from mesh.local.notices.watch import Watch
@@ -217,7 +218,7 @@ class _Session:
                     self._hosted[part] = agent.name
             _await_subscriptions(self._ownership.socket())
             if self._watch is None:
-                self._watch = Watch(self._folder, _log_notice)
+                self._watch = Watch(self._folder, _log_notice, has_logged)
                 self._watch.start()
 
     def client(self) -> Client:

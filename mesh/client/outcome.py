@@ -1,5 +1,6 @@
 """How a task ended, as a client's caller sees it."""
 
+from collections import deque
 from typing import Any
 
 import msgspec
@@ -10,6 +11,8 @@ from mesh.local.messages import SettledTask
 from mesh.local.options import ReadValue
 
 MILLION = 1_000_000
+
+_logged: deque[tuple[str, str]] = deque(maxlen=256)
 
 
 class PresumedExpired(SettledTask, frozen=True):
@@ -89,7 +92,14 @@ def _log_warnings(task: str, warnings: tuple[str, ...]) -> None:
     for warning in warnings:
         import logging  # Short commands start faster without it.
 
-        logging.getLogger("mesh.client").warning("task %s has a warning: %s", task, warning)
+        if (log := logging.getLogger("mesh.client")).isEnabledFor(logging.WARNING):
+            _logged.append((task, warning))
+            log.warning("task %s has a warning: %s", task, warning)
+
+
+def has_logged(task: str, warning: str) -> bool:
+    """Returns whether this process has recently logged a warning with its task's result."""
+    return (task, warning) in _logged.copy()  # Another thread may be appending.
 
 
 def _read(end: SettledTask, read: ReadValue | None) -> Any:

@@ -4,7 +4,7 @@ The texts come from lists of tasks, in which secrets and sensitive values are al
 """
 
 import shlex
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from mesh.local.errors import counted
 from mesh.local.notices.finding import Finding
@@ -24,6 +24,9 @@ FIRST_STEPS = {
     "queue-timeout": "raise slots= or max_queue_age=",
 }
 """What has to precede a redrive, by the reason of a dead letter."""
+
+IsLogged = Callable[[str, str], bool]
+"""Takes a task and one of its warnings, and says whether the reader has that in the log."""
 
 
 def of_dead_letters(tasks: Iterable[Row]) -> list[Finding]:
@@ -83,17 +86,18 @@ def _origin(task: Row) -> str:
     return f" (for the {cause['kind']} {source or cause['source']})"
 
 
-def of_warned_runs(tasks: Iterable[Row]) -> list[Finding]:
+def of_warned_runs(tasks: Iterable[Row], is_logged: IsLogged | None = None) -> list[Finding]:
     """Return a finding for each version of a workflow that has runs with warnings.
 
     Args:
         tasks: Newest first. A peer of an earlier release also sends those without warnings.
+        is_logged: Says which warnings need not be quoted.
     """
     by_skill: dict[str, list[Row]] = {}
     for task in tasks:
         if task.get("warnings"):
             by_skill.setdefault(task["skill"], []).append(task)
-    return [_warned_runs(skill, runs) for skill, runs in sorted(by_skill.items())]
+    return [_warned_runs(skill, runs, is_logged) for skill, runs in sorted(by_skill.items())]
 
 
 def total_of_warned_runs(read: int) -> Finding:
@@ -105,12 +109,13 @@ def total_of_warned_runs(read: int) -> Finding:
     )  # fmt: skip
 
 
-def _warned_runs(skill: str, runs: list[Row]) -> Finding:
+def _warned_runs(skill: str, runs: list[Row], is_logged: IsLogged | None) -> Finding:
     newest = runs[0]
+    quoted = f"; the newest ({newest['state']}) says: {newest['warnings'][-1]}"
+    if is_logged and all(is_logged(run["task"], text) for run in runs for text in run["warnings"]):
+        quoted = ", which were logged with the result"
     return Finding(
-        WORKFLOWS, skill, "warning",
-        f"{counted(len(runs), 'run')} with warnings; the newest ({newest['state']}) says: "
-        f"{newest['warnings'][-1]}",
+        WORKFLOWS, skill, "warning", f"{counted(len(runs), 'run')} with warnings{quoted}",
         "the result of such a run may be wrong, or its work may not be fully undone",
         f"`mesh why {newest['task']}` shows all its warnings. If a replay differs, get random "
         "values, the time and other input through `ctx.step`, and give changed code a new "

@@ -27,7 +27,8 @@ class Incomplete(Exception):
 class News:
     """What one program has been told. Its methods raise what `ask` raises, and `Incomplete`."""
 
-    def __init__(self) -> None:
+    def __init__(self, is_logged: failures.IsLogged | None = None) -> None:
+        self._is_logged = is_logged
         self._told: OrderedDict[Hashable, None] = OrderedDict()
         self._totals: dict[str, tuple[int, Hashable]] = {}
         self._dead_skills: set[str] | None = set()
@@ -62,7 +63,8 @@ class News:
         """Yield the new warnings of workflows. `ended` is as for `dead_letters`."""
         wanted = {"workflows": True, "limit": READ_LIMIT, "only": {"warned": True}}
         page = ask("tasks", wanted | {"everywhere": True})
-        yield from failures.of_warned_runs(map(self._with_new_warnings, page["tasks"]))
+        runs = map(self._with_new_warnings, page["tasks"])
+        yield from failures.of_warned_runs(runs, self._is_logged)
         if self._has_grown("warned", bool(page["next"]), ended) and page["next"]:
             yield failures.total_of_warned_runs(len(page["tasks"]))
         _require_all(page)

@@ -30,6 +30,7 @@ from mesh.local.errors import MeshError
 from mesh.local.ipc import one_shot_request
 from mesh.local.ipc.discovery import MESH_FOLDER, sockets
 from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused
+from mesh.local.notices.failures import IsLogged
 from mesh.local.notices.finding import Finding
 from mesh.local.notices.news import CONFIRM_S, Incomplete, News
 
@@ -60,9 +61,11 @@ class Signs(msgspec.Struct, frozen=True):
 class Watch:
     """Passes notices to `tell`, each as what is wrong and what to do. Both are safe to print."""
 
-    def __init__(self, folder: Path, tell: Callable[[str, str], None]) -> None:
+    def __init__(
+        self, folder: Path, tell: Callable[[str, str], None], is_logged: IsLogged | None = None
+    ) -> None:
         self._folder, self._tell = folder, tell
-        self._news = News()
+        self._news = News(is_logged)
         self._signs: dict[Path, Signs] | None = None
         """The signs before the last look."""
         self._is_complete = self._may_look_again = False

@@ -37,7 +37,7 @@ def test_a_short_script_is_told_of_its_failures_and_of_those_of_its_last_run(tmp
             client.call("pay", card="opensesame")
     assert len(notices(caplog, "dead letter", "logins/1")) == 1
     assert len(notices(caplog, "dead letter", f"`mesh redrive {failed.value.task} --dir")) == 1
-    assert len(notices(caplog, "order@1", "on record", f"`mesh why {drifting.id} --dir")) == 1
+    assert len(notices(caplog, "order@1", "warnings", f"`mesh why {drifting.id} --dir")) == 1
     assert len(notices(caplog, "slots: think", "slots=8")) == 1
     assert "only while this program runs" in caplog.messages[-1]
     assert not notices(caplog, "opensesame") + notices(caplog, "\x1b") + notices(caplog, "no live")

@@ -95,6 +95,19 @@ def test_a_dead_letter_is_told_at_once_and_again_only_if_it_dies_again(mesh):
     assert mesh.run(1) == [told]
 
 
+def test_a_warning_that_was_logged_with_its_result_gets_only_its_remedy(mesh):
+    mesh.watch = watch.Watch(
+        Path("/state"), lambda *notice: mesh.told.append(notice), lambda task, _: task == "t0"
+    )
+    mesh.add("done", warnings=["it differs"])
+    (told,) = mesh.run(1)
+    assert "it differs" not in told
+    assert "strict=True" in mesh.told[0][1]
+    mesh.add("done", warnings=["it differs"])
+    (told,) = mesh.run(10)
+    assert "it differs" in told
+
+
 def test_a_flood_is_summed_up_and_its_end_is_counted(mesh):
     for _ in range(100):
         for _ in range(10):
