@@ -10,23 +10,32 @@ from typing import Any, TypeVar
 C = TypeVar("C", bound=type)
 
 
-class _FormerName:
-    """Reads the member under its present name, so a subclass's override applies.
+class _Alias:
+    """Reads, assigns and deletes a member under its other name.
 
     A `__getattr__` would do the same, but would slow down the reading of all other attributes.
     """
 
-    def __init__(self, present: str) -> None:
-        self._present = present
+    def __init__(self, other: str) -> None:
+        self._other = other
 
     def __get__(self, instance: object, owner: type) -> Any:
         if instance is None:
-            return getattr(owner, self._present, self)
-        return getattr(instance, self._present)
+            return getattr(owner, self._other, self)
+        return getattr(instance, self._other)
+
+    def __set__(self, instance: object, value: Any) -> None:
+        setattr(instance, self._other, value)
+
+    def __delete__(self, instance: object) -> None:
+        delattr(instance, self._other)
 
 
 def former_names(*names: str, **renamed: str) -> Callable[[C], C]:
     """Return a class decorator that makes each name stand for the same name with an underscore.
+
+    A method or a property moves to its former name, and the present one becomes the alias. So the
+    mesh's own calls reach a program's override or patch of the former name, as they used to.
 
     Args:
         *names: The former names.
@@ -38,7 +47,12 @@ def former_names(*names: str, **renamed: str) -> Callable[[C], C]:
         return [name for name in object.__dir__(self) if name not in present]
 
     def decorate(cls: C) -> C:
-        members = {name: _FormerName(now) for name, now in present.items()}
+        members: dict[str, Any] = {}
+        for name, now in present.items():
+            if hasattr(cls, now):
+                members |= {name: getattr(cls, now), now: _Alias(name)}
+            else:
+                members[name] = _Alias(now)
         for name, member in (*members.items(), ("__dir__", visible)):
             setattr(cls, name, member)
         return cls
