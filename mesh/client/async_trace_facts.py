@@ -29,10 +29,8 @@ async def read_votes(ask: Ask, task: Row, places: list[str]) -> list[Row]:
         where = {"task": task["task"], "place": place}
         (step,) = (await ask("steps", where))["steps"]
         if (decided := trace_facts.decided_in(step)) is not None:
-            name, _, version = decided.skill.rpartition("@")
-            skill = await ask("skill", {"skill": name, "version": version})
-            votes.append(where | trace_facts.vote_of(decided, skill["output_schema"]))
-        elif step["error"] or step["value"] == MASK:
+            votes.append(where | trace_facts.vote_of(decided))
+        elif step["error"] or trace_facts.is_masked(step["value"]):
             status = "failed" if step["error"] else "masked"
             votes.append(where | {"status": status, "error": step["error"]})
     return votes

@@ -1261,10 +1261,13 @@ class StepDetail(msgspec.Struct, frozen=True, array_like=True):
     annotation: AnnotationDetail | None = None
 
 
+MARKED_SCHEMA_LIMIT = 48 * 1024
+
+
 class MarkedValue(msgspec.Struct, frozen=True, array_like=True):
     """A value, and the JSON Schema that marks parts of it as sensitive."""
 
-    schema: Annotated[bytes, msgspec.Meta(max_length=48 * 1024)]
+    schema: Annotated[bytes, msgspec.Meta(max_length=MARKED_SCHEMA_LIMIT)]
     value: msgspec.Raw
 
 

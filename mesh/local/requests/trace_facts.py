@@ -5,12 +5,11 @@ has caused, or else from the blackboard, together with the run that has written 
 which of these it is. See docs/decisions/0108-a-trace-is-read-from-the-records-of-its-runs.md.
 """
 
-import json
 from typing import Any
 
 import msgspec
 
-from mesh.local.values.sensitive import MASK, Marks, holds_any
+from mesh.local.values.sensitive import MASK, holds_any
 
 Row = dict[str, Any]
 JOURNAL_STEPS = 256
@@ -81,7 +80,8 @@ def placement_of(task: Row) -> Row:
     agent = ran[-1].get("agent") if ran else None
     rivals = [each for each in ran if each.get("agent") != agent]
     awards = [each["award"] for each in ran if each.get("award") and each.get("agent") == agent]
-    award = next((each for each in awards if each["agents"]), None)
+    # The awards of an older peer do not say which agents have competed.
+    award = next((each for each in awards if each.get("agents")), None)
     return {
         "agent": agent,
         "peer": ran[-1]["peer"] if ran else None,
@@ -125,12 +125,8 @@ def decided_in(step: Row) -> Decided | None:
         return None
 
 
-def vote_of(decided: Decided, output_schema: Any) -> Row:
-    """Return a decision with its answers masked by the schema of its skill, if that is known."""
-    marks = None if output_schema is None else Marks(json.dumps(output_schema))
-
-    def shown(answer: Any) -> Any:
-        return MASK if marks is None else marks.masked(answer)
+def vote_of(decided: Decided) -> Row:
+    """Return a decision with the stance of each voter."""
 
     def cast(each: _Cast) -> Row:
         stance = "dissents" if each in decided.dissent else "agrees"
@@ -140,7 +136,7 @@ def vote_of(decided: Decided, output_schema: Any) -> Row:
             stance = "no answer" if each.peer in decided.unanswered else "abstains"
             return {"peer": each.peer, "stance": stance}
         stance = "invalid" if each in decided.invalid else stance
-        return {"peer": each.peer, "stance": stance, "answer": shown(each.answer)}
+        return {"peer": each.peer, "stance": stance, "answer": each.answer}
 
     choice = decided.outcome if decided.choice is msgspec.UNSET else decided.choice
     absent = [{"peer": peer, "stance": "no answer"} for peer in decided.missing]
@@ -148,6 +144,6 @@ def vote_of(decided: Decided, output_schema: Any) -> Row:
         "ballot": decided.ballot,
         "skill": decided.skill.rpartition("@")[0],
         "status": decided.status,
-        "choice": None if decided.status == "undecided" else shown(choice),
+        "choice": None if decided.status == "undecided" else choice,
         "voters": [*map(cast, decided.votes), *absent],
     }

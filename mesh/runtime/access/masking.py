@@ -33,14 +33,18 @@ def marks_of_task(access: Access, task: KnownTask) -> bytes:
     return marks_of(access, task.foreign_skill)
 
 
+def is_unmarked(access: Access, name: str, version: str) -> bool:
+    """Return whether this peer knows that a skill marks nothing in its input or its result."""
+    spec = access.core.tasks.spec(name, version)
+    return spec is not None and not SENSITIVE.search(spec.input_schema + spec.output_schema)
+
+
 async def certificates(request: Request) -> Any:
     """Answer ``certificates``, without those of marked skills: a mask would void the signatures."""
 
     def is_open(certificate: bytes) -> bool:
-        if (asked := request_in(certificate)) is None:
-            return False
-        spec = request.access.core.tasks.spec(asked.skill, asked.version)
-        return spec is not None and not SENSITIVE.search(spec.input_schema + spec.output_schema)
+        asked = request_in(certificate)
+        return asked is not None and is_unmarked(request.access, asked.skill, asked.version)
 
     return [row for row in await request.pass_on() if is_open(row["certificate"])]
 

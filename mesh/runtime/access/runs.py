@@ -13,7 +13,7 @@ from mesh.local.ipc.codec import encode_value
 from mesh.local.messages import Answer, Attach, Attached, Cancel, SettledTask
 from mesh.local.values.sensitive import MASK
 from mesh.runtime.access.blobs import hand_over
-from mesh.runtime.access.masking import marks_of, marks_of_task, masked_parts
+from mesh.runtime.access.masking import is_unmarked, marks_of, marks_of_task, masked_parts
 from mesh.runtime.access.requests import KnownTask, Request, forbidden
 from mesh.runtime.access.scopes import prefix_of, scoped
 from mesh.runtime.access.submissions import require_few, require_skill, require_writer
@@ -25,6 +25,7 @@ from protocols.tasks.lifecycle.submission import KEY_LIMIT
 from protocols.tasks.messages import DONE, Selection
 from protocols.tasks.routing.locator import UNKNOWN_KEEPER
 from protocols.tasks.skills.sensitive_schemas import ALL_MARKED, SENSITIVE_VALUE
+from protocols.tasks.skills.sensitive_votes import vote_in
 from protocols.tasks.state.schedule import SCHEDULE
 from protocols.wire import NAME_LIMIT
 
@@ -266,6 +267,9 @@ async def export(request: Request) -> Any:
     marked = (each["fingerprint"].encode().startswith(SENSITIVE_VALUE) for each in page["steps"])
     if known.foreign_skill and (marks_of_task(request.access, known) or any(marked)):
         raise refusal
+    votes = (vote_in(each["value"]) for each in page["steps"] if each["label"] == "decide")
+    if not all(is_unmarked(request.access, *it.name_and_version) for it in votes if it):
+        raise refusal  # The step has the certificate, which a token does not get either.
     return page
 
 

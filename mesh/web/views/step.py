@@ -3,7 +3,6 @@
 from typing import Any
 
 from mesh.local.errors import Refused
-from mesh.local.requests.trace_facts import decided_in, vote_of
 from mesh.telemetry.step_titles import ALL_MASKED, state_of, title_of
 from mesh.web.timeline import operation_at
 from mesh.web.viewer import Viewer
@@ -84,9 +83,5 @@ class StepCard:
         self._error.text = whole(error_of(step))
         self._arguments.text = step["arguments"] or "No arguments are recorded."
         nothing = "No value yet." if step["state"] == "open" else "No value."
-        value = step["value"]
-        if (decided := decided_in(step)) is not None:
-            skill = await self._viewer.skill(decided.skill)
-            value = vote_of(decided, skill.output_schema) if skill.has_secrets else value
-        self._value.text = nothing if value is None else whole(value)
+        self._value.text = nothing if step["value"] is None else whole(step["value"])
         return bool(step["state"] != "open")

@@ -1,4 +1,4 @@
-"""Takes the sensitive results of a task's calls and steps out of its error message.
+"""Takes the sensitive results of a task's calls, votes and steps out of its error message.
 
 A worker redacts sensitive inputs itself. It cannot do that for the result of a call by name,
 because it does not have that skill's schema. The leader has it, and redacts the message before it
@@ -13,6 +13,8 @@ import msgspec
 from protocols.tasks.messages import CALL, DONE
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.skills.sensitive_schemas import SENSITIVE_VALUE, marked_schemas
+from protocols.tasks.skills.sensitive_votes import vote_in
+from protocols.tasks.state.effects import is_vote
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.state.task import Task, steps_of
 from protocols.wire import TEXT_LIMIT
@@ -54,6 +56,8 @@ def _sensitive_results(
             version = (step.child_version or "") if child is None else child.envelope.version
             if is_marked(step.label, version):
                 yield step.value
+        elif is_vote(step) and (vote := vote_in(step.value)) and is_marked(*vote.name_and_version):
+            yield from vote.answers
 
 
 def _texts_in(value: msgspec.Raw) -> Iterator[str]:

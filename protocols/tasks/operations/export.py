@@ -25,6 +25,8 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.skills.sensitive_schemas import CONTEXT_CHANGES, SENSITIVE, SENSITIVE_VALUE
+from protocols.tasks.skills.sensitive_votes import vote_in
+from protocols.tasks.state.effects import is_vote
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.state.schedule import is_schedule, scheduled_wall_ns
 from protocols.tasks.state.steps import told_bytes, told_of
@@ -122,7 +124,7 @@ def _summary_of(task: Task) -> RunSummary:
 
 
 def _marked_skill(task: Task, catalogue: Catalogue) -> str:
-    """Return the workflow or a called skill that has sensitive values, or ""."""
+    """Return the workflow, or a skill that it has called or voted on, if it has a mark, or ""."""
     skill, version = task.envelope.skill, task.envelope.version
     own = catalogue.spec(skill, version)
     if own is not None and SENSITIVE.search(own.input_schema + own.output_schema):
@@ -134,4 +136,9 @@ def _marked_skill(task: Task, catalogue: Catalogue) -> str:
     for called in dict.fromkeys(step.label for step in steps if step.kind == CALL):
         if SENSITIVE.search(catalogue.output_schema(called, catalogue.last_version(called) or "")):
             return called
+    votes = filter(None, (vote_in(step.value) for step in steps if is_vote(step)))
+    for name, voted_version in dict.fromkeys(vote.name_and_version for vote in votes):
+        spec = catalogue.spec(name, voted_version)
+        if spec is not None and SENSITIVE.search(spec.input_schema + spec.output_schema):
+            return name
     return ""

@@ -34,7 +34,9 @@ from protocols.tasks.skills.sensitive_schemas import (
     marked_schemas,
     question_schemas,
 )
+from protocols.tasks.skills.sensitive_votes import vote_in, vote_schemas
 from protocols.tasks.state.annotations import Annotations, annotation_size, detail_of
+from protocols.tasks.state.effects import is_vote
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.state.steps import NO_MAIL, told_bytes, told_of
 
@@ -169,6 +171,10 @@ def _values(
     def schemas_of(skill: str, version: str) -> list[bytes]:
         return [b"", b""] if skill == PEOPLE else marked_schemas(catalogue, skill, version)
 
+    @cache
+    def schemas_of_vote(skill: str, version: str) -> list[bytes]:
+        return vote_schemas(*schemas_of(skill, version))
+
     of_input, of_result = schemas_of(task.envelope.skill, task.envelope.version)
     if task.envelope.skill == PEOPLE:
         of_input, of_result = question_schemas(task.input)
@@ -186,6 +192,8 @@ def _values(
             of_input, of_result = schemas_of(step.label, version)
             if of_input:
                 yield of_input, _input_of(_child_of(step, find))
+        elif is_vote(step) and (vote := vote_in(step.value)):
+            yield from ((each, step.value) for each in schemas_of_vote(*vote.name_and_version))
         if of_result and step.state == DONE:
             yield of_result, step.value
 

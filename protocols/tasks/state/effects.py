@@ -44,10 +44,12 @@ def may_have_had_effects(steps: Steps) -> bool:
 
 def has_voted(steps: Steps) -> bool:
     """Return whether a run has recorded a vote."""
-    return any(
-        step.kind == NOTE and step.label == "decide" and not _is_of_function(step)
-        for step in steps.by_place.values()
-    )
+    return any(map(is_vote, steps.by_place.values()))
+
+
+def is_vote(step: StepSnapshot) -> bool:
+    """Return whether a step is that of a vote."""
+    return step.kind == NOTE and step.label == "decide" and not _is_of_function(step)
 
 
 def _is_of_function(step: StepSnapshot) -> bool:

@@ -6,7 +6,7 @@ from typing import Annotated
 import msgspec
 import pytest
 
-from mesh import Agent, Context, Forbidden, Sensitive
+from mesh import Agent, Context, Forbidden, Refused, Sensitive
 from mesh.local.values.sensitive import MASK
 from mesh.testing import LocalMesh
 from protocols.tasks.skills.catalogue import Catalogue
@@ -67,6 +67,11 @@ async def forward(ctx: Context, key: Word) -> None:
     await ctx.call(spell, text=f"it is {key}")
 
 
+@agent.workflow
+async def poll(ctx: Context) -> None:
+    await ctx.decide(draw)
+
+
 @pytest.fixture
 def mesh():
     with LocalMesh(agents=[agent], peers=3) as started:
@@ -101,6 +106,21 @@ def test_a_stream_is_masked_while_it_runs_and_afterwards(alice, operator):
 def test_a_sensitive_step_is_not_exported(alice, operator):
     run = alice.submit("rotate")
     run.result()
+    with pytest.raises(Forbidden):
+        operator.export(run.id)
+
+
+def test_a_sensitive_vote_is_neither_shown_nor_exported(alice, operator, monkeypatch):
+    run = alice.submit("poll")
+    run.result()
+    assert KEY not in repr(operator.steps(run.id))
+    with pytest.raises(Refused, match="draw marks as sensitive"):
+        operator.export(run.id)
+    spec = Catalogue.spec
+    monkeypatch.setattr(
+        Catalogue, "spec", lambda own, name, at: None if name == "draw" else spec(own, name, at)
+    )
+    assert KEY not in repr(operator.steps(run.id))
     with pytest.raises(Forbidden):
         operator.export(run.id)
 

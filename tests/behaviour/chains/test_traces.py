@@ -5,7 +5,7 @@ import pytest
 from mesh import Refused
 from mesh.cli.observe.entry_trace import facts_of
 from mesh.client.generated.trace_facts import TraceFacts
-from mesh.local.requests.trace_facts import JOURNAL_STEPS
+from mesh.local.requests.trace_facts import JOURNAL_STEPS, placement_of
 from mesh.local.values.sensitive import MASK
 from mesh.testing import LocalMesh
 from protocols.tasks.parameters import STEPS_SHOWN
@@ -52,6 +52,12 @@ def test_a_trace_has_the_values_the_winner_the_vote_and_the_bill(mesh):
     assert nodes["review"]["auction"] is None
     assert 'vote on judge: certified "approved", 4 of 4 voters agree' in printed(nodes["review"])
     assert (bill["chain"], bill["state"], bill["spent"]["usd"]) == (chain, "done", 0.012)
+
+
+def test_the_award_of_an_older_peer_names_only_the_winner():
+    attempt = {"status": "done", "agent": "a", "peer": "p", "award": {"bids": [], "reason": ""}}
+    run = placement_of({"history": [attempt], "spent": {}})
+    assert printed(run | {"omitted": []}) == "run by a at p"
 
 
 def test_a_later_value_is_never_shown_as_the_chains_own(mesh):

@@ -1,0 +1,84 @@
+"""Where the marks of a skill apply in the step that has recorded a vote on it.
+
+The value of that step is a time and the peer's answer to ``decide``. That answer has the skill's
+input, each voter's result, and a certificate with all of them.
+"""
+
+from typing import Any
+
+import msgspec
+
+from mesh.limits import UNDECODABLE
+from protocols.tasks.messages import MARKED_SCHEMA_LIMIT, NIL
+from protocols.tasks.skills.sensitive_schemas import ALL_MARKED
+
+_PART = "mesh.voted"
+"""The name of the skill's own schema among the definitions. No class can have it."""
+_REFERENCE = {"$ref": f"#/$defs/{_PART}"}
+_HIDDEN = {"sensitive": True}
+_ANSWERS = {"items": _REFERENCE}
+_VOTES = {"items": {"properties": {"answer": _REFERENCE, "contradicts": _ANSWERS}}}
+_OF_INPUT = {"input": _REFERENCE, "certificate": _HIDDEN}
+_OF_RESULT = {
+    "outcome": _REFERENCE,
+    "choice": _REFERENCE,
+    "votes": _VOTES,
+    "dissent": _VOTES,
+    "invalid": _VOTES,
+    "counts": {"items": {"prefixItems": [_REFERENCE]}},
+    "look_alikes": {"items": {"properties": {"answers": _ANSWERS, "difference": _HIDDEN}}},
+    "certificate": _HIDDEN,
+}
+
+
+class _Cast(msgspec.Struct):
+    answer: msgspec.Raw = NIL
+
+
+class RecordedVote(msgspec.Struct):
+    """The part of a vote's record that a leader reads."""
+
+    skill: str
+    outcome: msgspec.Raw = NIL
+    choice: msgspec.Raw = NIL
+    votes: tuple[_Cast, ...] = ()
+
+    @property
+    def name_and_version(self) -> tuple[str, str]:
+        """The skill that was voted on."""
+        name, _, version = self.skill.rpartition("@")
+        return name, version
+
+    @property
+    def answers(self) -> list[msgspec.Raw]:
+        """The winning answer in both of its forms, and each voter's."""
+        return [self.choice, self.outcome, *(each.answer for each in self.votes)]
+
+
+_record = msgspec.msgpack.Decoder(tuple[float, RecordedVote])
+
+
+def vote_in(value: msgspec.Raw | bytes) -> RecordedVote | None:
+    """Return the vote in the value of a step, or None if it has none."""
+    try:
+        return _record.decode(value)[1]
+    except UNDECODABLE:
+        return None
+
+
+def vote_schemas(of_input: bytes, of_result: bytes) -> list[bytes]:
+    """Turn the `marked_schemas` of a skill into schemas of a step that has recorded a vote."""
+    pairs = ((of_input, _OF_INPUT), (of_result, _OF_RESULT))
+    return [_around(own, places) or _around(ALL_MARKED, places) for own, places in pairs if own]
+
+
+def _around(own: bytes, places: dict[str, Any]) -> bytes:
+    """Return a schema that has `own` at some places, or b"" if it cannot be made or sent."""
+    try:
+        inner = msgspec.json.decode(own, type=dict[str, Any])
+        definitions = {**inner.pop("$defs", {}), _PART: inner}
+        schema = {"$defs": definitions, "prefixItems": [{}, {"properties": places}]}
+        encoded = msgspec.json.encode(schema)
+    except (*UNDECODABLE, TypeError):
+        return b""
+    return encoded if len(encoded) <= MARKED_SCHEMA_LIMIT else b""
