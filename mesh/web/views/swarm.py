@@ -1,6 +1,5 @@
 """The swarm as a map, as a list of its agents, and as a page for each agent."""
 
-import asyncio
 import time
 from functools import partial
 from typing import Any
@@ -19,7 +18,7 @@ from mesh.web.map_picture import (
     tasks_along,
     url_of,
 )
-from mesh.web.viewer import ANSWER_S, Viewer
+from mesh.web.viewer import Viewer
 from mesh.web.views import reactions
 from mesh.web.widgets import (
     ASSETS,
@@ -64,7 +63,7 @@ class _Period:
     def __init__(self, viewer: Viewer, span: str, path: str, **query: str) -> None:
         self._viewer = viewer
         self._remember = partial(remember, path, **query)
-        self._reader = SwarmReader(self._ask)
+        self._reader = SwarmReader(viewer.ask_with)
         self._took = 0.0
         with box("segments").props('role=group aria-label="Time span"'):
             self._buttons = {
@@ -82,10 +81,6 @@ class _Period:
         self._press(span)
         self._remember(span=span)
         self._viewer.refresh()
-
-    async def _ask(self, verb: str, arguments: dict[str, Any]) -> Any:
-        async with asyncio.timeout(ANSWER_S):
-            return await (await self._viewer.client()).ask(verb, arguments)
 
     async def read(self) -> tuple[SwarmMap, str] | None:
         """Returns the map and what its numbers cover, or None if it is too soon to ask again."""
