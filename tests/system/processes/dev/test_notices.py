@@ -31,7 +31,7 @@ def test_a_short_script_is_told_of_its_failures_and_of_those_of_its_last_run(tmp
         drifting = suspended(client, drifts=True)
         client.send(drifting.id, "paid")
         drifting.result(PATIENCE_S)
-        for call in [client.submit("think", seconds=0.25) for _ in range(8)]:
+        for call in client.submit_many("think", [{"seconds": 0.25}] * 8):
             call.result(PATIENCE_S)
         with pytest.raises(TaskFailed) as failed:
             client.call("pay", card="opensesame")
