@@ -15,7 +15,6 @@ import unicodedata
 from collections import defaultdict
 from collections.abc import Collection, Iterator
 from functools import cache, lru_cache
-from itertools import chain
 from operator import add
 from typing import Any, NamedTuple
 
@@ -25,6 +24,8 @@ from mesh.where import field_at, path_of
 
 PORTION_CHARACTERS = 256 * 1024
 """A text is read in portions of about this length. Only a log, set or map can have several."""
+SEEN_LIMIT = 200_000
+"""Beyond this many different words, those of a long text may count again, to bound the memory."""
 KNOWN_LIMIT, KNOWN_CHARACTERS = 50_000, 32
 """The terms of so many short stretches of text between spaces are remembered."""
 STEMMED_CHARACTERS = 64
@@ -127,9 +128,15 @@ def terms_of(value: Any, style: Style) -> bytes:
         elif isinstance(part, list):
             waiting += reversed(part)
     portions = map(_chunks, _portions(" ".join(strings)))
-    chunks = next(portions)
-    chunks += dict.fromkeys(chain.from_iterable(portions))
-    return b"".join(map(_known(style.language).__getitem__, chunks))
+    terms_in = _known(style.language).__getitem__
+    packed, seen = [b"".join(map(terms_in, next(portions)))], set[str]()
+    for chunks in portions:
+        if len(seen) > SEEN_LIMIT:
+            seen.clear()
+        new = [each for each in dict.fromkeys(chunks) if each not in seen]
+        seen.update(new)
+        packed.append(b"".join(map(terms_in, new)))
+    return b"".join(packed)
 
 
 def _portions(text: str) -> Iterator[str]:
@@ -197,6 +204,8 @@ class _Known(dict[str, bytes]):
         self._language = language
 
     def __missing__(self, chunk: str) -> bytes:
+        if len(chunk) <= 2 and _UNSPACED.fullmatch(chunk):  # They have no stems, and are many.
+            return _hashed(chunk, self._language).to_bytes(8, sys.byteorder)
         language, words = self._language, _WORD.findall(chunk)
         terms = [term for word in words for term in {_term(it, language) for it in _forms(word)}]
         if len(words) > 1 or "+" in chunk or "#" in chunk:
@@ -234,6 +243,10 @@ def _term(text: str, language: str) -> int:
             stemmed_as = next((it for a, z, it in _SCRIPTS if a <= text[0] <= z), stemmed_as)
         text = "".join(_stemmer(stemmed_as, threading.get_ident()).analyze(text)) or text
         text = text.replace("\u0131", "i")  # The capital of Turkish's dotless i is folded to "i".
+    return _hashed(text, language)
+
+
+def _hashed(text: str, language: str) -> int:
     return xxh3_64_intdigest(f"{language} {text}".encode())
 
 

@@ -4,6 +4,7 @@ import sqlite3
 
 import pytest
 
+from mesh.runtime.local_server.search import words
 from mesh.runtime.local_server.search.words import style_of, terms_of, words_of
 from protocols.blackboard.commands import Edit
 from protocols.wire import encode
@@ -128,3 +129,11 @@ def test_the_last_words_of_a_long_log_are_found(board):
     for item in (*["tea " * 10_000] * 14, "Refunds 退款"):
         board.write(Edit("t/log", "append", encode(item)))
     assert board.keys(text="refund") == board.keys(text="退款") == ["t/log"]
+
+
+def test_a_vocabulary_that_is_too_large_to_remember_loses_no_word(monkeypatch):
+    text, style = " ".join(f"w{n % 100}" for n in range(300)), style_of(None, "")
+    every = set(memoryview(terms_of(text, style)).cast("Q"))
+    monkeypatch.setattr(words, "PORTION_CHARACTERS", 20)
+    monkeypatch.setattr(words, "SEEN_LIMIT", 10)
+    assert set(memoryview(terms_of(text, style)).cast("Q")) == every
