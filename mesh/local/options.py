@@ -14,7 +14,13 @@ import msgspec
 from mesh.limits import LATEST_MS, UNITS, Tags, fault_of_tags, merged_tags
 from mesh.local.amounts import budget_of
 from mesh.local.messages import Terms
-from mesh.local.parsing.durations import Duration, checked_seconds, seconds_left, seconds_of
+from mesh.local.parsing.durations import (
+    Duration,
+    checked_seconds,
+    not_a_flag,
+    seconds_left,
+    seconds_of,
+)
 from mesh.local.parsing.keywords import no_such_option
 
 T = TypeVar("T")
@@ -325,7 +331,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
 
 def _option(name: str, value: Any) -> Any:
     if name in ("timeout", "deadline", "weight", "patience", "delay"):
-        return float(checked_seconds(name, value))
+        return float(checked_seconds(name, not_a_flag(name, value)))
     if name == "exclusive" and isinstance(value, bool):
         return value
     if name == "awaited":
@@ -428,7 +434,7 @@ def backoff_of(given: Backoff | Duration) -> Backoff:
         ValueError: a number in it is out of range.
     """
     if not isinstance(given, Backoff):
-        seconds = seconds_of(given, "backoff")
+        seconds = seconds_of(not_a_flag("backoff", given), "backoff")
         given = Backoff(first=seconds, growth=1, most=seconds)
     for name in ("first", "most"):
         checked_seconds(f"backoff: {name}", getattr(given, name))

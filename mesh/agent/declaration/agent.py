@@ -19,7 +19,7 @@ from mesh.agent.declaration.adapters import TAKES_TURNS, description_of, handler
 from mesh.agent.declaration.call_state import KEEPS
 from mesh.agent.declaration.filter_types import decimals_in, filter_warnings
 from mesh.agent.declaration.generator_handlers import STREAMS, collecting, yields
-from mesh.agent.declaration.handler_options import Bounds, HandlerOptions
+from mesh.agent.declaration.handler_options import Bounds, HandlerOptions, check_options
 from mesh.agent.declaration.pricing import EVERY_S, HEALTH_TIMEOUT_S, TIMEOUT_S, Handler, asked
 from mesh.agent.declaration.quotes import (
     QUOTE_SLOTS,
@@ -56,11 +56,11 @@ from mesh.local.options import labels as checked_labels
 from mesh.local.parsing.durations import (
     Duration,
     checked_seconds,
+    not_a_flag,
     optional_seconds,
     retention_ms_of,
     seconds_of,
 )
-from mesh.local.parsing.keywords import check_keywords
 from mesh.local.parsing.sizes import worker_limit
 from mesh.local.requests.topics import checked_name
 from mesh.local.workers.checkpointer_skills import as_sent
@@ -135,7 +135,7 @@ class Skill:
                 self.provider_wait = checked_seconds("provider_wait", provider_wait)
             retries = typed("retries", int(retries) if type(retries) is Default else retries, int)
             slots = typed("slots", slots, int) if is_stated else int(slots)
-            timeout = optional_seconds("timeout", timeout)
+            timeout = optional_seconds("timeout", not_a_flag("timeout", timeout))
             description = typed("description", description, str)
             self.backoff = None if backoff is None else backoff_of(backoff)
             self.target = _duration("target", bounds.get("target"))
@@ -465,8 +465,7 @@ class Agent:
         """
         if "strict" in bounds:
             raise TypeError("strict= is only for workflows: use @agent.workflow on an `async def`")
-        # `on` and `add` may pass provider_wait= for a function that turns out to be a plain one.
-        check_keywords(self.skill, bounds.keys() - {"provider_wait"}, Bounds)
+        check_options(self.skill, bounds, Bounds)
         return self._declared(
             function,
             version=version,
@@ -553,7 +552,7 @@ class Agent:
         """
         if "inline" in bounds:
             raise TypeError("inline= is only for skills, because a workflow runs in a worker")
-        check_keywords(self.workflow, bounds.keys() - {"actor"}, Bounds)
+        check_options(self.workflow, bounds, Bounds)
         return self._declared(
             function,
             version=version,
@@ -627,7 +626,7 @@ class Agent:
         Raises:
             ValueError: An argument is invalid, or another skill has this subscription.
         """
-        check_keywords(self.subscribe, options, HandlerOptions)
+        check_options(self.subscribe, options, HandlerOptions)
         terms = subscription_of(topic, name, start, budget, principal)
         if chain := chain_of(hops, chain_budget):
             terms["chain"] = chain
@@ -700,7 +699,7 @@ class Agent:
             TypeError: The function needs other inputs, or cannot take the None of a delete.
             ValueError: An argument is invalid, or the agent has this reaction already.
         """
-        check_keywords(self.on, options, HandlerOptions)
+        check_options(self.on, options, HandlerOptions)
         terms = selection_of(prefix, where, deletes, above)
         terms |= charging_of(budget, principal, max_cost) | beginning_of(start, renamed_from)
         if hops == "auto":
@@ -816,7 +815,7 @@ class Agent:
                 skill's input.
             ValueError: As for `skill`.
         """
-        check_keywords(self.add, limits, HandlerOptions)
+        check_options(self.add, limits, HandlerOptions)
         if (thing is None) == (factory is None):
             raise TypeError("agent.add needs either an object, or a factory= that builds one")
         if factory is not None:
@@ -954,7 +953,7 @@ class Agent:
                 f"agent {self.name} has no skill {name}{version and '@'}{version}: declare the "
                 "skill before its quote handler"
             )
-        seconds = seconds_of(timeout, "timeout")
+        seconds = seconds_of(not_a_flag("timeout", timeout), "timeout")
         if not 0 < seconds <= QUOTE_TIMEOUT_LIMIT_MS / 1000:
             most = QUOTE_TIMEOUT_LIMIT_MS // 1000
             raise ValueError(f"quote for {name}: timeout must be above 0 and at most {most} s")
@@ -1058,7 +1057,7 @@ def _check_per(skill: str, per: str, input_schema: str) -> None:
 def _duration(name: str, duration: Duration | None) -> float | None:
     if duration is None:
         return None
-    seconds = checked_seconds(name, duration)
+    seconds = checked_seconds(name, not_a_flag(name, duration))
     if not seconds:
         raise ValueError(f"{name} must be a duration above zero, or None")
     return seconds

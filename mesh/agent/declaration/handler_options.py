@@ -1,10 +1,14 @@
 """The options of skills and workflows, as the decorators take them by keyword."""
 
-from collections.abc import Iterable, Mapping
-from typing import TypedDict
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, TypedDict
 
 from mesh.local.options import Backoff
 from mesh.local.parsing.durations import Duration
+from mesh.local.parsing.keywords import check_keywords
+
+_PASSED_ON = frozenset(("actor", "is_strict", "is_workflow", "provider_wait"))
+"""Keywords of `Skill` that the decorators have always passed on, although not all list them."""
 
 
 class Bounds(TypedDict, total=False):
@@ -43,3 +47,8 @@ class HandlerOptions(Bounds, total=False):
     description: str | None
     requires: str | Iterable[str]
     backoff: Backoff | Duration | None
+
+
+def check_options(decorator: Callable[..., Any], given: Iterable[str], kind: type) -> None:
+    """Refuse an option of a decorator that `Skill` would not take, as `check_keywords` does."""
+    check_keywords(decorator, (name for name in given if name not in _PASSED_ON), kind)

@@ -17,7 +17,7 @@ from mesh.local.grants import (
     NewToken,
     restricted_grant,
 )
-from mesh.local.parsing.durations import Duration, seconds_of
+from mesh.local.parsing.durations import Duration, not_a_flag, seconds_of
 from mesh.local.requests.board_requests import BoardAsked
 from mesh.local.requests.partition_status import unheard
 from mesh.local.requests.task_search import MeshList
@@ -223,7 +223,7 @@ class Tokens:
 
 
 def _lifetime_s(expires: Duration) -> float:
-    seconds = float(seconds_of(expires, "expires"))
+    seconds = float(seconds_of(not_a_flag("expires", expires), "expires"))
     if not 0 < seconds <= LIFETIME_LIMIT_S:
         raise ValueError(f"a token must expire in the next ten years, not after {expires}")
     return seconds

@@ -7,7 +7,7 @@ as soon as it is given. So what is sent, recorded or compared is a number, whate
 import re
 from datetime import timedelta
 from enum import Enum
-from typing import Any
+from typing import Any, TypeVar
 
 Duration = float | timedelta | str
 """A length of time: a number of seconds, a `timedelta`, or a text such as ``"5m"``.
@@ -20,9 +20,15 @@ step, so a run that began with ``timeout=300`` replays with ``timeout="5m"``.
 SECONDS_LIMIT = 1_000_000_000
 """The longest duration, about 31 years."""
 
+D = TypeVar("D")
+_ADVICE = 'give seconds, a timedelta or a text such as "5m"'
 _UNITS_MS = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 _PART = r"([0-9]{1,9})(?:\.([0-9]{1,9}))?(ms|[smhd])"
 _WHOLE = re.compile(f"(?:{_PART})+")
+
+
+class NotADuration(TypeError, ValueError):
+    """It is both, because some options have always raised the one, and some the other."""
 
 
 def seconds_of(duration: Duration, name: str = "") -> float:
@@ -33,8 +39,7 @@ def seconds_of(duration: Duration, name: str = "") -> float:
         name: The option that an error names.
 
     Raises:
-        TypeError: It is not a number, a `timedelta` or a text.
-        ValueError: The text is not a duration.
+        NotADuration: It is not a number, a `timedelta` or the text of a duration.
     """
     given: Any = duration
     if type(given) is float or type(given) is int:
@@ -45,17 +50,31 @@ def seconds_of(duration: Duration, name: str = "") -> float:
         given = given.item()
     if isinstance(given, timedelta):
         return given.total_seconds()
-    said = f"{name}={duration!r}" if name else repr(duration)
     if isinstance(given, str):
         seconds = _parsed(given.strip().lower())
         if not 0 <= seconds < float("inf"):
-            raise ValueError(f"{said} is not a duration: write 90s, 15m, 2h or 7d")
+            raise NotADuration(_refusal(name, duration, "write 90s, 15m, 2h or 7d"))
         return seconds
-    if isinstance(given, bool) or not hasattr(given, "__float__") or hasattr(given, "__len__"):
-        raise TypeError(
-            f'{said} is not a duration: give seconds, a timedelta or a text such as "5m"'
-        )
+    if not hasattr(given, "__float__") or hasattr(given, "__len__"):
+        raise NotADuration(_refusal(name, duration))
     return float(given)
+
+
+def not_a_flag(name: str, duration: D) -> D:
+    """Return what was given for an option that could be mistaken for a switch, as ``cache=True``.
+
+    Other options take False and True as 0 and 1, as they always have.
+
+    Raises:
+        NotADuration: It is True or False.
+    """
+    if isinstance(duration, bool):
+        raise NotADuration(_refusal(name, duration))
+    return duration
+
+
+def _refusal(name: str, given: object, advice: str = _ADVICE) -> str:
+    return f"{name}{'=' * bool(name)}{given!r} is not a duration: {advice}"
 
 
 def _parsed(word: str) -> float:
@@ -89,7 +108,7 @@ def seconds_left(name: str, duration: Duration) -> float:
     Raises:
         TypeError, ValueError: It is not a duration, or is far too long.
     """
-    seconds = seconds_of(duration, name)
+    seconds = seconds_of(not_a_flag(name, duration), name)
     return 0.0 if seconds < 0 else float(checked_seconds(name, seconds))
 
 
@@ -104,7 +123,7 @@ def retention_ms_of(retention: Duration, name: str = "") -> int:
     Raises:
         TypeError, ValueError: It is not a duration between one second and 31 years.
     """
-    seconds = seconds_of(retention, name)
+    seconds = seconds_of(not_a_flag(name, retention), name)
     if not 1 <= seconds <= SECONDS_LIMIT:
         text = f"a retention must be between one second and 31 years, not {retention}"
         raise ValueError(f"{name}: {text}" if name else text)

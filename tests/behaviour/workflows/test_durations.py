@@ -92,7 +92,7 @@ def test_what_is_no_duration_is_refused_by_name(agent, wait, duration) -> None:
 
     with local_mesh(agent) as mesh:
         told = ended(mesh, mesh.client.submit(flow))
-        assert told["error"]["kind"] in ("TypeError", "ValueError")
+        assert told["error"]["kind"] in ("NotADuration", "ValueError")
         first_line = told["error"]["message"].partition("\n")[0]
         assert ("seconds" if wait == "sleep" else "timeout") in first_line
 

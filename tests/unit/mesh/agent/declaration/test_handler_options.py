@@ -61,6 +61,18 @@ def test_a_plain_reaction_still_takes_the_provider_wait_of_options_that_are_shar
     assert ("plain", "1") in own.skills
 
 
+def test_the_keywords_of_a_skill_that_released_decorators_passed_on_still_work():
+    own = Agent("b")
+
+    async def flow() -> None: ...
+
+    own.skill(name="one", is_workflow=True, is_strict=True, actor=None)(flow)
+    own.add(lambda text: text, name="two", is_workflow=False)
+    assert [(it.is_workflow, it.is_strict) for it in own.skills.values()] == [
+        (True, True), (False, False),
+    ]  # fmt: skip
+
+
 def test_calls_name_the_option_that_was_meant():
     with pytest.raises(TypeError, match="no option 'dedline': did you mean 'deadline'"):
         Options().changed({"dedline": 5})

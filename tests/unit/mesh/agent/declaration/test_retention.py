@@ -25,8 +25,7 @@ def test_a_skill_without_a_retention_has_the_schema_that_it_always_had():
 @pytest.mark.parametrize("retention", ["soon", 0, -1, "5ms", "99999d", True, float("nan"), [1]])
 def test_an_invalid_retention_is_refused_with_the_name_of_its_skill(retention):
     with pytest.raises(
-        (TypeError, ValueError),
-        match=r"skill flow: retention.*(not a duration|a retention must be)",
+        ValueError, match=r"skill flow: retention.*(not a duration|a retention must be)"
     ):
         schema_of(retention=retention)
 

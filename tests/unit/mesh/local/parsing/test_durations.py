@@ -11,7 +11,7 @@ import pytest
 from mesh import Agent, Backoff, Bid, Escalate
 from mesh.local.amounts import budget_of
 from mesh.local.options import Options
-from mesh.local.parsing.durations import seconds_of
+from mesh.local.parsing.durations import seconds_left, seconds_of
 
 
 class Wait(enum.Enum):
@@ -39,10 +39,28 @@ def test_a_text_has_no_rounding_error_that_would_add_a_millisecond(text, seconds
     assert seconds_of(text) == seconds == seconds_of(timedelta(seconds=seconds))
 
 
-@pytest.mark.parametrize("given", [True, None, [5], b"5", np.array([1.0, 2.0])], ids=repr)
+@pytest.mark.parametrize("given", [None, [5], b"5", np.array([1.0, 2.0])], ids=repr)
 def test_another_type_is_refused_by_name(given):
     with pytest.raises(TypeError, match=r"^ttl=.* is not a duration: give seconds, a timedelta"):
         seconds_of(given, "ttl")
+
+
+@pytest.mark.parametrize("caught", [TypeError, ValueError])
+@pytest.mark.parametrize("given", ["soon", [5]], ids=repr)
+def test_a_handler_for_either_released_error_catches_a_wrong_duration(given, caught):
+    with pytest.raises(caught):
+        seconds_of(given)
+
+
+def test_a_flag_is_a_number_only_where_it_always_was():
+    assert (seconds_of(False), seconds_of(True), Bid(seconds=False).seconds) == (0, 1, 0)
+    for name in ("timeout", "cache", "backoff", "retention"):
+        with pytest.raises(TypeError, match=f"{name}=True is not a duration"):
+            Agent("a").skill(name="plain", **{name: True})(lambda: 1)
+    with pytest.raises(TypeError, match="deadline=True"):
+        Options().changed({"deadline": True})
+    with pytest.raises(TypeError, match="timeout=False"):
+        seconds_left("timeout", False)
 
 
 @pytest.mark.parametrize("five_minutes", ["5m", timedelta(minutes=5), 300.0], ids=repr)
