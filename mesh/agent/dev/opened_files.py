@@ -1,10 +1,11 @@
-"""Reports which files the agents read and write, as Python's audit events name them.
+"""Reports which files the agents read, list and write, as Python's audit events name them.
 
 The events come before the operation, so the command hears of a write before it can see one. What a
 C library or another process opens raises no event.
 """
 
 import os
+import sys
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
@@ -12,7 +13,8 @@ from typing import Any
 from mesh.agent.failures.project_files import is_project_file
 from mesh.local.workers.dev_channel import Read, Written, stamp_of
 
-EVENTS = frozenset(("open", "os.rename", "os.truncate", "sqlite3.connect"))
+EVENTS = frozenset(("open", "os.rename", "os.truncate", "os.mkdir", "sqlite3.connect"))
+LISTINGS = frozenset(("os.listdir", "os.scandir"))
 WRITES = os.O_WRONLY | os.O_RDWR | os.O_CREAT
 SYSTEM = ("/proc/", "/sys/", "/dev/")
 REMEMBERED_LIMIT = 4096
@@ -34,19 +36,24 @@ class OpenReporter:
 
     def __call__(self, event: str, arguments: tuple[Any, ...]) -> None:
         """Take an event. An error here would fail the agent's own operation."""
-        if event in EVENTS:
+        if event in EVENTS or (self.is_loading and event in LISTINGS):
             with suppress(OSError, TypeError, ValueError):  # It may name a descriptor.
-                name = os.fsdecode(arguments[event == "os.rename"])
-                if "__pycache__" not in name and is_project_file(os.path.abspath(name)):
-                    self._note(os.path.realpath(name), event != "open" or arguments[2] & WRITES)
+                name = arguments[event == "os.rename"]
+                name = os.curdir if name is None else os.fsdecode(name)
+                # A link is not resolved, because it may later point to another file.
+                path = os.path.realpath(name) if os.pardir in name else os.path.abspath(name)
+                if not _is_of_interest(path):
+                    return
+                if event not in LISTINGS:
+                    self._note(path, event != "open" or arguments[2] & WRITES)
+                elif event == "os.scandir" or not _is_searched_for_modules(name):
+                    self._send(Read(os.path.join(path, ""), "", is_loading=True))
 
     def _note(self, path: str, writes: bool) -> None:
-        if path.startswith(SYSTEM):
-            return
         if len(self._stamps) >= REMEMBERED_LIMIT:
             self._stamps.clear()
         if writes:
-            self._send(Written(path))
+            self._send(Written(os.path.realpath(path)))
         elif path not in self._stamps:
             stamp = stamp_of(path)
             # A load may have failed for want of the file.
@@ -56,3 +63,14 @@ class OpenReporter:
         elif self._stamps[path] not in (None, stamp := stamp_of(path)):
             self._stamps[path] = stamp
             self._send(Read(path, stamp, is_again=True))
+
+
+def _is_of_interest(path: str) -> bool:
+    if "__pycache__" in path or not is_project_file(path + os.sep):
+        return False
+    return not os.path.realpath(path).startswith(SYSTEM)
+
+
+def _is_searched_for_modules(folder: str) -> bool:
+    """Return whether Python itself lists a folder, in which most new files mean nothing."""
+    return folder in sys.path_importer_cache or folder in sys.path or folder == os.curdir

@@ -1,9 +1,12 @@
 """Notices when somebody else saves a file that the agents have read, such as a prompt.
 
+A folder that a load has listed counts as a file whose contents are the names in it.
+
 The agents' own writes must not reload them, or they might never stop reloading:
 
-- A file that a worker has written is not watched.
-- Neither is one that only handlers read, once a worker has read a new version without a reload.
+- A file that a worker has written reloads nothing. If a load has read it, the user is told of a
+  change that no write explains.
+- Nor does one that only handlers read, once a worker has read a new version without a reload.
 - Workers do not see what their subprocesses and C libraries write. So a change during a load, or
   just after one, may be an *echo* of that load. As echoes add up, the file must stay the same for
   longer, which lets a person finish typing. Beyond `ECHOES_LIMIT` in a row, they are ignored.
@@ -13,6 +16,7 @@ import os
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import lru_cache
 from pathlib import Path
 
 from mesh.local.workers.dev_channel import Read, stamp_of
@@ -27,6 +31,7 @@ LATE_ECHO = 0.25
 ECHOES_LIMIT = 2
 QUIET_S = (0.05, 1.0, 4.0)
 """How long a file must stay the same, by the number of echoes in a row."""
+SCRATCH = ("~", "__pycache__", "-journal", "-wal", "-shm")
 MESH_OWN = ("mesh.json", "peers/", "cards/")
 """With ``--dir .``, the mesh folder also holds the user's files."""
 
@@ -38,7 +43,11 @@ class _File:
     seen: str
     seen_at: float
     is_read_by_load: bool
+    real_path: str
+    """Where its links lead."""
     echoes: float = 0
+    may_tell: bool = False
+    """Whether the last load has read it, and the user has not heard that it is out of date."""
 
 
 class DataFiles:
@@ -50,21 +59,29 @@ class DataFiles:
         self._mesh_own = tuple(f"{folder.resolve()}/{name}" for name in MESH_OWN)
         self._say, self._clock = say, clock
         self._files: dict[str, _File] = {}
-        self._written: dict[str, None] = {}
+        self._written: dict[str, float] = {}
+        """When a worker last began to write each file, by its real path."""
         self._loading: set[object] = set()
         self._loaded_at = clock()
         self._is_full = False
 
     def read(self, read: Read) -> None:
         """Watch a file from the version that a worker has read."""
-        if read.path in self._written or read.path.startswith(self._mesh_own):
+        path, real_path = read.path, os.path.realpath(read.path)
+        is_theirs = real_path in self._written and not read.is_loading
+        if is_theirs or (real_path + os.sep).startswith(self._mesh_own):
             return
-        if file := self._files.get(read.path):
+        if file := self._files.get(path):
             file.is_read_by_load |= read.is_loading
+            file.may_tell |= read.is_loading
+            file.real_path = real_path
             if read.is_again and not file.is_read_by_load:
-                self.written(read.path)
+                self.written(real_path)
         elif len(self._files) < FILES_LIMIT:
-            self._files[read.path] = _File(read.stamp, read.stamp, self._clock(), read.is_loading)
+            stamp = self._stamp_of(path) if path.endswith(os.sep) else read.stamp
+            self._files[path] = _File(
+                stamp, stamp, self._clock(), read.is_loading, real_path, may_tell=read.is_loading
+            )
         elif not self._is_full:
             self._is_full = True
             self._say(
@@ -73,9 +90,10 @@ class DataFiles:
             )
 
     def written(self, path: str) -> None:
-        """Do not watch a file until the code changes."""
-        self._files.pop(path, None)
-        self._written[path] = None
+        """Let a file reload nothing until the code changes."""
+        if (file := self._files.get(path)) and not file.is_read_by_load:
+            del self._files[path]
+        self._written[path] = self._clock()
         if len(self._written) > WRITTEN_LIMIT:
             del self._written[next(iter(self._written))]
 
@@ -104,10 +122,39 @@ class DataFiles:
 
     def _look(self, now: float) -> None:
         for path, file in list(self._files.items()):
-            if (stamp := stamp_of(path)) != file.seen:
+            stamp = self._stamp_of(path, file.loaded)
+            if file.real_path in self._written and not path.endswith(os.sep):
+                is_explained = now - self._written[file.real_path] < ECHO_S or self._loading
+                if stamp != file.seen and not is_explained:
+                    self._tell(path, file, "has changed, but a worker has written it too")
+                file.loaded = file.seen = stamp
+                if not (stamp and file.is_read_by_load):
+                    del self._files[path]
+            elif stamp != file.seen:
                 self._note_change(path, file, stamp, now)
-            elif not (stamp or file.is_read_by_load) and now - file.seen_at > QUIET_S[-1]:
-                del self._files[path]  # Temporary files would use up the limit.
+            elif not stamp and now - file.seen_at > QUIET_S[-1]:
+                if not file.is_read_by_load:
+                    del self._files[path]  # Temporary files would use up the limit.
+                elif file.loaded:
+                    self._tell(path, file, "is gone")
+
+    def _tell(self, path: str, file: _File, what: str) -> None:
+        if file.may_tell:
+            file.may_tell = False
+            self._say(
+                f"{os.path.relpath(path)} {what}. The agents keep what they read as they loaded: "
+                "save an agent file to reload them"
+            )
+
+    def _stamp_of(self, path: str, loaded: str = "") -> str:
+        """A folder's stamp has its names. Those that the agents write stay as in `loaded`."""
+        if not (stamp := stamp_of(path)) or not path.endswith(os.sep):
+            return stamp
+        names, real_path = _names_in(path, stamp), os.path.realpath(path)
+        if loaded:
+            changed = names ^ set(filter(None, loaded.split(os.sep)))
+            names ^= {name for name in changed if os.path.join(real_path, name) in self._written}
+        return os.sep + os.sep.join(sorted(names))
 
     def _note_change(self, path: str, file: _File, stamp: str, now: float) -> None:
         if stamp and file.seen in ("", file.loaded):
@@ -132,4 +179,15 @@ class DataFiles:
         if is_new_code:
             self._written.clear()  # It may only read what the old code wrote.
         for path, file in self._files.items():
-            file.loaded = file.seen = stamp_of(path)
+            file.loaded = file.seen = self._stamp_of(path)
+            file.real_path, file.may_tell = os.path.realpath(path), False
+
+
+@lru_cache(FILES_LIMIT)
+def _names_in(folder: str, stamp: str) -> frozenset[str]:
+    """Return the names in a folder, without hidden files and those of editors and of SQLite."""
+    try:
+        names = os.listdir(folder)
+    except OSError:
+        return frozenset()
+    return frozenset(it for it in names if not (it.startswith((".", "#")) or it.endswith(SCRATCH)))

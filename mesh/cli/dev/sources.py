@@ -41,7 +41,7 @@ class Sources:
 
     def read(self, read: Read) -> None:
         """Add a file that a worker has opened, unless it is one of the others."""
-        if read.path not in self._real_paths:
+        if os.path.realpath(read.path) not in self._real_paths:
             self.data.read(read)
 
     def expect_new_files(self) -> None:

@@ -100,7 +100,10 @@ class Imported(Message, frozen=True):
 
 
 class Read(Message, frozen=True):
-    """The worker is about to read a file. With `is_again`, it has read another version before."""
+    """The worker is about to read a file. With `is_again`, it has read another version before.
+
+    A path that ends in a slash is a folder that it is about to list, and has no stamp.
+    """
 
     path: str
     stamp: str

@@ -1,7 +1,9 @@
 """Which changes to the files that agents have read call for a reload."""
 
 import os
+import sys
 from itertools import count
+from pathlib import Path
 
 import pytest
 
@@ -103,6 +105,83 @@ def test_a_handler_that_reads_a_file_anew_needs_no_reload_unless_the_load_read_i
     project.save()
     project.read()
     assert project.reloads_within(10) == is_read_by_load
+
+
+def test_a_link_that_points_to_another_file_counts(project, tmp_path):
+    link = tmp_path / "current.md"
+    link.symlink_to(project.file)
+    project.load(lambda: project.read(link))
+    assert project.reloads_at_a_save()
+    project.load(lambda: project.read(link))
+    (tmp_path / "other.md").touch()
+    link.unlink()
+    link.symlink_to("other.md")
+    assert project.reloads_within(1)
+
+
+def test_a_write_through_another_name_is_still_the_agents_own(project, tmp_path):
+    link = tmp_path / "current.md"
+    link.symlink_to(project.file)
+    project.load(lambda: project.read(link))
+    project.hook("open", (project.file, "a", os.O_WRONLY))
+    assert not project.reloads_at_a_save()
+
+
+def test_a_folder_that_a_load_has_listed_counts_when_others_add_or_remove_a_file(project, tmp_path):
+    def is_reloaded_after(change, name):
+        assert not project.reloads_within(10)
+        change(tmp_path / name)
+        os.utime(tmp_path, (project.now, project.now))
+        is_reloaded = project.reloads_within(1)
+        if is_reloaded:
+            project.load(lambda: project.hook("os.scandir", (tmp_path,)))
+        return is_reloaded
+
+    def write(file):
+        project.hook("open", (file, "w", os.O_WRONLY))
+        file.touch()
+
+    project.load(lambda: project.hook("os.scandir", (tmp_path,)))
+    assert not is_reloaded_after(write, "output.txt")
+    assert not is_reloaded_after(Path.touch, ".prompt.md.swp")
+    assert is_reloaded_after(Path.touch, "example.md")
+    assert not is_reloaded_after(write, "output.txt")
+    assert is_reloaded_after(Path.unlink, "example.md")
+
+
+def test_the_listings_of_imports_and_of_handlers_do_not_count(project, tmp_path, monkeypatch):
+    monkeypatch.setitem(sys.path_importer_cache, str(tmp_path), None)
+    project.load(lambda: project.hook("os.listdir", (str(tmp_path),)))
+    project.hook("os.scandir", (tmp_path,))
+    (tmp_path / "notes.txt").touch()
+    os.utime(tmp_path, (1, 1))
+    assert not project.reloads_within(10)
+
+
+def test_the_user_hears_once_of_an_edit_to_a_file_that_the_load_wrote_and_read(project):
+    def write():
+        project.hook("open", (project.file, "w", os.O_WRONLY))
+        project.save()
+
+    project.load(write, project.read)
+    assert not project.reloads_within(10)
+    write()
+    assert not project.reloads_within(10)
+    assert project.said == []
+    for _ in range(2):
+        assert not project.reloads_at_a_save()
+    (said,) = project.said
+    assert "prompt.md has changed" in said
+
+
+def test_the_user_hears_once_that_a_file_of_the_last_load_is_gone(project):
+    for acts in ([], [project.read]):
+        project.save()
+        project.load(project.read)
+        project.load(*acts)
+        project.file.unlink()
+        assert not project.reloads_within(10)
+        assert sum("prompt.md is gone" in each for each in project.said) == len(acts)
 
 
 def test_a_subprocess_that_writes_a_file_at_every_load_causes_no_loop(project):
