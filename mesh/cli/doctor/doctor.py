@@ -45,10 +45,10 @@ def doctor(at: DirOption = None, as_json: JsonOption = False) -> None:
 
         The check `slots` names skills whose tasks queue for slots at idle local peers, and
         `overload` names local peers that are starved. The check `workflows` shows the warnings of
-        workflows. The check `skills` warns of queued tasks whose skill or version has no live host,
-        unless the skill waits for workers and is scaled to zero. To find versions it reads up to
-        200 of a skill's newest and oldest queued tasks, so it can miss some in a longer queue. It
-        is left out while a partition has no leader.
+        workflows. The check `skills` warns of queued tasks, and of the newest 200 suspended runs,
+        whose skill or version has no live host, unless the skill waits for workers and is scaled to
+        zero. To find versions it reads up to 200 of a skill's newest and oldest queued tasks, so it
+        can miss some in a longer queue. It is left out while a partition has no leader.
 
         The checks `reactions` and `topics` name stalled reactions and subscriptions, clashing
         declarations, and reactions with entries whose latest state has failed.

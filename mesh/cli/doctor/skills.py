@@ -1,4 +1,4 @@
-"""The warnings of `mesh doctor` about queued tasks that lack a host or a slot."""
+"""The warnings of `mesh doctor` about tasks that lack a host or a slot."""
 
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -41,12 +41,14 @@ def _findings(socket: Path, peers: Sequence[Seen]) -> Iterator[Finding]:
     queues = stranded.Queues(ask_peer)
     yield from short_of_slots(peers, queues.rows)
     found = queues.without_host(_is_newest)
+    if not queues.missing:
+        found += queues.suspended_without_host()
     yield from found
     if queues.missing:
         yield _unchecked(f"{named(queues.missing)} did not answer")
     elif not found:
         but = f", but the versions of {counted(queues.unchecked, 'skill')} were not checked"
-        text = "every skill with queued tasks has a host or may wait for workers"
+        text = "every skill with queued tasks or suspended runs has a host or may wait for workers"
         yield Finding(CHECK, "mesh", "ok", text + (but if queues.unchecked else ""))
 
 

@@ -18,9 +18,13 @@ class Peer:
 
     def __init__(self):
         self.queue, self.hosted, self.waiting, self.missing = [], [], [], []
+        self.suspended = []
         self.errors, self.asked, self.is_held = {}, [], False
 
     def ask(self, _socket, verb, arguments, _timeout_s):
+        if verb == "tasks" and arguments["states"] == ["waiting"]:
+            runs = [{"skill": skill, "steps": 1, "tags": {}} for skill in self.suspended]
+            return {"tasks": runs, "next": None}
         self.asked.append(verb)
         if verb in self.errors:
             raise self.errors[verb]
@@ -84,6 +88,13 @@ def test_tasks_of_a_version_without_a_host_are_reported(peer):
     (found,) = look()
     assert (found.subject, found.level) == ("work@1", "warning")
     assert found.found.endswith("it has 1 queued task")
+
+
+def test_a_suspended_run_of_a_version_without_a_host_is_reported(peer):
+    peer.suspended, peer.hosted = ["work@2", "work@1"], ["work@2"]
+    (found,) = look()
+    assert (found.subject, found.level) == ("work@1", "warning")
+    assert found.found.endswith("it has 1 suspended run")
 
 
 def test_an_old_version_is_found_behind_a_long_queue(peer):
