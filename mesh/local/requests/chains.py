@@ -72,8 +72,8 @@ class ChainReport(msgspec.Struct, frozen=True, kw_only=True):
         chain: The chain's id.
         state: ``running`` until the chain is at rest. Then it is ``done``, ``failed`` if it has
             dead letters, or ``cancelled``.
-        tasks: How many tasks the chain has had.
-        spent: What they have spent, by the units of a budget.
+        tasks: How many tasks the chain has had, without voters and their calls.
+        spent: What they and the voters have spent, by the units of a budget.
         written: The keys that were posted, or that the chain's tasks have written.
         superseded: Those of the written keys that somebody else has changed or deleted since.
         failed: The dead letters.

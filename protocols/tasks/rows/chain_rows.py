@@ -343,7 +343,8 @@ class ChainRows:
         if stored is None or spent != before:
             self._rows.changes[row] = encode(spent)
             tally = self.change(chain)
-            tally.tasks += stored is None and not task.envelope.stands_for
+            # A partition hears only of the voters that take long enough to be replicated.
+            tally.tasks += stored is None and not (task.envelope.stands_for or _is_voting(task))
             tally.spent = minus(plus(tally.spent, spent), before)
 
     def _end(self, task: Task, chains: tuple[bytes, ...], has_caller: bool) -> None:
@@ -380,10 +381,15 @@ class ChainRows:
             self._rows.changes[row] = None if failure is None else encode(failure)
 
 
+def _is_voting(task: Task) -> bool:
+    """Return whether a task is a voter's, or a call of one."""
+    return task.envelope.principal == VOTER_PRINCIPAL and task.bounds.event is None
+
+
 def _is_first_of_run(task: Task) -> bool:
     """Return whether a task is a hop or a fork, and no child, voter or actor's turn."""
     envelope = task.envelope
-    if envelope.principal == VOTER_PRINCIPAL and task.bounds.event is None:
+    if _is_voting(task):
         return False
     return not envelope.parent and (task.bounds.turn is None or bool(envelope.stands_for))
 

@@ -41,6 +41,32 @@ def test_the_bill_has_voters_that_spend_at_once_without_a_reservation():
         assert mesh.client.board.post({"votes/1": 1}).wait().spent["usd"] == 4
 
 
+def test_the_count_of_tasks_does_not_depend_on_how_long_voters_take():
+    with LocalMesh(peers=4, agents=agent, seed=1) as mesh:
+        counts = [mesh.client.board.post({f"votes/{it}": it}).wait().tasks for it in (0, 2)]
+        assert counts == [1, 1]
+
+
+def test_a_voter_spends_nothing_that_the_bill_lacks_after_its_vote_is_decided():
+    panel, paid = Agent("late"), []
+
+    @panel.skill(timeout=60)
+    async def ponder(ctx: Context) -> str:
+        await ctx.sleep(20 if ctx.peer == "peer-4" else 1)
+        paid.append(ctx.peer)
+        ctx.spend(usd=1)
+        return "yes"
+
+    @panel.on("votes/")
+    async def hold(ctx: Context) -> None:
+        assert (await ctx.decide(ponder, {})).is_certified
+
+    with LocalMesh(peers=4, agents=panel, seed=1) as mesh:
+        report = mesh.client.board.post({"votes/1": 1}).wait()
+        mesh.run(30)
+        assert (report.state, report.spent["usd"]) == ("done", len(paid))
+
+
 def test_a_turn_does_not_take_the_call_of_another_chain():
     with LocalMesh(peers=1, agents=agent) as mesh:
         first = mesh.client.board.post({"letters/1": "a"})

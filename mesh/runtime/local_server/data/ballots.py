@@ -77,6 +77,7 @@ NOT_HOSTED = ("UnknownSkill", "MissingLabel")
 """The refusals with which a voter abstains. After any other failure, its opinion is unknown."""
 RELOAD_S = 10.0
 """How long a voter waits for a skill that it has hosted before, or hosts in another version."""
+TOO_LATE = "the vote has ended without this voter, and its chain pays for no later work"
 REASONS_KEPT = 1_000
 """Ballots of which it is remembered why this peer abstained; the oldest make room."""
 
@@ -141,6 +142,12 @@ class _Answering(msgspec.Struct):
 
     job: AskVoter
     since: float
+
+    @property
+    def is_in_chain(self) -> bool:
+        """Whether a posted chain pays. Its bill has only what voters spend until the decision."""
+        terms = decoded(self.job.origin, VoterTerms, VoterTerms()) if self.job.origin else None
+        return terms is not None and bool(origin_in(terms.cause).posts)
 
 
 class _Waiting:
@@ -494,6 +501,9 @@ class BallotService:
             case BallotDecided() | BallotEnded():
                 if isinstance(event, BallotDecided):
                     self._decided.append((event.ballot, time.time()))
+                    for task, answering in list(self._tasks.items()):
+                        if answering.job.ballot == event.ballot and answering.is_in_chain:
+                            self._cancel(task, TOO_LATE)
                 for request in event.requests:
                     waiting = self._waiting.get(request)
                     if waiting is not None:
@@ -545,6 +555,8 @@ class BallotService:
                     self._driver.submit(ReportQueued(job.ballot))
                 elif task in queued:
                     self._cancel(task, "the ballot ended before this voter had a free slot")
+                elif not self._core.voting.is_open(job.ballot) and answering.is_in_chain:
+                    self._cancel(task, TOO_LATE)
                 elif job.extension_ms and now >= answering.since + job.timeout_ms / 1000:
                     self._cancel(task, "no answer before voting closed")
 
