@@ -125,4 +125,5 @@ def _vote(vote: Row) -> Row:
 def _said(voter: Row) -> str:
     if "answer" not in voter:
         return str(voter["stance"])
-    return line(voter["answer"]) + f" ({voter['stance']})" * (voter["stance"] != "agrees")
+    answer = line(voter["answer"])
+    return answer if voter["stance"] == "agrees" else f"{answer} ({voter['stance']})"

@@ -4,7 +4,6 @@ import asyncio
 import os
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
-from functools import partial
 from pathlib import Path
 from signal import SIGTERM
 from typing import Any
@@ -90,8 +89,8 @@ class Peers:
     async def settle(self) -> None:
         """Wait until they know each other's skills, and let new ones vote."""
         if len(self._folder.peers()) > 1:
-            say = partial(asyncio.get_running_loop().call_soon_threadsafe, self._say)
-            await asyncio.to_thread(self._settle, say)
+            call_soon = asyncio.get_running_loop().call_soon_threadsafe
+            await asyncio.to_thread(self._settle, lambda text: call_soon(self._say, text))
 
     def _settle(self, say: Callable[[str], Any]) -> None:
         with suppress(ConfigurationError):  # A broken agent file or an ended peer has been shown.
