@@ -11,11 +11,18 @@ from collections.abc import Sequence
 from typing import Any
 
 from markdown_it import MarkdownIt
+from markdown_it.rules_block import StateBlock, table
+from markdown_it.rules_inline import StateInline
 from markdown_it.token import Token
 
 LIVE = re.compile(r"https?://[^/\\]|mailto:", re.IGNORECASE)
 """An address within this site is not among them, because it would open with the reader's rights."""
 UNFINISHED_LINK = re.compile(r"!?\[([^\[\]\n]*)\]\([^()\s]*\Z")
+NO_EMPHASIS = re.compile(
+    r"(?<=[A-Za-z0-9)\]])(?:\*(?=[A-Za-z0-9(\[]|[-.]\d)|\*\*(?=-?\d))|(?<=\d)\*\*(?=\()|_{2,}"
+)
+"""The marks of a product, a power or a name such as ``__init__``, which Markdown would drop."""
+CELL_BORDER = re.compile(r"(?<!\\)\|")
 MARKS = ("`", "**", "*", "~~")
 
 
@@ -39,9 +46,47 @@ def _image(renderer: Any, tokens: Sequence[Token], at: int, *_: Any) -> str:
     return label if image.level else f"{_opening(image.attrs['src'])}{label}</a>"
 
 
+def _item(renderer: Any, tokens: Sequence[Token], at: int, *more: Any) -> str:
+    """Gives an item the number that was written, where Markdown would count on from the first."""
+    if tokens[at].info:
+        tokens[at].attrSet("value", int(tokens[at].info))
+    return str(renderer.renderToken(tokens, at, *more))
+
+
+def _no_emphasis(state: StateInline, silent: bool) -> bool:
+    if not (found := NO_EMPHASIS.match(state.src, state.pos, state.posMax)):
+        return False
+    if not silent:
+        state.pending += found[0]
+    state.pos = found.end()
+    return True
+
+
+def _whole_table(state: StateBlock, first: int, end: int, silent: bool) -> bool:
+    """Leaves a table as text if a row is wider than the header, and so would lose cells."""
+    count, line = len(state.tokens), state.line
+    if not table(state, first, end, silent):
+        return False
+    if silent:
+        return True
+    rows = [
+        state.src[state.bMarks[at] + state.tShift[at] : state.eMarks[at]].strip()
+        for at in range(first, state.line)
+    ]
+    widths = [len(CELL_BORDER.split(row.removeprefix("|").removesuffix("|"))) for row in rows]
+    if max(widths) == widths[0]:
+        return True
+    del state.tokens[count:]
+    state.line = line
+    return False
+
+
 # The definition of a reference would vanish, and a list that has just begun would make a heading
 # of the line above it.
 _PARSER = _Parser("js-default", {"html": False, "breaks": True}).disable(["reference", "lheading"])
+_PARSER.inline.ruler.before("emphasis", "no_emphasis", _no_emphasis)
+_PARSER.block.ruler.at("table", _whole_table, {"alt": ["paragraph", "reference"]})
+_PARSER.add_render_rule("list_item_open", _item)
 _PARSER.add_render_rule("link_open", _link)
 _PARSER.add_render_rule("image", _image)
 

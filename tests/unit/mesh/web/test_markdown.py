@@ -78,3 +78,23 @@ def test_an_answer_shows_no_stray_marks_at_any_moment_and_ends_as_a_finished_one
         assert not re.search(r"\*\*|\]\(|\|", html), ANSWER[:end]
     assert rendered(ANSWER, is_growing=True) == rendered(ANSWER)
     assert "**" in rendered("Use **an in")
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "100*100/400*56", "2**3 + 4**5", "(a+b)*(c+d)*(e)", "x*y*z", "3*-2*-1", "Edit __init__.py",
+        "| a | b |\n|---|---|\n| x|y | 17 |",
+    ],
+)  # fmt: skip
+def test_characters_that_belong_to_the_answer_are_not_lost(text):
+    assert re.sub(r"<\w+>|</\w+>", "", rendered(text)).strip() == text
+
+
+def test_emphasis_beside_a_formula_or_within_other_scripts_still_works():
+    assert "<strong>2*3</strong> is <em>6</em>" in rendered("**2*3** is *6*")
+    assert "中<strong>文</strong>字" in rendered("中**文**字")
+
+
+def test_the_items_of_a_list_keep_their_numbers():
+    assert re.findall(r'<li value="(\d+)"', rendered("2. no\n4. yes\n   - really")) == ["2", "4"]
