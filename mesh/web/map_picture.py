@@ -154,6 +154,7 @@ def _card(node: Node, arrows: list[Arrow]) -> Part:
         "failed": f"{node.failures:,} failed" if node.failures else "",
         "cost": cost if node.kind == "agent" else "",
         "running": node.running,
+        "skills": node.skills,
         "trouble": line(node.trouble),
         "facts": _facts(node, arrows),
         "near": sorted({end for arrow in arrows for end in (arrow.source, arrow.target)}),

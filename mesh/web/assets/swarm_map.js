@@ -44,6 +44,7 @@ export default {
       </div>
       <p v-if="problem" class="notice bad" role="alert">{{ problem }}</p>
       <p v-else-if="!plan" class="notice plain">Drawing…</p>
+      <p v-else-if="found && !found.length" class="notice plain" role="status">No card has such a name or skill.</p>
       <aside v-if="detailed" :class="['map-details', { left: isShownOnTheRight }]">
         <small>{{ detailed.kind }}</small>
         <h2>{{ detailed.name }}</h2>
@@ -90,11 +91,14 @@ export default {
       const left = box ? this.plan.places[box.id].x + this.detailed.x : 0;
       return this.view.x + left * this.view.scale > this.$el.clientWidth / 2;
     },
+    found() {
+      const wanted = this.wanted.trim().toLowerCase();
+      const fits = (card) => [card.name, ...card.skills].some((it) => it.toLowerCase().includes(wanted));
+      return wanted ? this.cards.filter(fits) : null;
+    },
     // The cards that the viewer points at or searches for, or null if all are to be seen.
     chosen() {
-      const wanted = this.wanted.trim().toLowerCase();
-      if (this.detailed) return [this.detailed];
-      return wanted ? this.cards.filter((card) => card.name.toLowerCase().includes(wanted)) : null;
+      return this.detailed ? [this.detailed] : this.found;
     },
     lit() {
       return this.chosen && new Set(this.chosen.flatMap((card) => [card.id, ...card.near]));
@@ -103,6 +107,11 @@ export default {
 
   watch: {
     shape: "place",
+    wanted() {
+      if (!this.plan || !this.found?.some(this.isOutOfView)) return;
+      this.moved = false;
+      this.fit();
+    },
     picture(now, before) {
       const counts = new Map(before.wires.map((wire) => [wire.id, wire.latest]));
       for (const { id } of now.wires.filter((wire) => wire.latest > counts.get(wire.id))) {
@@ -208,6 +217,14 @@ export default {
     labelOf(card, box) {
       const figures = [card.work, card.failed, card.cost, box.backlog, card.trouble];
       return `${card.kind} ${card.name}: ${figures.filter(Boolean).join(", ")}`;
+    },
+    isOutOfView(card) {
+      const box = this.boxes.find((each) => each.cards.includes(card));
+      if (!box) return false;
+      const [place, { x, y, scale }, room] = [this.plan.places[box.id], this.view, this.room()];
+      const [left, top] = [x + scale * (place.x + card.x), y + scale * (place.y + card.y)];
+      const isBeyond = left + scale * card.width > room.width || top + scale * card.height > room.height;
+      return left < 0 || top < 0 || isBeyond;
     },
     isDim(card) {
       return this.lit !== null && !this.lit.has(card.id);

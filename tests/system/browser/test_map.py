@@ -79,6 +79,21 @@ def test_the_map_follows_the_swarm_and_keeps_its_places_and_the_zoom(page, mesh)
     assert page.evaluate("window.hit") is None
 
 
+def test_find_brings_back_a_card_that_the_wheel_has_zoomed_out_of_view(page):
+    opened(page)
+    card(page, "prefix", "reports/").hover()
+    page.mouse.wheel(0, -900)
+    monitor = card(page, "agent", "monitor")
+    expect(monitor).not_to_be_in_viewport()
+    page.mouse.move(1, 1)
+    page.get_by_label("Find").fill("MONITOR")
+    expect(monitor).to_be_in_viewport(ratio=0.99)
+    page.get_by_label("Find").fill("diagnose")
+    expect(page.locator(".map-card.agent:not(.dim)", has_text="storage")).to_be_visible()
+    page.get_by_label("Find").fill("nobody")
+    expect(page.get_by_text("No card has such a name")).to_be_visible()
+
+
 def test_each_card_leads_to_its_page(page):
     opened(page)
     card(page, "agent", "network").click()
