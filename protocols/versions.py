@@ -207,6 +207,8 @@ INTRODUCED: dict[str, int] = {
     "protocols.tasks.bounds.Report:chain": 10,
     "protocols.tasks.bounds.Account:posted": 10,
     "protocols.tasks.bounds.Account:lost_tab": 10,
+    "protocols.tasks.bounds.Account:by_agent": 10,
+    "protocols.tasks.bounds.Contribution": 10,
     "lost attempts are adopted again": 10,
     "tasks.spent-late": 10,
     "protocols.tasks.records.StepSnapshot:heard": 10,

@@ -5,7 +5,6 @@ writes where and who calls whom is read from stored tasks and entries, and never
 See docs/decisions/0107-the-map-is-read-from-stored-tasks.md.
 """
 
-from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Literal, NamedTuple
 from unicodedata import normalize
@@ -41,7 +40,8 @@ class Node(msgspec.Struct):
         tasks: The tasks that an agent has begun in the period, or the runs that were triggered.
         wins: Those of an agent's tasks that it has won by a bid, or None if it has no such skill.
         failures: An agent's failed attempts, or the triggered runs that have failed.
-        usd: What an agent's tasks have spent themselves, or the triggered runs with their calls.
+        usd: What an agent's attempts and quotes have spent, or the triggered runs with their calls
+            and voters.
         trouble: Why it cannot work, or "".
     """
 
@@ -120,7 +120,7 @@ class Evidence(NamedTuple):
         tasks: The tasks of the period, with their ``history``.
         running: The tasks that run now, which may be older.
         others: Tasks that are not counted but show links, by id. A forgotten one is None.
-        authors: Pairs of a key and the id of the task that wrote it last.
+        authors: Keys, each with the id of the task and the attempt that wrote it last.
         known: The arrows of an earlier map. They stay, so that a quiet spell does not redraw it.
     """
 
@@ -131,7 +131,7 @@ class Evidence(NamedTuple):
     tasks: Sequence[Row] = ()
     running: Sequence[Row] = ()
     others: Mapping[str, Row | None] = {}
-    authors: Iterable[tuple[str, str]] = ()
+    authors: Iterable[tuple[str, str, int]] = ()
     known: Iterable[Arrow] = ()
 
 
@@ -177,6 +177,37 @@ def _agents_of(task: Row | None) -> list[str]:
     return [name for name in reversed(dict.fromkeys(names)) if name]
 
 
+def _agent_in(task: Row | None, number: int) -> str:
+    """Return the agent of one attempt, or the only agent of a task that no longer lists it."""
+    for attempt in task.get("history", ()) if task else ():
+        if attempt["attempt"] == number and attempt["agent"]:
+            return str(attempt["agent"])
+    return _only_agent_of(task)
+
+
+def _only_agent_of(task: Row | None) -> str:
+    return agents[0] if len(agents := _agents_of(task)) == 1 else ""
+
+
+def _agent_at(task: Row | None, moment: float) -> str:
+    """Return the agent that had a task at some time, or its first one."""
+    history = task.get("history", ()) if task else ()
+    begun = [each for each in history if each["agent"] and each["status"] != NOT_BEGUN]
+    earlier = [each for each in begun if (each["started"] or 0) <= moment] or begun[:1]
+    return str(earlier[-1]["agent"]) if earlier else ""
+
+
+def _cost_of_run(run: Row, voters: list[Row], unit: str) -> float:
+    """Return a run's cost with its voters, which only a budget adds to its account.
+
+    The chains that it has posted are left out, because their runs count for their own prefixes.
+    """
+    spent, charged, posted = (
+        run.get(name, {}).get(unit, 0) for name in ("spent", "voters_spent", "posts_spent")
+    )
+    return float(spent - posted + max(0, sum(each[unit] for each in voters) - charged))
+
+
 class _Builder:
     """Adds up the evidence for one map."""
 
@@ -196,6 +227,7 @@ class _Builder:
         self._links: dict[Link, dict[str, float]] = {}
         """The tasks of the period that have followed each link, and when they were accepted."""
         self._inexact: set[Link] = set()
+        self._nobody = Node("agent", "")
 
     def finished(self) -> SwarmMap:
         self._add_hosted()
@@ -210,8 +242,9 @@ class _Builder:
         self._keep_known()
         for task in filter(None, self._tasks.values()):
             self._follow(task)
-        for key, author in self._evidence.authors:
-            self._add_writes(self._tasks.get(author), [("entry", key)])
+        for key, author, number in self._evidence.authors:
+            task = self._tasks.get(author)
+            self._add_writes(task, _agent_in(task, number), [("entry", key)])
         self._drop_idle_probe()
         for node in self._nodes.values():
             node.usd = round(node.usd, 9)
@@ -221,7 +254,9 @@ class _Builder:
             if link.source in self._nodes and link.target in self._nodes
         ]
         nodes = [self._nodes[each] for each in sorted(self._nodes)]
-        return SwarmMap(nodes, arrows, tasks=len(self._counted))
+        usd, tokens = round(self._nobody.usd, 9), self._nobody.tokens
+        gap = f"No agent is known for {usd:g} dollars and {tokens:,} tokens that were spent."
+        return SwarmMap(nodes, arrows, tasks=len(self._counted), gaps=[gap] * bool(usd or tokens))
 
     def _node(self, kind: Kind, name: str) -> Node:
         if (node := self._nodes.get(f"{kind}:{name}")) is None:
@@ -268,10 +303,7 @@ class _Builder:
     def _count(self, task: Row) -> None:
         skill, source = skill_of(task), self._source_of(task)
         for name in _agents_of(task):
-            agent = self._node("agent", name)
-            if not agent.hosts:
-                agent.skills = sorted({*agent.skills, skill})
-                agent.trouble = "no live peer hosts it"
+            agent = self._agent(name, skill)
             own = [each["status"] for each in task["history"] if each["agent"] == name]
             agent.tasks += 1
             agent.failures += sum(status in FAILED_ATTEMPTS for status in own)
@@ -282,8 +314,13 @@ class _Builder:
         if source is not None:
             source.tasks += 1
             source.failures += task["state"] in FAILED_STATES
-            source.usd += task["spent"].get("usd", 0)
-            source.tokens += task["spent"].get("tokens", 0)
+
+    def _agent(self, name: str, skill: str) -> Node:
+        agent = self._node("agent", name)
+        if not agent.hosts:
+            agent.skills = sorted({*agent.skills, skill})
+            agent.trouble = "no live peer hosts it"
+        return agent
 
     def _source_of(self, task: Row) -> Node | None:
         """Return the prefix or the topic that has triggered a run, unless that has been removed."""
@@ -295,20 +332,21 @@ class _Builder:
         return self._nodes.get(f"prefix:{self._prefix_of.get(cause['name'])}")
 
     def _add_spending(self) -> None:
-        """Charge each task to its last agent. Its account also has those of its descendants."""
-        own: dict[str, Counter[str]] = {
-            task["task"]: Counter(task["spent_by"].get(skill_of(task), {}))
-            for task in self._counted.values()
-        }
+        """Charge every amount to one agent, and to at most one prefix or topic."""
+        voters: dict[str, list[Row]] = {}
         for task in self._counted.values():
-            caller = self._counted.get(predecessor_of(task, self._tasks))
-            if caller is not None and _is_called(task):
-                own[caller["task"]].subtract(task["spent_by"].get(skill_of(caller), {}))
+            if "cause" in task and task["principal"] == VOTER_PRINCIPAL and not _is_called(task):
+                voters.setdefault(task["cause"]["run"], []).append(task["spent"])
+            for part in task.get("by_agent", ()):
+                name = part["agent"]
+                agent = self._agent(name, skill_of(task)) if name else self._nobody
+                agent.usd += part["usd"]
+                agent.tokens += part["tokens"]
         for task in self._counted.values():
-            for name in _agents_of(task)[-1:]:
-                agent = self._node("agent", name)
-                agent.usd += max(0, own[task["task"]]["usd"])
-                agent.tokens += max(0, own[task["task"]]["tokens"])
+            if source := self._source_of(task):
+                own = voters.get(task["cause"]["run"], [])
+                source.usd += _cost_of_run(task, own, "usd")
+                source.tokens += int(_cost_of_run(task, own, "tokens"))
 
     # What has happened.
 
@@ -324,21 +362,22 @@ class _Builder:
             self._inexact.update([link] * arrow.is_lower_bound)
 
     def _follow(self, task: Row) -> None:
-        self._add_writes(task, task.get("written", ()))
+        for part in task.get("by_agent", ()):
+            self._add_writes(task, part["agent"] or "", part["written"])
         before = self._tasks.get(predecessor_of(task, self._tasks))
         if _is_triggered(task):
-            self._add_writes(before, [(task["cause"]["kind"], task["cause"]["source"])])
+            source = task["cause"]["kind"], task["cause"]["source"]
+            self._add_writes(before, _only_agent_of(before), [source])
             return
         verb: Verb = "calls" if _is_called(task) else "polls"
-        for caller in _agents_of(before)[-1:]:
+        if caller := _agent_at(before, task["accepted"]):
             for name in _agents_of(task):
                 if name != caller:
                     self._link(Link(f"agent:{caller}", verb, f"agent:{name}"), task)
 
-    def _add_writes(self, task: Row | None, targets: Iterable[Sequence[str]]) -> None:
-        """Link a task's last agent to some entries and topics."""
-        agents = _agents_of(task)
-        if task is None or not agents or (writer := f"agent:{agents[-1]}") not in self._nodes:
+    def _add_writes(self, task: Row | None, agent: str, targets: Iterable[Sequence[str]]) -> None:
+        """Link an agent to some entries and topics that it has written to for a task."""
+        if task is None or (writer := f"agent:{agent}") not in self._nodes:
             return
         # Only a task of a chain lists its writes, and only the first ones.
         is_exact = "written" in task and len(task["written"]) < WRITTEN_LIMIT

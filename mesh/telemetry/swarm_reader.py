@@ -37,7 +37,10 @@ samples, so none is made during one."""
 OWN_SPACE = "mesh/"
 LAST = "\U0010ffff"
 GONE = ("UnknownTask", "UnknownEntry")
-KEPT = ("task", "skill", "parent", "called_by", "principal", "history", "cause", "written")
+KEPT = (
+    "task", "skill", "parent", "called_by", "principal", "accepted", "history", "cause", "written",
+    "by_agent",
+)  # fmt: skip
 """What is remembered of a task that is not counted. Its values are not."""
 UNNAMED = (
     "Tasks do not name their agents until every host runs this release and “mesh upgrade "
@@ -53,7 +56,7 @@ class SwarmReader:
         self._known: list[Arrow] = []
         self._sampled: set[str] = set()
         self._looked_up: dict[str, Row | None] = {}
-        self._authors: list[tuple[str, str]] = []
+        self._authors: list[tuple[str, str, int]] = []
         self._next_space = ""
         """Where the next survey goes on, if the last one has not reached the end."""
         self._survey_at = 0.0
@@ -100,7 +103,7 @@ class SwarmReader:
                 self._next_space
             ),
         }
-        found.gaps = [gap for gap, applies in gaps.items() if applies]
+        found.gaps += [gap for gap, applies in gaps.items() if applies]
         return found
 
     async def _list(self, limit: int, *states: str, **only: Any) -> Row:
@@ -123,7 +126,7 @@ class SwarmReader:
                 break
             for key in keys if space != OWN_SPACE else ():
                 if key.startswith(space) and (told := await self._find("board.author", key=key)):
-                    authors.append((key, told["task"]))
+                    authors.append((key, told["task"], told["attempt"]))
         self._authors, self._next_space = authors, after
 
     async def _look_up(self, listed: dict[str, Row], most: int) -> int:
@@ -131,7 +134,7 @@ class SwarmReader:
         before, found, lacking = self._looked_up, dict[str, Row | None](), set[str]()
         for _ in ("the tasks themselves", "the parents of stand-ins"):
             known = found | listed
-            wanted = [author for _, author in self._authors]
+            wanted = [author for _, author, _ in self._authors]
             wanted += [predecessor_of(task, known) for task in listed.values()]
             for task in dict.fromkeys(wanted):
                 if not task or task in known or task in lacking:

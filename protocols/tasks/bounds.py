@@ -571,6 +571,26 @@ class Score(msgspec.Struct, frozen=True, array_like=True):
         return 2 * self.value < MILLION
 
 
+class Contribution(msgspec.Struct, frozen=True, array_like=True):
+    """What one agent has done for a task itself, without its calls, voters and posted chains.
+
+    Attributes:
+        agent: Its name, or "" if that is not known.
+        spent: The tokens and dollars of its attempts.
+        quoted: Those of its quotes.
+        written: One bit for each item of `Account.written`, beginning with the lowest.
+    """
+
+    agent: str
+    spent: Amounts = NOTHING
+    quoted: Amounts = NOTHING
+    written: CountField = 0
+
+    def written_among(self, written: Written) -> Written:
+        """Return its own writes, given those of its task."""
+        return tuple([each for at, each in enumerate(written) if self.written >> at & 1])
+
+
 class Account(msgspec.Struct, frozen=True, array_like=True):
     """What a task has used.
 
@@ -599,6 +619,7 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
         cached_from: The task that has computed its cached result.
         lost_tab: What the last attempt whose end was not reported has been charged, in case it is
             heard of again. `spent` includes the `holds`, which were open then.
+        by_agent: What each agent has spent on it and written for it.
     """
 
     spent_by: tuple[tuple[str, Amounts], ...] = ()
@@ -632,6 +653,7 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
     posted: Amounts = NOTHING
     cached_from: str = ""
     lost_tab: Tab | None = None
+    by_agent: tuple[Contribution, ...] = ()
 
     @property
     def spent(self) -> Amounts:

@@ -5,7 +5,7 @@ import msgspec
 from mesh.limits import Tags
 from mesh.topic_format import TopicEvent
 from protocols.quotes import QuoteRequest
-from protocols.tasks.bounds import NOTHING, Amounts, BidLimits, Score, Worth, Written
+from protocols.tasks.bounds import NOTHING, Amounts, BidLimits, Contribution, Score, Worth, Written
 from protocols.tasks.chain_messages import ChainView
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import (
@@ -440,6 +440,11 @@ class TaskView(msgspec.Struct, frozen=True):
     written: Written = ()
     feedback: tuple[Score, ...] = ()
     worth: Worth | None = None
+    by_agent: tuple[Contribution, ...] = ()
+    voted: Amounts = NOTHING
+    """The part of its spending that voters and posted chains have caused."""
+    posted: Amounts = NOTHING
+    """The part of that which the chains have caused."""
 
 
 class LongChain(msgspec.Struct, frozen=True, tag="tasks.long-chain"):

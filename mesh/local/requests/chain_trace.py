@@ -31,14 +31,27 @@ class ChainTrace(MeshList):
 
 
 def spent_by_runs(tasks: Iterable[Row]) -> dict[str, float]:
-    """Add up the hops among a chain's tasks. A hop's account includes all that it has called."""
+    """Add up the hops among a chain's tasks. A hop's account includes all that it has called.
+
+    It may also include the chains that it has posted, whose runs are hops of this chain too.
+    Calls and seconds are left out unless every hop has a budget, because only that counts them.
+    """
     hops: dict[str, Row] = {}
     for task in (each for each in tasks if each.get("cause")):
         run = task["cause"]["run"]
         if run == task["task"] or (run == task["called_by"] and run not in hops):
             hops[run] = task
     units = dict.fromkeys(unit for task in hops.values() for unit in task["spent"])
-    return {unit: round(sum(it["spent"][unit] for it in hops.values()), 9) for unit in units}
+    is_metered = all(task["budget"] is not None for task in hops.values())
+
+    def own(task: Row, unit: str) -> Any:
+        return task["spent"][unit] - task.get("posts_spent", {}).get(unit, 0)
+
+    return {
+        unit: round(sum(own(task, unit) for task in hops.values()), 9)
+        for unit in units
+        if is_metered or unit in ("tokens", "usd")
+    }
 
 
 def nodes_of(tasks: Iterable[Row], key: str = "") -> list[Row]:

@@ -91,6 +91,12 @@ def placement_of(task: Row) -> Row:
             for it in {each.get("agent"): each for each in rivals}.values()
         ],
         "spent": task["spent"],
+        "spenders": {
+            each["agent"] or "": {"usd": each["usd"], "tokens": each["tokens"]}
+            for each in task.get("by_agent", ())
+            if each["usd"] or each["tokens"]
+        },
+        "posts_spent": task.get("posts_spent"),
         "feedback": task.get("feedback", []),
     }
 

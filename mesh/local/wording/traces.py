@@ -15,6 +15,7 @@ SOURCES = {
 }
 EXACT = ("seen", "written")
 """The sources of a value that is known to be the chain's own."""
+INCLUDES_POSTS = "its spending includes the chains that it has posted, which the bill counts once"
 NAMED_LIMIT = 5
 NOBODY = "counts for nobody"
 
@@ -72,7 +73,12 @@ def tally_of(vote: Row) -> str:
 def notes_of(node: Row) -> list[str]:
     """Say what a node waits for, and what the trace or the bill lacks of it."""
     waits = node.get("waits_for") and f"it waits for {node['waits_for']}"
-    return [each for each in (waits, _unbilled(node), *node["omitted"]) if each]
+    posts = node.get("posts_spent") and INCLUDES_POSTS
+    return [
+        each
+        for each in (waits, posts, _spent_by_rivals(node), _unbilled(node), *node["omitted"])
+        if each
+    ]
 
 
 def untraced_of(bill: Row) -> str:
@@ -82,6 +88,22 @@ def untraced_of(bill: Row) -> str:
     more = f" and {len(keys) - NAMED_LIMIT:,} more, which `mesh chain show` lists"
     more *= len(keys) > NAMED_LIMIT
     return f"Also written: {', '.join(keys[:NAMED_LIMIT])}{more}"
+
+
+def _spent_by_rivals(run: Row) -> str:
+    """Say what other agents than its last one have spent on a run, or return ""."""
+    parts = [
+        f"{_cost(spent)} by {agent or 'an unknown agent'}"
+        for agent, spent in sorted(run.get("spenders", {}).items())
+        if agent != run["agent"]
+    ]
+    more = [f"more by {len(parts) - NAMED_LIMIT:,} others"] * (len(parts) > NAMED_LIMIT)
+    return f"its spending includes {', '.join(parts[:NAMED_LIMIT] + more)}" if parts else ""
+
+
+def _cost(spent: Row) -> str:
+    usd = f"{spent['usd']:,.9f}".rstrip("0").rstrip(".")
+    return f"{usd} usd" if spent["usd"] else f"{spent['tokens']:,} tokens"
 
 
 def _unbilled(run: Row) -> str:

@@ -59,6 +59,8 @@ def _shown(request: Request, row: Row) -> Row:
         row[name] = row[name] and row[name].removeprefix(prefix_of(grant.principal))
     if "cause" in row and not grant.all_runs:
         del row["cause"], row["written"]  # They name keys and runs that the token may not see.
+    if not grant.all_runs:
+        row.pop("by_agent", None)  # It names keys too, and the rivals that have quoted.
     if "lots" in row and not grant.all_runs:
         row |= {"lots": [], "claims": [], "breakers": []}
         row["history"] = [{**attempt, "award": None} for attempt in row["history"]]

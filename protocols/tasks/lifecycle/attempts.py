@@ -21,7 +21,7 @@ from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.quotes import PINNED, QUOTED
 from protocols.signals import MISSED_FOR_MS, NAMED_AGENTS, CompletionObserved
 from protocols.tasks.awards import AWARDS_LIMIT, Claim
-from protocols.tasks.bounds import Amounts
+from protocols.tasks.bounds import Amounts, Written
 from protocols.tasks.causes import own_entry_in, without_seen
 from protocols.tasks.commands import LeaseTold
 from protocols.tasks.context import LeaderContext
@@ -90,6 +90,7 @@ from protocols.tasks.records import End, TaskSnapshot
 from protocols.tasks.service_order import ONE_ORDER
 from protocols.tasks.skill_specs import fault_of
 from protocols.tasks.skills.remote_skills import RECONNECT_NS, SILENT_RECONNECT_NS
+from protocols.tasks.state.contributions import BY_AGENT, with_renamed, with_written
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.schedule import scheduled_wall_ns
 from protocols.tasks.state.steps import is_undo
@@ -461,7 +462,7 @@ class Attempts:
             attempt.is_disowned = True
             is_renamed = outcome.agent != attempt.agent and outcome.agent
             if is_renamed and self._store.version.allows(NAMED_AGENTS):
-                attempt.agent = outcome.agent
+                self._rename(task, attempt, outcome.agent)
             if outcome.writes:
                 written = (*outcome.written, *outcome.more_written)
                 self._partitions.note_writes(task, outcome.writes, written)
@@ -476,7 +477,7 @@ class Attempts:
                 self._stopped(task, attempt if has_stopped else None)
                 continue
             if outcome.written and task.envelope.cause:
-                self._note_written(task, outcome.written)
+                self._note_written(task, outcome.written, attempt.agent)
                 self._note_write_backs_below(task, outcome)
             if attempt is task.current:
                 if outcome.seen:
@@ -519,11 +520,22 @@ class Attempts:
             if event and (own := tuple(each for each in outcome.written if each[1] == event.key)):
                 self._note_written(above, own)
 
-    def _note_written(self, task: Task, more: tuple[tuple[str, str], ...]) -> None:
+    def _rename(self, task: Task, attempt: Attempt, agent: str) -> None:
+        """Name the agent that has really had an attempt, also for what it has spent so far."""
+        parts, tab = task.account.by_agent, task.account.tab
+        if parts and tab is not None and tab.attempt == attempt.number:
+            self._gate.note(task, by_agent=with_renamed(parts, attempt.agent, agent, tab.spent))
+            self._gate.touch(task)
+        attempt.agent = agent
+
+    def _note_written(self, task: Task, more: Written, agent: str = "") -> None:
         written = list(dict.fromkeys(task.account.written + more))
         if len(written) > WRITTEN_LIMIT and (event := task.bounds.event) is not None:
             written.sort(key=lambda each: each[1] != event.key)  # A reaction needs its own key.
-        self._gate.note(task, written=tuple(written[:WRITTEN_LIMIT]))
+        kept, parts = tuple(written[:WRITTEN_LIMIT]), task.account.by_agent
+        if self._store.version.allows(BY_AGENT):
+            parts = with_written(task.account, kept, agent, more if agent else ())
+        self._gate.note(task, written=kept, by_agent=parts)
         self._gate.touch(task)
 
     def _take_last_report(self, task: Task, attempt: Attempt, outcome: Outcome, now: Now) -> None:

@@ -31,7 +31,7 @@ from protocols.quotes import (
     share_of,
 )
 from protocols.tasks.awards import BIDS_LIMIT, NO_BIDDER, QUOTE, Award, no_bidder_text
-from protocols.tasks.bounds import HOLDS_LIMIT, Amounts, total
+from protocols.tasks.bounds import HOLDS_LIMIT, Amounts
 from protocols.tasks.causes import owner_in
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.lifecycle.attempts import Attempts
@@ -80,7 +80,9 @@ class QuoteBudgets(Protocol):
     def reserve_for_quote(self, hold: QuoteHold, now: Now) -> None:
         """Change the reservation of a quote handler."""
 
-    def settle_quotes(self, task: Task, spent: Amounts, calls: dict[int, Amounts]) -> None:
+    def settle_quotes(
+        self, task: Task, quotes: list[tuple[str, Amounts]], calls: dict[int, Amounts]
+    ) -> None:
         """Charge a task for its quotes, and end their reservations."""
 
 
@@ -357,11 +359,11 @@ class QuotedTasks(TimedPart):
         while bidding.holds:
             bidding.holds.pop().is_lot_open = False
         every = [(peer, it) for peer, each in bidding.answers.items() for it in _quotes_in(each)]
-        spent = [quote.spent for _, quote in every if quote.spent is not None]
+        spent = [(quote.agent, quote.spent) for _, quote in every if quote.spent is not None]
         if spent or bidding.task.account.tab is not None:
             calls = [(peer, *quote.last_call) for peer, quote in every if quote.last_call]
             costs = {hold_number(peer, call): cost for peer, call, cost in calls}
-            self.budgets.settle_quotes(bidding.task, total(spent), costs)
+            self.budgets.settle_quotes(bidding.task, spent, costs)
 
     def _take_loads(self, bidding: _Bidding, opened: QuotesOpened) -> None:
         task, window, has_news = bidding.task, bidding.window, False

@@ -67,6 +67,13 @@ from protocols.tasks.placement.gate import Gate, Request
 from protocols.tasks.placement.quote_holds import QuoteHold
 from protocols.tasks.routing.registers import Registers
 from protocols.tasks.state.chain_growth import HeadStarts
+from protocols.tasks.state.contributions import (
+    BY_AGENT,
+    UNKNOWN,
+    cost_in,
+    with_quotes,
+    with_spent,
+)
 from protocols.tasks.state.failures import EXCEEDED
 from protocols.tasks.state.people import PEOPLE, Put
 from protocols.tasks.state.steps import busy
@@ -600,16 +607,19 @@ class Budgets:
             want = self._wants[hold.key] = _Want(task, hold, hold.number, most, now.monotonic_ns)
             self._try(want, now)
 
-    def settle_quotes(self, task: Task, spent: Amounts, calls: dict[int, Amounts]) -> None:
+    def settle_quotes(
+        self, task: Task, quotes: list[tuple[str, Amounts]], calls: dict[int, Amounts]
+    ) -> None:
         """Charge a task for its quotes, and end their reservations.
 
-        `spent` is what its bidders report in all, of which it may have paid a part already. `calls`
-        has the cost by the number of a hold. A hold that is not among them counts as spent.
+        `quotes` has each bidder's agent and what it reports in all, of which the task may have paid
+        a part already. `calls` has the cost by the number of a hold. A hold that is not among them
+        counts as spent.
         """
         if self._store.tasks.get(task.id) is not task:
             return
         tab = _tab_of(task)
-        holds = tab.quote_holds
+        holds, spent = tab.quote_holds, total([each for _, each in quotes])
         # A bidder that has restarted counts from zero again, so the calls may say more.
         reported = total([calls[number] for number in holds if number in calls])
         more = tuple(map(max, reported, minus(spent, task.account.quoted)))
@@ -617,8 +627,11 @@ class Budgets:
             return
         self._gate.note(task, quoted=plus(task.account.quoted, more))
         self._gate.touch(task)
+        lost = [most for number, most in holds.items() if number not in calls]
+        if self._version.allows(BY_AGENT):
+            parts = with_quotes(task.account.by_agent, plus(more, *lost), quotes)
+            self._gate.note(task, by_agent=parts)
         if holds:
-            lost = [most for number, most in holds.items() if number not in calls]
             own = {number: most for number, most in tab.holds.items() if number not in holds}
             self._put(task, replace(tab, holds=own), plus(more, *lost))
         else:
@@ -683,9 +696,18 @@ class Budgets:
     ) -> None:
         """Replace an attempt's tab. `more` is spent in addition, and `drawn` covers both."""
         before = _tab_of(task)
-        spent = plus(minus(tab.spent, before.spent), more)
+        spent = minus(tab.spent, before.spent)
         self._gate.note(task, tab=tab)
-        self._charge(task, spent, before.held, tab.held, drawn)
+        self._attribute(task, tab.attempt, spent)
+        self._charge(task, plus(spent, more), before.held, tab.held, drawn)
+
+    def _attribute(self, task: Task, number: int, spent: Amounts) -> None:
+        """Note for which agent an attempt has spent something. A stand-in only mirrors a turn."""
+        is_own = cost_in(spent) != NOTHING and not task.envelope.stands_for
+        if is_own and self._version.allows(BY_AGENT):
+            attempt = task.attempt(number)
+            agent = UNKNOWN if attempt is None else attempt.agent
+            self._gate.note(task, by_agent=with_spent(task.account.by_agent, agent, spent))
 
     def _charge(
         self,
@@ -737,7 +759,7 @@ class Budgets:
             self._metered_ms.pop(task, None)
             return
         if task.state != ACCEPTED and task.account.tab and (late := task.account.tab.quote_holds):
-            self.settle_quotes(task, NOTHING, late)  # It has started or ended during a lot.
+            self.settle_quotes(task, [], late)  # It has started or ended during a lot.
         self._meter(task, now.monotonic_ns)
         last = task.history[-1] if task.history else None
         said = None
@@ -782,6 +804,7 @@ class Budgets:
         if (more := minus(spent, lost.spent)) != NOTHING and self._may_go_on(task):
             self._gate.note(task, lost_tab=replace(lost, spent=plus(lost.spent, more), holds={}))
             self._gate.touch(task)
+            self._attribute(task, attempt.number, more)
             self._charge(task, more)
 
     def reopen(self, task: Task) -> None:
@@ -793,7 +816,7 @@ class Budgets:
             if tab.attempt == number:
                 return  # It has not been closed yet.
             if tab.quote_holds:
-                self.settle_quotes(task, NOTHING, tab.quote_holds)
+                self.settle_quotes(task, [], tab.quote_holds)
             self._put(task, Tab(tab.attempt, spent=tab.spent))
         if lost is not None and lost.attempt == number:
             self._gate.note(task, tab=replace(lost, holds={}))

@@ -5,6 +5,8 @@ import asyncio
 import pytest
 
 from mesh import Agent, Bid, Context
+from mesh.client.generated.trace_facts import TraceFacts
+from mesh.local.wording.traces import notes_of
 from mesh.runtime import builtin_agent
 from mesh.telemetry import swarm_map, swarm_reader
 from mesh.telemetry.swarm_reader import SwarmReader, read_once
@@ -95,6 +97,94 @@ def test_a_failure_counts_for_its_agent_although_a_rival_has_finished_the_task()
         mesh.run(2)
         found = figures(read(client), "wins", "failures")
     assert found == {"agent:cheap": (1, 1), "agent:dear": (1, 0)}
+
+
+def solver(name, usd):
+    agent = Agent(name)
+
+    @agent.on("tickets/", fallback=True)
+    async def solve(ctx: Context) -> None:
+        await ctx.step(lambda: ctx.spend(usd=usd))
+        await ctx.board.put_many({f"{name}/a": 1, "both/a": 1})
+        if name == "cheap":
+            await ctx.call("judge")
+            raise RuntimeError("no idea")
+
+    @agent.quote("solve")
+    def bid(ctx: Context) -> Bid:
+        ctx.spend(usd=usd / 100)
+        return Bid(cost=usd)
+
+    return agent
+
+
+juror, boss, helper = Agent("juror"), Agent("boss"), Agent("helper")
+
+
+@juror.skill
+def judge(ctx: Context) -> str:
+    ctx.spend(usd=0.25)
+    return "yes"
+
+
+@boss.on("docs/", budget={"usd": 100})
+async def split(ctx: Context) -> None:
+    await ctx.step(lambda: ctx.spend(usd=10))
+    await ctx.decide(judge, {})
+    await (await ctx.board.post({"parts/a": 1})).wait()
+
+
+@helper.on("parts/")
+async def count(ctx: Context) -> None:
+    await ctx.step(lambda: ctx.spend(usd=2))
+
+
+@helper.on("motions/")
+async def move(ctx: Context) -> None:
+    await ctx.decide(judge, {})
+    await ctx.board.put("parts/b", 1)
+
+
+@boss.on("orders/", budget={"usd": 100})
+async def order(ctx: Context) -> None:
+    await ctx.board.put("parts/c", 1)
+
+
+def test_after_a_fallback_each_agent_keeps_its_own_cost_writes_and_calls():
+    agents = [solver("cheap", 1), solver("dear", 50), solver("idle", 90), juror]
+    with LocalMesh(agents=agents, peers=1) as mesh:
+        client = mesh.connect()
+        assert client.board.post({"tickets/1": 1}).wait().spent["usd"] == 52.66
+        run = TraceFacts(client.ask, client.trace("tickets/1")).node(1)
+        assert notes_of(run) == ["its spending includes 1.01 usd by cheap, 0.9 usd by idle"]
+        mesh.kill("peer-1")
+        mesh.restart("peer-1")
+        mesh.run(10)
+        swarm = read(mesh.connect())
+    assert {name: usd for name, (usd,) in figures(swarm, "usd").items() if usd} == {
+        "agent:cheap": 1.01, "agent:dear": 50.5, "agent:idle": 0.9, "agent:juror": 0.25,
+        "prefix:tickets/": 52.66,
+    }  # fmt: skip
+    assert {link for link in arrows(swarm) if link.startswith("agent:")} == {
+        "agent:cheap writes prefix:cheap/", "agent:cheap writes prefix:both/",
+        "agent:dear writes prefix:dear/", "agent:dear writes prefix:both/",
+        "agent:cheap calls agent:juror",
+    }  # fmt: skip
+
+
+def test_voters_and_posted_chains_count_once_with_or_without_a_budget():
+    with LocalMesh(agents=[juror, boss, helper], peers=4) as mesh:
+        client = mesh.connect()
+        for key in ("docs/1", "motions/1", "orders/1"):
+            client.board.put(key, 1)
+        mesh.run(10)
+        swarm, posting, mixed = read(client), client.trace("docs/1"), client.trace("orders/1")
+    assert {name: usd for name, (usd,) in figures(swarm, "usd").items() if usd} == {
+        "agent:boss": 10, "agent:juror": 2, "agent:helper": 6,
+        "prefix:docs/": 11, "prefix:motions/": 1, "prefix:parts/": 6,
+    }  # fmt: skip
+    assert (posting.spent["usd"], posting.spent["calls"]) == (13, 6)
+    assert mixed.spent == {"tokens": 0, "usd": 2}  # Only one of its runs has counted its calls.
 
 
 def test_the_turns_of_actors_are_linked_to_their_callers_and_topics():

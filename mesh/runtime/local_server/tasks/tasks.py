@@ -43,6 +43,7 @@ from mesh.runtime.local_server.refusals import UNAVAILABLE, unavailable, unknown
 from mesh.runtime.local_server.tasks.key_hints import ConnectionHints, Hints
 from mesh.runtime.local_server.tasks.merged_submissions import Merger, Submission
 from mesh.runtime.local_server.token_link import TokenLink
+from mesh.runtime.local_server.views.core_views import contributions, seconds
 from protocols.errors import Refused
 from protocols.identity import PEER_ID_BYTES, text_id
 from protocols.machine import MILLISECOND_NS
@@ -110,7 +111,7 @@ class _TasksWanted(msgspec.Struct):
     """The answer is an object that also says what is missing. The tasks are the same."""
     only: Selection | None = None
     histories: bool = False
-    """Each task also lists the agent and the status of its attempts."""
+    """Each task also lists its attempts in brief, and what each agent has spent and written."""
 
 
 class _Redrive(msgspec.Struct):
@@ -738,7 +739,14 @@ def page_of(event: events.TasksListed) -> tuple[list[events.TaskView], dict[str,
 
 
 def _history(view: events.TaskView) -> dict[str, Any]:
-    return {"history": [{"agent": it.agent or None, "status": it.status} for it in view.history]}
+    history = [
+        {
+            "attempt": it.attempt, "agent": it.agent or None, "status": it.status,
+            "started": seconds(it.started_wall_ns),
+        }
+        for it in view.history
+    ]  # fmt: skip
+    return {"history": history, **contributions(view)}
 
 
 def refusal_message(request: int, error: Refused) -> RefusedMessage:

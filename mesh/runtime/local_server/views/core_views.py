@@ -27,7 +27,7 @@ from protocols.errors import Malformed
 from protocols.gossip.messages import MemberRecord
 from protocols.identity import peer_of_text, text_id
 from protocols.machine import SECOND_NS
-from protocols.tasks.bounds import BidLimits, total
+from protocols.tasks.bounds import NOTHING, BidLimits, minus, plus, total
 from protocols.tasks.causes import decode_cause
 from protocols.tasks.events import AttemptView, BreakerView, ClaimsDecided, StepView, TaskView
 from protocols.tasks.ids import LOCAL
@@ -394,6 +394,7 @@ class Views:
             "inside": view.inside and {"type": view.inside[0], "key": view.inside[1]},
             "called_by": view.called_by or None,
             **_place_in_chain(view),
+            **_charged_for_others(view),
             **({"inherits_sensitive": True} if view.sensitive else {}),
         }
 
@@ -471,6 +472,7 @@ class Views:
                 for it in view.feedback
             ],
             "history": history,
+            **contributions(view),
             "lots": list(lots.values()),
             "claims": [self._decision(decided) for decided in view.claims],
             "children": list(view.children),
@@ -587,6 +589,25 @@ def _reason(view: TaskView) -> str:
     if not view.producer:  # Otherwise an attempt has ended it, with an error of any name.
         reasons |= {"NoBidder": "no-bidder", "TooManyHops": "hops", "QueueTimeout": "queue-timeout"}
     return reasons.get(view.error_kind, "retries")
+
+
+def _charged_for_others(view: TaskView) -> dict[str, Any]:
+    """Return the parts of a task's spending that tasks outside its run have too."""
+    if view.voted == NOTHING:
+        return {}
+    parts = {"voters_spent": minus(view.voted, view.posted), "posts_spent": view.posted}
+    return {name: by_unit(spent) for name, spent in parts.items() if spent != NOTHING}
+
+
+def contributions(view: TaskView) -> dict[str, Any]:
+    """Return what each agent has spent on a task itself, and has written for it."""
+    rows = []
+    for each in view.by_agent:
+        spent = by_unit(plus(each.spent, each.quoted))
+        written = [list(it) for it in each.written_among(view.written) if it[0] != "yielded"]
+        cost = {unit: spent[unit] for unit in ("tokens", "usd")}
+        rows.append({"agent": each.agent or None, **cost, "written": written})
+    return {"by_agent": rows} if rows else {}
 
 
 def _place_in_chain(view: TaskView) -> dict[str, Any]:

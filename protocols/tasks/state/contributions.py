@@ -1,0 +1,92 @@
+"""Keeps apart what each agent has spent on a task and has written for it.
+
+A task's account belongs to all agents that have quoted for it or attempted it. No limit depends on
+these parts, which only views read. See docs/decisions/0107-the-map-is-read-from-stored-tasks.md.
+"""
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from protocols.tasks.bounds import (
+    CALLS,
+    NOTHING,
+    Account,
+    Amounts,
+    Contribution,
+    Written,
+    minus,
+    plus,
+)
+
+BY_AGENT = "protocols.tasks.bounds.Account:by_agent"
+AGENTS_LIMIT = 128
+"""How many agents an account lists. Further ones count as `UNKNOWN`."""
+UNKNOWN = ""
+
+Contributions = tuple[Contribution, ...]
+
+
+def cost_in(spent: Amounts) -> Amounts:
+    """Return only the tokens and the dollars. The other units are counted only under a budget."""
+    return spent[:CALLS] + NOTHING[CALLS:]
+
+
+def with_spent(parts: Contributions, agent: str, spent: Amounts) -> Contributions:
+    """Add what an attempt has spent."""
+    own = _of(parts, agent)
+    return _with(parts, replace(own, spent=plus(own.spent, cost_in(spent))))
+
+
+def with_renamed(parts: Contributions, before: str, agent: str, spent: Amounts) -> Contributions:
+    """Move what an attempt has spent to the agent that its outcome has named."""
+    other = _of(parts, before)
+    parts = _with(parts, replace(other, spent=minus(other.spent, spent)))
+    return with_spent(parts, agent, spent)
+
+
+def with_quotes(
+    parts: Contributions, charged: Amounts, reported: Iterable[tuple[str, Amounts]]
+) -> Contributions:
+    """Divide a charge for quotes by what each bidder has reported in all.
+
+    The rest is the reservation of a bidder that was not heard of again.
+    """
+    totals, left = dict[str, Amounts](), cost_in(charged)
+    for agent, spent in reported:
+        totals[agent] = plus(totals.get(agent, NOTHING), spent)
+    for agent, spent in totals.items():
+        own = _of(parts, agent)
+        more = tuple(map(min, left, minus(spent, own.quoted)))
+        parts = _with(parts, replace(own, quoted=plus(own.quoted, more)))
+        left = minus(left, more)
+    return with_spent(parts, UNKNOWN, left)
+
+
+def with_written(account: Account, written: Written, agent: str, more: Written) -> Contributions:
+    """Return the parts for an account's new list of writes, of which an agent has made `more`."""
+    parts = account.by_agent
+    if written[: len(account.written)] != account.written:
+        parts = tuple(
+            replace(each, written=_bits(written, each.written_among(account.written)))
+            for each in parts
+        )
+    own = _of(parts, agent)
+    return _with(parts, replace(own, written=own.written | _bits(written, more)))
+
+
+def _bits(written: Written, own: Written) -> int:
+    return sum(1 << at for at, each in enumerate(written) if each in own)
+
+
+def _of(parts: Contributions, agent: str) -> Contribution:
+    for each in parts:
+        if each.agent == agent:
+            return each
+    is_full = agent != UNKNOWN and len(parts) >= AGENTS_LIMIT
+    return _of(parts, UNKNOWN) if is_full else Contribution(agent)
+
+
+def _with(parts: Contributions, own: Contribution) -> Contributions:
+    others = tuple([each for each in parts if each.agent != own.agent])
+    return others if own == Contribution(own.agent) else (*others, own)
