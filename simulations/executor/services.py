@@ -90,8 +90,8 @@ class VirtualServices:
         self._personal = self._people.verbs() | admin.verbs() | queue.verbs() | market.verbs()
         gate = BoardGate(core.board.freshness, peer.clock, waits)
         board = BoardService(core.board, driver, peer.clock, views, waits)
-        chains = ChainService(core, driver, leaders, board, gate, waits)
         registers = RegisterService(driver, waits)
+        chains = ChainService(core, driver, leaders, board, gate, registers, waits)
         self._origins = Origins(core, driver, registers, attempt_of, chains, waits)
         self._verbs: dict[str, Callable[[Any], Any]] = {
             **gate.verbs(),

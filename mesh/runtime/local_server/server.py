@@ -174,6 +174,7 @@ class LocalServer:
         overload: Overload | None = None,
         chains: PostedChains | None = None,
         is_moving: Callable[[], bool] = lambda: False,
+        registers: RegisterService | None = None,
     ) -> None:
         self._is_moving = is_moving
         self._overload = overload or Overload()
@@ -184,7 +185,7 @@ class LocalServer:
         self._outcomes = OutcomeService(driver, name_of)
         self._runs = RunService(driver, name_of, chains=chains)
         self._replays = ReplayService(lambda *skill: workers.hosts(*skill), welcome.name)
-        self._registers = RegisterService(driver)
+        self._registers = registers or RegisterService(driver)
         self._origins = origins and origins(self._registers)
         self._answers = self._registers.verbs(
             {**answers, **self._runs.verbs(), "replay": self._replays.replay}

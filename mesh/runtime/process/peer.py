@@ -85,6 +85,7 @@ from mesh.runtime.local_server.data.board import BoardService
 from mesh.runtime.local_server.data.board_gate import BoardGate
 from mesh.runtime.local_server.data.chains import ChainService
 from mesh.runtime.local_server.data.reactions import ReactionService
+from mesh.runtime.local_server.data.registers import RegisterService
 from mesh.runtime.local_server.data.topics import TopicService
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.origins import Origins
@@ -508,9 +509,11 @@ class PeerProcess:
         self._leaders = LeaderClient(self._core, self._driver)
         self._market = MarketService(self._core, self._driver, self._clock.now)
         self._queue = QueueService(self._core, self._leaders, self._driver, self._views.name_of)
+        self._registers = RegisterService(self._driver)
         self._chains = ChainService(
-            self._core, self._driver, self._leaders, self._board, self._board_gate, TrioWaits()
-        )
+            self._core, self._driver, self._leaders, self._board, self._board_gate,
+            self._registers, TrioWaits(),
+        )  # fmt: skip
         self._tokens = TokenService(
             TokenHost(
                 self._core.trust, self._keyring, self._leaders,
@@ -856,6 +859,7 @@ class PeerProcess:
                 chains=self._chains,
                 log=self._events.write,
             ),
+            registers=self._registers,
             overload=self._driver.overload,
             answers={
                 "status": lambda _: self._status(),

@@ -28,7 +28,7 @@ from contextlib import suppress
 import msgspec
 from msgspec.structs import replace
 
-from mesh.limits import AMOUNT_LIMIT, BUDGETS_PREFIX, USD
+from mesh.limits import AMOUNT_LIMIT, BUDGETS_PREFIX, USD, VOTER_PRINCIPAL
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.actors.calls import OUT_OF_REACH, ActorCalls
@@ -414,6 +414,13 @@ class Budgets:
         advice = ADVICE if budget.principal else f"{ADVICE}, or `mesh redrive --raise-budget`"
         if budget.principal.startswith(VOTE_ACCOUNTS):
             advice = f"{ADVICE} for the run that holds the vote"
+        elif budget.is_of_chain and need[unit] > budget.limit(unit, 0):
+            advice = (
+                "that is more than the whole budget, so reserve less (a model's max_tokens), or "
+                "start the chain again with a larger budget"
+            )
+        elif budget.is_of_chain and task.envelope.principal == VOTER_PRINCIPAL:
+            advice = "the vote goes on without this voter; start the chain with a larger budget"
         elif budget.is_of_chain:
             advice = f"run `mesh budget {budget.principal} --reset`, and redrive this task"
         register = self._principal(budget.principal) if budget.asks_for_calls else None

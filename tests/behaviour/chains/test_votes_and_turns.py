@@ -1,6 +1,8 @@
 """Posted chains whose reactions hold votes or call actors."""
 
-from mesh import Agent, Context
+import pytest
+
+from mesh import Agent, Context, TaskFailed
 from mesh.testing import LocalMesh
 
 agent = Agent("panel")
@@ -97,3 +99,62 @@ def test_neither_do_those_that_end_with_the_poster_of_their_chain():
         poster.cancel()
         mesh.run(20)
         assert mesh.client.board.get("replies/a") is None
+
+
+def paying_panel(paid: list[str]) -> Agent:
+    panel = Agent("paying")
+
+    @panel.skill(timeout=60, slots=4)
+    async def weigh(ctx: Context) -> str:
+        async with ctx.reserve(usd=1):
+            paid.append(ctx.peer)
+            await ctx.sleep(5)
+            ctx.spend(usd=1)
+        return "yes"
+
+    @panel.on("votes/")
+    async def hold(ctx: Context) -> None:
+        paid.append(f"held by {ctx.peer}")
+        await ctx.decide(weigh, {})
+
+    return panel
+
+
+def test_the_bill_has_the_voters_of_a_vote_during_which_the_chain_is_cancelled():
+    paid = []
+    with LocalMesh(peers=4, agents=paying_panel(paid), seed=1) as mesh:
+        chain = mesh.client.board.post({"votes/1": 1})
+        mesh.run_until(lambda: len(paid) == 5)
+        mesh.run(1)
+        chain.cancel()
+        mesh.run(10)
+        assert chain.status().spent["usd"] == 4
+
+
+def test_the_bill_has_the_voters_of_a_vote_whose_holder_is_killed():
+    paid = []
+    with LocalMesh(peers=4, agents=paying_panel(paid), seed=1) as mesh:
+        chain = mesh.client.board.post({"votes/1": 1})
+        mesh.run_until(lambda: len(paid) == 5)
+        mesh.run(1)
+        mesh.kill(paid[0].removeprefix("held by "))
+        report = mesh.client.chain(chain.id).wait()
+        assert report.spent["usd"] == sum(not each.startswith("held") for each in paid) == 7
+
+
+def test_no_reset_is_advised_for_a_request_that_exceeds_the_whole_budget_of_a_chain():
+    spender = Agent("spender")
+
+    async def ask(ctx: Context) -> None:
+        async with ctx.reserve(usd=2):
+            ctx.spend(usd=1)
+
+    @spender.on("asks/")
+    async def react(ctx: Context) -> None:
+        await ctx.step(ask, ctx)
+
+    with LocalMesh(peers=1, agents=spender) as mesh:
+        report = mesh.client.board.post({"asks/1": 1}, budget={"usd": 1}).wait()
+        with pytest.raises(TaskFailed, match="more than the whole budget") as failure:
+            mesh.client.handle(report.failed[0].task).result()
+        assert "--reset" not in str(failure.value)

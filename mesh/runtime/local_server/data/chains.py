@@ -7,6 +7,7 @@ these may be repeated at any peer. See docs/internals/chains.md.
 import math
 import re
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from functools import partial
 from hashlib import blake2b
 from typing import Annotated, Any
@@ -24,6 +25,7 @@ from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.data.board import BoardService
 from mesh.runtime.local_server.data.board_gate import BoardGate
+from mesh.runtime.local_server.data.registers import RegisterService
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.pending import PendingRequests
 from mesh.runtime.local_server.refusals import RETRY_NS
@@ -34,7 +36,7 @@ from protocols.blackboard.writes.local_writes import EDITS_LIMIT
 from protocols.board_view import joined
 from protocols.errors import Refused
 from protocols.signals import AwaitVector, VectorAwaited
-from protocols.tasks.bounds import Amounts
+from protocols.tasks.bounds import CHAIN_ACCOUNTS, SECONDS, Amounts
 from protocols.tasks.causes import ENTRY, chains_in, opened, owner_in
 from protocols.tasks.chain_messages import (
     CHAINS,
@@ -130,6 +132,7 @@ class ChainService:
         leaders: LeaderClient,
         board: BoardService,
         gate: BoardGate,
+        registers: RegisterService,
         waits: Waits,
     ) -> None:
         """Take the core, which is only read, and the services that a chain is made with."""
@@ -138,6 +141,7 @@ class ChainService:
         self._leaders = leaders
         self._board = board
         self._gate = gate
+        self._registers = registers
         self._waits = waits
         self._reports = PendingRequests[ChainView](driver, waits)
         self._lists = PendingRequests[TasksListed](driver, waits, FIRST_REQUEST)
@@ -347,6 +351,20 @@ class ChainService:
             await self._waits.at_most(over, seconds)
         return copy.includes(vector)
 
+    async def _bill(self, chain: str, view: ChainView) -> Amounts:
+        """Return what a chain has spent.
+
+        The sum over its runs lacks the voters of an attempt that was stopped or lost during its
+        vote. The chain's account has those, but it lags and can be reset, so the larger one counts.
+        Seconds are left alone, because the account gets no refunds for time in a queue.
+        """
+        if view.state != "running":
+            with suppress(Refused):
+                charged = (await self._registers.balance(CHAIN_ACCOUNTS + chain)).spent
+                pairs = enumerate(zip(view.spent, charged, strict=True))
+                return tuple([both[0] if unit == SECONDS else max(both) for unit, both in pairs])
+        return view.spent
+
     async def _report(self, chain: str, view: ChainView, is_here: bool) -> ChainReport:
         assert view.state != "unknown", "`_view` has refused it"
         written = sorted({full_prefix(key) for kind, key in view.written if kind == ENTRY})
@@ -356,8 +374,9 @@ class ChainService:
                 superseded.append(key)
             if not number % TURN_KEYS:
                 await self._waits.sleep(0)
+        spent = await self._bill(chain, view)
         return ChainReport(
-            chain=chain, state=view.state, tasks=view.tasks, spent=by_unit(view.spent),
+            chain=chain, state=view.state, tasks=view.tasks, spent=by_unit(spent),
             written=written, superseded=superseded, failed=list(map(_failed, view.failed)),
             pending=list(map(_pending, view.pending)), is_cut=view.is_cut,
             is_cancelling=view.is_cancelling,
