@@ -188,6 +188,8 @@ SEEDS_WITHOUT_PAGING: tuple[tuple[str, int], ...] = (
 )
 """These failed while leaders kept all tasks in memory, so they run without the paging they draw."""
 SEEDS: tuple[tuple[str, int], ...] = (
+    # A peer that has restarted without hearing of any partition adopts a local attempt again.
+    ("cut-off-restarts", 0),
     # The waiter's clock is ahead, and it takes a write that is on its way for a lost one.
     ("chains-losses", 532729197725),
     # After a loss, a chain's write becomes due without being new, and its task is in no chain.
