@@ -15,6 +15,8 @@ from mesh.local.workers.dev_channel import Read, Written, stamp_of
 
 EVENTS = frozenset(("open", "os.rename", "os.truncate", "os.mkdir", "sqlite3.connect"))
 LISTINGS = frozenset(("os.listdir", "os.scandir"))
+REMOVALS = {"os.remove": 1, "os.rmdir": 1, "os.rename": 2}
+"""Which argument is the descriptor of the folder that the name is relative to, or -1."""
 WRITES = os.O_WRONLY | os.O_RDWR | os.O_CREAT
 SYSTEM = ("/proc/", "/sys/", "/dev/")
 REMEMBERED_LIMIT = 4096
@@ -36,6 +38,9 @@ class OpenReporter:
 
     def __call__(self, event: str, arguments: tuple[Any, ...]) -> None:
         """Take an event. An error here would fail the agent's own operation."""
+        if event in REMOVALS:
+            with suppress(OSError, TypeError, ValueError, IndexError):
+                self._note_removal(os.fsdecode(arguments[0]), arguments[REMOVALS[event]])
         if event in EVENTS or (self.is_loading and event in LISTINGS):
             with suppress(OSError, TypeError, ValueError):  # It may name a descriptor.
                 name = arguments[event == "os.rename"]
@@ -48,6 +53,14 @@ class OpenReporter:
                     self._note(path, event != "open" or arguments[2] & WRITES)
                 elif event == "os.scandir" or not _is_searched_for_modules(name):
                     self._send(Read(os.path.join(path, ""), "", is_loading=True))
+
+    def _note_removal(self, name: str, descriptor: int) -> None:
+        """Report a removal as a write, because it changes a folder that a load may have listed."""
+        if descriptor < 0 or os.path.isabs(name):
+            folder, last = os.path.split(name.rstrip(os.sep))
+            # Removing a link leaves its target alone.
+            if _is_of_interest(path := os.path.join(os.path.realpath(folder), last)):
+                self._send(Written(path))
 
     def _note(self, path: str, writes: bool) -> None:
         if len(self._stamps) >= REMEMBERED_LIMIT:

@@ -244,3 +244,24 @@ def test_too_many_files_are_reported_and_deleted_ones_make_room(project, tmp_pat
     assert not project.reloads_within(10)
     project.read()
     assert project.reloads_at_a_save()
+
+
+@pytest.mark.parametrize(
+    ("event", "rest", "is_theirs"),
+    [
+        ("os.remove", (-1,), True),
+        ("os.rmdir", (-1,), True),
+        ("os.rename", ("/elsewhere/done.md", -1, -1), True),
+        ("os.remove", (7,), False),  # The name is one in the folder of that descriptor.
+    ],
+)
+def test_what_the_agents_take_out_of_a_listed_folder_reloads_nothing(
+    project, monkeypatch, event, rest, is_theirs
+):
+    monkeypatch.chdir(folder := project.file.parent)
+    project.load(lambda: project.hook("os.scandir", (folder,)))
+    assert not project.reloads_within(10)
+    project.hook(event, (project.file.name, *rest))
+    project.file.unlink()
+    os.utime(folder, (1, 1))
+    assert project.reloads_within(10) != is_theirs
