@@ -111,6 +111,7 @@ class VirtualServices:
             market.notify,
             leaders.notify,
             chains.notify,
+            registers.notify,
         ]
         if files is None:
             return
