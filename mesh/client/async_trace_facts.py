@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any
 
-from mesh.limits import WRITTEN_LIMIT
+from mesh.limits import VOTER_PRINCIPAL, WRITTEN_LIMIT
 from mesh.local.errors import Refused
 from mesh.local.requests import trace_facts
 from mesh.local.requests.chain_trace import ChainTrace, Row, parents_of
@@ -168,8 +168,22 @@ class AsyncTraceFacts:
             places = trace_facts.places_of_votes(task)
             node["votes"] += await read_votes(self._ask, task, places[: max(0, left)])
             left -= len(places)
+        for vote in node["votes"]:
+            await self._add_errors(vote)
         if left < 0:
             node["omitted"].append(f"{-left} more of its votes are not shown")
         if any(task["steps"] > trace_facts.JOURNAL_STEPS for task in tasks):
             text = f"only a task's latest {trace_facts.JOURNAL_STEPS} steps are searched for votes"
             node["omitted"].append(text)
+
+    async def _add_errors(self, vote: Row) -> None:
+        """Gives each voter that has failed its task's ``error``, which no decision holds."""
+        silent = {it["peer"]: it for it in vote.get("voters", ()) if it["stance"] == "no answer"}
+        if not silent:
+            return
+        only = {"principal": VOTER_PRINCIPAL, "text": vote["ballot"]}
+        wanted = {"states": ["failed", "dead"], "limit": CALLS_LIMIT, "everywhere": True}
+        for task in (await self._ask("tasks", wanted | {"only": only}))["tasks"]:
+            is_its_voter = (task["key"] or "").startswith(f"{VOTER_PRINCIPAL}/{vote['ballot']}/")
+            if is_its_voter and task["accepted_by"] in silent:
+                silent[task["accepted_by"]]["error"] = task["error"]

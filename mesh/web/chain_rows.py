@@ -124,6 +124,6 @@ def _vote(vote: Row) -> Row:
 
 def _said(voter: Row) -> str:
     if "answer" not in voter:
-        return str(voter["stance"])
+        return line(traces.stance_of(voter))
     answer = line(voter["answer"])
     return answer if voter["stance"] == "agrees" else f"{answer} ({voter['stance']})"

@@ -15,7 +15,7 @@ from typing import Any
 
 from mesh.agent.failures.project_files import is_project_file
 from mesh.agent.outcome import StepFailed
-from mesh.local.errors import TaskFailed
+from mesh.local.errors import Refused, TaskFailed
 
 TEXT_S = 2.0
 """How long an error may take to say what it is."""
@@ -98,6 +98,8 @@ def story_of(error: BaseException) -> str:
 
 def _story_of(error: BaseException) -> str:
     text = text_of(error)
+    if issubclass(type(error), Refused):  # It begins with its kind, which is shown before a story.
+        text = text.removeprefix(f"{name_of(error)}: ")
     try:
         if len(text) < TEXT_LIMIT:
             told = traceback.TracebackException.from_exception(error, lookup_lines=False)

@@ -226,12 +226,14 @@ def _summary(report: "ChainReport") -> str:
 def _print(report: "ChainReport", as_json: bool) -> None:
     from msgspec import to_builtins
 
+    from mesh.local.wording.traces import amounts_of
+
     if as_json:
         print_json(to_builtins(report))
         return
     print_line(f"chain {report.chain} is {_summary(report)}")
-    if spent := [f"{amount:,.10g} {unit}" for unit, amount in report.spent.items() if amount]:
-        print_line(f"spent       {', '.join(spent)}")
+    if spent := amounts_of(report.spent):
+        print_line(f"spent       {spent}")
     superseded = set(report.superseded)
     for key in report.written:
         print_line(f"{'superseded' if key in superseded else 'written':<12}{key}")

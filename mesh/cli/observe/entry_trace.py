@@ -1,7 +1,7 @@
 """The trace of a chain: its entries with their values, and its runs with their bids and votes."""
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -44,7 +44,7 @@ def _print(client: "Client", key: str, chain: str, as_json: bool, full: bool) ->
             print(line_of(untraced))
         state = f" is {bill['state']}, and" if bill["state"] else ""
         basis = traces.basis_of(bill, nodes.is_cut_short)
-        spent = _amounts(bill["spent"]) or "nothing"
+        spent = traces.amounts_of(bill["spent"]) or "nothing"
         print(f"chain {bill['chain']}{state} has spent {spent} ({basis})")
     if nodes.is_cut_short:
         say(CUT_SHORT)
@@ -111,7 +111,7 @@ def facts_of(node: Row, full: bool) -> Iterator[str]:
 
 def _placement(run: Row) -> Iterator[str]:
     yield from traces.earlier_of(run)
-    auction, spent = run.get("auction"), _amounts(run.get("spent", {}))
+    auction, spent = run.get("auction"), traces.amounts_of(run.get("spent", {}))
     if runner := traces.runner_of(run):
         yield f"{'won' if auction else 'run'} by {runner}" + (spent and f", spent {spent}")
     for bid in auction["bids"] if auction else ():
@@ -131,7 +131,7 @@ def _vote(vote: Row, full: bool) -> Iterator[str]:
     alike: dict[str, list[str]] = {}
     for each in vote["voters"]:
         said = f" {_value(each['answer'], full)}" if "answer" in each else ""
-        alike.setdefault(each["stance"] + said, []).append(each["peer"])
+        alike.setdefault(traces.stance_of(each) + said, []).append(each["peer"])
     yield from (f"  {said}: {', '.join(peers)}" for said, peers in alike.items())
 
 
@@ -150,7 +150,3 @@ def _plain(value: Any) -> Any:
         if isinstance(value, dict):
             return {str(name): _plain(each) for name, each in value.items()}
         return [*map(_plain, value)] if isinstance(value, list) else repr(value)
-
-
-def _amounts(spent: Mapping[str, float]) -> str:
-    return ", ".join(f"{amount:,.10g} {unit}" for unit, amount in spent.items() if amount)

@@ -1,4 +1,4 @@
-"""Describes dead letters, and the runs that have warnings.
+"""Describes dead letters, the runs that have warnings, and the voters that a budget has refused.
 
 The texts come from lists of tasks, in which secrets and sensitive values are already masked.
 """
@@ -10,7 +10,8 @@ from mesh.local.errors import counted
 from mesh.local.notices.finding import Finding
 from mesh.local.requests.partition_status import Row
 
-DEAD_LETTERS, WORKFLOWS = "dead-letters", "workflows"
+DEAD_LETTERS, WORKFLOWS, VOTES = "dead-letters", "workflows", "votes"
+BUDGET_EXCEEDED = "BudgetExceeded"
 NAMED_LIMIT = 3
 """More dead letters of one skill and one kind of error are summed up."""
 ERROR_LIMIT = 400
@@ -24,6 +25,11 @@ FIRST_STEPS = {
     "queue-timeout": "raise slots= or max_queue_age=",
 }
 """What has to precede a redrive, by the reason of a dead letter."""
+MAKE_ROOM = (
+    "a task keeps its limit, so a larger budget or a new token helps only new work. If this one "
+    "fits that limit, free the budget (`mesh budget NAME --reset` for a principal or a chain, or "
+    "--raise-budget on the redrive for a run's own)"
+)
 
 IsLogged = Callable[[str, str], bool]
 """Takes a task and one of its warnings, and says whether the reader has that in the log."""
@@ -54,22 +60,51 @@ def total_of_dead_letters(total: int, read: int) -> Finding:
 def _dead_letters(tasks: list[Row]) -> Finding:
     newest = tasks[0]
     task, skill, error = newest["task"], newest["skill"], _error(newest)
-    line = error["message"].partition("\n")[0]
-    line = line if len(line) <= ERROR_LIMIT else f"{line[:ERROR_LIMIT]}…"
     if len(tasks) == 1:
         found, redrive = f"the task {task}{_origin(newest)} is a dead letter", task
     else:
         found = f"{len(tasks)} tasks are dead letters, such as {task}{_origin(newest)}"
         redrive = f"--skill {shlex.quote(skill)}"
     first = FIRST_STEPS.get(newest["reason"], "fix the cause")
-    if newest["reason"] == "invalid" and "reaction" in newest["tags"]:
+    if error["kind"] == BUDGET_EXCEEDED:
+        first = MAKE_ROOM
+    elif newest["reason"] == "invalid" and "reaction" in newest["tags"]:
         first = f"write the entry again, as with `mesh board put KEY JSON --parse`. Or {first}"
     return Finding(
-        DEAD_LETTERS, skill, "warning", f"{found}: {error['kind']}: {line}",
+        DEAD_LETTERS, skill, "warning", f"{found}: {_quoted(error)}",
         "their work is not done",
         f"{first}, and run `mesh redrive {redrive}`. "
         f"`mesh why {task}` shows the details, and `mesh erase {task}` discards that task",
     )  # fmt: skip
+
+
+def of_refused_voters(tasks: Iterable[Row]) -> list[Finding]:
+    """Sum up, by skill, the failed voters that a budget has stopped. They are given newest first.
+
+    Such a voter is no dead letter, and the run that holds its vote may well end as done.
+    """
+    by_skill: dict[str, list[Row]] = {}
+    for task in tasks:
+        if _error(task)["kind"] == BUDGET_EXCEEDED:
+            by_skill.setdefault(task["skill"], []).append(task)
+    return [_refused_voters(skill, voters) for skill, voters in sorted(by_skill.items())]
+
+
+def _refused_voters(skill: str, voters: list[Row]) -> Finding:
+    newest = voters[0]
+    return Finding(
+        VOTES, skill, "warning",
+        f"a budget has stopped {counted(len(voters), 'voter')}, such as {newest['task']}"
+        f"{_origin(newest)}: {_quoted(_error(newest))}",
+        "their votes went on without them, and may be undecided",
+        "such a vote may be undecided, so check `decision.is_certified` before you act on it. "
+        "A voter cannot be redriven: start the work again, with a budget that covers all voters",
+    )  # fmt: skip
+
+
+def _quoted(error: Row) -> str:
+    line = error["message"].partition("\n")[0]
+    return f"{error['kind']}: {line[:ERROR_LIMIT]}{'…' * (len(line) > ERROR_LIMIT)}"
 
 
 def _error(task: Row) -> Row:

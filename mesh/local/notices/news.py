@@ -1,13 +1,14 @@
 """Runs the checks, and keeps only the findings that have not been reported yet.
 
-Dead letters and warnings are *events*, and each is reported once. A stranded run or a stalled
-reaction is a *condition*, which also arises for a moment whenever agents start or are replaced. It
-is reported once it has lasted for `CONFIRM_S`, and again only if it has ended in between.
+Dead letters, warnings and refused voters are *events*, and each is reported once. A stranded run or
+a stalled reaction is a *condition*, which also arises for a moment whenever agents start or are
+replaced. It is reported once it has lasted for `CONFIRM_S`, and again only if it has ended since.
 """
 
 from collections import OrderedDict
 from collections.abc import Hashable, Iterable, Iterator
 
+from mesh.limits import VOTER_PRINCIPAL
 from mesh.local.notices import failures, slots, stalls
 from mesh.local.notices.finding import Finding
 from mesh.local.notices.stranded import Ask, Queues
@@ -67,6 +68,15 @@ class News:
         yield from failures.of_warned_runs(runs, self._is_logged)
         if self._has_grown("warned", bool(page["next"]), ended) and page["next"]:
             yield failures.total_of_warned_runs(len(page["tasks"]))
+        _require_all(page)
+
+    def refused_voters(self, ask: Ask) -> Iterator[Finding]:
+        """Yield the voters that a budget has newly stopped."""
+        wanted = {"states": ["failed"], "limit": READ_LIMIT, "only": {"principal": VOTER_PRINCIPAL}}
+        page = ask("tasks", wanted | {"everywhere": True})
+        yield from failures.of_refused_voters(
+            [task for task in page["tasks"] if self._is_new((task["task"], task["settled"]))]
+        )
         _require_all(page)
 
     def queues(self, ask: Ask, waited: Iterable[str], full: Iterable[str]) -> Iterator[Finding]:

@@ -145,6 +145,7 @@ class Watch:
         checks = [
             self._news.dead_letters(ask, sum(each.dead for each in every)),
             self._news.warnings(ask, sum(each.warned for each in every)),
+            self._news.refused_voters(ask),
             self._news.queues(ask, waited, full),
         ]
         is_loading = any(each.loading for each in every)

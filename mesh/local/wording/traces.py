@@ -1,5 +1,6 @@
 """The facts of a trace in words, for the command line and the web UI."""
 
+from collections.abc import Mapping
 from typing import Any
 
 Row = dict[str, Any]
@@ -114,6 +115,23 @@ def _unbilled(run: Row) -> str:
     if any(each["stance"] == "no answer" for each in voters):
         return "what a voter spends after its vote has closed can be missing from the bill"
     return ""
+
+
+def amounts_of(spent: Mapping[str, float]) -> str:
+    """List what was spent, or return "" if nothing was."""
+    return ", ".join(
+        f"{amount:,.10g} {unit.removesuffix('s') if amount == 1 else unit}"
+        for unit, amount in spent.items()
+        if amount
+    )
+
+
+def stance_of(voter: Row) -> str:
+    """Say how a voter stands, with the error of one that has failed."""
+    if not (error := voter.get("error")):
+        return str(voter["stance"])
+    first_line = error["message"].partition("\n")[0]
+    return f"{voter['stance']} ({error['kind']}: {first_line})"
 
 
 def basis_of(bill: Row, is_cut_short: bool) -> str:

@@ -2,11 +2,12 @@
 
 import pytest
 
-from mesh import Refused
+from mesh import Agent, Context, Refused, TaskFailed
 from mesh.cli.observe.entry_trace import facts_of
 from mesh.client.generated.trace_facts import TraceFacts
 from mesh.local.requests.trace_facts import JOURNAL_STEPS, placement_of
 from mesh.local.values.sensitive import MASK
+from mesh.local.wording.traces import amounts_of
 from mesh.testing import LocalMesh
 from protocols.tasks.parameters import STEPS_SHOWN
 from tests.support.web import incidents
@@ -135,3 +136,37 @@ def test_a_chain_without_a_post_has_the_sum_of_its_runs_and_says_what_that_lacks
     mesh.client.chain(bill["chain"]).cancel()
     nodes, bill = traced(mesh, "slow/1")
     assert (nodes["linger"]["state"], bill["spent"]["tokens"]) == ("cancelled", 5)
+
+
+def test_what_a_budget_has_refused_is_told_with_its_kind_once():
+    agent = Agent("checker")
+
+    @agent.skill
+    async def is_good(ctx: Context) -> bool:
+        async with ctx.reserve(usd=1):
+            return True
+
+    @agent.on("drafts/")
+    async def check(ctx: Context, key: str, value: str) -> None:
+        await ctx.decide(is_good, {})
+
+    @agent.workflow
+    async def overspend(ctx: Context) -> None:
+        async def ask() -> None:
+            async with ctx.reserve(usd=1):
+                pass
+
+        await ctx.step(ask)
+
+    with LocalMesh(agents=[agent], peers=1) as mesh:
+        mesh.client.board.post({"drafts/1": "x"}, budget={"usd": 0.5}).wait()
+        text = printed(traced(mesh, "drafts/1")[0]["check"])
+        assert "no answer (BudgetExceeded: the budget of 0.5 usd" in text
+        with pytest.raises(TaskFailed) as failure:
+            mesh.client.options(budget={"usd": 0.5}).call("overspend")
+        assert "BudgetExceeded: the budget" in str(failure.value)
+        assert "BudgetExceeded: BudgetExceeded" not in str(failure.value).partition("\n")[0]
+
+
+def test_one_call_is_singular():
+    assert amounts_of({"usd": 1, "calls": 1, "seconds": 2}) == "1 usd, 1 call, 2 seconds"

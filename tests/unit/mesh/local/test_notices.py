@@ -247,3 +247,20 @@ def test_only_a_last_look_that_is_incomplete_says_so(mesh, fault):
     mesh.watch.stop()
     ((told, _),) = mesh.told
     assert told.startswith("the last check for failures is incomplete")
+
+
+def test_voters_that_a_budget_has_stopped_are_summed_up_once(mesh):
+    mesh.run(1)
+    mesh.add("failed")
+    for _ in range(4):
+        mesh.add("failed", error={"kind": "BudgetExceeded", "message": "it is used up"})
+    assert mesh.run(120) == [
+        "votes: work@1: a budget has stopped 4 voters, such as t4: BudgetExceeded: it is used up"
+    ]
+
+
+def test_a_dead_letter_over_its_budget_is_told_how_to_free_that(mesh):
+    mesh.add("dead", error={"kind": "BudgetExceeded", "message": "it is used up"})
+    mesh.run(1)
+    ((_, remedy),) = mesh.told
+    assert remedy.index("mesh budget NAME --reset") < remedy.index("mesh redrive t0")
