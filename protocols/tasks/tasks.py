@@ -442,6 +442,10 @@ class Tasks:
         """How many of those are due, and wait in a queue here, in memory or on disk."""
         return self._leader.lists.queued()
 
+    def has_queue(self, skill: str) -> bool:
+        """Whether tasks of a skill wait here for nothing but a slot."""
+        return any(pool.queue.size for pool in self._leader.pools.all() if pool.skill == skill)
+
     @property
     def declared_subscriptions(self) -> tuple[tuple[str, str], ...]:
         """The topic and the name of each subscription that a hosted skill is known to declare."""

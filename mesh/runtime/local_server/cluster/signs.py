@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from mesh.core.peer import PeerCore
-from protocols.tasks.events import AttemptsRan, TasksSettled
+from protocols.tasks.events import AttemptsRan, RanAttempt, TasksSettled
 
 SLOW_CALL_US = 50_000
 """The waits of shorter calls are not counted, because more slots would hardly speed them up."""
@@ -51,8 +51,15 @@ class SignsService:
         elif isinstance(event, AttemptsRan):
             self._attempts += len(event.attempts)
             for ran in event.attempts:
-                if ran.elapsed_us >= SLOW_CALL_US and ran.waited_us >= SLOW_CALL_US:
-                    self._waited_us[event.skill] += ran.waited_us
+                if ran.elapsed_us >= SLOW_CALL_US and self._waited_us[event.skill] < WAITED_US:
+                    self._note_wait(event.skill, ran)
+
+    def _note_wait(self, skill: str, ran: RanAttempt) -> None:
+        """Count how long a call has waited at this host, or has kept others at this leader."""
+        if ran.waited_us >= SLOW_CALL_US:
+            self._waited_us[skill] += ran.waited_us
+        elif self._core.tasks.has_queue(skill):
+            self._waited_us[skill] += ran.elapsed_us
 
     def _signs(self, arguments: Any) -> dict[str, Any]:
         tasks, single = self._core.tasks, self._with_default_slot()

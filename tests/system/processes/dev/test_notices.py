@@ -33,6 +33,7 @@ def test_a_short_script_is_told_of_its_failures_and_of_those_of_its_last_run(tmp
         drifting.result(PATIENCE_S)
         for call in client.submit_many("think", [{"seconds": 0.25}] * 8):
             call.result(PATIENCE_S)
+        assert client.ask("signs", None)["waited"] == ["think"], "no look has to fall into a burst"
         with pytest.raises(TaskFailed) as failed:
             client.call("pay", card="opensesame")
     assert len(notices(caplog, "dead letter", "logins/1")) == 1
