@@ -241,11 +241,12 @@ def _pheromone(cells: Cells, wall_ms: int, deductions: Deductions) -> Reading | 
         for op in ops:
             deposit = deposit_in(op) if is_there(op, wall_ms) else None
             if deposit is not None:
-                traces.append((deposit, _taken_from(op, deposit.series, cells, deductions)))
+                traces.append((deposit, sorted(_taken_from(op, deposit.series, cells, deductions))))
                 newest = op if newest is None or op.order > newest.order else newest
     if newest is None or not (level := level_of(traces, wall_ms)):
         return None
-    return Reading(_encoder.encode(level), newest, traces=tuple(traces))
+    # The order of a cell's ops depends on how they arrived, and all peers must read the same.
+    return Reading(_encoder.encode(level), newest, traces=tuple(sorted(traces)))
 
 
 def level_of(traces: Iterable[Trace], wall_ms: int) -> int:

@@ -190,6 +190,8 @@ SEEDS_WITHOUT_PAGING: tuple[tuple[str, int], ...] = (
 SEEDS: tuple[tuple[str, int], ...] = (
     # A peer that has restarted without hearing of any partition adopts a local attempt again.
     ("cut-off-restarts", 0),
+    # A liar's deposits arrive in different orders, and so the peers list them differently.
+    ("byzantine-eraser", 539138131881),
     # The waiter's clock is ahead, and it takes a write that is on its way for a lost one.
     ("chains-losses", 532729197725),
     # After a loss, a chain's write becomes due without being new, and its task is in no chain.
