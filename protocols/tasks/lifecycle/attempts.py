@@ -272,7 +272,7 @@ class Attempts:
         if partition != LOCAL:
             for task in tasks:
                 outbox.touch(task)
-                self._store.adoptions.expect(task, self._leaders.count)
+                self._store.adoptions.expect(task, self._leaders.partition_of(task.id))
 
     def _agent_in(self, pool: Pool, slots: Slots) -> str:
         """Return the agent whose bid has won these slots, or else the host's only one."""
@@ -311,7 +311,7 @@ class Attempts:
                 if attempt is task.current or attempt.status in GIVEN_UP:
                     keys = self._inherited.setdefault(attempt.peer, {})
                     keys[JobKey(task.id, attempt.number)] = None
-                    self._store.adoptions.expect(task, self._leaders.count)
+                    self._store.adoptions.expect(task, self._leaders.partition_of(task.id))
                 if attempt.status in TOLD_TO_STOP:
                     self._lingering.add(task, attempt, now)
         for peer, keys in tuple(self._inherited.items()):

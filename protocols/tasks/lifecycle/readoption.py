@@ -136,7 +136,7 @@ class Readoption:
         attempt.is_restored = attempt.is_resent = True
         attempt.losses += 1
         self._store.take_off(attempt.peer, task)
-        self._store.adoptions.expect(task, self._leaders.count)
+        self._store.adoptions.expect(task, self._leaders.partition_of(task.id))
         self._pools.touch(task.pool)
         self._outbox.touch(task)
         self.reopen_tab(task)

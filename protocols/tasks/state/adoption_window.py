@@ -18,7 +18,7 @@ first message that is held back starts the open windows again, with ticks.
 from collections.abc import Container, Iterable, Sequence
 
 from protocols.machine import SECOND_NS, Now
-from protocols.tasks.ids import LOCAL, partition_of
+from protocols.tasks.ids import partition_of
 from protocols.tasks.messages import ANY_PARTITION
 from protocols.tasks.parameters import LATE_NS, NEVER
 from protocols.tasks.parts import TimedPart
@@ -45,12 +45,9 @@ class AdoptionWindow(TimedPart):
         self._with_guests: set[int] = set()
         self._is_ticking = False
 
-    def expect(self, task: Task, count: int) -> None:
-        """Note that attempts at a task in one of `count` partitions will report to this peer.
-
-        A task of the local store is no guest. It may run before this peer knows the count.
-        """
-        if task.partition != LOCAL and task.partition != partition_of(task.id, count):
+    def expect(self, task: Task, partition_of_id: int) -> None:
+        """Note that attempts at a task will report to this peer."""
+        if task.partition != partition_of_id:
             self._with_guests.add(task.partition)
 
     def routes_changed(self, partition: int, has_leader: Sequence[bool], now: int) -> None:
