@@ -243,8 +243,8 @@ class _Builder:
         for task in filter(None, self._tasks.values()):
             self._follow(task)
         for key, author, number in self._evidence.authors:
-            task = self._tasks.get(author)
-            self._add_writes(task, _agent_in(task, number), [("entry", key)])
+            writer = self._tasks.get(author)
+            self._add_writes(writer, _agent_in(writer, number), [("entry", key)])
         self._drop_idle_probe()
         for node in self._nodes.values():
             node.usd = round(node.usd, 9)

@@ -3,7 +3,6 @@
 import time
 from typing import Annotated, Any
 
-import msgspec
 import typer
 
 from mesh.cli.terminal.options import DirOption, JsonOption, duration_option
@@ -89,7 +88,9 @@ def agents(
 
 
 def _print_map(folder: DirOption, seconds: float, as_json: bool) -> None:
-    from mesh.telemetry.swarm_reader import read_once  # The other commands start sooner without it.
+    import msgspec  # The help and the other commands start sooner without these.
+
+    from mesh.telemetry.swarm_reader import read_once
 
     with connect(folder) as client:
         now = time.time()
