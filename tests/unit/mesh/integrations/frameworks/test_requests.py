@@ -5,7 +5,7 @@ import json
 import pytest
 from pydantic import BaseModel
 
-from mesh.agent.context.spending import Spending
+from mesh import Context
 from mesh.agent.process.execution import end_with_error
 from mesh.integrations.durable import units
 from mesh.integrations.durable.clients import lengths_of
@@ -26,9 +26,9 @@ def budget(monkeypatch):
     async def granted():
         pass
 
-    monkeypatch.setattr(Spending, "budget", {"tokens": 4000})
-    monkeypatch.setattr(Spending, "_reserving", lambda *_: granted)
-    monkeypatch.setattr(Spending, "_on_loop", lambda ctx, wait: wait())
+    monkeypatch.setattr(Context, "budget", {"tokens": 4000})
+    monkeypatch.setattr(Context, "_reserving", lambda *_: granted)
+    monkeypatch.setattr(Context, "_on_loop", lambda ctx, wait: wait())
     yield
     lengths_of.cache_clear()  # a later endpoint may get the same port
 
