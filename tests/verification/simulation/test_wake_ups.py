@@ -2,6 +2,8 @@
 
 import pytest
 
+from protocols.tasks.paging import pager
+from protocols.tasks.parameters import NEVER
 from protocols.tasks.parts import ALWAYS, Part, Parts
 from protocols.tasks.placement.pools import Pools
 from simulations.run import run
@@ -18,6 +20,9 @@ def test_a_forgotten_wake_up_is_found(monkeypatch):
 def test_a_run_is_the_same_if_every_part_is_asked_after_every_input(
     scenario, monkeypatch, run_seed
 ):
+    # The pager looks at the wall clock a while after it was last called. Calling it more often
+    # would postpone that look, which is no wake-up that the usual run has lost.
+    monkeypatch.setattr(pager, "CLOCK_LOOK_NS", NEVER)
     usual, register = run(scenario, run_seed), Parts.register
 
     def register_as_busy(self, *parts: Part):
