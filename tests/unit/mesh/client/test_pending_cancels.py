@@ -1,6 +1,7 @@
 """A client that ends right after an interrupted call still delivers the cancel, or warns."""
 
 import asyncio
+import gc
 import signal
 import subprocess
 import sys
@@ -34,6 +35,12 @@ from mesh.client import Client
 client = Client(address=sys.argv[1])
 client.call("sleep", seconds=30)
 """
+
+
+@pytest.fixture(scope="module", autouse=True)
+def without_garbage():
+    """Otherwise asyncio may log the abandoned tasks of earlier tests while these read the log."""
+    gc.collect()
 
 
 def refuse_cancels(peer, count, kind="Busy"):

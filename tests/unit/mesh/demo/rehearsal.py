@@ -43,7 +43,8 @@ class Rehearsal:
         self.failing = set(failing)
         self.killed: list[str] = []
         self.called: list[str] = []
-        self.reruns_due = 0
+        self.attempts: Iterator[int] = iter(())
+        """How many attempts the first scans take. All scans may end before the kill is made."""
         self.pause_s = 0.0
         """The virtual time that the swarm gets after each post."""
         self._hosted: dict[str, list[str]] = {}
@@ -60,7 +61,6 @@ class Rehearsal:
 
     def kill(self, peer: str) -> None:
         self.killed.append(peer)
-        self.reruns_due = 2
 
     def root_public(self) -> bytes:
         return b"root"
@@ -78,10 +78,7 @@ class Rehearsal:
         if str(inputs.get("path")) in self.failing:
             error = TaskFailed("t", "dead", "Crash", "the worker died", 4)
             return Ended("t", "dead", None, error, 4, None)
-        attempts = 1
-        if self.reruns_due and skill.startswith("scan_"):
-            self.reruns_due -= 1
-            attempts = 2
+        attempts = next(self.attempts, 1) if skill.startswith("scan_") else 1
         handler_inputs = signature.read_input(encode_value(inputs))
         value = signature.write_output(self._skills[skill].function(**handler_inputs))
         plain = msgspec.msgpack.decode(value)

@@ -40,6 +40,7 @@ def told(stream: io.StringIO) -> list[str]:
 
 def test_a_run_with_a_kill_loses_nothing_and_verifies(swarm, tmp_path: Path) -> None:
     mesh = Rehearsal(swarm)
+    mesh.attempts = iter((2, 2))
     stream = io.StringIO()
     chosen = options(tmp_path)
     outcome = run_demo(chosen, mesh, PlainNarrator(stream))
