@@ -249,6 +249,7 @@ INTRODUCED: dict[str, int] = {
     "protocols.tasks.chain_messages.ChainTasks": 10,
     "protocols.tasks.chain_messages.OwnedChains": 10,
     "protocols.tasks.rows.chain_rows.Tally": 10,
+    "protocols.tasks.actors.calls.EndedAlone": 10,
     "protocols.tasks.messages.Outcome:writes": 10,
     "protocols.tasks.messages.Outcome:more_written": 10,
     "protocols.tasks.messages.Outcome:has_written": 10,

@@ -337,6 +337,7 @@ class TurnState(msgspec.Struct, frozen=True, omit_defaults=True):
         left: The number and revision of the memory when it released the key.
         overtaken: How often it has got the key back with a memory that others had changed.
         partial: The name of a list, and the encoded item that it gets if this turn is cancelled.
+        owes_report: It was redriven in a posted chain, and has yet to tell its payer how it ended.
     """
 
     has_arrived: bool = False
@@ -360,6 +361,7 @@ class TurnState(msgspec.Struct, frozen=True, omit_defaults=True):
     left: tuple[int, int] | None = None
     overtaken: CountField = 0
     partial: tuple[str, bytes] | None = None
+    owes_report: bool = False
 
 
 NO_TURN = TurnState()

@@ -5,10 +5,12 @@ a child that never runs, and ends as the turn does. The two exchange these messa
 channels between their partitions, so both can be paged out while they wait.
 
     stand-in -> turn    Start, Check, Cancel, Awaited, Granted, Denied, Charged
-    turn -> stand-in    Reserve, Charge, Ended
+    turn -> stand-in    Reserve, Charge, Ended, EndedAlone
 
 `Reserve` and its answers are needed only if the caller's run has a budget. A turn that goes on
-after its stand-in has ended, for example after a redrive, sends `Charge` instead.
+after its stand-in has ended, for example after a redrive, sends `Charge` instead. In a posted
+chain it also sends `EndedAlone`, because the chain takes a turn's cost and failure from its
+stand-in.
 """
 
 from typing import Protocol
@@ -35,7 +37,7 @@ from protocols.tasks.placement.versions import Versions
 from protocols.tasks.routing.result_watches import LOST_TRACK, failure
 from protocols.tasks.rows.tables import UNREADABLE
 from protocols.tasks.rows.tombstones import ERASED_KEY
-from protocols.tasks.state.task import FAILED, FINISHED, UNFINISHED, WAITING, Task
+from protocols.tasks.state.task import DONE, FAILED, FINISHED, UNFINISHED, WAITING, Task
 from protocols.wire import CountField, NameField, TextField
 
 CALLERS_LIMIT = 1024
@@ -127,9 +129,17 @@ class Ended(_About, frozen=True, tag="ended"):
     version: NameField = ""
 
 
+class EndedAlone(_About, frozen=True, tag="ended-alone"):
+    """The turn was redriven without its caller, and has ended again after spending this in all."""
+
+    spent: Amounts
+    is_done: bool
+
+
 _decoder = msgspec.msgpack.Decoder(
-    Start | Check | Cancel | Awaited | Reserve | Granted | Denied | Charge | Charged | Ended
-)
+    Start | Check | Cancel | Awaited | Granted | Denied | Charged
+    | Reserve | Charge | Ended | EndedAlone
+)  # fmt: skip
 
 
 class CallBudgets(Protocol):
@@ -143,6 +153,9 @@ class CallBudgets(Protocol):
 
     def charge(self, stand_in: Task, total: Amounts) -> str:
         """Charge an ended stand-in with all that its turn may use. Return why not, or ""."""
+
+    def charge_spent(self, stand_in: Task, total: Amounts) -> None:
+        """Charge an ended stand-in with all that its turn has spent, whether or not that fits."""
 
     def ceiling(self, stand_in: Task) -> Amounts:
         """Return how much a turn can spend in all before its caller's run has no budget left."""
@@ -256,24 +269,30 @@ class ActorCalls:
             self._gate.note_turn(task, is_forwarded=False)
             cancel = Cancel(task.envelope.stands_for, task.id, task.error_message)
             self._post(task.partition, cancel)
-        elif turn.callers or turn.wanted != NOTHING or turn.denied:
+        elif turn.callers or turn.wanted != NOTHING or turn.denied or turn.owes_report:
             self._report_end(task, now)
 
     def _report_end(self, turn: Task, now: Now) -> None:
         """Tell as many callers as one step can, because each gets a copy of the result."""
         left = list(turn.turn.callers)
         # What its descendants have reserved will never be settled with the caller.
-        used = self.budgets.used_by(turn)
+        used, payer = self.budgets.used_by(turn), turn.turn.payer
+        if turn.turn.owes_report and payer not in left:
+            ticket = self._post(
+                turn.partition, EndedAlone(payer, turn.id, used, turn.state == DONE)
+            )
+            self._partitions.change(turn.partition).chains.await_delivery(turn, payer, ticket)
         while left and not (
             self._partitions.has_loaded_enough or self._outbox.is_full_for(turn.partition)
         ):
             caller = left.pop(0)
-            spent = used if caller == turn.turn.payer else NOTHING
+            spent = used if caller == payer else NOTHING
             ended = Ended(caller, turn.id, told_of(turn), spent, turn.envelope.version)
             self._post(turn.partition, ended)
         self._gate.note_turn(
-            turn, callers=tuple(left), wanted=NOTHING, granted=NOTHING, denied=None
-        )
+            turn, callers=tuple(left), wanted=NOTHING, granted=NOTHING, denied=None,
+            owes_report=False,
+        )  # fmt: skip
         if left:
             self._mailboxes.look_again(turn, AGAIN_NS, now)
 
@@ -312,6 +331,8 @@ class ActorCalls:
             self._check(partition, task, message)
         elif isinstance(message, Charge):
             self._charge(partition, task, message)
+        elif isinstance(message, EndedAlone):
+            return self._ended_alone(task, message, now)
         elif task is not None and task.state in UNFINISHED:
             if isinstance(message, Charged):
                 self._charged(task, message)
@@ -369,6 +390,20 @@ class ActorCalls:
                 return  # A redrive has resumed it, and its `Start` makes the turn ask again.
             refusal = self.budgets.charge(stand_in, message.total)
         self._post(partition, Charged(message.sender, message.task, message.total, refusal))
+
+    def _ended_alone(self, stand_in: Task | None, message: EndedAlone, now: Now) -> bool:
+        """Charge an ended stand-in's run. Return False if that cannot be loaded yet."""
+        if stand_in is None or stand_in.envelope.stands_for != message.sender:
+            return True
+        if stand_in.state in UNFINISHED:
+            return True  # A redrive has resumed it, and its `Start` makes the turn report again.
+        partition, caller = stand_in.partition, stand_in.envelope.parent
+        if not self._partitions.page_in_ancestors(caller, partition, now, can_wait=True):
+            return False
+        self.budgets.charge_spent(stand_in, message.spent)
+        if message.is_done:
+            self._partitions.change(partition).chains.clear_failure(stand_in)
+        return True
 
     def _charged(self, turn: Task, message: Charged) -> None:
         if message.refusal:

@@ -580,8 +580,13 @@ class Budgets:
             ):
                 name = self._name(budget, stand_in, short)
                 return f"{name} is used up: {ADVICE}, or `mesh redrive --raise-budget`"
-        self._charge(stand_in, need)
+        self.charge_spent(stand_in, total)
         return ""
+
+    def charge_spent(self, stand_in: Task, total: Amounts) -> None:
+        """Charge an ended stand-in with all that its turn has spent, whether or not that fits."""
+        self._charge(stand_in, minus(total, stand_in.account.spent))
+        self._gate.write()
 
     def ceiling(self, stand_in: Task) -> Amounts:
         """Return how much a turn can spend in all before its caller's run has no budget left."""

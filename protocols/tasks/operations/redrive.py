@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from protocols.errors import Refused
 from protocols.identity import text_id
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.tasks.causes import chains_in
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.events import TasksResumed
 from protocols.tasks.ids import LOCAL
@@ -340,6 +341,8 @@ class Redrives(Part):
         for task in entries:
             self._submissions.resume(task, now)
             self._gate.note(task, redriven_by=by, redrive_nonce=request.nonce)
+            if task.turn.payer and chains_in(task.envelope.cause):
+                self._gate.note_turn(task, owes_report=True)
         self._gate.write()
         children = [task for task, entry in entries.items() if entry.is_child]
         for partition in dict.fromkeys([task.partition for task in children]):

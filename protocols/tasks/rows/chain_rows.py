@@ -47,7 +47,7 @@ ORPHANS, CHARGED = b"C/s", b"p"
 OPEN, TASKS, FAILURES, WRITTEN = b"o", b"t", b"f", b"w"
 TASK: Final = "a"
 STOPPING: Final = "b"
-"""A task that has ended, whose handler may still be running or whose turn may still arrive."""
+"""A task that has ended, whose handler may still be running or whose message is on its way."""
 KEY: Final = "c"
 EVENT: Final = "d"
 ROW_KEY_BYTES = 512
@@ -374,6 +374,16 @@ class ChainRows:
         for chain in chains_in(cause):
             self._set_failure(chain, task.id, _failure_of(task) if has_failed else None)
 
+    def clear_failure(self, stand_in: Task) -> None:
+        """Stop listing a stand-in as failed, because a redrive has completed its turn."""
+        for chain in chains_in(stand_in.envelope.cause):
+            self._set_failure(chain, stand_in.id, None)
+
+    def await_delivery(self, turn: Task, stand_in: str, ticket: int) -> None:
+        """Keep a turn's chains open until a message to its stand-in has left the channel."""
+        for chain in chains_in(turn.envelope.cause):
+            self.open(chain, STOPPING, f"{turn.id}/{ticket}".encode(), encode((stand_in, ticket)))
+
     def _set_failure(self, chain: bytes, task: str, failure: ChainFailure | None) -> None:
         row = _key(DETAILS, chain) + FAILURES + task.encode()
         if step := (failure is not None) - (self._rows.get(row) is not None):
@@ -401,7 +411,9 @@ def source_of(task: Task) -> str:
 
 
 def _failure_of(task: Task) -> ChainFailure:
-    return ChainFailure(task.id, task.envelope.skill, source_of(task), task.error_kind)
+    # A stand-in cannot be redriven, so its turn is named once that is known to exist.
+    named = task.envelope.stands_for if task.turn.tries else ""
+    return ChainFailure(named or task.id, task.envelope.skill, source_of(task), task.error_kind)
 
 
 def _key(table: bytes, chain: bytes) -> bytes:

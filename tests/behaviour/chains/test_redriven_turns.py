@@ -1,0 +1,97 @@
+"""What a chain reports after the redrive of an actor's turn, which runs in another partition."""
+
+import pytest
+
+from mesh import Agent, Context
+from mesh.testing import LocalMesh
+
+
+@pytest.fixture
+def world():
+    """Yield a mesh whose payments fail while `state["is_down"]`, and that state."""
+    agent, state = Agent("books"), {"is_down": True, "paid": 0}
+    account = agent.actor("account", key="tenant")
+
+    async def pay(ctx: Context) -> None:
+        ctx.spend(usd=1)
+        state["paid"] += 1
+        await ctx.sleep(2)
+        if state["is_down"]:
+            raise ConnectionError("the bank is down")
+
+    @agent.subscribe("invoices", name="billing")
+    @account.handler(retries=0)
+    async def bill(ctx: Context, tenant: str) -> None:
+        await ctx.step(pay, ctx)
+
+    @agent.on("delivered/")
+    async def publish(ctx: Context, value: str) -> None:
+        await ctx.publish("invoices", {"tenant": value})
+
+    @agent.on("sent/")
+    async def send(ctx: Context, value: str) -> None:
+        await ctx.submit(bill, tenant=value)
+
+    @agent.on("called/", retries=0)
+    async def call(ctx: Context, value: str) -> None:
+        await ctx.call(bill, tenant=value)
+
+    with LocalMesh(agents=[agent], peers=3) as mesh:
+        yield mesh, state
+
+
+def redriven(mesh, chain):
+    """Redrive all that a chain's report lists as failed, and return the next report."""
+    for each in chain.wait().failed:
+        assert mesh.client.redrive(each.task)["redriven"] == [each.task]
+    return chain.wait()
+
+
+def assert_billed(mesh, report, state):
+    turns = [task for task in mesh.client.tasks() if task["actor"]]
+    assert report.spent["usd"] == state["paid"]
+    assert 0 <= report.spent["seconds"] - sum(it["spent"]["seconds"] for it in turns) < 1
+
+
+@pytest.mark.parametrize("budget", [None, {"usd": 1000}])
+@pytest.mark.parametrize("prefix", ["delivered", "sent", "called"])
+def test_a_chain_is_done_and_billed_after_its_failed_turns_are_redriven(world, prefix, budget):
+    mesh, state = world
+    entries = {f"{prefix}/{number}": f"tenant {number}" for number in range(3)}
+    chain = mesh.client.board.post(entries, budget=budget)
+    report = redriven(mesh, chain)
+    assert (report.state, len(report.failed)) == ("failed", 3)
+    assert_billed(mesh, report, state)
+    state["is_down"] = False
+    report = redriven(mesh, chain)
+    assert (report.state, report.failed, report.tasks) == ("done", [], 6)
+    assert_billed(mesh, report, state)
+
+
+def test_a_caller_stays_failed_if_only_its_turn_is_redriven(world):
+    mesh, state = world
+    chain = mesh.client.board.post({"called/1": "ada"})
+    (caller,) = chain.wait().failed
+    state["is_down"] = False
+    mesh.client.redrive(next(task["task"] for task in mesh.client.tasks() if task["actor"]))
+    report = chain.wait()
+    assert report.failed == [caller]
+    assert_billed(mesh, report, state)
+    report = redriven(mesh, chain)
+    assert report.state == "done"
+    assert_billed(mesh, report, state)
+
+
+@pytest.mark.parametrize("moment", [0.01, 1.99, 2.01, 2.03])
+def test_the_end_of_a_redriven_turn_reaches_its_chain_across_a_restart(world, moment):
+    mesh, state = world
+    chain = mesh.client.board.post({"delivered/1": "ada"})
+    (failed,) = chain.wait().failed
+    state["is_down"] = False
+    mesh.client.redrive(failed.task)
+    mesh.run(moment)
+    for peer in mesh.peers:
+        mesh.kill(peer)
+    for peer in mesh.peers:
+        mesh.restart(peer)
+    assert mesh.client.chain(chain.id).wait().state == "done"
