@@ -105,7 +105,8 @@ class Shortlist:
 
     def _open(self, finding: Finding, *, is_highest: bool) -> Case:
         number = self._numbers[finding.key] = self.opened + 1
-        posted = msgspec.structs.replace(finding, message=finding.message[:MESSAGE_LIMIT])
+        message = finding.message[:MESSAGE_LIMIT] + "…" * (len(finding.message) > MESSAGE_LIMIT)
+        posted = msgspec.structs.replace(finding, message=message)
         return Case(
             audit=self.audit, root=self._root, number=number, finding=posted, is_highest=is_highest
         )
