@@ -45,7 +45,7 @@ def test_the_example_of_the_readme_runs_outside_the_checkout(tmp_path, installat
 
 
 def check_the_readme(printed):
-    assert re.search(r"chain \w+ is done: \d tasks, 3 written", printed)
+    assert re.search(r"chain \w+ is done: 2 tasks, 3 written", printed)
     assert "\nadd an index: approved\n" in printed
     assert "A new teapot is on its way." in printed.rpartition("Send this reply?")[2]
     assert printed.count("Answer this complaint") == 1, "the model is asked once"
@@ -76,7 +76,7 @@ def test_a_reader_follows_the_tutorials_in_one_folder(readers_environment, reade
         assert text in agent
     assert agent.count("refunded 4 for tea\n") == 2, "on the command line, and from Python"
 
-    assert re.search(r"chain \w+ is done: \d tasks, 6 written", swarm)
+    assert re.search(r"chain \w+ is done: 4 tasks, 6 written", swarm)
     assert re.search(r"^spent +8 calls", swarm, re.M), "four reactions and four voters"
     assert "\nadd an index\npage a person\n" in swarm
     assert "a quorum is 3 of 4, and f=1 may be faulty" in swarm
