@@ -338,6 +338,9 @@ class TurnState(msgspec.Struct, frozen=True, omit_defaults=True):
         overtaken: How often it has got the key back with a memory that others had changed.
         partial: The name of a list, and the encoded item that it gets if this turn is cancelled.
         owes_report: It was redriven in a posted chain, and has yet to tell its payer how it ended.
+        failed_with: In a posted chain, the other stand-ins that have failed with it, each with the
+            task that it stands for. They have joined it by its key or by steering.
+        has_turn: A stand-in of a posted chain has failed as its turn has, so that turn exists.
     """
 
     has_arrived: bool = False
@@ -362,6 +365,8 @@ class TurnState(msgspec.Struct, frozen=True, omit_defaults=True):
     overtaken: CountField = 0
     partial: tuple[str, bytes] | None = None
     owes_report: bool = False
+    failed_with: tuple[tuple[str, str], ...] = ()
+    has_turn: bool = False
 
 
 NO_TURN = TurnState()

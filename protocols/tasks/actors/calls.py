@@ -22,6 +22,7 @@ from protocols.machine import SECOND_NS, Now
 from protocols.tasks.actors.channels import Channels
 from protocols.tasks.actors.mailboxes import AGAIN_NS, Mailboxes
 from protocols.tasks.bounds import NOTHING, Address, Amounts, Bounds, Budget
+from protocols.tasks.causes import chains_in
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.events import Settled
 from protocols.tasks.fingerprints import fingerprint
@@ -130,7 +131,7 @@ class Ended(_About, frozen=True, tag="ended"):
 
 
 class EndedAlone(_About, frozen=True, tag="ended-alone"):
-    """The turn was redriven without its caller, and has ended again after spending this in all."""
+    """The turn was redriven without its caller, and has ended again. This caller pays `spent`."""
 
     spent: Amounts
     is_done: bool
@@ -278,10 +279,13 @@ class ActorCalls:
         # What its descendants have reserved will never be settled with the caller.
         used, payer = self.budgets.used_by(turn), turn.turn.payer
         if turn.turn.owes_report and payer not in left:
-            ticket = self._post(
-                turn.partition, EndedAlone(payer, turn.id, used, turn.state == DONE)
-            )
-            self._partitions.change(turn.partition).chains.await_delivery(turn, payer, ticket)
+            self._report_alone(turn, EndedAlone(payer, turn.id, used, turn.state == DONE))
+        if turn.state != DONE:
+            self._mailboxes.note_failed_with(turn, turn, left)
+        elif turn.turn.failed_with:
+            for stand_in, call in turn.turn.failed_with:
+                self._report_alone(turn, EndedAlone(stand_in, call, NOTHING, is_done=True))
+            self._gate.note_turn(turn, failed_with=())
         while left and not (
             self._partitions.has_loaded_enough or self._outbox.is_full_for(turn.partition)
         ):
@@ -295,6 +299,10 @@ class ActorCalls:
         )  # fmt: skip
         if left:
             self._mailboxes.look_again(turn, AGAIN_NS, now)
+
+    def _report_alone(self, turn: Task, message: EndedAlone) -> None:
+        ticket = self._post(turn.partition, message)
+        self._partitions.change(turn.partition).chains.await_delivery(turn, message.task, ticket)
 
     def _check_when_due(self, stand_in: Task, now: Now) -> None:
         if (left := stand_in.turn.until_wall_ns - now.wall_ns) > 0:
@@ -438,6 +446,8 @@ class ActorCalls:
                 self._outcomes.due(task)
         elif isinstance(message, Ended) and message.end.state in FINISHED:
             self._gate.note_turn(task, is_forwarded=False, tries=message.end.attempts)
+            if message.end.state != DONE and message.version and chains_in(task.envelope.cause):
+                self._gate.note_turn(task, has_turn=True)  # A refusal has no version.
             if message.end.error_kind != LOST_TRACK:  # Otherwise its reservation counts as spent.
                 self.budgets.settle_call(task, message.spent)
             if message.version:  # Its schema says which parts of the result are sensitive.

@@ -15,7 +15,7 @@ Invariants:
 """
 
 import heapq
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 import msgspec
@@ -412,10 +412,18 @@ class Mailboxes(Part):
             call = self._store.tasks.get(left.pop(0))
             if call is not None and call.state in UNFINISHED and call.turn.joined == task.id:
                 size += call.size + len(end.value)
+                self.note_failed_with(task, call, call.turn.callers)
                 self._outcomes.end_like(call, end, now)
                 self._pools.touch(call.pool)
         self._gate.note_turn(task, steered=tuple(left))
         return not left
+
+    def note_failed_with(self, turn: Task, call: Task, stand_ins: Sequence[str]) -> None:
+        """Note who shares a turn's failure, so that posted chains hear of a successful redrive."""
+        if turn.state != DONE and chains_in(turn.envelope.cause):
+            more = [(each, call.id) for each in stand_ins if each != turn.turn.payer]
+            known = tuple(dict.fromkeys((*turn.turn.failed_with, *more)))
+            self._gate.note_turn(turn, failed_with=known[:JOINED_LIMIT])
 
     # Rows and timers.
 

@@ -382,7 +382,7 @@ class ChainRows:
     def await_delivery(self, turn: Task, stand_in: str, ticket: int) -> None:
         """Keep a turn's chains open until a message to its stand-in has left the channel."""
         for chain in chains_in(turn.envelope.cause):
-            self.open(chain, STOPPING, f"{turn.id}/{ticket}".encode(), encode((stand_in, ticket)))
+            self.open(chain, STOPPING, f"{stand_in}/{ticket}".encode(), encode((stand_in, ticket)))
 
     def _set_failure(self, chain: bytes, task: str, failure: ChainFailure | None) -> None:
         row = _key(DETAILS, chain) + FAILURES + task.encode()
@@ -412,7 +412,7 @@ def source_of(task: Task) -> str:
 
 def _failure_of(task: Task) -> ChainFailure:
     # A stand-in cannot be redriven, so its turn is named once that is known to exist.
-    named = task.envelope.stands_for if task.turn.tries else ""
+    named = task.envelope.stands_for if task.turn.tries or task.turn.has_turn else ""
     return ChainFailure(named or task.id, task.envelope.skill, source_of(task), task.error_kind)
 
 

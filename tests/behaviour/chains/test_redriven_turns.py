@@ -36,6 +36,20 @@ def world():
     async def call(ctx: Context, value: str) -> None:
         await ctx.call(bill, tenant=value)
 
+    @account.handler(retries=0, busy="steer")
+    async def chat(ctx: Context, tenant: str) -> None:
+        await ctx.sleep(2)
+        await ctx.actor.steering()
+        await ctx.step(pay, ctx)
+
+    @agent.on("steered/")
+    async def steer(ctx: Context, value: str) -> None:
+        await ctx.submit(chat, tenant=value)
+
+    @agent.on("keyed/")
+    async def join(ctx: Context, value: str) -> None:
+        await ctx.options(key=value).submit(bill, tenant=value)
+
     with LocalMesh(agents=[agent], peers=3) as mesh:
         yield mesh, state
 
@@ -66,6 +80,32 @@ def test_a_chain_is_done_and_billed_after_its_failed_turns_are_redriven(world, p
     report = redriven(mesh, chain)
     assert (report.state, report.failed, report.tasks) == ("done", [], 6)
     assert_billed(mesh, report, state)
+
+
+@pytest.mark.parametrize("prefix", ["steered", "keyed"])
+def test_a_redriven_turn_clears_the_calls_that_had_joined_it(world, prefix):
+    mesh, state = world
+    chain = mesh.client.board.post({f"{prefix}/{number}": "ada" for number in range(5)})
+    assert len(chain.wait().failed) == 5
+    (turn,) = [
+        task["task"] for task in mesh.client.tasks() if task["actor"] and task["spent"]["usd"]
+    ]
+    mesh.client.redrive(turn)
+    assert len(chain.wait().failed) == 5
+    state["is_down"] = False
+    mesh.client.redrive(turn)
+    report = chain.wait()
+    assert (report.state, report.failed, report.spent["usd"]) == ("done", [], state["paid"])
+
+
+def test_a_report_names_a_turn_that_has_failed_before_its_first_attempt(world):
+    mesh, state = world
+    state["is_down"] = False
+    chain = mesh.client.board.post({"sent/1": "ada"}, budget={"calls": 1})
+    (failed,) = chain.wait().failed
+    assert (failed.name, failed.kind) == ("bill", "BudgetExceeded")
+    mesh.client.budget(f"mesh.chain/{chain.id}", reset=True)
+    assert redriven(mesh, chain).state == "done"
 
 
 def test_a_caller_stays_failed_if_only_its_turn_is_redriven(world):
