@@ -412,7 +412,7 @@ def source_of(task: Task) -> str:
 
 def _failure_of(task: Task) -> ChainFailure:
     # A stand-in cannot be redriven, so its turn is named once that is known to exist.
-    named = task.envelope.stands_for if task.turn.tries or task.turn.has_turn else ""
+    named = task.envelope.stands_for if task.turn.has_turn else ""
     return ChainFailure(named or task.id, task.envelope.skill, source_of(task), task.error_kind)
 
 
