@@ -22,7 +22,7 @@ def test_the_warning_of_a_child_is_shown_with_its_run_as_text(page, client):
     expect(page.get_by_role("region", name="Warnings")).to_have_count(0)
     (child,) = client.why(run.id)["children"]
     client.send(suspended(client, child), "go", "on")
-    expect(rows(page, "List of warnings", "drifts")).to_contain_text(MARKUP)
+    expect(rows(page, "List of warnings", "at place 1")).to_contain_text(MARKUP)
     assert page.evaluate("[window.hit, document.images.length]") == [None, 0]
     visit(page, "/?principal=warned&children=True")
     expect(rows(page, "Runs", child)).to_contain_text("1 warning")
