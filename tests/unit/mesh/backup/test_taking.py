@@ -13,6 +13,7 @@ from mesh.runtime.backups.descriptions import Captured, Cut, Source
 from mesh.runtime.membership.absentees import absentees
 from mesh.runtime.upgrades.versions import VersionService
 from protocols.identity import text_id
+from protocols.machine import SECOND_NS
 from tests.support.local_mesh.token_mesh import TokenMesh
 from tests.support.storage.backup_files import MESH
 
@@ -48,7 +49,7 @@ def test_a_peer_that_gossip_has_forgotten_counts_for_backups_and_upgrades(tmp_pa
         mesh.run(5)
         assert absentees(core) == set()
         mesh.partition(["peer-1", "peer-2"], ["peer-3"])
-        mesh.run(1900)
+        mesh.world.run(1900 * SECOND_NS)  # `mesh.run` would only move the date over most of it.
         assert core.gossip.record_of(lost) is None
         assert absentees(core) == {lost}
         rows = VersionService(core, None, tmp_path, set, print).status()["peers"]
