@@ -332,6 +332,8 @@ class Partitions:
             case MemberUp():
                 self._on_member_up(command, at)
             case ClocksJudged():
+                if self._me in command.wrong and self._me not in self._members.clocks.wrong:
+                    self._tenure.note_date_corrected()
                 self._members.clocks = command
                 self._touch_all()
             case CredentialRenewed():

@@ -41,6 +41,10 @@ class Tenure:
         """Note that this peer has heard of the partitions for the first time."""
         self._store(msgspec.structs.replace(self._record, joined_ms=_date_ms(now)))
 
+    def note_date_corrected(self) -> None:
+        """Note that the majority's date replaces this peer's own, which is no sign of a sleep."""
+        self._last = None
+
     def tick(self, now: Now) -> bool:
         """Return whether this peer has slept since the last heartbeat."""
         last, self._last = self._last or now, now
