@@ -23,7 +23,7 @@ MISTAKES = {
     "client.call(3)": "call-overload",
     "client.options(timout=3)": "call-arg",
     "AsyncClient().options(timout=3)": "call-arg",
-    "AsyncClient().options(timeout='long')": "arg-type",
+    "AsyncClient().options(timeout=[3])": "arg-type",
 }
 
 
