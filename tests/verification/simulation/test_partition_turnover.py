@@ -18,6 +18,8 @@ from simulations.world.store import SimulatedStore
 
 PARTITIONS = 2
 TURNOVER = 1_000
+SETTLING = 300
+"""After this many peers, the list of the last drained ones is full."""
 WINDOW = 200
 """Logs grow and are compacted in turn, and the journal has a member's record more or less
 depending on timing, so peaks over this many peers are compared."""
@@ -42,7 +44,7 @@ def replace_peer(run, leaving, joining):
     world, evacuations = run.world, run.injector.evacuations
     joining.start()
     world.run(500 * MILLISECOND_NS)
-    evacuations.start(world, leaving, lambda: leaving.submit(Leave()))
+    evacuations.start(world, leaving, lambda: leaving.submit(Leave(for_good=True)))
     assert world.run_until(lambda: not evacuations.under_way, 60 * SECOND_NS, 250 * MILLISECOND_NS)
     for partition in range(PARTITIONS):
         run.clients.write_at_leaders(world, partition)
@@ -70,8 +72,8 @@ def test_state_does_not_grow_as_a_thousand_peers_join_and_leave():
         replace_peer(run, passing[number], passing[number + 1])
         measured.append([size for peer in staying for size in sizes(peer)])
     run.await_rest()
-    early = [max(column) for column in zip(*measured[:WINDOW], strict=True)]
+    early = [max(column) for column in zip(*measured[SETTLING:][:WINDOW], strict=True)]
     late = [max(column) for column in zip(*measured[-WINDOW:], strict=True)]
     assert run.world.coverage["a peer is evacuated"] == TURNOVER
     # Indexes and terms take a few more bytes as they grow. One byte for each peer would show.
-    assert max(after - before for before, after in zip(early, late, strict=True)) < 700
+    assert max(after - before for before, after in zip(early, late, strict=True)) < 500
