@@ -3,15 +3,15 @@
 Invariants:
     limits-kept: no attempt begins at a host that asks more than its caller allows.
     bidder-found: no task ends for want of a bidder if some host, even one that is away, fits.
-    best-price-wins: the cheapest host gets 95 % of the attempts that begin while it has had room,
-        and no peer has been stopped, for a while.
+    best-price-wins: the cheapest host gets 95 % of the attempts that are placed while it has had
+        room, and no peer has been stopped, for a while.
 """
 
 import msgspec
 
 from protocols.machine import SECOND_NS
 from protocols.tasks.awards import NO_BIDDER
-from protocols.tasks.events import TasksAccepted, TasksSettled
+from protocols.tasks.events import AttemptsStarted, TasksAccepted, TasksSettled
 from simulations.clients.prices import LEAST_COST, cost_at
 from simulations.world.observations import JobHanded, PeerStarted
 from simulations.world.peer import SimulatedPeer
@@ -24,7 +24,10 @@ class PricesDecide:
     """Checks the runs in which peers have the fixed prices of `PricedCalls`."""
 
     def __init__(self, is_priced: bool) -> None:
-        self.hears = (TasksAccepted, JobHanded, TasksSettled, PeerStarted) if is_priced else ()
+        heard = (TasksAccepted, AttemptsStarted, JobHanded, TasksSettled, PeerStarted)
+        self.hears = heard if is_priced else ()
+        self._placed_at: dict[tuple[str, int], int] = {}
+        """When a leader chose each attempt's host. A lost `Assign` is repeated seconds later."""
         self._limits: dict[str, int] = {}
         self._paid: dict[str, int] = {}
         self._without_bidder: list[str] = []
@@ -40,6 +43,8 @@ class PricesDecide:
                 for task, spec in zip(event.tasks, world.requests[event.request], strict=True):
                     if spec.terms is not None and spec.terms.max_cost is not msgspec.UNSET:
                         self._limits[task] = spec.terms.max_cost
+            case AttemptsStarted():
+                self._placed_at |= {(it.task, it.attempt): world.now for it in event.attempts}
             case JobHanded():
                 self._handed(world, peer, event)
             case TasksSettled():
@@ -54,7 +59,8 @@ class PricesDecide:
         is_full = cheapest.workers is None or len(cheapest.workers.handlings) >= slots
         if is_full or not all(each.is_running for each in world.peers):
             self._troubled_at = world.now
-        if world.now >= CALM_NS + max(self._troubled_at, *(it.paused_until for it in world.peers)):
+        placed_at = self._placed_at.get((event.task, event.attempt), world.now)
+        if placed_at >= CALM_NS + max(self._troubled_at, *(it.paused_until for it in world.peers)):
             world.coverage["a task is placed while the cheapest host has room"] += 1
             self._counted += 1
             self._misplaced += peer is not cheapest
