@@ -433,5 +433,7 @@ MACHINE_MUTANTS = (
         lambda: patch.object(members, "limit_of", lambda chain: ()),
         ("byzantine-squatter",),
     ),
-    Mutant("a worker runs on when the lease of an attempt is over", _RunsOn, ("exclusive",)),
+    Mutant(
+        "a worker runs on when the lease of an attempt is over", _RunsOn, ("exclusive-outlasting",)
+    ),
 )
