@@ -24,7 +24,7 @@ from protocols.tasks.lifecycle.outcomes import POISON
 from simulations.checkers.nothing_left import NothingIsLeft
 from simulations.world.world import Violation, World
 
-CUT_OFF = ("Unreachable", "Unavailable", "NoQuorum", "OutcomeUnknown")
+CUT_OFF = ("Unreachable", "Unavailable", "NoQuorum", "NoDecision", "OutcomeUnknown")
 """How a peer refuses a request that a crash or a split has interrupted."""
 WAITS_SHOWN = 10
 
