@@ -64,6 +64,8 @@ AWAITED_LIMIT = 64
 """How many of the steps that a suspended holder waits for are checked for a deadlock."""
 JOINED_LIMIT, JOINED_BYTES = 256, 4 * 1024 * 1024
 """How many calls can wait for the turn that has read them, and how many bytes one step reads."""
+FAILED_WITH_LIMIT = 2048
+"""How many failed calls a turn remembers for a redrive. Fewer can wait for it at one time."""
 
 
 class Mailboxes(Part):
@@ -423,7 +425,7 @@ class Mailboxes(Part):
         if turn.state != DONE and chains_in(turn.envelope.cause):
             more = [(each, call.id) for each in stand_ins if each != turn.turn.payer]
             known = tuple(dict.fromkeys((*turn.turn.failed_with, *more)))
-            self._gate.note_turn(turn, failed_with=known[:JOINED_LIMIT])
+            self._gate.note_turn(turn, failed_with=known[:FAILED_WITH_LIMIT])
 
     # Rows and timers.
 

@@ -4,18 +4,19 @@ import pytest
 
 from mesh import Agent, Context
 from mesh.testing import LocalMesh
+from protocols.tasks.actors.calls import CALLERS_LIMIT
 
 
 @pytest.fixture
 def world():
     """Yield a mesh whose payments fail while `state["is_down"]`, and that state."""
-    agent, state = Agent("books"), {"is_down": True, "paid": 0}
+    agent, state = Agent("books"), {"is_down": True, "paid": 0, "takes_s": 2}
     account = agent.actor("account", key="tenant")
 
     async def pay(ctx: Context) -> None:
         ctx.spend(usd=1)
         state["paid"] += 1
-        await ctx.sleep(2)
+        await ctx.sleep(state["takes_s"])
         if state["is_down"]:
             raise ConnectionError("the bank is down")
 
@@ -96,6 +97,18 @@ def test_a_redriven_turn_clears_the_calls_that_had_joined_it(world, prefix):
     mesh.client.redrive(turn)
     report = chain.wait()
     assert (report.state, report.failed, report.spent["usd"]) == ("done", [], state["paid"])
+
+
+@pytest.mark.slow
+def test_a_redriven_turn_clears_as_many_calls_as_can_wait_for_it(world):
+    mesh, state = world
+    state["takes_s"] = 120
+    chain = mesh.client.board.post({f"keyed/{number}": "ada" for number in range(CALLERS_LIMIT)})
+    (turn,) = {failed.task for failed in chain.wait().failed}
+    state.update(is_down=False, takes_s=2, paid=0)
+    mesh.client.redrive(turn)
+    report = chain.wait()
+    assert (report.state, report.failed, state["paid"]) == ("done", [], 1)
 
 
 def test_a_report_names_a_turn_that_has_failed_before_its_first_attempt(world):
