@@ -5,7 +5,7 @@ clock is set. The peer keeps one offset in use, and reads the clocks of its part
 *round* of pings: after its start, when its own clock jumps, and when an ack shows a surprise.
 
     a majority of the voters ...        the offset in use
-    agrees with this peer's clock       is that clock's
+    agrees with this peer's clock       is that clock's, unless that is provably seconds ahead
     agrees on another time              is the majority's, and this peer is outvoted
     has answered, and disagrees         stays, as far as it lies between their clocks
     has not answered                    stays
@@ -29,7 +29,7 @@ from protocols.versions import ActiveVersion
 TOLERANCE_NS = 60 * SECOND_NS
 """Two clocks agree if they differ by no more."""
 JUMP_NS = 2 * SECOND_NS
-"""A clock that is set by less is followed without asking anybody."""
+"""A clock that is set by less, or is ahead by less, is followed without asking anybody."""
 ROUND_NS = 10 * SECOND_NS
 """Later answers do not count, so a delay cannot make a right clock look wrong."""
 ASK_AGAIN_NS = 250 * MILLISECOND_NS
@@ -99,6 +99,9 @@ class MajorityClock:
         self._nonce = FIRST_NONCE + (boot % 2**24 << 32)
         self._round_at: Instant | None = None
         self._readings: dict[bytes, int] = {}
+        """The least offset that each clock can have, because its answer took time to arrive."""
+        self._round_trips: dict[bytes, int] = {}
+        """By how much each reading may be too low."""
         self._asked: tuple[Sequence[ReplicaPeers], list[bytes]] = ((), [])
         self._noted: DateNoted | None = None
         self._note_at: Instant = 0
@@ -142,8 +145,10 @@ class MajorityClock:
             return True
         if self._latest is not None:
             return True  # A further clock that agrees with the date in use settles the dispute.
-        is_right = _agree(heard.wall_ns - now.monotonic_ns, self._used)
-        return is_right == (heard.peer in self.verdict.wrong)
+        offset = heard.wall_ns - now.monotonic_ns
+        if heard.peer in self.verdict.wrong:
+            return _agree(offset, self._used)
+        return not _agree(offset, self._used, JUMP_NS)
 
     # The machine.
 
@@ -164,6 +169,7 @@ class MajorityClock:
             offset = command.wall_ns - at
             if command.nonce == self._nonce and self._is_in_round(at):
                 self._readings[command.peer] = offset
+                self._round_trips[command.peer] = at - (self._round_at or 0)
                 self._judge(holders, at)
                 return self._outbox.take()
             if not _agree(offset, self._readings.get(command.peer, offset)):
@@ -227,7 +233,7 @@ class MajorityClock:
             self._round_at, self._readings = None, {}
             is_unsure = can_vote and (is_surprised or not self.verdict.is_confirmed)
             if is_unsure or self._used != self._own:
-                self._round_at, self._nonce = at, self._nonce + 1
+                self._round_at, self._round_trips, self._nonce = at, {}, self._nonce + 1
         self._due = NEVER
         if self._round_at is not None:
             self._due = self._round_at + ROUND_NS
@@ -265,6 +271,7 @@ class MajorityClock:
         wrong = set(self.verdict.wrong)
         if agreed := [earliest for earliest, latest in bounds if _agree(earliest, latest)]:
             self._follow(median_low(agreed))
+            self._keep_within(holders, clocks)
             wrong.add(self._me)
         elif bounds:
             earliest, latest = map(median_low, zip(*bounds, strict=True))
@@ -284,18 +291,24 @@ class MajorityClock:
         return ClocksJudged(wrong=tuple(sorted(wrong)))
 
     def _follow(self, agreed: int) -> None:
-        """Take a majority's time, from this peer's clock unless that has jumped away from it."""
+        """Leave a date that a majority disagrees with, for this peer's clock if that agrees."""
         self._doubted_until, self._noted, self._latest = 0, None, None
-        if not _agree(self._own, agreed):
-            if not _agree(self._used, agreed):
-                self._used = agreed
-        elif not _agree(self._used, agreed) or self._has_come_closer():
-            self._used = self._own
+        if not _agree(self._used, agreed):
+            self._used = self._own if _agree(self._own, agreed) else agreed
 
-    def _has_come_closer(self) -> bool:
-        others = self._readings.values()
-        own, used = (min(abs(it - each) for each in others) for it in (self._own, self._used))
-        return own <= used + JUMP_NS
+    def _keep_within(self, holders: Sequence[ReplicaPeers], clocks: dict[bytes, int]) -> None:
+        """Move the date only as far as the readings prove it wrong, however late they were.
+
+        A clock that agrees can still be so far ahead that it takes every lease for expired. The
+        date never passes this peer's own clock here, because that would end its sleeps early.
+        Further readings only narrow the bounds, so the date does not move back and forth.
+        """
+        highest = {peer: offset + self._round_trips.get(peer, 0) for peer, offset in clocks.items()}
+        unknown = (self._used, self._used)
+        earliest = median_low((_bounds(each.voters, clocks) or unknown)[0] for each in holders)
+        latest = median_low((_bounds(each.voters, highest) or unknown)[1] for each in holders)
+        date = min(max(self._used, min(earliest, self._own)), latest)
+        self._used = self._own if _agree(self._own, date, JUMP_NS) else date
 
     def _judge_alone(self, holders: Sequence[ReplicaPeers], at: Instant) -> None:
         """Follow a jump if the standby confirms it, or once it has lasted.

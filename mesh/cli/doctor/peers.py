@@ -247,7 +247,7 @@ def _clocks(peers: list[Seen]) -> Iterator[Finding]:
             whose = "this process's" if name in off else "the local peers'"
             yield Finding(
                 "clock", name, "warning", f"{seconds:+.1f} s from {whose}",
-                "credentials and deadlines depend on the wall clock",
+                "credentials, deadlines and leases depend on the wall clock",
                 "synchronise that host's clock with chrony or systemd-timesyncd",
             )  # fmt: skip
     agree = [seconds for seconds in off.values() if abs(seconds) <= CLOCK_OFF_S]

@@ -621,7 +621,8 @@ class Attempts:
         self._dirty[task.pool] = None
         if not attempt.is_over:
             self._cancel(task, attempt)
-        self._outcomes.lost(task, "its lease ended", now)
+        why = "its lease ended, as when the electors are out of reach or their clocks are off"
+        self._outcomes.lost(task, why, now)
 
     def _fault(self, pool: Pool, outcome: Outcome) -> str | None:
         """Return how a result violates its skill's output schema, or None.

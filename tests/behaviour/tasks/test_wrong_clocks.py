@@ -7,6 +7,7 @@ from protocols import majority_clock
 from protocols.machine import SECOND_NS
 from protocols.partitions.routes import peer_of
 from simulations.world import world
+from simulations.world.clock import EPOCH_WALL_NS
 from tests.support.local_mesh.token_mesh import TokenMesh
 
 DAY_NS = 86400 * SECOND_NS
@@ -87,6 +88,30 @@ def test_one_wrong_clock_loses_and_repeats_nothing(peers, days, restarts):
         desk.assert_nothing_lost(mesh, 3)
         may_have_slept = days > 0 and (peers == 1 or (peers == 2 and restarts))
         assert bool(desk.woken) == may_have_slept
+
+
+@pytest.mark.sweep(3)
+@pytest.mark.parametrize("seconds", [6, 40])
+@pytest.mark.parametrize(("peers", "which"), [(3, 0), (3, 1), (3, 2), (4, 0), (4, 3)])
+def test_exclusive_tasks_run_once_although_a_clock_is_ahead(peers, which, seconds, monkeypatch):
+    monkeypatch.setattr(world, "EPOCH_WALL_NS", EPOCH_WALL_NS)  # The other clocks are then right.
+    agent, begun = Agent("books"), []
+
+    @agent.skill
+    async def close(ctx: Context, n: int) -> None:
+        begun.append(n)
+        await ctx.sleep(15)
+
+    with TokenMesh(peers=peers, agents=agent) as mesh:
+        wrong = mesh.world.peers[which]
+        mesh.kill(wrong.name)
+        wrong.clocks.jump(seconds * SECOND_NS)
+        mesh.restart(wrong.name)
+        wait(mesh, 30)
+        handles = [mesh.client.options(exclusive=f"{n}").submit(close, n=n) for n in CUSTOMERS]
+        for handle in handles:
+            handle.result()
+        assert sorted(begun) == list(CUSTOMERS)
 
 
 @pytest.mark.parametrize("restarts", [False, True])

@@ -60,6 +60,55 @@ def test_a_jump_has_no_effect_and_only_a_majority_outvotes_it(error):
     assert (peer.off(), peer.clock.verdict.wrong) == (0, (b"a",) * (abs(error) == DAY))
 
 
+@pytest.mark.parametrize(("error", "off"), [(1, 1), (6, 0), (50, 0), (-6, -6)])
+def test_a_clock_that_is_seconds_ahead_of_a_majority_is_not_followed(error, off):
+    peer = Peer(error=error)
+    peer.hear(b=0)
+    assert peer.off() == error
+    peer.hear(c=0)
+    assert (peer.off(), peer.clock.verdict.wrong) == (off, ())
+
+
+def test_late_answers_do_not_set_a_right_date_back():
+    peer = Peer()
+    peer.at += 8 * SECOND_NS
+    peer.hear(b=-8, c=-8)
+    assert (peer.off(), peer.clock.verdict.is_confirmed) == (0, True)
+
+
+def test_a_second_clock_that_is_ahead_does_not_bring_the_error_back_in_each_round():
+    peer = Peer("abcde", error=6)
+    peer.hear(b=0, c=0, d=0)
+    peer.wake(ROUND_NS)
+    peer.hear(e=6, b=0)
+    assert peer.off() == 0
+
+
+def test_a_clock_that_drifts_ahead_is_noticed_and_is_followed_again_once_it_is_right():
+    peer = Peer()
+    peer.hear(b=0, c=0)
+    for error in range(1, 5):
+        peer.wake(ROUND_NS, error)
+    ordinary = ClockHeard(b"b", 1, peer.now(0).wall_ns)
+    assert peer.clock.is_news(ordinary, peer.now(4))
+    peer.clock.submit(ordinary, peer.now(4))
+    peer.nonce += 1
+    peer.hear(b=0, c=0)
+    assert peer.off() == 0
+    for _ in range(2):
+        peer.wake(ROUND_NS, error=0)
+    assert (peer.off(), peer.clock.deadline()) == (0, None)
+
+
+def test_a_jump_of_seconds_is_followed_if_a_majority_has_made_it():
+    peer = Peer()
+    peer.hear(b=0, c=0)
+    for error in (30, -30):
+        peer.wake(ROUND_NS, error)
+        peer.hear(b=error)
+        assert peer.off() == error
+
+
 def test_two_wrong_clocks_of_five_and_a_stranger_confirm_nothing():
     peer = Peer("abcde", error=DAY)
     peer.hear(b=DAY, x=DAY, c=0, d=0)
