@@ -65,7 +65,7 @@ AWAITED_LIMIT = 64
 JOINED_LIMIT, JOINED_BYTES = 256, 4 * 1024 * 1024
 """How many calls can wait for the turn that has read them, and how many bytes one step reads."""
 FAILED_WITH_LIMIT = 2048
-"""How many failed calls a turn remembers for a redrive. Fewer can wait for it at one time."""
+"""How many failed calls a turn remembers for a redrive. Further ones stay on their report."""
 
 
 class Mailboxes(Part):
@@ -106,6 +106,8 @@ class Mailboxes(Part):
         """Return whether a turn at the gate may run. If not, it waits for the key or has ended."""
         turn = turn_in(task)
         if task.turn.joined:
+            if task.redriven_wall:
+                self._gate.touch(task)
             return self._wait(task, f"the turn {task.turn.joined}, which has read it")
         if not turn.is_query and not self._enters(task, turn, now):
             return False
@@ -199,6 +201,8 @@ class Mailboxes(Part):
             self._leave(task, now)
         elif turn.joined and task.state in (CANCELLED, EXPIRED):
             self._leave_reader(task, now)
+        elif turn.joined and task.redriven_wall and task.state == WAITING:
+            self._take_result_of_reader(task, now)
         elif turn.holds_key and _has_acquired_to_fail(task):
             self._release_for_retry(task, now)
         elif chain_below(task) and not turn.ticket:
@@ -400,6 +404,13 @@ class Mailboxes(Part):
             self._gate.note_turn(reader, steered=tuple(others))
             if reader.turn.abandoned is not None:
                 self.abandon(reader, reader.turn.abandoned, now)
+
+    def _take_result_of_reader(self, call: Task, now: Now) -> None:
+        """End a call that was redriven after the turn that had read it, as that turn has."""
+        reader = self._load(call.turn.joined, call, now)
+        if reader is not None and reader.state == DONE:
+            self._outcomes.end_like(call, told_of(reader), now)
+            self._pools.touch(call.pool)
 
     def _end_joined(self, task: Task, now: Now) -> bool:
         """End the calls that a turn has read as the turn has. Return whether all have ended."""

@@ -194,7 +194,8 @@ class Plan:
 
     def _go_on(self, task: Task, added: dict[Task, Redriven], path: tuple[Task, ...]) -> None:
         """Plan the redrive of the last task in `path`, a chain of callers."""
-        _check_not_joined(task)
+        if not self._has_result_of_reader(task):
+            _check_not_joined(task)
         _check_whole(task)
         dropped: list[str] = []
         resumed: list[str] = []
@@ -217,6 +218,14 @@ class Plan:
         if deadline:  # It gets as much time as it was given at first.
             deadline = self._wall_ns + max(1, deadline - (task.redriven_wall or task.accepted_wall))
         added[task] = Redriven(task.id, deadline, tuple(dropped), tuple(resumed), len(path) > 1)
+
+    def _has_result_of_reader(self, call: Task) -> bool:
+        """Return whether the turn that has read a call by steering has succeeded since."""
+        name = call.turn.joined
+        reader = self._store.tasks.get(name) if name and self._page_in(call, name) else None
+        # A later task may have taken over the turn's idempotency key, and with it its id.
+        is_same = reader is not None and reader.accepted_wall <= call.settled_wall
+        return reader is not None and is_same and reader.state == DONE
 
     def _is_resumed(
         self, step: StepSnapshot, added: dict[Task, Redriven], path: tuple[Task, ...]
@@ -308,7 +317,7 @@ def _check_not_joined(task: Task) -> None:
     if task.turn.joined:
         raise Objection(
             f"this call was merged into the actor's turn {task.turn.joined} by steering: "
-            "redrive that one"
+            "redrive that one, and this one once it has succeeded"
         )
 
 

@@ -43,6 +43,10 @@ def world():
         await ctx.actor.steering()
         await ctx.step(pay, ctx)
 
+    @agent.on("awaited/", retries=0)
+    async def await_chat(ctx: Context, value: str) -> None:
+        await ctx.call(chat, tenant=value)
+
     @agent.on("steered/")
     async def steer(ctx: Context, value: str) -> None:
         await ctx.submit(chat, tenant=value)
@@ -97,6 +101,26 @@ def test_a_redriven_turn_clears_the_calls_that_had_joined_it(world, prefix):
     mesh.client.redrive(turn)
     report = chain.wait()
     assert (report.state, report.failed, report.spent["usd"]) == ("done", [], state["paid"])
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("tenant", ["ada", "bob", "cy"])
+def test_callers_go_on_after_the_turn_that_read_their_calls_has_succeeded(world, tenant, restarts):
+    mesh, state = world
+    chain = mesh.client.board.post({f"awaited/{number}": tenant for number in range(8)})
+    callers = [each.task for each in chain.wait().failed]
+    assert len(callers) == 8
+    state["is_down"], paid = False, state["paid"]
+    mesh.client.redrive(*callers)
+    left = [each.task for each in chain.wait().failed]
+    assert len(left) == 7
+    for peer in mesh.peers if restarts else ():
+        mesh.kill(peer)
+        mesh.restart(peer)
+    assert sorted(mesh.client.redrive(*left)["redriven"]) == sorted(left)
+    report = mesh.client.chain(chain.id).wait()
+    assert (report.state, report.failed, state["paid"]) == ("done", [], paid + 1)
+    assert report.spent["usd"] == state["paid"]
 
 
 @pytest.mark.slow
