@@ -102,6 +102,7 @@ class MajorityClock:
         """The least offset that each clock can have, because its answer took time to arrive."""
         self._round_trips: dict[bytes, int] = {}
         """By how much each reading may be too low."""
+        self._own_at_round = 0
         self._asked: tuple[Sequence[ReplicaPeers], list[bytes]] = ((), [])
         self._noted: DateNoted | None = None
         self._note_at: Instant = 0
@@ -234,6 +235,7 @@ class MajorityClock:
             is_unsure = can_vote and (is_surprised or not self.verdict.is_confirmed)
             if is_unsure or self._used != self._own:
                 self._round_at, self._round_trips, self._nonce = at, {}, self._nonce + 1
+                self._own_at_round = self._own
         self._due = NEVER
         if self._round_at is not None:
             self._due = self._round_at + ROUND_NS
@@ -303,7 +305,15 @@ class MajorityClock:
         date never passes this peer's own clock here, because that would end its sleeps early.
         Further readings only narrow the bounds, so the date does not move back and forth.
         """
-        highest = {peer: offset + self._round_trips.get(peer, 0) for peer, offset in clocks.items()}
+        # Short suspensions count as no jump, but every other clock has gone on during them.
+        slept = max(0, self._own - self._own_at_round)
+        highest = clocks | {
+            peer: offset + self._round_trips[peer] + slept
+            for peer, offset in self._readings.items()
+        }
+        # A partition that may still answer keeps the date, and one that cannot has no say.
+        expected = dict.fromkeys((*clocks, *self._others(holders)), 0)
+        holders = [each for each in holders if _bounds(each.voters, expected)]
         unknown = (self._used, self._used)
         earliest = median_low((_bounds(each.voters, clocks) or unknown)[0] for each in holders)
         latest = median_low((_bounds(each.voters, highest) or unknown)[1] for each in holders)

@@ -15,11 +15,11 @@ EPOCH_NS = 20_000 * DAY * SECOND_NS
 class Peer:
     """The peer ``a``. All clocks are given as their errors in seconds."""
 
-    def __init__(self, voters="abc", error=0, records=(), version=10):
-        ids = tuple(name.encode() for name in voters)
-        self.clock = MajorityClock(
-            b"a", 1, lambda: [ReplicaPeers(ids)], lambda: ids[1:], ActiveVersion(version)
-        )
+    def __init__(self, voters="abc", error=0, records=(), version=10, down=""):
+        """Take the voters of each partition as one word."""
+        holders = [ReplicaPeers(tuple(map(str.encode, word))) for word in voters.split()]
+        alive = [name.encode() for name in sorted(set(voters) - {"a", " ", *down})]
+        self.clock = MajorityClock(b"a", 1, lambda: holders, lambda: alive, ActiveVersion(version))
         self.at, self.error, self.records = 0, error, []
         self.clock.restore(records, self.now(error))
         self.wake()
@@ -76,6 +76,14 @@ def test_late_answers_do_not_set_a_right_date_back():
     assert (peer.off(), peer.clock.verdict.is_confirmed) == (0, True)
 
 
+def test_short_suspensions_during_a_round_do_not_set_a_right_date_back():
+    peer = Peer()
+    peer.hear(b=0, c=0)
+    for slept in (2, 4):
+        peer.wake(SECOND_NS, slept)
+    assert peer.off() == 4
+
+
 def test_a_second_clock_that_is_ahead_does_not_bring_the_error_back_in_each_round():
     peer = Peer("abcde", error=6)
     peer.hear(b=0, c=0, d=0)
@@ -107,6 +115,22 @@ def test_a_jump_of_seconds_is_followed_if_a_majority_has_made_it():
         peer.wake(ROUND_NS, error)
         peer.hear(b=error)
         assert peer.off() == error
+
+
+@pytest.mark.parametrize("voters", ["abc ade", "abc ad", "abc ade adf"])
+def test_partitions_that_cannot_vote_do_not_keep_a_wrong_date(voters):
+    peer = Peer(voters, error=6, down="def")
+    peer.hear(b=0, c=0)
+    assert peer.off() == 0
+    peer.wake(ROUND_NS, error=30)  # It has slept, and its clock is right now.
+    peer.hear(b=30, c=30)
+    assert peer.off() == 30
+
+
+def test_the_partition_that_answers_first_does_not_decide_alone():
+    peer = Peer("abc ade afg")
+    peer.hear(b=-6, c=-6)
+    assert peer.off() == 0
 
 
 def test_two_wrong_clocks_of_five_and_a_stranger_confirm_nothing():
