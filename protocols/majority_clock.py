@@ -100,8 +100,8 @@ class MajorityClock:
         self._round_at: Instant | None = None
         self._readings: dict[bytes, int] = {}
         """The least offset that each clock can have, because its answer took time to arrive."""
-        self._round_trips: dict[bytes, int] = {}
-        """By how much each reading may be too low."""
+        self._highest: dict[bytes, int] = {}
+        """The greatest offset that each can have. These stay until the next round begins."""
         self._own_at_round = 0
         self._asked: tuple[Sequence[ReplicaPeers], list[bytes]] = ((), [])
         self._noted: DateNoted | None = None
@@ -149,7 +149,7 @@ class MajorityClock:
         offset = heard.wall_ns - now.monotonic_ns
         if heard.peer in self.verdict.wrong:
             return _agree(offset, self._used)
-        return not _agree(offset, self._used, JUMP_NS)
+        return not _agree(offset, self._highest.get(heard.peer, self._used), JUMP_NS)
 
     # The machine.
 
@@ -161,7 +161,7 @@ class MajorityClock:
             self._own += command.duration_ns
             self._certain += command.duration_ns
             self._doubted_until -= command.duration_ns
-            self._round_at, self._readings, self._note_at = None, {}, at
+            self._round_at, self._readings, self._highest, self._note_at = None, {}, {}, at
         elif isinstance(command, ClockHeard):
             if not any(command.peer in (*each.voters, *each.learners) for each in holders):
                 return ()
@@ -170,7 +170,7 @@ class MajorityClock:
             offset = command.wall_ns - at
             if command.nonce == self._nonce and self._is_in_round(at):
                 self._readings[command.peer] = offset
-                self._round_trips[command.peer] = at - (self._round_at or 0)
+                self._highest[command.peer] = command.wall_ns - (self._round_at or 0)
                 self._judge(holders, at)
                 return self._outbox.take()
             if not _agree(offset, self._readings.get(command.peer, offset)):
@@ -215,10 +215,18 @@ class MajorityClock:
             self._doubted_until = at + noted.doubted_until_ns - wall
 
     def check(self) -> None:
-        """Assert that a peer which does not follow its own clock will look at it again."""
-        assert self._used == self._own or self._due < NEVER, "the holdover would never end"
+        """Assert that a peer in holdover will look at its own clock again."""
+        assert not self._is_in_holdover() or self._due < NEVER, "the holdover would never end"
 
     # Rounds.
+
+    def _is_in_holdover(self) -> bool:
+        """Return whether this peer's clock is far from its date, or has jumped since it asked.
+
+        An error of seconds that was asked about needs no rounds: ordinary acks show any change.
+        """
+        has_asked = _agree(self._own, self._own_at_round, JUMP_NS)
+        return self._used != self._own and not (has_asked and _agree(self._own, self._used))
 
     def _is_in_round(self, at: Instant) -> bool:
         return self._round_at is not None and at < self._round_at + ROUND_NS
@@ -233,8 +241,8 @@ class MajorityClock:
         if not self._is_in_round(at):
             self._round_at, self._readings = None, {}
             is_unsure = can_vote and (is_surprised or not self.verdict.is_confirmed)
-            if is_unsure or self._used != self._own:
-                self._round_at, self._round_trips, self._nonce = at, {}, self._nonce + 1
+            if is_unsure or self._is_in_holdover():
+                self._round_at, self._highest, self._nonce = at, {}, self._nonce + 1
                 self._own_at_round = self._own
         self._due = NEVER
         if self._round_at is not None:
@@ -307,10 +315,7 @@ class MajorityClock:
         """
         # Short suspensions count as no jump, but every other clock has gone on during them.
         slept = max(0, self._own - self._own_at_round)
-        highest = clocks | {
-            peer: offset + self._round_trips[peer] + slept
-            for peer, offset in self._readings.items()
-        }
+        highest = clocks | {peer: self._highest[peer] + slept for peer in self._readings}
         # A partition that may still answer keeps the date, and one that cannot has no say.
         expected = dict.fromkeys((*clocks, *self._others(holders)), 0)
         holders = [each for each in holders if _bounds(each.voters, expected)]

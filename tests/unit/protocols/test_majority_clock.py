@@ -20,12 +20,12 @@ class Peer:
         holders = [ReplicaPeers(tuple(map(str.encode, word))) for word in voters.split()]
         alive = [name.encode() for name in sorted(set(voters) - {"a", " ", *down})]
         self.clock = MajorityClock(b"a", 1, lambda: holders, lambda: alive, ActiveVersion(version))
-        self.at, self.error, self.records = 0, error, []
+        self.at, self.drift_ns, self.error, self.records = 0, 0, error, []
         self.clock.restore(records, self.now(error))
         self.wake()
 
     def now(self, error):
-        return Now(self.at, EPOCH_NS + self.at + error * SECOND_NS)
+        return Now(self.at + self.drift_ns, EPOCH_NS + self.at + error * SECOND_NS)
 
     def wake(self, after_ns=0, error=None):
         self.at, self.error = self.at + after_ns, self.error if error is None else error
@@ -95,8 +95,8 @@ def test_a_second_clock_that_is_ahead_does_not_bring_the_error_back_in_each_roun
 def test_a_clock_that_drifts_ahead_is_noticed_and_is_followed_again_once_it_is_right():
     peer = Peer()
     peer.hear(b=0, c=0)
-    for error in range(1, 5):
-        peer.wake(ROUND_NS, error)
+    peer.at += ROUND_NS
+    peer.error, peer.drift_ns = 4, 4 * SECOND_NS
     ordinary = ClockHeard(b"b", 1, peer.now(0).wall_ns)
     assert peer.clock.is_news(ordinary, peer.now(4))
     peer.clock.submit(ordinary, peer.now(4))
@@ -157,11 +157,15 @@ def test_of_two_clocks_that_have_always_disagreed_the_earlier_one_counts():
     assert (peer.off(), peer.clock.verdict.is_confirmed) == (0, True)
 
 
-def test_a_healthy_mesh_needs_no_further_rounds():
-    peer = Peer()
-    peer.hear(b=0, c=0)
+@pytest.mark.parametrize(("own", "other"), [(0, 0), (6, 0), (-6, 0), (0, 6)])
+def test_clocks_that_agree_and_keep_their_errors_need_no_further_rounds(own, other):
+    peer = Peer(error=own)
+    peer.hear(b=0, c=other)
     peer.wake(ROUND_NS)
     assert peer.clock.deadline() is None
+    for error, is_news in ((other, False), (other - 3, True)):
+        ordinary = ClockHeard(b"c", 1, peer.now(error).wall_ns)
+        assert peer.clock.is_news(ordinary, peer.now(own)) == is_news
 
 
 def test_a_lone_peer_doubts_a_jump_through_restarts_but_not_for_ever():
