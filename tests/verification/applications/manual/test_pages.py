@@ -615,12 +615,19 @@ def test_the_tool_of_an_mcp_server(monkeypatch, run_seed):
 
 def test_the_skill_of_an_a2a_agent(monkeypatch, run_seed):
     monkeypatch.setenv("MESH_SECRET_CARRIER", "a-key-for-tests")
+    outcomes = []
     with import_module("tests.support.frameworks.a2a_server").serving() as server:
 
         def test_one_message(mesh, app):
             server.forget()
-            assert mesh.client.call("carrier_echo", text="Two pallets") == ["Two pallets"]
-            assert len(server.messages) == 1
+            try:
+                outcome = mesh.client.call("carrier_echo", text="Two pallets")
+            except TaskFailed as failure:
+                outcome = failure.kind
+            outcomes.append(outcome)
+            # After a crash just before sending, nobody can tell that the message has not left.
+            assert (outcome, len(server.messages)) in ((["Two pallets"], 1), ("OutcomeUnknown", 0))
 
         app = load(CARRIER[0], CARRIER[1:], monkeypatch, url=server.url)
         explored(test_one_message, app, run_seed)
+    assert outcomes[0] == ["Two pallets"], "the first run has no fault"
