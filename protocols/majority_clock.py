@@ -176,6 +176,7 @@ class MajorityClock:
             if not _agree(offset, self._readings.get(command.peer, offset)):
                 self._round_at = None
         elif _can_vote(holders) and (self.verdict.is_confirmed or self._has_asked(holders, at)):
+            self._forget_departed(holders)
             return ()
         return self._look(holders, at, isinstance(command, ClockHeard))
 
@@ -239,7 +240,8 @@ class MajorityClock:
     ) -> tuple[Effect, ...]:
         can_vote = _can_vote(holders)
         if not self._is_in_round(at):
-            self._round_at, self._readings = None, {}
+            self._round_at, self._readings, self._asked = None, {}, ((), [])
+            self._forget_departed(holders)
             is_unsure = can_vote and (is_surprised or not self.verdict.is_confirmed)
             if is_unsure or self._is_in_holdover():
                 self._round_at, self._highest, self._nonce = at, {}, self._nonce + 1
@@ -256,6 +258,10 @@ class MajorityClock:
         if holders and not can_vote:
             self._note(at)
         return self._outbox.take()
+
+    def _forget_departed(self, holders: Sequence[ReplicaPeers]) -> None:
+        kept = {*self._others(holders), *self._readings}
+        self._highest = {peer: offset for peer, offset in self._highest.items() if peer in kept}
 
     def _others(self, holders: Sequence[ReplicaPeers]) -> list[bytes]:
         wanted = {peer for each in holders for peer in (*each.voters, *each.learners)}
