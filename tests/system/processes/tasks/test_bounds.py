@@ -12,6 +12,9 @@ from tests.support.processes.rig import AGENTS, local_mesh, until
 
 BOUNDED = str(AGENTS / "bounded.py")
 BUDGET = {"tokens": 2_000}
+SLOTS = 10
+"""Only so many handlers are sure to begin. One whose reservation is granted late has given up its
+slot, and may wait for it behind those that wait for the gate."""
 ENDED_S = 150
 
 
@@ -31,7 +34,11 @@ def test_a_runs_budget_holds_though_its_leader_is_lost(five, tmp_path):
     path, gate = tmp_path / "bill", tmp_path / "gate"
     with five.client(*five.names()) as client:
         handle = client.options(budget=BUDGET).submit("fan", path=str(path), gate=str(gate))
-        until(lambda: len(marks(path)) == 20, "all of the budget to be reserved")
+
+        def is_all_reserved():
+            return any("others to settle" in (each["waits_for"] or "") for each in client.tasks())
+
+        until(lambda: len(marks(path)) >= SLOTS and is_all_reserved(), "all of the budget")
         keeper = until_kept(five.client, handle.id)
         lost = marks(path).count(keeper)
         lose(five, keeper)
@@ -55,7 +62,11 @@ def test_a_budget_holds_with_fifty_callers_on_five_peers_while_peers_die(five, t
             )
             for each in callers
         ]
-        until(lambda: len(marks(path)) >= 15, "most of the budget to be reserved")
+
+        def is_mostly_reserved():
+            return callers[0].budget("acme")["reserved"].get("tokens", 0) >= 1_500
+
+        until(lambda: len(marks(path)) >= SLOTS and is_mostly_reserved(), "most of the budget")
         five.kill("peer-2")
         five.up()
         five.signal("peer-3", signal.SIGSTOP)
