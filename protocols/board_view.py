@@ -85,6 +85,8 @@ class KeyVersion(msgspec.Struct, kw_only=True):
         stamp_ms: When its newest visible op was written, by the clock that the members share.
         read_ms: When it was read, by the same clock.
         level: The value of a counter or a pheromone.
+        has_restarted: Nothing that the recorded extent had of that level counts any more. It was
+            deleted, and has been raised from zero since.
         half_life_ms: The half-life of a pheromone.
         cause: What its newest visible op carries as its cause.
         has_turn: Whether that op has a turn, as the writes of a reaction do, unlike a fork's.
@@ -106,6 +108,7 @@ class KeyVersion(msgspec.Struct, kw_only=True):
     stamp_ms: int = 0
     read_ms: int = 0
     level: float | None = None
+    has_restarted: bool = False
     half_life_ms: int = 0
     cause: bytes = b""
     has_turn: bool = False

@@ -22,8 +22,8 @@ from protocols.blackboard.sync.anti_entropy import AntiEntropy
 from protocols.blackboard.sync.catch_up import CatchUp
 from protocols.blackboard.sync.freshness import Freshness
 from protocols.blackboard.sync.shared_clock import SharedClock
-from protocols.blackboard.values.crdts import Entry, deciding, is_correction, is_there
-from protocols.blackboard.values.resets import SUMS
+from protocols.blackboard.values.crdts import Entry, counts_from, deciding, is_correction, is_there
+from protocols.blackboard.values.resets import SUMS, is_reset, sum_field
 from protocols.blackboard.values.turns import is_mark, without_late
 from protocols.blackboard.values.write_backs import WRITE_BACKS
 from protocols.board_view import LARGE_OPS, Extent, KeyOutline, KeyVersion, SeenVersion
@@ -157,10 +157,13 @@ class KeyVersions:
         version = self._compared(ops, recorded, read_ms)
         is_shown = replica.mask(key, read_ms)
         shown: list[Op] = []
+        resets: dict[bytes, list[Op]] = {}
         for cell in cells:
             unmasked = [op for op, _ in cell if is_shown is None or is_shown(op.writer)]
             counting = without_late(unmasked) if len(unmasked) > 1 else unmasked
             shown += [op for op in counting if not is_correction(op)]
+            for reset in filter(is_reset, counting):
+                resets.setdefault(sum_field(reset), []).append(reset)
         version.needs = version.extent.ops
         if len(version.needs) > VECTOR_BYTES_LIMIT:
             version.needs = self._catch_up.of_dots([op.dot for op in shown])
@@ -172,7 +175,9 @@ class KeyVersions:
             new = [op for op in latest if op.sequence > before.get(op.chain, 0)]
             version.new_causes = tuple(map(cause_of, new))
         if (entry := replica.read(key, read_ms)) is not None:
-            version.digest = _digest_of(entry, [op for op in shown if is_there(op, read_ms)])
+            puts = [op for op in shown if op.type == entry.type and is_there(op, read_ms)]
+            version.digest = _digest_of(entry, puts)
+            version.has_restarted = entry.type in SUMS and _has_restarted(puts, resets, recorded)
             version.value, version.half_life_ms = entry.value, entry.half_life_ms
             if entry.type not in WHOLE_VALUES:
                 version.merges, version.added_causes = True, _added_causes(shown, recorded)
@@ -231,6 +236,22 @@ def _added_causes(ops: list[Op], recorded: Extent) -> tuple[bytes, ...]:
     return tuple(dict.fromkeys(map(cause_of, added)))
 
 
+def _has_restarted(puts: list[Op], resets: dict[bytes, list[Op]], recorded: Extent) -> bool:
+    """Return whether all that counts in a sum was added beyond an extent, after it was empty.
+
+    A request that deletes a sum and adds to it sets it, and no reader sees it empty. The ops of a
+    request share a millisecond, so that the logical part of the later one's stamp is not zero.
+    """
+    before = decode_vector(recorded.clock) if recorded.clock else {}
+    if not 0 < len(before) < EXTENT_CHAINS_LIMIT:  # It may lack writers that the copy had.
+        return False
+    for op in puts:
+        first = counts_from(op, resets.get(op.field, ()))
+        if first <= before.get(op.chain, 0) or (first == op.sequence and op.stamp & 0xFFFF):
+            return False
+    return True
+
+
 def _turns_of(op: Op) -> tuple[int, ...] | None:
     if not isinstance(op, OrderedOp):
         return ()
@@ -241,7 +262,7 @@ def _turns_of(op: Op) -> tuple[int, ...] | None:
 
 def _digest_of(entry: Entry, puts: list[Op]) -> bytes:
     """Identify a version by stamps, which a restore keeps although it signs all ops again."""
-    stamps = [op.stamp for op in puts if op.type == entry.type]
+    stamps = [op.stamp for op in puts]
     if entry.type == PHEROMONE:  # Its value changes by itself.
         identity = encode(sorted(stamps))
     else:

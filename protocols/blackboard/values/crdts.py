@@ -156,6 +156,14 @@ def reset_of(op: Op) -> Reset | None:
     return None
 
 
+def counts_from(op: Op, resets: Iterable[Op]) -> int:
+    """The number of the first op of a sum's series that can still count after its resets."""
+    series = whole.series if (whole := reset_of(op)) is not None else 0
+    reset = furthest(resets, series)
+    first = max(1, series, int.from_bytes(op.field[WRITER_FIELD_BYTES:TALLY_BYTES]))
+    return min(op.sequence, first if reset is None else max(first, reset.sequence + 1))
+
+
 def resets_to_restate(sums: Iterable[Op], resets: Collection[Op]) -> list[Op]:
     """Of a cell's resets, the tombstones that have to last, or else the puts that need not."""
     needed = {furthest(resets, each.series) for each in map(reset_of, sums) if each is not None}

@@ -209,7 +209,8 @@ def _is_later(state: KeyState, version: KeyVersion) -> bool:
 def _stays_above(state: KeyState, version: KeyVersion, above: float | None) -> bool:
     """Update `below_ms`, and return whether the level has been high since its last task."""
     below_ms = _below_ms(version, above)
-    if not below_ms or (version.is_new and version.stamp_ms >= state.below_ms):
+    had_decayed = version.is_new and version.stamp_ms >= state.below_ms
+    if not below_ms or had_decayed or version.has_restarted:
         state.below_ms = 0
     elif version.is_new:
         state.below_ms = below_ms

@@ -342,14 +342,16 @@ class Reactions(Feeder[Share]):
             self.touch((share,))
 
     def _serve(self, share: Share, now: Now) -> None:
-        if self._board.must_wait(now.monotonic_ns):
+        if must_wait := self._board.must_wait(now.monotonic_ns):
             self._retries[share] = now.monotonic_ns + RETRY_NS
-            return
+            # No task starts meanwhile, but the next write of a counter would hide its fall.
+            if share.terms.above is None or self._board.is_catching_up(now.monotonic_ns):
+                return
         if self._outbox.is_full_for(share.partition):
             self._put_off(share, now)
             return
         progress, terms = share.progress, share.terms
-        is_wanted = share.is_declared and self._pause_of(share) is None
+        is_wanted = share.is_declared and not must_wait and self._pause_of(share) is None
         room = self._room(share, now) if is_wanted else 0
         template = self._template(share, progress.skill, terms, now) if room else None
         room = 0 if template is None else room

@@ -280,6 +280,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("feedback", 238622708077),
     # A large result reaches its leader over a fast line, and is replicated over slow ones.
     ("slow-lines", 238622708134),
+    # A counter is deleted before a blackout, and raised before its leader may look at it again.
+    ("reactions-losses", 455906137546),
 )
 """These run exactly as `mesh sim sweep` draws them. Add new seeds here."""
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (

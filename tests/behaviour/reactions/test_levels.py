@@ -1,0 +1,114 @@
+"""An `above=` reaction fires again after a fall that its leader did not see at the time."""
+
+import pytest
+
+from mesh import Agent, Context, Edits
+from protocols.blackboard.key_versions import KeyVersions
+from tests.support.local_mesh.token_mesh import TokenMesh
+from tests.support.local_mesh.watchers import settled, watching
+
+KEY = "jobs/a"
+writer = Agent("writer")
+
+
+@writer.workflow
+async def count(ctx: Context, by: int) -> None:
+    await ctx.board.increment(KEY, by)
+
+
+RAISES = {
+    "counter": lambda client, by: client.board.increment(KEY, by),
+    "workflow": lambda client, by: client.call("count", by=by),
+    "pheromone": lambda client, by: client.board.deposit(KEY, by, half_life="30d"),
+}
+
+
+@pytest.fixture
+def unseen(monkeypatch):
+    """Returns a function that runs some writes while all leaders' copies are being fetched."""
+
+    def run(mesh, *writes):
+        with monkeypatch.context() as patch:
+            patch.setattr(KeyVersions, "must_wait", lambda *_: True)
+            patch.setattr(KeyVersions, "is_catching_up", lambda *_: True)
+            for write in writes:
+                write()
+                mesh.run(2)
+        settled(mesh)
+
+    return run
+
+
+def levels(seen):
+    return [round(value) for _, value in seen]
+
+
+@pytest.mark.parametrize("kind", RAISES)
+@pytest.mark.parametrize("second", ["peer-1", "peer-2"])
+def test_a_level_that_is_deleted_and_raised_between_two_looks_fires_again(unseen, kind, second):
+    agent, seen = watching(above=3)
+    add = RAISES[kind]
+    with TokenMesh(agents=[agent, writer]) as mesh:
+        add(mesh.client, 5)
+        settled(mesh)
+        unseen(mesh, lambda: mesh.client.board.delete(KEY), lambda: add(mesh.connect(second), 7))
+        assert levels(seen) == [5, 7]
+        unseen(mesh, *[lambda peer=peer: add(mesh.connect(peer), 1) for peer in mesh.peers])
+    assert levels(seen) == [5, 7]
+
+
+@pytest.mark.parametrize(("is_fully_seen", "expected"), [(True, [5, 7]), (False, [5])])
+def test_a_delete_beside_an_increment_is_a_fall_if_it_removes_all_that_was_seen(
+    unseen, is_fully_seen, expected
+):
+    agent, seen = watching(above=3)
+    with TokenMesh(agents=agent) as mesh:
+        here = mesh.connect("peer-1").board
+        here.increment(KEY, 5)
+        settled(mesh)
+        leader = mesh.client.tasks()[0]["custodian"]
+        other = next(peer for peer in mesh.peers if peer not in (leader, "peer-1"))
+        there = mesh.connect(other).board
+        mesh.partition([other], [peer for peer in mesh.peers if peer != other])
+        if not is_fully_seen:
+            here.increment(KEY, 4)
+            mesh.run(1)
+        writes = (lambda: there.delete(KEY), lambda: here.increment(KEY, 7), mesh.heal)
+        unseen(mesh, *writes, lambda: mesh.run(30))
+        assert here.get(KEY) == (7 if is_fully_seen else 11)
+    assert levels(seen) == expected
+
+
+def test_a_counter_that_one_request_deletes_and_raises_has_not_fallen():
+    agent, seen = watching(above=3)
+    with TokenMesh(agents=agent) as mesh:
+        for peer, level in zip(("peer-1", *mesh.peers * 2), (5, 6, 7, 8, 2, 9, 4), strict=True):
+            mesh.connect(peer).board.write(Edits().delete(KEY).increment(KEY, level))
+            settled(mesh)
+    assert levels(seen) == [5, 9]
+
+
+def test_a_gauge_that_never_falls_far_enough_fires_once(unseen):
+    agent, seen = watching(above=3)
+    with TokenMesh(agents=agent) as mesh:
+        first, second, third = (mesh.connect(peer).board for peer in mesh.peers)
+        first.increment(KEY, 5)
+        settled(mesh)
+        unseen(mesh, lambda: second.increment(KEY, 9), lambda: first.increment(KEY, -5))
+        unseen(mesh, lambda: third.increment(KEY, 9), lambda: second.increment(KEY, -9))
+    assert levels(seen) == [5]
+
+
+def test_a_leader_whose_copy_waits_notes_a_fall_and_starts_its_task_afterwards(monkeypatch):
+    agent, seen = watching(above=3)
+    with TokenMesh(agents=agent) as mesh:
+        mesh.client.board.increment(KEY, 5)
+        settled(mesh)
+        with monkeypatch.context() as patch:
+            patch.setattr(KeyVersions, "must_wait", lambda *_: True)
+            for amount in (-5, 7):
+                mesh.client.board.increment(KEY, amount)
+                mesh.run(2)
+            assert len(mesh.client.tasks()) == 1
+        settled(mesh)
+    assert levels(seen) == [5, 7]
