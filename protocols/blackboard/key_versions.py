@@ -240,14 +240,15 @@ def _has_restarted(puts: list[Op], resets: dict[bytes, list[Op]], recorded: Exte
     """Return whether all that counts in a sum was added beyond an extent, after it was empty.
 
     A request that deletes a sum and adds to it sets it, and no reader sees it empty. The ops of a
-    request share a millisecond, so that the logical part of the later one's stamp is not zero.
+    request share a millisecond, so the logical part of the last one's stamp also counts the delete,
+    and is more than the earlier additions can explain.
     """
     before = decode_vector(recorded.clock) if recorded.clock else {}
     if not 0 < len(before) < EXTENT_CHAINS_LIMIT:  # It may lack writers that the copy had.
         return False
     for op in puts:
         first = counts_from(op, resets.get(op.field, ()))
-        if first <= before.get(op.chain, 0) or (first == op.sequence and op.stamp & 0xFFFF):
+        if first <= before.get(op.chain, 0) or (op.stamp & 0xFFFF) > op.sequence - first:
             return False
     return True
 

@@ -101,6 +101,13 @@ def note_removal(state: KeyState, version: KeyVersion) -> None:
         state.was_removed = True
 
 
+def needs_fresh_copy(state: KeyState, version: KeyVersion) -> bool:
+    """Return whether a level may look low only because some writes have yet to arrive."""
+    has_expired = version.extent.expired_ms > state.extent.expired_ms
+    has_decayed = 0 < state.below_ms <= version.read_ms
+    return has_expired or has_decayed or not (version.is_included and version.is_explained)
+
+
 def goes_back(state: KeyState, version: KeyVersion, terms: ReactionTerms, where: Where) -> bool:
     """Return whether a state from before the handled version would get a task."""
     if version.is_new or not state.handled:

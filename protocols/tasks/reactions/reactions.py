@@ -40,6 +40,7 @@ from protocols.tasks.reactions.key_state import (
     KeyState,
     goes_back,
     is_rewritten,
+    needs_fresh_copy,
     note_cause,
     note_removal,
     note_yield,
@@ -337,8 +338,11 @@ class Reactions(Feeder[Share]):
         """Allow another portion, and look again at the keys that were behind."""
         super().wake(now)
         for share in [each for each, due in self._retries.items() if due <= now.monotonic_ns]:
-            del self._retries[share]
-            share.retry_behind()
+            if self._board.must_wait(now.monotonic_ns):
+                self._retries[share] = now.monotonic_ns + RETRY_NS
+            else:
+                del self._retries[share]
+                share.retry_behind()
             self.touch((share,))
 
     def _serve(self, share: Share, now: Now) -> None:
@@ -399,7 +403,8 @@ class Reactions(Feeder[Share]):
         self._events -= 1 + version.live_ops // OPS_PER_EVENT
         self._bytes -= len(version.value)
         share.note_read(key)
-        if is_behind := self.is_behind(share, state, version, now.monotonic_ns):
+        must_wait = needs_fresh_copy(state, version) and self._board.must_wait(now.monotonic_ns)
+        if is_behind := must_wait or self.is_behind(share, state, version, now.monotonic_ns):
             self._retry_later(share, key, now.monotonic_ns)
             note_removal(state, version)
             note_unjudged(state, version)
@@ -423,7 +428,8 @@ class Reactions(Feeder[Share]):
             group = Group(envelope, template.known, [Planned(new, TaskSpec("", data))])
             start(state, version, share.terms, new)
             share.progress.started += 1
-        share.set_queued(key, state, is_ready and group is None)
+        if not must_wait:
+            share.set_queued(key, state, is_ready and group is None)
         is_collected = not version.live_ops and version.is_included and not is_behind
         has_failed = is_failed(share, key, state, version) or self._strands(
             share, key, state, version

@@ -4,6 +4,8 @@ import pytest
 
 from mesh import Agent, Context, Edits
 from protocols.blackboard.key_versions import KeyVersions
+from protocols.blackboard.values.key_state import KeyState
+from protocols.tasks.reactions.share import Share
 from tests.support.local_mesh.token_mesh import TokenMesh
 from tests.support.local_mesh.watchers import settled, watching
 
@@ -112,3 +114,70 @@ def test_a_leader_whose_copy_waits_notes_a_fall_and_starts_its_task_afterwards(m
             assert len(mesh.client.tasks()) == 1
         settled(mesh)
     assert levels(seen) == [5, 7]
+
+
+def test_a_request_that_deletes_a_counter_and_raises_it_twice_is_no_fall():
+    agent, seen = watching(above=3)
+    with TokenMesh(agents=agent) as mesh:
+        for peer in mesh.peers * 2:
+            mesh.connect(peer).board.write(Edits().delete(KEY).increment(KEY, 4).increment(KEY, 1))
+            settled(mesh)
+    assert levels(seen) == [5]
+
+
+def test_a_burst_of_increments_after_an_unseen_delete_fires_again(unseen):
+    agent, seen = watching(above=3)
+    with TokenMesh(agents=agent) as mesh:
+        board = mesh.client.board
+        board.increment(KEY, 5)
+        settled(mesh)
+        burst = Edits().increment(KEY, 4).increment(KEY, 3)
+        unseen(mesh, lambda: board.delete(KEY), lambda: board.write(burst))
+    assert levels(seen) == [5, 7]
+
+
+@pytest.mark.parametrize("has_old_op", [True, False])
+def test_a_copy_that_waits_for_a_renewal_sees_no_fall(monkeypatch, has_old_op):
+    """A fetch may tell it that the old op is superseded before it brings the new one."""
+    agent, seen = watching(above=3)
+    with TokenMesh(agents=agent) as mesh:
+        replicas = [peer.core.board.replica for peer in mesh.world.peers]
+        mesh.client.board.deposit(KEY, 6, half_life=10)
+        mesh.run(7)
+        cells, read = list(replicas[0].state(KEY).cells()) * has_old_op, KeyVersions.version
+
+        def read_old_copy(*arguments):
+            with monkeypatch.context() as patch:
+                patch.setattr(KeyState, "cells", lambda *_, **__: iter(cells))
+                return read(*arguments)
+
+        def look():
+            for replica in replicas:
+                replica.touch(KEY)
+            mesh.client.board.put("other", 1)
+            mesh.run(1)
+
+        with monkeypatch.context() as patch:
+            patch.setattr(KeyVersions, "must_wait", lambda *_: True)
+            patch.setattr(KeyVersions, "version", read_old_copy)
+            mesh.client.board.deposit(KEY, 6, half_life=10)
+            mesh.run(5)
+            look()
+        look()
+        settled(mesh)
+    assert levels(seen) == [6]
+
+
+def test_a_queued_level_keeps_its_place_while_a_waiting_copy_cannot_judge_it(monkeypatch):
+    agent, _ = watching(above=3)
+    with TokenMesh(agents=agent) as mesh, monkeypatch.context() as patch:
+        settled(mesh)
+        patch.setattr(KeyVersions, "must_wait", lambda *_: True)
+        mesh.client.board.increment(KEY, 5)
+        mesh.run(1)
+        pending = set()
+        patch.setattr(KeyVersions, "includes", lambda *_: False)
+        patch.setattr(Share, "note_behind", lambda share, _: pending.add(share))
+        mesh.client.board.increment(KEY, 1)
+        mesh.run(1)
+        assert [share.first_queued(2) for share in pending] == [[KEY]]
