@@ -65,7 +65,8 @@ AWAITED_LIMIT = 64
 JOINED_LIMIT, JOINED_BYTES = 256, 4 * 1024 * 1024
 """How many calls can wait for the turn that has read them, and how many bytes one step reads."""
 FAILED_WITH_LIMIT = 2048
-"""How many failed calls a turn remembers for a redrive. Further ones stay on their report."""
+"""How many of the calls that have failed with a turn its successful redrive takes off the reports
+of their posted chains. Any further ones stay listed as failed."""
 
 
 class Mailboxes(Part):

@@ -194,8 +194,7 @@ class Plan:
 
     def _go_on(self, task: Task, added: dict[Task, Redriven], path: tuple[Task, ...]) -> None:
         """Plan the redrive of the last task in `path`, a chain of callers."""
-        if not self._has_result_of_reader(task):
-            _check_not_joined(task)
+        _check_not_joined(task, self._reader_of(task))
         _check_whole(task)
         dropped: list[str] = []
         resumed: list[str] = []
@@ -219,13 +218,9 @@ class Plan:
             deadline = self._wall_ns + max(1, deadline - (task.redriven_wall or task.accepted_wall))
         added[task] = Redriven(task.id, deadline, tuple(dropped), tuple(resumed), len(path) > 1)
 
-    def _has_result_of_reader(self, call: Task) -> bool:
-        """Return whether the turn that has read a call by steering has succeeded since."""
+    def _reader_of(self, call: Task) -> Task | None:
         name = call.turn.joined
-        reader = self._store.tasks.get(name) if name and self._page_in(call, name) else None
-        # A later task may have taken over the turn's idempotency key, and with it its id.
-        is_same = reader is not None and reader.accepted_wall <= call.settled_wall
-        return reader is not None and is_same and reader.state == DONE
+        return self._store.tasks.get(name) if name and self._page_in(call, name) else None
 
     def _is_resumed(
         self, step: StepSnapshot, added: dict[Task, Redriven], path: tuple[Task, ...]
@@ -289,13 +284,16 @@ def _has_taken_over_key(child: Task, step: StepSnapshot, caller: Task) -> bool:
     return bool(child.key) and (is_newer or child.partition != caller.partition)
 
 
-def own_objection(task: Task) -> str:
-    """Return why a failed task cannot be redriven, as far as it alone shows that, or ""."""
+def own_objection(task: Task, reader: Task | None) -> str:
+    """Return why a failed task cannot be redriven, as far as that shows without its children.
+
+    `reader` is the turn that has read it by steering, if that is still kept.
+    """
     if task.state not in (DEAD, FAILED):
         return ""
     try:
         _check_no_placeholder(task)
-        _check_not_joined(task)
+        _check_not_joined(task, reader)
         _check_whole(task)
         steps = task.steps if task.envelope.is_workflow else None
         if steps is not None and len(steps) <= FORESEEN_STEPS and not has_undo_left(task):
@@ -313,8 +311,12 @@ def _check_no_placeholder(task: Task) -> None:
         )
 
 
-def _check_not_joined(task: Task) -> None:
-    if task.turn.joined:
+def _check_not_joined(task: Task, reader: Task | None) -> None:
+    # A later task may have taken over the turn's idempotency key, and with it its id.
+    has_result = (
+        reader is not None and reader.state == DONE and reader.accepted_wall <= task.settled_wall
+    )
+    if task.turn.joined and not has_result:
         raise Objection(
             f"this call was merged into the actor's turn {task.turn.joined} by steering: "
             "redrive that one, and this one once it has succeeded"

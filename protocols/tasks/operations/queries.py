@@ -132,7 +132,7 @@ class Queries:
             view,
             children=children,
             input=bytes(task.input) if has_input else b"",
-            redrive_objection=own_objection(task),
+            redrive_objection=own_objection(task, self._reader_of(task)),
             requires=task.envelope.requires,
             bid_limits=task.envelope.bid_limits,
             worth=task.envelope.worth,
@@ -140,6 +140,15 @@ class Queries:
             breakers=tuple(views_of(self._breakers, view.skill, now.monotonic_ns)),
             claims=tuple([self._decisions[lot] for lot in lots if lot in self._decisions]),
         )
+
+    def _reader_of(self, call: Task) -> Task | None:
+        """Return the turn that has read a call by steering, without paging it in."""
+        if not (name := call.turn.joined):
+            return None
+        if (reader := self._store.tasks.get(name)) is not None:
+            return reader
+        peeked = peek_anywhere(self._partitions, name)
+        return None if peeked is None else peeked.task
 
     def _view(
         self, task: Task, now: Now, with_value: bool = True, paged_out: PagedOut | None = None

@@ -4,6 +4,7 @@ import pytest
 
 from mesh import Agent, Context
 from mesh.testing import LocalMesh
+from protocols.tasks.actors import mailboxes
 from protocols.tasks.actors.calls import CALLERS_LIMIT
 
 
@@ -121,6 +122,24 @@ def test_callers_go_on_after_the_turn_that_read_their_calls_has_succeeded(world,
     report = mesh.client.chain(chain.id).wait()
     assert (report.state, report.failed, state["paid"]) == ("done", [], paid + 1)
     assert report.spent["usd"] == state["paid"]
+
+
+def test_steered_calls_beyond_the_limit_stay_failed_until_they_are_redriven(world, monkeypatch):
+    mesh, state = world
+    monkeypatch.setattr(mailboxes, "FAILED_WITH_LIMIT", 2)
+    chain = mesh.client.board.post({f"steered/{number}": "ada" for number in range(5)})
+    calls = [each.task for each in chain.wait().failed]
+
+    def objections():
+        return [mesh.client.why(each).get("redrive_objection", "") for each in calls]
+
+    assert sum("by steering" in each for each in objections()) == 4
+    state["is_down"], paid = False, state["paid"]
+    mesh.client.redrive(calls[objections().index("")])
+    assert len(chain.wait().failed) == 2
+    assert not any(objections())
+    report = redriven(mesh, chain)
+    assert (report.state, report.failed, state["paid"]) == ("done", [], paid + 1)
 
 
 @pytest.mark.slow
