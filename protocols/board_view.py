@@ -62,11 +62,14 @@ class Extent(msgspec.Struct, frozen=True, array_like=True):
         ops: A version vector with the key's live ops, and what their writers wrote before.
         clock: A version vector that also covers all that these ops and earlier ones superseded.
         expired_ms: The latest expiry that had passed. A slower clock must not undo it.
+        alarm_clock: The `clock` with which a counter has last started an `above=` reaction, or has
+            been set since.
     """
 
     ops: bytes = b""
     clock: bytes = b""
     expired_ms: int = 0
+    alarm_clock: bytes = b""
 
 
 class KeyVersion(msgspec.Struct, kw_only=True):
@@ -85,8 +88,9 @@ class KeyVersion(msgspec.Struct, kw_only=True):
         stamp_ms: When its newest visible op was written, by the clock that the members share.
         read_ms: When it was read, by the same clock.
         level: The value of a counter or a pheromone.
-        has_restarted: Nothing that the recorded extent had of that level counts any more. It was
-            deleted, and has been raised from zero since.
+        has_restarted: That level was deleted, and has been raised again. Nothing counts any more
+            that it had at the recorded `alarm_clock`, or without one in the recorded extent.
+        alarm_clock: What the extent has to record if this version starts an `above=` reaction.
         half_life_ms: The half-life of a pheromone.
         cause: What its newest visible op carries as its cause.
         has_turn: Whether that op has a turn, as the writes of a reaction do, unlike a fork's.
@@ -109,6 +113,7 @@ class KeyVersion(msgspec.Struct, kw_only=True):
     read_ms: int = 0
     level: float | None = None
     has_restarted: bool = False
+    alarm_clock: bytes = b""
     half_life_ms: int = 0
     cause: bytes = b""
     has_turn: bool = False

@@ -221,6 +221,7 @@ INTRODUCED: dict[str, int] = {
     "protocols.tasks.options.Call:is_version_implied": 10,
     "protocols.tasks.options.StatedOptions:function": 10,
     "protocols.board_view.Extent": 9,
+    "protocols.board_view.Extent:alarm_clock": 10,
     "protocols.tasks.reactions.key_state.KeyState": 9,
     "protocols.tasks.reactions.share.ReactionProgress": 9,
     "protocols.tasks.reactions.requests.ShareView": 9,

@@ -4,6 +4,7 @@ from hashlib import blake2b
 from heapq import nlargest
 
 import msgspec
+from msgspec.structs import replace
 
 from protocols.blackboard.commands import Edit
 from protocols.blackboard.keys import COUNTER, PHEROMONE, REGISTER, WHOLE_VALUES, full_key
@@ -38,6 +39,7 @@ DIGEST_BYTES = 8
 EXTENT_CHAINS_LIMIT = 256
 """The most chains in one vector of an extent."""
 NEW_CAUSES_LIMIT = 16
+ALARM_CLOCKS = "protocols.board_view.Extent:alarm_clock"
 
 _vector = msgspec.msgpack.Decoder(Vector)
 
@@ -177,7 +179,8 @@ class KeyVersions:
         if (entry := replica.read(key, read_ms)) is not None:
             puts = [op for op in shown if op.type == entry.type and is_there(op, read_ms)]
             version.digest = _digest_of(entry, puts)
-            version.has_restarted = entry.type in SUMS and _has_restarted(puts, resets, recorded)
+            if entry.type in SUMS:
+                _note_restart(version, puts, resets, recorded)
             version.value, version.half_life_ms = entry.value, entry.half_life_ms
             if entry.type not in WHOLE_VALUES:
                 version.merges, version.added_causes = True, _added_causes(shown, recorded)
@@ -185,6 +188,9 @@ class KeyVersions:
                 shown, version.turns = [winner], _turns_of(winner)
             elif entry.type == COUNTER:
                 version.level = msgspec.msgpack.decode(entry.value)
+                # A pheromone has none, because its old deposits also end without a delete.
+                if self._mesh_version.allows(ALARM_CLOCKS):
+                    version.alarm_clock = version.extent.clock
             elif entry.type == PHEROMONE:
                 version.level = msgspec.msgpack.decode(entry.value) / MILLION
                 version.value = encode(version.level)
@@ -212,7 +218,8 @@ class KeyVersions:
         clock |= {chain: max(last, clock.get(chain, 0)) for chain, last in before.items()}
         reaches = [self._known_until(*each) for each in sorted(live.items())[:EXTENT_CHAINS_LIMIT]]
         known = encode(reaches) if reaches else b""
-        extent = Extent(known, encode(vector_of(clock)[:EXTENT_CHAINS_LIMIT]), expired_ms)
+        covered = encode(vector_of(clock)[:EXTENT_CHAINS_LIMIT])
+        extent = Extent(known, covered, expired_ms, recorded.alarm_clock)
         return KeyVersion(
             extent=extent, live_ops=len(ops), is_new=not covers(before, live), read_ms=read_ms,
             is_included=extent.ops == recorded.ops or self.includes(recorded.ops),
@@ -236,21 +243,25 @@ def _added_causes(ops: list[Op], recorded: Extent) -> tuple[bytes, ...]:
     return tuple(dict.fromkeys(map(cause_of, added)))
 
 
-def _has_restarted(puts: list[Op], resets: dict[bytes, list[Op]], recorded: Extent) -> bool:
-    """Return whether all that counts in a sum was added beyond an extent, after it was empty.
+def _note_restart(
+    version: KeyVersion, puts: list[Op], resets: dict[bytes, list[Op]], recorded: Extent
+) -> None:
+    """Note whether all that counts in a sum was added after a delete that the record lacks.
 
     A request that deletes a sum and adds to it sets it, and no reader sees it empty. The ops of a
     request share a millisecond, so the logical part of the last one's stamp also counts the delete,
     and is more than the earlier additions can explain.
     """
-    before = decode_vector(recorded.clock) if recorded.clock else {}
+    clock = recorded.alarm_clock or recorded.clock
+    before = decode_vector(clock) if clock else {}
     if not 0 < len(before) < EXTENT_CHAINS_LIMIT:  # It may lack writers that the copy had.
-        return False
-    for op in puts:
-        first = counts_from(op, resets.get(op.field, ()))
-        if first <= before.get(op.chain, 0) or (op.stamp & 0xFFFF) > op.sequence - first:
-            return False
-    return True
+        return
+    firsts = ((op, counts_from(op, resets.get(op.field, ()))) for op in puts)
+    added = [(op, first) for op, first in firsts if first > before.get(op.chain, 0)]
+    if not any((op.stamp & 0xFFFF) > op.sequence - first for op, first in added):
+        version.has_restarted = len(added) == len(puts)
+    elif recorded.alarm_clock:
+        version.extent = replace(version.extent, alarm_clock=version.extent.clock)
 
 
 def _turns_of(op: Op) -> tuple[int, ...] | None:

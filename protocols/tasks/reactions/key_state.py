@@ -13,6 +13,7 @@ from copy import copy
 from math import ceil, log2
 
 import msgspec
+from msgspec.structs import replace
 
 from mesh.limits import LATEST_MS, UNDECODABLE
 from mesh.where import Where, matches
@@ -196,6 +197,8 @@ def start(state: KeyState, version: KeyVersion, terms: ReactionTerms, task: str)
         state.merged, state.carried = (), carried if version.merges else ()
     state.handled, state.task, state.is_running, state.is_due = version.digest, task, True, False
     state.extent, state.has_failed, state.was_removed = version.extent, False, False
+    if terms.above is not None:
+        state.extent = replace(state.extent, alarm_clock=version.alarm_clock)
     state.recent = (*state.recent, version.digest)[-RECENT_LIMIT:]
     state.below_ms, state.cause = _below_ms(version, terms.above), b""
     state.has_yielded, state.written_turn, state.is_rewritten = False, 0, False

@@ -59,33 +59,65 @@ def test_a_level_that_is_deleted_and_raised_between_two_looks_fires_again(unseen
     assert levels(seen) == [5, 7]
 
 
+@pytest.mark.parametrize("is_watched", [True, False])
+@pytest.mark.parametrize("is_same_writer", [True, False])
 @pytest.mark.parametrize(("is_fully_seen", "expected"), [(True, [5, 7]), (False, [5])])
-def test_a_delete_beside_an_increment_is_a_fall_if_it_removes_all_that_was_seen(
-    unseen, is_fully_seen, expected
+def test_a_delete_that_arrives_after_a_rise_is_a_fall_if_it_removes_all_that_had_fired(
+    unseen, is_watched, is_same_writer, is_fully_seen, expected
 ):
     agent, seen = watching(above=3)
     with TokenMesh(agents=agent) as mesh:
-        here = mesh.connect("peer-1").board
-        here.increment(KEY, 5)
+        mesh.client.board.increment(KEY, 9)
         settled(mesh)
+        mesh.client.board.delete(KEY)
+        seen.clear()
         leader = mesh.client.tasks()[0]["custodian"]
-        other = next(peer for peer in mesh.peers if peer not in (leader, "peer-1"))
-        there = mesh.connect(other).board
-        mesh.partition([other], [peer for peer in mesh.peers if peer != other])
+        near, far = [peer for peer in mesh.peers if peer != leader]
+        first, second = mesh.connect(leader).board, mesh.connect(near).board
+        mesh.run(1)
+        first.increment(KEY, 2)
+        if is_fully_seen:
+            first.increment(KEY, 3)
+        settled(mesh)
+        mesh.partition([far], [leader, near])
         if not is_fully_seen:
-            here.increment(KEY, 4)
-            mesh.run(1)
-        writes = (lambda: there.delete(KEY), lambda: here.increment(KEY, 7), mesh.heal)
-        unseen(mesh, *writes, lambda: mesh.run(30))
-        assert here.get(KEY) == (7 if is_fully_seen else 11)
+            first.increment(KEY, 3)
+        mesh.run(10)
+        writes = (
+            lambda: mesh.connect(far).board.delete(KEY),
+            lambda: (first if is_same_writer else second).increment(KEY, 7),
+            mesh.heal,
+            lambda: mesh.run(30),
+        )
+        if is_watched:
+            for write in writes:
+                write()
+                mesh.run(2)
+        else:
+            unseen(mesh, *writes)
+        assert first.get(KEY) == (7 if is_fully_seen else 10)
+        second.increment(KEY, 1)
+        settled(mesh)
     assert levels(seen) == expected
+
+
+def test_a_pheromone_that_another_peer_keeps_high_fires_once():
+    agent, seen = watching(above=3)
+    with TokenMesh(agents=agent) as mesh:
+        mesh.client.board.deposit(KEY, 50, half_life=1)
+        for _ in range(40):
+            mesh.run(1)
+            mesh.connect("peer-2").board.deposit(KEY, 50, half_life=1)
+    assert len(seen) == 1
 
 
 def test_a_counter_that_one_request_deletes_and_raises_has_not_fallen():
     agent, seen = watching(above=3)
     with TokenMesh(agents=agent) as mesh:
-        for peer, level in zip(("peer-1", *mesh.peers * 2), (5, 6, 7, 8, 2, 9, 4), strict=True):
-            mesh.connect(peer).board.write(Edits().delete(KEY).increment(KEY, level))
+        for peer, level in zip(("peer-1", *mesh.peers * 2), (6, 7, 8, 9, 2, 10, 5), strict=True):
+            mesh.connect(peer).board.write(Edits().delete(KEY).increment(KEY, level - 1))
+            settled(mesh)
+            mesh.connect(peer).board.increment(KEY, 1)
             settled(mesh)
     assert levels(seen) == [5, 9]
 

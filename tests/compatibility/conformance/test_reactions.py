@@ -16,14 +16,15 @@ def test_a_reaction_has_its_frozen_rows():
     share = Share(
         0, rows, None, ReactionProgress(1, "s", ticket=5, started=2, done=3, failed=4), 0, terms
     )
-    state = KeyState(Extent(b"o", b"c", 7), handled=b"h", recent=(b"r",), task="t", is_due=True)
+    extent = Extent(b"o", b"c", 7, b"a")
+    state = KeyState(extent, handled=b"h", recent=(b"r",), task="t", is_due=True)
     share.set_queued("a/k", state, is_queued=True)
     share.put("a/k", state)
     share.save()
     assert {key: value.hex() for key, value in rows.changes.items()} == {
         b"U/r": "9801a173060102030400",
         b"V/0000000000000001ka/k": (
-            "dc001593c4016fc4016307c4016891c40172a174c2c30600c400c2c2c200c400c2c290c2909090"
+            "dc001594c4016fc4016307c40161c4016891c40172a174c2c30600c400c2c2c200c400c2c290c2909090"
         ),
         b"V/0000000000000001q0000000000000006": "612f6b",
     }
