@@ -63,7 +63,7 @@ class Extent(msgspec.Struct, frozen=True, array_like=True):
         clock: A version vector that also covers all that these ops and earlier ones superseded.
         expired_ms: The latest expiry that had passed. A slower clock must not undo it.
         alarm_clock: The `clock` with which a counter has last started an `above=` reaction, or has
-            been set since.
+            since been set, or has lost a part without a delete.
     """
 
     ops: bytes = b""

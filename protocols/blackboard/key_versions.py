@@ -188,7 +188,7 @@ class KeyVersions:
                 shown, version.turns = [winner], _turns_of(winner)
             elif entry.type == COUNTER:
                 version.level = msgspec.msgpack.decode(entry.value)
-                # A pheromone has none, because its old deposits also end without a delete.
+                # A pheromone has none, because its old deposits expire all the time.
                 if self._mesh_version.allows(ALARM_CLOCKS):
                     version.alarm_clock = version.extent.clock
             elif entry.type == PHEROMONE:
@@ -251,17 +251,23 @@ def _note_restart(
     A request that deletes a sum and adds to it sets it, and no reader sees it empty. The ops of a
     request share a millisecond, so the logical part of the last one's stamp also counts the delete,
     and is more than the earlier additions can explain.
+
+    An expiry or a lost write also ends what had raised the alarm, but the level may have stayed
+    high. Like a request that sets it, that passes the alarm on to what counts now.
     """
     clock = recorded.alarm_clock or recorded.clock
+    passed_on = replace(version.extent, alarm_clock=recorded.alarm_clock and version.extent.clock)
+    if version.extent.expired_ms > recorded.expired_ms or not version.is_included:
+        clock, version.extent = recorded.clock, passed_on
     before = decode_vector(clock) if clock else {}
     if not 0 < len(before) < EXTENT_CHAINS_LIMIT:  # It may lack writers that the copy had.
         return
     firsts = ((op, counts_from(op, resets.get(op.field, ()))) for op in puts)
     added = [(op, first) for op, first in firsts if first > before.get(op.chain, 0)]
-    if not any((op.stamp & 0xFFFF) > op.sequence - first for op, first in added):
+    if any((op.stamp & 0xFFFF) > op.sequence - first for op, first in added):
+        version.extent = passed_on
+    else:
         version.has_restarted = len(added) == len(puts)
-    elif recorded.alarm_clock:
-        version.extent = replace(version.extent, alarm_clock=version.extent.clock)
 
 
 def _turns_of(op: Op) -> tuple[int, ...] | None:

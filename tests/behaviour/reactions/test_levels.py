@@ -1,8 +1,10 @@
 """An `above=` reaction fires again after a fall that its leader did not see at the time."""
 
 import pytest
+from msgspec.structs import replace
 
 from mesh import Agent, Context, Edits
+from mesh.local.requests.board_requests import _edit
 from protocols.blackboard.key_versions import KeyVersions
 from protocols.blackboard.values.key_state import KeyState
 from protocols.tasks.reactions.share import Share
@@ -109,6 +111,48 @@ def test_a_pheromone_that_another_peer_keeps_high_fires_once():
             mesh.run(1)
             mesh.connect("peer-2").board.deposit(KEY, 50, half_life=1)
     assert len(seen) == 1
+
+
+def test_a_counter_that_stays_high_while_its_first_increments_expire_fires_once():
+    """An import or the local protocol can give an increment a time to live."""
+    agent, seen = watching(above=3)
+    edit = _edit(KEY, "increment", 5, ttl_ms=10_000)
+    expiring = Edits()._add(edit, is_repeatable=False)  # noqa: SLF001
+    with TokenMesh(agents=agent) as mesh:
+        for peer in mesh.peers * 2:
+            mesh.connect(peer).board.write(expiring)
+            mesh.run(7)
+            assert mesh.client.board.get(KEY) == 5
+    assert levels(seen) == [5]
+
+
+def test_a_counter_that_stays_high_without_a_lost_increment_does_not_fire_at_once(monkeypatch):
+    agent, seen = watching(above=3)
+    with TokenMesh(agents=agent) as mesh:
+        for peer, amount in (("peer-1", 5), ("peer-2", 7)):
+            mesh.connect(peer).board.increment(KEY, amount)
+            settled(mesh)
+        replicas = [peer.core.board.replica for peer in mesh.world.peers]
+        cells = list(replicas[0].state(KEY).cells())
+        kept, read = (
+            [max(cells, key=lambda cell: max(op.stamp for op, _ in cell))],
+            KeyVersions.version,
+        )
+
+        def read_without_first(*arguments):
+            with monkeypatch.context() as patch:
+                patch.setattr(KeyState, "cells", lambda *_, **__: iter(kept))
+                patch.setattr(KeyVersions, "includes", lambda *_: False)
+                return replace(read(*arguments), digest=b"other", level=7)
+
+        monkeypatch.setattr(KeyVersions, "version", read_without_first)
+        for replica in replicas:
+            replica.touch(KEY)
+        mesh.client.board.put("other", 1)
+        settled(mesh)
+        mesh.run(30)
+        assert len(mesh.client.tasks()) == 1
+    assert levels(seen) == [5]
 
 
 def test_a_counter_that_one_request_deletes_and_raises_has_not_fallen():
