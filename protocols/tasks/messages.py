@@ -650,7 +650,7 @@ class StepsWanted(Message, frozen=True, array_like=True, tag="tasks.steps"):
     worker_version: CountField | None = None
     """The newest mesh version that the worker supports, if that is an older one."""
     writes: VectorField = b""
-    """See `Outcome.writes`. The next attempt does not repeat a write whose step is recorded."""
+    """As `Outcome.writes`, also for a reaction, because a retry does not repeat recorded writes."""
     actors: ActorPrefixes | None = None
     """The only actors that these calls may address, if their worker is a restricted one."""
     token_budget: Budget | None = None

@@ -255,7 +255,7 @@ class TaskLeader:
         self.step_requests = StepRequests(
             context, outcomes, self.submissions, open_steps, withdrawals, replies, self.claims,
             local, self.gatekeeper, turn_steps, fork_groups,
-            WorkerVersions(self.attempts, outcomes, self.versions), readoption,
+            WorkerVersions(self.attempts, outcomes, self.versions), readoption, self.attempts,
         )  # fmt: skip
         self.resumption = Resumption(
             context, gate, outcomes, self.attempts, self.submissions, self.stopping, local,

@@ -143,6 +143,9 @@ class Entries(Protocol):
     def note_seen(self, task: Task, seen: bytes) -> None:
         """Store the vector with which an attempt has ended."""
 
+    def note_writes(self, task: Task, writes: bytes) -> None:
+        """Add what a running attempt may have written, in case it is lost."""
+
 
 class Attempts:
     """Sends attempts, and handles what workers report about them."""

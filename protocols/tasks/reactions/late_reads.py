@@ -25,8 +25,17 @@ import msgspec
 from msgspec.structs import replace
 
 from mesh.topic_format import Basis, BoardChange, TopicEvent
-from protocols.board_view import BoardView, Extent, KeyOutline, KeyVersion, SeenVersion
+from protocols.board_view import (
+    BoardView,
+    Extent,
+    KeyOutline,
+    KeyVersion,
+    SeenVersion,
+    extended,
+    joined,
+)
 from protocols.machine import MILLISECOND_NS, Now
+from protocols.signals import VECTOR_BYTES_LIMIT
 from protocols.tasks.bounds import UNBOUND, ReactionTerms
 from protocols.tasks.causes import chains_in, is_shared, seen_in, signature_of, with_seen
 from protocols.tasks.context import LeaderContext
@@ -187,6 +196,12 @@ class LateReads:
         if event and share and (state := share.get(event.key)):
             self._partitions.change(task.partition)
             share.put(event.key, replace(state, seen=seen))
+
+    def note_writes(self, task: Task, writes: bytes) -> None:
+        """Add what a running attempt may have written. A retry does not repeat recorded steps."""
+        before = self.seen_before(task)
+        if (own := joined(writes)) and (seen := extended(before, own)) != before:
+            self.note_seen(task, seen if len(seen) <= VECTOR_BYTES_LIMIT else writes)
 
     def _take(
         self, share: Share, task: Task, key: str, state: KeyState, version: KeyVersion, now: Now

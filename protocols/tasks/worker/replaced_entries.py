@@ -13,12 +13,17 @@ def change_to_check(job: Job | None) -> BoardChange | None:
     return change if change and change.basis and change.basis.check else None
 
 
+def is_read_late(job: Job) -> bool:
+    """Return whether a job is a reaction's, and the attempts for its key pass their writes on."""
+    return bool(job.event and job.event.change and job.event.change.basis)
+
+
 def passes_writes_on(job: Job | None, outcome: Outcome) -> bool:
     """Return whether the next attempt for a reaction's key has to see what this peer has."""
-    if job is None or job.event is None or job.event.change is None:
+    if job is None or not is_read_late(job):
         return False
     is_cut_short = outcome.status not in ("ok", AWAY)  # Then it may not have listed its writes.
-    return bool(job.event.change.basis and (outcome.written or job.inherits or is_cut_short))
+    return bool(outcome.written or job.inherits or is_cut_short)
 
 
 def is_replaced(change: BoardChange, board: BoardView, wall_ms: int) -> bool:

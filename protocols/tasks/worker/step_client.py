@@ -77,6 +77,7 @@ from protocols.tasks.routing.result_watches import ResultWatches
 from protocols.tasks.service_order import ONE_ORDER
 from protocols.tasks.state.mailbox import require_version
 from protocols.tasks.worker.jobs import HeldJob
+from protocols.tasks.worker.replaced_entries import is_read_late
 from protocols.versions import ActiveVersion
 from protocols.wire import CountField, TextField, encode
 
@@ -147,14 +148,16 @@ class _Attempt:
     """One attempt at this peer, and its requests to its leader."""
 
     __slots__ = (
-        "asked", "children", "counts", "custodian", "held", "is_disowned", "is_in_chain", "key",
-        "look_at", "origin", "pause", "spare", "waiting", "worker_version",
+        "asked", "children", "counts", "custodian", "held", "is_disowned", "key", "look_at",
+        "origin", "pause", "reports_writes", "spare", "waiting", "worker_version",
     )  # fmt: skip
 
     def __init__(self, job: HeldJob) -> None:
         self.custodian, self.origin = job.custodian, job.origin
         self.held, self.key = job, job.key
-        self.is_in_chain = job.job is not None and bool(chains_in(job.job.cause))
+        self.reports_writes = job.job is not None and (
+            bool(chains_in(job.job.cause)) or is_read_late(job.job)
+        )
         self.is_disowned = False
         self.worker_version: int | None = None
         self.asked: dict[int, _Request] = {}
@@ -312,7 +315,7 @@ class StepClient(Part):
         now: int,
     ) -> None:
         self._counter += 1
-        writes = self._board.own_writes() if attempt.is_in_chain and self._board else b""
+        writes = self._board.own_writes() if attempt.reports_writes and self._board else b""
         message = StepsWanted(*attempt.key, self._counter, steps, attempt.worker_version, writes)
         if isinstance(command, SubmitTasks) and command.actors is not None:
             budget = command.tasks[0].token_budget

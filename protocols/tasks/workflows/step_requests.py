@@ -21,6 +21,7 @@ from protocols.tasks.chain_messages import CHAINS
 from protocols.tasks.commands import TaskSpec
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.ids import keyed_id
+from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.fallbacks import OUTAGE, PAUSE
 from protocols.tasks.lifecycle.fork_groups import ForkGroups
 from protocols.tasks.lifecycle.outcomes import Outcomes
@@ -117,7 +118,9 @@ class StepRequests(Part):
         fork_groups: ForkGroups,
         worker_versions: WorkerVersions,
         readoption: Readoption,
+        attempts: Attempts,
     ) -> None:
+        self._attempts = attempts
         self._readoption = readoption
         self._parameters = context.parameters
         self._store = context.store
@@ -150,6 +153,7 @@ class StepRequests(Part):
             return
         if message.writes:
             self._submissions.partitions.note_writes(task, message.writes)
+            self._attempts.entries.note_writes(task, message.writes)
         places: list[str] | None
         try:
             if len(message.steps) == 1 and message.steps[0].kind in (SPEND, LIMIT):

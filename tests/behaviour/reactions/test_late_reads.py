@@ -1,5 +1,6 @@
 """A handler begins on the present state of its entry, and sees what has led to that."""
 
+import anyio
 import pytest
 
 from mesh import Agent, Bid, Context, Edits, NoRetry
@@ -9,11 +10,12 @@ from protocols.blackboard.commands import Edit, WriteBoard
 from protocols.blackboard.key_versions import KeyVersions
 from protocols.blackboard.log.version_vectors import encode_vector
 from protocols.blackboard.messages import Delta, Push
+from protocols.blackboard.sync.catch_up import CatchUp
 from protocols.tasks.causes import Cause, Link
 from protocols.tasks.reactions.late_reads import LateReads
 from protocols.wire import encode
 from tests.support.local_mesh.token_mesh import TokenMesh
-from tests.support.local_mesh.watchers import settled
+from tests.support.local_mesh.watchers import deploy, settled
 
 WAITS = {
     "rate": {"rate": "10/min"},
@@ -197,6 +199,41 @@ def test_a_task_waits_for_what_its_predecessor_wrote_or_is_told(monkeypatch, lag
         missing.clear()
         settled(mesh)
     assert seen == [(None, False), wanted]
+
+
+@pytest.mark.parametrize(("arrives", "wanted"), [(True, (True, False)), (False, (None, True))])
+def test_a_retry_waits_for_what_a_lost_attempt_wrote_or_is_told(monkeypatch, arrives, wanted):
+    agent, seen, receive, missing, awaited = Agent("a"), [], Blackboard.receive, [], []
+
+    @agent.on("jobs/")
+    async def ship(ctx: Context) -> None:
+        await ctx.board.put("receipts/a", True)
+        await ctx.step(pack, ctx)
+
+    async def pack(ctx: Context) -> None:
+        if ctx.attempt == 1:
+            await anyio.sleep_forever()
+        seen.append((await ctx.board.get("receipts/a"), ctx.is_board_stale))
+
+    def lagging(self, link, author, message, now):
+        is_lost = (
+            self in missing and isinstance(message, Push | Delta) and not (arrives and awaited)
+        )
+        return () if is_lost else receive(self, link, author, message, now)
+
+    wait_for = CatchUp.wait_for
+    monkeypatch.setattr(CatchUp, "wait_for", lambda *args: awaited.append(1) or wait_for(*args))
+    monkeypatch.setattr(Blackboard, "receive", lagging)
+    with TokenMesh(agents={"peer-1": agent}) as mesh:
+        missing.append(mesh.world.peers[2].core.board)
+        mesh.connect("peer-3").board.put("jobs/a", 1)
+        mesh.run(3)
+        awaited.clear()
+        mesh.kill("peer-1")
+        deploy(mesh, agent, "peer-3")
+        mesh.run(60)
+        missing.clear()
+    assert seen == [wanted]
 
 
 def test_a_lost_write_that_led_to_a_task_does_not_keep_it_stale_for_ever():

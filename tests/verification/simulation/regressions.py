@@ -282,6 +282,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("slow-lines", 238622708134),
     # A counter is deleted before a blackout, and raised before its leader may look at it again.
     ("reactions-losses", 455906137546),
+    # A run goes on at a peer that lacks what its lost attempt wrote, and starts the next hop there.
+    ("reactions-orders", 815160181877),
 )
 """These run exactly as `mesh sim sweep` draws them. Add new seeds here."""
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
