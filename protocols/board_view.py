@@ -5,7 +5,8 @@ from typing import Annotated, NamedTuple, Protocol
 
 import msgspec
 
-from protocols.wire import CountField, PeerIdField, encode
+from protocols.errors import Malformed
+from protocols.wire import CountField, PeerIdField, decode_as, encode
 
 LARGE_OPS = 256
 """A key with more live ops than this is not read again for every change."""
@@ -41,10 +42,7 @@ def joined(*vectors: bytes) -> bytes:
 
 def extended(seen: bytes, writes: bytes) -> bytes:
     """Return a vector of `BoardCopy.seen` that also names the ops of one from `joined`."""
-    try:
-        reaches = _reaches.decode(seen) if seen else []
-    except msgspec.MsgspecError:
-        reaches = []
+    reaches = _reaches_in(seen)
     for writer, generation, prefix in _prefixes.decode(writes) if writes else ():
         same = next((each for each in reaches if each.chain == (writer, generation)), None)
         if same is None:
@@ -53,6 +51,22 @@ def extended(seen: bytes, writes: bytes) -> bytes:
             same.prefix, same.missed_ms = prefix, 0
             same.beyond = tuple([it for it in same.beyond if it[1] > prefix])
     return encode(reaches) if reaches else b""
+
+
+def together(*vectors: bytes) -> bytes:
+    """Return a vector that names the ops of several from `BoardCopy.seen`, without repeats."""
+    reaches: dict[object, _Reach] = {}
+    for vector in vectors:
+        for each in _reaches_in(vector):
+            reaches.setdefault((each.chain, each.prefix, each.beyond), each)
+    return encode(list(reaches.values())) if reaches else b""
+
+
+def _reaches_in(vector: bytes) -> list[_Reach]:
+    try:
+        return decode_as(_reaches, vector, "a version vector") if vector else []
+    except Malformed:
+        return []
 
 
 class Extent(msgspec.Struct, frozen=True, array_like=True):

@@ -101,7 +101,13 @@ from protocols.tasks.worker.jobs import (
     lease_left_ns,
     lease_until,
 )
-from protocols.tasks.worker.replaced_entries import change_to_check, is_replaced, passes_writes_on
+from protocols.tasks.worker.replaced_entries import (
+    change_to_check,
+    is_read_late,
+    is_replaced,
+    passes_writes_on,
+    with_missed_writes,
+)
 from protocols.tasks.worker.step_client import StepClient
 from protocols.tasks.worker.workload import OwnLoad, SkillWorkloads
 from protocols.trace_context import is_sampled
@@ -411,6 +417,9 @@ class Worker(Part):
                     continue
                 del hosted.behind[held]
                 held.is_board_stale = not answer.is_reached
+                is_missed = held.is_board_stale and answer.vector == held.job.inherits
+                if is_missed and is_read_late(held.job) and self._copy is not None:
+                    held.job = with_missed_writes(held.job, self._copy)
                 hosted.line_up(held, self._await_board(held) if answer.is_reached else b"")
 
     def board_opened(self) -> None:

@@ -209,6 +209,11 @@ def test_a_retry_waits_for_what_a_lost_attempt_wrote_or_is_told(monkeypatch, arr
     async def ship(ctx: Context) -> None:
         await ctx.board.put("receipts/a", True)
         await ctx.step(pack, ctx)
+        await ctx.board.put("parcels/a", True)
+
+    @agent.on("parcels/")
+    async def send(ctx: Context) -> None:
+        seen.append((await ctx.board.get("receipts/a"), ctx.is_board_stale))
 
     async def pack(ctx: Context) -> None:
         if ctx.attempt == 1:
@@ -233,7 +238,7 @@ def test_a_retry_waits_for_what_a_lost_attempt_wrote_or_is_told(monkeypatch, arr
         deploy(mesh, agent, "peer-3")
         mesh.run(60)
         missing.clear()
-    assert seen == [wanted]
+    assert seen == [wanted, wanted], "the retry, and then the hop that it starts"
 
 
 def test_a_lost_write_that_led_to_a_task_does_not_keep_it_stale_for_ever():
