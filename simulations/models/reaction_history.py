@@ -6,7 +6,8 @@ seen. A version of a key is a set of concurrent writes, so one value may come in
 one more for each write that is concurrent with it.
 
 An attempt that was given up may run late, so only the first start and the first end of a task
-count. The only excuse is a write that may have been lost with its writer's disk.
+count. The only excuse is a write that may have been lost with its writer's disk. A run that has
+begun may be superseded only after a read, which can have been stale, and has then handled nothing.
 
 Invariants:
     reaction-unfounded: a handler gets only states that were written and that its reaction selects.
@@ -63,9 +64,9 @@ class Write(msgspec.Struct):
 
 
 class Handling(msgspec.Struct, frozen=True):
-    """A handler starts with a state, reads one or ends, or its task becomes a dead letter."""
+    """A handler starts with a state, reads one or ends, or its task dies or is superseded."""
 
-    what: Literal["start", "read", "end", "dead"]
+    what: Literal["start", "read", "end", "dead", "superseded"]
     reaction: str
     key: str
     task: str
@@ -79,6 +80,7 @@ class _Task(msgspec.Struct):
     has_run: bool = False
     has_changed: bool = False
     is_dead: bool = False
+    is_superseded: bool = False
     state: State = None
     reads: list[State] = []
 
@@ -152,6 +154,9 @@ class ReactionHistory:
             task.has_run, task.state = True, seen.state
         elif seen.what == "read":
             task.reads.append(seen.state)
+        elif seen.what == "superseded":
+            if task.reads and task.ended == math.inf:
+                task.ended, task.is_superseded = time, True
         else:
             task.ended = min(task.ended, time)
             task.is_dead |= seen.what == "dead"
@@ -175,6 +180,7 @@ class ReactionHistory:
             return True
         if not _selects(rule, state):
             return False
+        tasks = [task for task in tasks if not task.is_superseded]
         if rule.above is not None:
             since = -math.inf if _selects(rule, self._rested.get(key)) else self._rested_at
             return not tasks or tasks[-1].started < since

@@ -1,7 +1,7 @@
 """Holds a run's reactions to the rules of `simulations/models/reaction_history.py`.
 
-Of the task engine's own state it reads only which tasks became dead letters, because no client
-waits for a reaction.
+Of the task engine's own state it reads only which tasks became dead letters or were superseded,
+because no client waits for a reaction.
 
 Invariants:
     reaction-old-code: once all peers host a new version of a reaction, new changes go to that.
@@ -15,8 +15,9 @@ import msgspec
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.scores import MILLION
 from protocols.tasks.bounds import UNBOUND
+from protocols.tasks.events import TasksSettled
 from protocols.tasks.reactions.reactions import LOST_NS
-from protocols.tasks.state.task import DEAD
+from protocols.tasks.state.task import DEAD, SUPERSEDED
 from simulations.checkers.blackboard.board import lasting, latest_ms, readings
 from simulations.checkers.blackboard.orders import Orders
 from simulations.clients.posters import Posters
@@ -53,7 +54,7 @@ REST_NS = 3 * SECOND_NS
 class ReactionsFollowTheBoard:
     """Collects writes and handlings, and waits for the reactions after the faults."""
 
-    hears = (Write, Handling, VersionRan, DiskForgot, WriteBegan, *Orders.hears)
+    hears = (Write, Handling, VersionRan, DiskForgot, WriteBegan, TasksSettled, *Orders.hears)
 
     def __init__(self, posters: Posters) -> None:
         self._posters = posters
@@ -76,6 +77,11 @@ class ReactionsFollowTheBoard:
                 if event.what == "start":
                     what = "an absent key" if event.state is None else event.key.partition("/")[0]
                     world.coverage[f"a reaction to {what}"] += 1
+            case TasksSettled():
+                for task in (each.task for each in event.settled if each.error_kind == SUPERSEDED):
+                    if begun := next((it for it, _ in self._handlings if it.task == task), None):
+                        ended = Handling("superseded", begun.reaction, begun.key, task)
+                        self._handlings.append((ended, world.now))
             case VersionRan(version) if self._rest is not None:
                 world.coverage[f"a reaction in version {version}"] += 1
                 if version != self._posters.versions[-1]:

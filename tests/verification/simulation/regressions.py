@@ -284,6 +284,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("reactions-losses", 455906137546),
     # A run goes on at a peer that lacks what its lost attempt wrote, and starts the next hop there.
     ("reactions-orders", 815160181877),
+    # A run reads a stale copy and fails, and is superseded because its entry was lost.
+    ("reactions-losses", 862685072150),
 )
 """These run exactly as `mesh sim sweep` draws them. Add new seeds here."""
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
