@@ -2,6 +2,9 @@
 
 These are the simulator's checkers, except those that depend on what its modelled handlers compute,
 and those that need a scenario to declare its faults in advance.
+
+A scenario's clients stop, but an application need never come to rest: its schedules fire, and its
+entries expire. So whatever holds only at rest is checked only if the mesh is at rest.
 """
 
 from collections.abc import Callable
@@ -11,8 +14,9 @@ import msgspec
 
 from mesh.testing.long_waits import is_away, kept
 from mesh.testing.unnoticed import Trouble, deadlocks
+from protocols.machine import SECOND_NS
 from protocols.tasks.commands import AttachTasks, CancelTasks
-from protocols.tasks.events import TaskView
+from protocols.tasks.events import TasksAccepted, TaskView
 from simulations.checkers.actors.turns import TurnsEndByTheRules
 from simulations.checkers.blackboard.board import (
     BoardConverges,
@@ -22,7 +26,7 @@ from simulations.checkers.blackboard.board import (
 from simulations.checkers.blackboard.claims import ClaimsAreHonoured
 from simulations.checkers.cluster.blame import NobodyHonestIsBlamed
 from simulations.checkers.cluster.membership import MembershipConverges, OnlyTheAdmittedAreMembers
-from simulations.checkers.nothing_left import CoresHoldTheirInvariants, NothingIsLeft
+from simulations.checkers.nothing_left import CoresHoldTheirInvariants
 from simulations.checkers.tasks.accepted import AcceptedTasksEnd
 from simulations.checkers.tasks.acknowledged import AcknowledgedResultsCount
 from simulations.checkers.tasks.answers import RequestsAreAnswered
@@ -36,7 +40,7 @@ from simulations.checkers.voting.exclusive import ExclusiveTasks
 from simulations.checkers.voting.ordered_log import LogIsLinearisable, OneLog
 from simulations.checkers.voting.panels import PanelsAreDrawn
 from simulations.models.certificates import Electorate
-from simulations.world.observations import CancelAsked, PeerStarted
+from simulations.world.observations import CancelAsked, JobHanded, PeerStarted
 from simulations.world.peer import SimulatedPeer
 from simulations.world.world import Checker, Violation, World
 
@@ -49,6 +53,10 @@ CONVERGED_S = 45
 LEASES_S = 8
 """The seconds after which a slot that was leased to a dead leader is free again."""
 QUIET_S = 1.0
+IDLE_NS = 10 * SECOND_NS
+"""A mesh is at rest if it has accepted and run nothing for so long."""
+ONLY_AT_REST = (AcceptedTasksEnd, OneWinnerPerSlot, BoardConverges, BoardKeepsWhatItAcknowledged)
+"""The checkers whose final check assumes that no task and no write is under way."""
 QUESTIONS = 1 << 48
 """Where the numbers of our own requests begin."""
 
@@ -62,12 +70,15 @@ class Invariants:
     It is itself registered as a checker, so that it can ask for outcomes again after a restart.
     """
 
-    hears = (PeerStarted,)
+    hears = (PeerStarted, TasksAccepted, JobHanded)
 
     def __init__(self) -> None:
         self._accepted = AcceptedTasksEnd()
         self._electorate = Electorate()
         self._number = QUESTIONS
+        self._has_worked = False
+        self._cancelled: set[str] = set()
+        """The tasks that were open when the end of the test cancelled them all by force."""
         self.deadlocks: list[Trouble] = []
 
     def checkers(self) -> tuple[Checker, ...]:
@@ -90,7 +101,6 @@ class Invariants:
             OnlyTheAdmittedAreMembers(),
             CoresHoldTheirInvariants(),
             MembershipConverges(),
-            NothingIsLeft(),
             BoardConverges(),
             BoardKeepsWhatItAcknowledged(),
             BoardMemoryFollowsLiveData(),
@@ -108,11 +118,28 @@ class Invariants:
         self._electorate.read(world)
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
-        """Asks a restarted peer for the outcomes of the tasks that are not known to have ended."""
-        world.after(1, lambda: self._attach(world, peer))
+        """Notes new work, and asks a restarted peer for the outcomes of the open tasks."""
+        if isinstance(event, PeerStarted):
+            world.after(1, lambda: self._attach(world, peer))
+        else:
+            self._has_worked = True
 
     def finish(self, world: World) -> None:
         """Does nothing, because the other checkers make the final checks."""
+
+    def audit(self, world: World) -> None:
+        """Lets the mesh idle, and makes the final checks.
+
+        Raises:
+            Violation: An invariant does not hold.
+        """
+        self._has_worked = _runs_handlers(world) or bool(self.open_tasks(world))
+        world.run(IDLE_NS)
+        if lost := [task for task in self.open_tasks(world) if task in self._cancelled]:
+            raise Violation(f"no-accepted-task-lost: these cancelled tasks have no end: {lost[:5]}")
+        for checker in world.checkers:
+            if not (self._has_worked and isinstance(checker, ONLY_AT_REST)):
+                checker.finish(world)
 
     def _attach(self, world: World, peer: SimulatedPeer) -> None:
         tasks = tuple(self.open_tasks(world))
@@ -142,18 +169,19 @@ class Invariants:
             if not advance(have_ended, seconds):
                 # An end that was committed during a failover is told only to whoever asks.
                 self._attach(world, world.honest[0])
+        earlier = set(self.open_tasks(world))
         if not advance(have_ended, QUIET_S):
             self.deadlocks += deadlocks(world, self.open_tasks(world))
-            stuck = _stuck(world, self.open_tasks(world))
-            runs = any(peer.workers is not None and peer.workers.handlings for peer in world.peers)
-            if stuck and not runs:
+            stuck = [task for task in _stuck(world, self.open_tasks(world)) if task in earlier]
+            if stuck and not _runs_handlers(world):
                 raise Violation(
                     "no-accepted-task-lost: no handler is running, but these tasks have not "
                     f"ended: {stuck[:5]}"
                 )
             # Undo steps have their time first, and those that still run then are skipped.
-            for force in (False, True):
-                advance(partial(self._cancel_new, world, set(), force), STOPPING_S)
+            advance(partial(self._cancel_new, world, set(), False), STOPPING_S)
+            self._cancelled.update(self.open_tasks(world))
+            advance(partial(self._cancel_new, world, set(), True), STOPPING_S)
         advance(lambda: False, QUIET_S)
 
     def _cancel_new(self, world: World, cancelled: set[str], force: bool) -> bool:
@@ -176,6 +204,10 @@ class Invariants:
             advance(lambda: False, 1.0)
             if second >= LEASES_S and world.promises.is_led() and has_converged(world):
                 return
+
+
+def _runs_handlers(world: World) -> bool:
+    return any(peer.workers is not None and peer.workers.handlings for peer in world.peers)
 
 
 def _stuck(world: World, tasks: list[str]) -> list[str]:

@@ -138,6 +138,7 @@ class LocalMesh(Faults):
             epoch_ns=None if start is None else _epoch_ns(start),
             policy_makers={name for name in names if name not in adversaries},
         )
+        world.checks_wake_ups = False  # That takes an eighth of the time, and scenarios do it.
         world.listen(self._dead_letters)
         super().__init__(world, deaths)
         corrupt(world, adversaries)
@@ -391,7 +392,8 @@ class LocalMesh(Faults):
             if self._invariants.open_tasks(self._world):  # A topic has a leader or a host again.
                 self._invariants.rest(self._world, self._advance)
         self._agents.check()
-        self.digest = self._world.finish()
+        self._invariants.audit(self._world)
+        self.digest = self._world.digest
 
     def _failed_assertions(self) -> list[Trouble]:
         failed, self._agents.assertions = self._agents.assertions, {}

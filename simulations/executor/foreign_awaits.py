@@ -7,6 +7,7 @@ itself that it is not running, and its errors are recognised.
 
 import asyncio
 import asyncio.mixins
+import gc
 import logging
 from asyncio import (
     Future,
@@ -107,11 +108,10 @@ class RefusingLoop:
 
     def create_task(self: Any, coro: Any, **options: Any) -> Task[Any]:
         """Starts a task."""
-        try:
-            callbacks = self._callbacks(copy_context(), "create_task")
-        except ForeignAwait:
+        if CALLBACKS.get() is None:  # A real worker has no asyncio loop here either.
             coro.close()
-            raise
+            raise RuntimeError("no running event loop")
+        callbacks = self._callbacks(copy_context(), "create_task")
         callbacks.needs_loop = callbacks.needs_loop or _is_in_framework()
         if (variables := options.get("context")) is not None and CALLBACKS not in variables:
             variables.run(CALLBACKS.set, callbacks)
@@ -169,6 +169,16 @@ def _prepare_libraries() -> None:
         lambda usual: lambda loop: None if isinstance(loop, RefusingLoop) else usual(loop)
     )
     Patch(vars(asyncio.mixins)["_LoopBoundMixin"], "_get_loop").apply(_rebinding)
+    gc.callbacks.append(partial(_hide_loop_from_garbage, []))
+
+
+def _hide_loop_from_garbage(hidden: list[Any], phase: str, details: object) -> None:
+    """The seed does not decide when garbage is collected, so finalisers must not join a run."""
+    if hidden:
+        _set_running_loop(hidden.pop())
+    elif phase == "start" and isinstance(loop := cast("object", _get_running_loop()), RefusingLoop):
+        hidden.append(loop)
+        _set_running_loop(None)
 
 
 def _rebinding(usual: Callable[[Any], Any]) -> Callable[[Any], Any]:

@@ -347,7 +347,8 @@ class SimulatedPeer:
         self.steps += 1
         if self._world.tracer is not None:
             self._world.note(self.name, "wake")
-        core.check_deadlines()  # This wake could do the forgotten work, and hide the fault.
+        if self._world.checks_wake_ups:
+            core.check_deadlines()  # This wake could do the forgotten work, and hide the fault.
         core.wake(self.clock())
         self._settle(core)
 

@@ -10,13 +10,15 @@ Invariants:
 
 import hashlib
 import random
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Container, Iterator, Sequence
 from heapq import heappop, heappush
 from typing import Any, Protocol
 
 import msgspec
 
+from mesh.core.bulk.messages import Piece
+from mesh.core.bulk.receiver import Receiver
 from mesh.core.framing import FrameWriter
 from mesh.core.outward import Outward
 from mesh.core.settings import CoreSettings
@@ -68,6 +70,8 @@ HASHED_BYTES = 32 * 1024
 PARTITIONS = 3
 """Fewer than a real mesh has, because each one costs processor time even when it is idle."""
 
+_PIECE = tag_of(Piece).encode()
+_decode_piece = msgspec.msgpack.Decoder(Piece).decode
 _encode_into = msgspec.msgpack.Encoder().encode_into
 
 
@@ -157,6 +161,10 @@ class World:
         self._listeners: dict[type[msgspec.Struct], list[Checker]] = {}
         self._overheard: dict[bytes, type[Message]] = {}
         """The kinds of messages that checkers want to hear, by the bytes that name them."""
+        self._long_messages: defaultdict[tuple[bytes, bytes], Receiver] = defaultdict(Receiver)
+        """What each peer is sending to each other one in pieces."""
+        self.checks_wake_ups = True
+        """Whether to check before each wake-up that no part's deadline was forgotten."""
         self.settings = settings or CoreSettings()
         self.layout = layout or Layout()
         self.workflows = WorkflowFacts()
@@ -173,7 +181,6 @@ class World:
         """The requests whose clients did not want to be told how their tasks end."""
         self.revoked: dict[bytes, bytes] = {}
         """The revoked peers, each with the signature of its revocation."""
-        """The peers that were revoked."""
         self.bundle = b""
         """What proves who the electors are today, where there are any."""
         self.rolls: dict[bytes, tuple[int, tuple[bytes, ...]]] = {}
@@ -395,7 +402,10 @@ class World:
                 self.observe(peer, TasksSettled((settled,)))
 
     def overhear(self, peer: SimulatedPeer, to: bytes, messages: tuple[bytes, ...]) -> None:
-        """Tells the checkers of the messages to another peer whose kind they want to hear."""
+        """Tells the checkers of the messages to another peer whose kind they want to hear.
+
+        They hear a long message when its last piece leaves.
+        """
         for data in messages:
             # An array's header, a short string's header, and the tag: see `protocols/wire.py`.
             tag = data[2 : 2 + (data[1] & 0x1F)]
@@ -406,6 +416,10 @@ class World:
                 sent = Sent(to, self._heard[1])
                 for checker in self._listeners[kind]:
                     checker.event(self, peer, sent)
+            if tag == _PIECE:
+                whole = self._long_messages[peer.peer, to].take(_decode_piece(data))
+                if whole is not None:
+                    self.overhear(peer, to, (whole,))
 
     def note(self, peer: str, kind: Kind, detail: msgspec.Struct | None = None) -> None:
         """Tells the tracer, where there is one. `peer` is a name, or "" for the whole mesh."""

@@ -21,7 +21,6 @@ from mesh.testing.unnoticed import Trouble, waits
 from mesh.testing.users_code import raising_line
 from protocols.machine import SECOND_NS
 from protocols.tasks.lifecycle.outcomes import POISON
-from simulations.checkers.nothing_left import NothingIsLeft
 from simulations.world.world import Violation, World
 
 CUT_OFF = ("Unreachable", "Unavailable", "NoQuorum", "NoDecision", "OutcomeUnknown")
@@ -135,15 +134,13 @@ class ExploredMesh(LocalMesh):
         super().finish()
 
     def _audit(self, *, had_faults: bool) -> None:
-        """Waiting for leases, idling and draining take half of a run, and run no handler.
+        """Waiting for leases and idling take half of a run, and run no handler.
 
         So a run with faults does these only if an invariant does not hold yet.
         """
         if self._plan.faults and not self._invariants.open_tasks(self.world):
             with suppress(Violation):
-                for checker in self.world.checkers:
-                    if not isinstance(checker, NothingIsLeft):
-                        checker.finish(self.world)
+                self.world.finish()
                 return self._agents.check()
         return super()._audit(had_faults=had_faults)
 
