@@ -83,6 +83,10 @@ ANSWERS_PER_REPEAT = 16
 """At most about this many peers answer a repeated announcement, however large the mesh is."""
 
 
+def _holds_any(peer: bytes, routes: Iterable[Route]) -> bool:
+    return any(peer_of(replica) == peer for route in routes for replica in route.replicas)
+
+
 class Partitions:
     """The replicas that this peer holds, and what it knows of all partitions."""
 
@@ -433,8 +437,7 @@ class Partitions:
 
     def _is_bystander(self, peer: bytes, routes: Iterable[Route]) -> bool:
         """Return whether a peer is outbound-only, and neither wants nor has these replicas."""
-        holders = (peer_of(replica) for route in routes for replica in route.replicas)
-        return self._members.declines(peer) and peer not in holders
+        return self._members.declines(peer) and not _holds_any(peer, routes)
 
     def deadline(self) -> Instant | None:
         """Return when `wake` is wanted."""
@@ -624,16 +627,16 @@ class Partitions:
         is_repeat = all(route == self._routes.get(route.partition) for route in message.routes)
         if self._on_routes(link, message.founding, message.routes, now):
             if not self._is_bystander(self._me, message.routes):
-                self._answer(link, is_repeat, now)
+                self._answer(link, message.routes, is_repeat, now)
         elif link in self._separate and message.routes and not self.lacks_right(self._me):
             # A peer that leads nothing announces nothing, so the sender might never see the split.
             self._outbox.send(link, messages.Announcement(self._known().founding, ()))
 
-    def _answer(self, leader: bytes, is_repeat: bool, now: Now) -> None:
+    def _answer(self, leader: bytes, routes: Iterable[Route], is_repeat: bool, now: Now) -> None:
         """Answer an announcement. In a large mesh, the peers take turns to repeat themselves.
 
         A leader keeps an answer until it sees the peer go down, so a repeat only makes up for that
-        or for a loss.
+        or for a loss. That is urgent only for the peers that hold the leader's replicas.
         """
         answer, up = self._tenure.answer(now), self._members.up
         if leader in up:
@@ -641,7 +644,8 @@ class Partitions:
             count = count + 1 if answer == last else 1
             self._answers[leader] = answer, count
             has_turn = (count + sum(self._me)) % math.ceil(len(up) / ANSWERS_PER_REPEAT) == 0
-            if is_repeat and count > PATIENT_ANNOUNCEMENTS and not has_turn:
+            prompt_answers = PATIENT_ANNOUNCEMENTS if _holds_any(self._me, routes) else 1
+            if is_repeat and count > prompt_answers and not has_turn:
                 return
         self._outbox.send(leader, answer)
 

@@ -110,6 +110,15 @@ class Delivery:
             return first
         return min(first + size * SECOND_NS // SLOW_LINE_BYTES_PER_S, most)
 
+    def _next_pause(self, batch: _Batch) -> int:
+        """Double the pause, up to the same multiple of the first one for results of every size.
+
+        Copies of a large result at a fixed interval would fill the line that its commit needs.
+        """
+        first, parameters = self._first_pause(batch.size), self._parameters
+        most = first * parameters.resend_most_ns // parameters.resend_first_ns
+        return min(batch.pause * 2 or first, most)
+
     def _transmit(self, batch: _Batch) -> None:
         self._outbox.send(batch.custodian, Results(batch.number, batch.outcomes))
 
@@ -217,9 +226,8 @@ class Delivery:
         least = NEVER
         for batch in self._batches.values():
             if batch.next_at <= now:
-                most = self._parameters.resend_most_ns
                 batch.waited += batch.pause
-                batch.pause = min(batch.pause * 2 or self._first_pause(batch.size), most)
+                batch.pause = self._next_pause(batch)
                 batch.next_at = now + batch.pause
                 self._transmit(batch)
             least = min(least, batch.next_at)

@@ -286,6 +286,10 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("reactions-orders", 815160181877),
     # A run reads a stale copy and fails, and is superseded because its entry was lost.
     ("reactions-losses", 862685072150),
+    # A large result is repeated every eight seconds while its commit crosses a slow line.
+    ("slow-lines", 220105681995),
+    # All members answer a new leader twice.
+    ("hundred-peers", 220105681947),
 )
 """These run exactly as `mesh sim sweep` draws them. Add new seeds here."""
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (

@@ -44,6 +44,15 @@ def test_in_a_large_mesh_the_peers_take_turns():
     assert answers(cluster) == Counter("bcd")
 
 
+def test_in_a_large_mesh_only_replicas_repeat_an_answer_at_once():
+    cluster = idle_cluster(TURNS * ANSWERS_PER_REPEAT)
+    (spare,) = set("bcd") - set(cluster.voters())
+    for name in "bcd":
+        cluster[name].slept_ns = HOUR_NS
+    cluster.run(2 * REPEAT_S)
+    assert answers(cluster, AvailableForNow) == {**dict.fromkeys("bcd", 2), spare: 1}
+
+
 def test_a_changed_answer_does_not_wait_for_its_turn():
     cluster = idle_cluster(TURNS * ANSWERS_PER_REPEAT)
     for name in "bcd":

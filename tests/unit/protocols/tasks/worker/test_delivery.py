@@ -19,3 +19,14 @@ def test_a_large_result_is_given_time_to_be_replicated(size: int, seconds: int) 
     assert delivery.deadline() == 0
     delivery.wake(0)
     assert delivery.deadline() // SECOND_NS == seconds
+
+
+@pytest.mark.parametrize(
+    ("size", "seconds"), [(100, [1, 3, 7, 15, 23]), (1_300_000, [8, 24, 56, 120, 184])]
+)
+def test_repeats_back_off_whatever_the_size(size, seconds):
+    delivery = Delivery(1, TaskParameters(), TaskOutbox())
+    delivery.send(peer_id("a"), [Outcome("t", 1, "ok", raw("x" * size), 1)], Now(0, 0))
+    for second in seconds:
+        assert delivery.deadline() == second * SECOND_NS
+        delivery.wake(delivery.deadline())
