@@ -64,7 +64,7 @@ from protocols.voting.casting import cast_of
 from protocols.voting.certificate import make_certificate, make_file
 from protocols.voting.electorate import Roll
 from protocols.voting.instances import BallotWire, Instance
-from protocols.voting.messages import AnswerShown, Question, Queued
+from protocols.voting.messages import AnswerShown, Question, Queued, Want
 from protocols.voting.panels import LOT_BYTES, panel_of
 from protocols.voting.readmission import BallotReadmission
 from protocols.voting.records import BallotRecord, CastRecord
@@ -86,6 +86,9 @@ TEXTS_BYTES = 64 * 1024
 """Bytes of answers that are kept of one ballot; beyond, a choice is known by its hash."""
 LEFT_NS = 30 * SECOND_NS
 """The time to settle a ballot after a postponed close, or after a change of electors."""
+CALLS_LIMIT = 4
+"""After a change of electors, one that ignores so many calls in a row lacks the ballot."""
+CHANGED = "the electors changed before the ballot was decided: ask again"
 REPORT_NS = 2 * SECOND_NS
 """How often a voter reports that its task waits for a slot."""
 PASS_ON_NS = 50 * MILLISECOND_NS
@@ -188,6 +191,8 @@ class Ballot:
         """Whether nobody of its panel who says nothing is waited for any more."""
         self._is_given_up = False
         """Whether the callers were told that nothing will come of it."""
+        self._calls: dict[bytes, int] = {}
+        """After a change of electors, how often each has been asked in vain to show the ballot."""
         self.is_silent = False
         self.ending = "its deadline passed before a quorum reached a decision"
         self.seat: int | None = None
@@ -251,9 +256,33 @@ class Ballot:
         if self.roll.epoch == epoch:
             return
         self._extension_ns = 0
+        self._calls = self._calls or dict.fromkeys(self._electors, 0)
         if soon < self.ends:
             self.ends = soon
-            self.ending = "the electors changed before the ballot was decided: ask again"
+            self.ending = CHANGED
+
+    def hear_held(self, peer: bytes) -> None:
+        """An elector has shown that it takes part in this ballot."""
+        if peer in self._calls:
+            self._calls[peer] = 0
+
+    def _call_roll(self) -> None:
+        """Find out whether the former electors can still decide it, and tell the callers if not.
+
+        An elector takes no question of an earlier epoch, and drops such ballots when it restarts.
+        No panel is drawn for them either. Their callers would wait for the close in vain.
+        """
+        if self.may_sign():
+            self.hear_held(self._keyring.peer)
+        alive = [peer for peer in self._electors if not self._counts_as_dead(peer)]
+        lacking = [peer for peer in alive if self._calls[peer] >= CALLS_LIMIT]
+        is_awaited = any(self._electors[voter] in lacking for voter in self.missing())
+        if is_awaited or not self.is_drawn or len(alive) - len(lacking) < self.roll.quorum:
+            self.tell_end(CHANGED)
+            return
+        for peer in alive:
+            self._calls[peer] += 1
+        self._to_electors(Want(self.id), ())
 
     def restore(self, record: BallotRecord, now: Now) -> None:
         """Takes close and end from an earlier life, in which it was first seen."""
@@ -455,6 +484,8 @@ class Ballot:
             self._pause = max(RETRY_NS, min(2 * self._pause, longest))
             self._resend = now.monotonic_ns + self._pause
             self._say_again()
+            if self._calls and self.callers:
+                self._call_roll()
         self.go_on(now)
 
     def slow_down(self, slowdown: int, now: Now) -> None:
@@ -490,7 +521,9 @@ class Ballot:
     def _shown(self, voter: int, answer: SignedAnswer) -> AnswerShown:
         return AnswerShown(self.id, voter, answer, *self.texts_of(answer))
 
-    def _to_electors(self, message: Question | AnswerShown | Queued, but: Iterable[bytes]) -> None:
+    def _to_electors(
+        self, message: Question | AnswerShown | Queued | Want, but: Iterable[bytes]
+    ) -> None:
         left_out = {self._keyring.peer, *but}
         for elector in self._electors:
             if elector not in left_out:

@@ -477,6 +477,7 @@ class Ballots:
         """A request, from its opener or from an elector that was asked what it is."""
         ballot = ballot_id(message.request)
         if ballot in self._open:
+            self._open[ballot].hear_held(link)
             return
         if ballot in self._history:
             self._show_past(link, ballot, now)
@@ -553,7 +554,7 @@ class Ballots:
         if (ballot := self._open.get(message.ballot)) is None:
             certificate = self._history.certificate(message.ballot)
             self._replies.show_certificate(link, message.ballot, certificate, now, is_asked=True)
-        else:
+        elif ballot.roll is self._roll or ballot.may_sign():  # See `Ballot.hear_held`.
             self._replies.show_question(link, message.ballot, ballot.asked, now)
 
     def _on_decided(self, link: bytes, message: messages.Decided, now: Now) -> None:

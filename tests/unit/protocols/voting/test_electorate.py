@@ -261,11 +261,41 @@ def test_a_ballot_that_its_electors_left_behind_ends_soon_and_says_why() -> None
     mesh.run(10)
     for elector in (mesh.peers[0], mesh.peers[3]):
         elector.submit(AdoptElectorate(bundle(5, 2)))
-    mesh.run(29)
-    assert not mesh.peers[0].ended
-    mesh.run(2)
+    mesh.run(6)
     (ended,) = mesh.peers[0].ended
     assert "the electors changed" in ended.reason
+    mesh.run(23)
+    assert mesh.peers[0].ballots
+    mesh.run(2)
+    assert not mesh.peers[0].ballots
+
+
+@pytest.mark.parametrize(("count", "opener"), [(2, 0), (4, 0), (2, 2)])
+def test_a_question_that_an_elector_gets_after_the_change_is_given_up(count, opener) -> None:
+    mesh = BallotMesh(count, outsiders=1)
+    mesh.open(opener, close_ms=60_000)
+    for peer in (mesh.peers[1], mesh.peers[opener]):
+        peer.submit(AdoptElectorate(bundle(count + 1, 2)))
+    mesh.run(6)
+    (ended,) = mesh.peers[opener].ended
+    assert "the electors changed" in ended.reason
+
+
+@pytest.mark.parametrize("opener", [0, 3])
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_slow_voters_keep_their_ballot_through_a_change_unless_one_forgets_it(opener, is_restarted):
+    mesh = BallotMesh(3, outsiders=1)
+    for peer in mesh.peers:
+        peer.delay_ns = 30 * 10**9
+    mesh.open(opener, close_ms=60_000)
+    mesh.run(1)
+    for peer in mesh.peers:
+        peer.submit(AdoptElectorate(bundle(4, 2)))
+    mesh.run(10)
+    if is_restarted:
+        mesh.restart(1)
+    mesh.run(25)
+    assert bool(mesh.peers[opener].ended) == is_restarted != bool(mesh.peers[opener].decided)
 
 
 def test_a_ballot_whose_electors_are_lost_ends_as_soon_as_others_take_over() -> None:
