@@ -39,6 +39,7 @@ from protocols.trust import Trust
 from protocols.versions import ActiveVersion
 from protocols.voting.ballots import Ballots
 from protocols.voting.log import Log
+from protocols.voting.log_clock import LogClock
 
 
 class Machines(NamedTuple):
@@ -113,6 +114,8 @@ def make_machines(
         keyring, credential, settings.board, four, trust, compile_schema, version, board_store,
         settings.disk_epoch, gossip.is_unaware, partitions.is_sole_voter, lags, gossip.is_neighbour,
     )  # fmt: skip
+    clock = MajorityClock(keyring.peer, boot, partitions.timekeepers, gossip.alive, version)
+    log_clock = LogClock(keyring.peer, gossip.clock_offset_ns, clock.date, partitions.timekeepers)
     return Machines(
         gossip,
         Auction(keyring.peer, settings.auction, two, entropy, boot, version),
@@ -132,7 +135,7 @@ def make_machines(
         ),
         board,
         Ballots(keyring, root, boot, version),
-        Log(keyring, credential, root, boot),
+        Log(keyring, credential, root, boot, log_clock),
         Invitations(root, keyring),
         Blobs(
             keyring.peer,
@@ -146,5 +149,5 @@ def make_machines(
         Reloads(),
         Backups(),
         EventSearch(),
-        MajorityClock(keyring.peer, boot, partitions.timekeepers, gossip.alive, version),
+        clock,
     )

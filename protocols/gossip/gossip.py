@@ -194,6 +194,13 @@ class Gossip:
             return may_hold_replicas(member.record.credential)
         return may_hold_replicas(self._own.credential) if peer == self._me else None
 
+    def clock_offset_ns(self, peer: bytes) -> int | None:
+        """Return a member's wall clock minus this peer's monotonic clock, as of its last ack."""
+        member = self._roster.members.get(peer)
+        if member is None or member.clock_ms is None:
+            return None
+        return member.clock_ms * MILLISECOND_NS
+
     def hosting_limit(self, peer: bytes) -> HostingLimit | None:
         """Return the hosting limit of a peer's newest credential, or None if none is known."""
         if peer == self._me:

@@ -205,6 +205,10 @@ class Ledger:
         """Return a copy of each key's value and version."""
         return self._entries.copy()
 
+    def value(self, key: str) -> bytes | None:
+        """Return the value of a key, or None if it has none."""
+        return self._read(key)[1]
+
     def lease(self, name: str) -> HeldLease | None:
         """Who holds a lease, as far as the blocks applied here tell."""
         return self._leases.get(name)

@@ -30,15 +30,17 @@ from protocols.effects import Effect
 from protocols.identity import Keyring
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
 from protocols.outbox import Outbox
-from protocols.signals import MemberDown, MemberForgotten, MemberUp
+from protocols.signals import ClocksWanted, MemberDown, MemberForgotten, MemberUp
 from protocols.voting import commands, events, messages
 from protocols.voting.blocks import Block, instance_of
 from protocols.voting.chain import BLOCKS_KEPT, Applied, Chain, Electorates
 from protocols.voting.drawing import LotDrawing
 from protocols.voting.electorate import RecoveryRoll, Roll, electors_in
+from protocols.voting.expected_electors import EXPECTED_KEY
 from protocols.voting.instances import HeightMessage, HeightWire, Instance
 from protocols.voting.leases import Leases
 from protocols.voting.ledger import state_digest
+from protocols.voting.log_clock import LogClock
 from protocols.voting.messages import LogBlock, LogEnquiry, LogSeen, LogWant
 from protocols.voting.orders import Orders
 from protocols.voting.readmission import LogReadmission
@@ -72,7 +74,9 @@ class Log:
         instance: what settles the next height, if that has begun here.
     """
 
-    def __init__(self, keyring: Keyring, credential: bytes, mesh: bytes, boot: int) -> None:
+    def __init__(
+        self, keyring: Keyring, credential: bytes, mesh: bytes, boot: int, clock: LogClock
+    ) -> None:
         """Begins before the first block, without an electorate.
 
         Args:
@@ -80,7 +84,9 @@ class Log:
             credential: this peer's encoded credential chain.
             mesh: the mesh's id, its root's public key.
             boot: how often this peer has started; makes its orders' numbers grow.
+            clock: gives the date for blocks.
         """
+        self._clock = clock
         self._keyring = keyring
         self._me = keyring.peer
         self._mesh = mesh
@@ -152,8 +158,14 @@ class Log:
         return self._chain.ledger.state()
 
     def strong_keys(self) -> dict[str, tuple[bytes, int]]:
-        """Return a copy of each key's value and version, as of the last block applied here."""
-        return self._chain.ledger.entries()
+        """Return the value and version of each user's key, as of the last block applied here."""
+        entries = self._chain.ledger.entries()
+        entries.pop(EXPECTED_KEY, None)
+        return entries
+
+    def strong_value(self, key: str) -> bytes | None:
+        """Return the value of a key, as of the last block applied here."""
+        return self._chain.ledger.value(key)
 
     # The interface of a machine.
 
@@ -283,6 +295,7 @@ class Log:
         later = self._electorates.later
         if not orders and not later:
             return None
+        now = self._clock.date(self._roll, now)
         chain, state = self._chain, self._chain.next_state()
         time_ms = max(chain.time_ms + 1, chain.floor_ms(now), now.wall_ns // MILLISECOND_NS)
         digest = state_digest(state) if state else b""
@@ -293,6 +306,7 @@ class Log:
     ) -> bool | None:
         """Whether a block may be the next."""
         assert self._roll is not None, "an instance has an electorate"
+        now = self._clock.date(self._roll, now)
         return self._chain.judge(payload, self._roll, self._electorates.bundle, now)
 
     def finalised(self, payload: bytes, proof: Proof) -> None:
@@ -315,6 +329,9 @@ class Log:
         if roll is None or roll.epoch != self._chain.epoch:
             return None  # those of a roll to come must not settle what came before
         if self.instance is None:
+            # In a large mesh, gossip takes minutes to probe every elector by itself.
+            if unread := [peer for peer in self._clock.unread(roll) if not self._is_down(peer)]:
+                self._out.emit(ClocksWanted(tuple(unread), 0))
             wire = HeightWire(self._chain.height + 1, roll.epoch)
             self.instance = Instance(
                 wire, roll, self._keyring, self, self._leaders, self._is_down, self._out

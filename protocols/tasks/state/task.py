@@ -89,7 +89,7 @@ STEPS_LIKE_A_TASK = 8
 """Loading this many steps takes about as long as loading one task."""
 
 OUTCOME_STATUSES = (OK, *RETRIED_STATUSES, "rejected", "cancelled", SPENT)
-LEASE_RENEW_NS = 3 * SECOND_NS
+LEASE_RENEW_NS, LEASE_RENEW_LEAST_NS = 3 * SECOND_NS, SECOND_NS // 4
 SUSPENDED_RENEW_NS = 20 * SECOND_NS
 HELD_FIRST_NS, HELD_MOST_NS = 100 * MILLISECOND_NS, 2 * SECOND_NS
 """The first and the longest pause before a held key is requested again. The pause doubles."""
@@ -597,7 +597,9 @@ class Lease:
         by_own = self.asked_at + LEASE_TTL_MS * MILLISECOND_NS
         self.token, self.ends_ms = token, ends_ms
         self.until = min(by_wall, by_own) - LEASE_MARGIN_NS
-        self.due = now.monotonic_ns + LEASE_RENEW_NS
+        # A late answer or a slow clock leaves less time, and the renewal must still fit into it.
+        half_ns = max(LEASE_RENEW_LEAST_NS, (self.until - now.monotonic_ns) // 2)
+        self.due = now.monotonic_ns + min(LEASE_RENEW_NS, half_ns)
         if self.ttl_ms > LEASE_TTL_MS:
             # On whole seconds, so that many suspended workflows share a block of the log.
             self.due = (now.monotonic_ns + SUSPENDED_RENEW_NS) // SECOND_NS * SECOND_NS

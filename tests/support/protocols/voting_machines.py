@@ -28,6 +28,7 @@ from protocols.voting.electorate import Root, make_bundle
 from protocols.voting.events import ElectorContradicted, LotDrawn
 from protocols.voting.ledger import Action, Transact
 from protocols.voting.log import Log
+from protocols.voting.log_clock import LogClock
 from protocols.voting.messages import AnswerShown, LogVote, VoteShown
 from protocols.voting.normalising import choice_of, normalised, number
 from protocols.voting.panels import lot_of
@@ -403,7 +404,10 @@ class LogPeer(Peer):
         self.done: dict[int, events.PutInOrderDone] = {}
         self.boot = 0
         self.credential = admit(self.keyring.peer)
-        self.machine = Log(self.keyring, self.credential, LOG_MESH, 0)
+        self.offsets: dict[bytes, int] = {}
+        """What its gossip has read of the others' clocks."""
+        self.clock = LogClock(self.keyring.peer, self.offsets.get, lambda now: now, list)
+        self.machine = Log(self.keyring, self.credential, LOG_MESH, 0, self.clock)
 
     def carry_out(self, effect: Effect) -> None:
         super().carry_out(effect)
@@ -430,7 +434,7 @@ class LogPeer(Peer):
         """A new life on an older copy of its disk."""
         self.disk = list(copy)
         self.boot += 1
-        self.machine = Log(self.keyring, self.credential, LOG_MESH, self.boot)
+        self.machine = Log(self.keyring, self.credential, LOG_MESH, self.boot, self.clock)
         self.machine.restore(self.disk, self.now())
         self.do(self.machine.wake)
 
@@ -440,7 +444,7 @@ class LogPeer(Peer):
         if is_compacted:
             self.disk = list(self.machine.snapshot())
         self.boot += 1
-        self.machine = Log(self.keyring, self.credential, LOG_MESH, self.boot)
+        self.machine = Log(self.keyring, self.credential, LOG_MESH, self.boot, self.clock)
         self.machine.restore(self.disk, self.now())
         assert (self.machine.height, self.machine.state()) == before, "restored as it was"
         self.do(self.machine.wake)

@@ -1,0 +1,55 @@
+"""The date by which an elector proposes and judges blocks, so that one wrong clock ends no lease.
+
+A lease lasts from the time of its block. Electors refuse a block from the future, but cannot tell
+one from a slow clock from one that was delayed. So a slow clock is corrected at its own elector,
+which goes by the latest time that a majority of the electors' clocks has reached. An honest clock
+is among those, and a reading can only be late, so this never passes all honest clocks.
+
+Fewer than three electors cannot outvote each other, and tolerate no liar either. They go by the
+date of their tasks (`protocols/majority_clock.py`), and by the clocks of the partitions' voters.
+"""
+
+from collections.abc import Callable, Sequence
+
+import msgspec
+
+from protocols.machine import Now
+from protocols.signals import OUTVOTING_CLOCKS, ReplicaPeers
+from protocols.voting.electorate import Roll
+
+
+class LogClock(msgspec.Struct, frozen=True):
+    """What one elector knows of clocks.
+
+    Attributes:
+        offset_ns: Returns how far a member's wall clock was ahead of this peer's monotonic clock
+            at its last ack, or None.
+        task_date: Returns an instant with the date that tasks go by.
+        holders: Returns who holds the partitions.
+    """
+
+    me: bytes
+    offset_ns: Callable[[bytes], int | None]
+    task_date: Callable[[Now], Now]
+    holders: Callable[[], Sequence[ReplicaPeers]]
+
+    def date(self, roll: Roll, now: Now) -> Now:
+        """Return an instant with the date that the log goes by."""
+        if len(roll.electors) < OUTVOTING_CLOCKS:
+            now = self.task_date(now)
+        witnesses, own = self._witnesses(roll), now.wall_ns - now.monotonic_ns
+        ahead = sorted(it for it in map(self.offset_ns, witnesses) if it is not None and it > own)
+        majority = len(witnesses) // 2 + 1
+        if len(ahead) < majority:
+            return now
+        return Now(now.monotonic_ns, now.monotonic_ns + ahead[-majority])
+
+    def unread(self, roll: Roll) -> list[bytes]:
+        """Return the peers whose clocks count, and have not been read yet."""
+        return [it for it in self._witnesses(roll) if it != self.me and self.offset_ns(it) is None]
+
+    def _witnesses(self, roll: Roll) -> Sequence[bytes]:
+        if len(roll.electors) >= OUTVOTING_CLOCKS:
+            return roll.electors
+        voters = sorted({peer for each in self.holders() for peer in each.voters})
+        return voters if len(voters) >= OUTVOTING_CLOCKS else ()
