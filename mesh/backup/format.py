@@ -12,6 +12,7 @@ from typing import Annotated
 import msgspec
 
 from mesh.local.errors import MeshError
+from protocols.voting.electorate import ELECTORS_LIMIT
 
 FORMAT = 1
 MANIFESTS, DATA = "manifests", "data"
@@ -54,6 +55,8 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
         missing_blobs: The blobs in use of which no peer had an intact copy.
         expected: The ids of the peers without which the next backup is not whole.
         untrusted: The ids of those `peers` that had no right to hold replicas.
+        absent_without_replicas: The ids of those `absent` that the mesh does not depend on.
+        electors: How many electors the mesh had, or 0 if its release did not say.
     """
 
     backup: str
@@ -70,6 +73,13 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     missing_blobs: list[str] = []
     expected: list[str] = []
     untrusted: list[str] = []
+    absent_without_replicas: list[str] = []
+    electors: Annotated[int, msgspec.Meta(ge=0, le=ELECTORS_LIMIT)] = 0
+
+    @property
+    def is_sufficient(self) -> bool:
+        """Whether it lacks at most peers without replicas, and so counts as a recent backup."""
+        return len(self.absent) <= len(self.absent_without_replicas) and not self.missing_blobs
 
     @property
     def is_whole(self) -> bool:

@@ -17,7 +17,7 @@ ABANDONED_NS = 24 * 3600 * SECOND_NS
 def prune(store: Store, taken: Manifest, keep: int) -> list[str]:
     """Keep `taken` and the backups before it, `keep` in all. Return the ids of the deleted ones.
 
-    The newest backup that lacks nothing always stays. So do those of other meshes, such as the one
+    Those that have what `taken` lacks stay. So do those of other meshes, such as the one
     from which this mesh was restored, and those that a newer release wrote or this user may not
     read. One whose manifest is damaged does not count, and goes once `keep` newer ones exist.
     """
@@ -34,8 +34,8 @@ def prune(store: Store, taken: Manifest, keep: int) -> list[str]:
             else:
                 if manifest.mesh == taken.mesh:
                     own.append(manifest)
-    whole = [each.backup for each in own if each.is_whole]
-    deleted = [each.backup for each in own[:-keep] if each.backup not in whole[-1:]]
+    spared = _last_copies(own, taken)
+    deleted = [each.backup for each in own[:-keep] if each.backup not in spared]
     deleted += [each for each in damaged if len(own) >= keep and each < own[-keep].backup]
     for backup in deleted:
         store.delete(layout.manifest_name(backup))
@@ -43,6 +43,16 @@ def prune(store: Store, taken: Manifest, keep: int) -> list[str]:
         if backup in deleted:
             store.delete(name)
     return sorted(deleted)
+
+
+def _last_copies(own: list[Manifest], taken: Manifest) -> set[str]:
+    """Return the newest whole backup, the newest sufficient one, and each absent laptop's last.
+
+    Peers without replicas may never all be up together, so that no backup is ever whole.
+    """
+    kinds = [[each for each in own if each.is_whole], [each for each in own if each.is_sufficient]]
+    kinds += [[it for it in own if peer in it.peers] for peer in taken.absent_without_replicas]
+    return {backups[-1].backup for backups in kinds if backups}
 
 
 def delete_abandoned(store: Store, mesh: bytes, now_wall_ns: int) -> None:

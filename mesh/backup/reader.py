@@ -51,7 +51,7 @@ def open_backup(source: str, backup: str | None = None) -> "Backup":
 
 
 def open_recent(source: str, max_age_s: float) -> "Backup":
-    """Open the newest backup that lacks nothing, or raise `BackupError` if that is too old."""
+    """Open the newest sufficient backup, or raise `BackupError` if that is too old."""
     store = backup_store(source)
     advice = "Check that `mesh backup` still runs, and what it warns of"
     for each in reversed(backup_ids(store)):
@@ -60,7 +60,7 @@ def open_recent(source: str, max_age_s: float) -> "Backup":
         except BackupDamaged:
             continue
         age_s = time.time() - backup.manifest.started_wall_ns / SECOND_NS
-        if not backup.manifest.is_whole:
+        if not backup.manifest.is_sufficient:
             continue
         if age_s < -max_age_s:
             raise BackupError(f"the backup {each} is from the future. Check the hosts' clocks")

@@ -10,26 +10,26 @@ keys beside it were never used, and may be deleted.
 """
 
 import contextlib
+import os
 import shutil
 import time
 from collections import deque
-from collections.abc import Iterable, Iterator, Sequence
-from datetime import UTC, datetime
+from collections.abc import Iterable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
 from mesh.backup import restore_journal
-from mesh.backup.format import CONTENTS, BackupError
 from mesh.backup.reader import Backup
-from mesh.backup.restore_board import OldBoard, into_store
-from mesh.backup.restore_report import Survey
+from mesh.backup.restore_board import into_store
+from mesh.backup.restore_contents import Contents
 from mesh.core.records import encode_entries
-from mesh.core.routing import BLOBS, BOARD, GOSSIP, LOG, TASKS
+from mesh.core.routing import BLOBS, BOARD, GOSSIP
 from mesh.local.ipc.discovery import LOCK_FILE, MESH_FILE
 from mesh.storage import authorities
-from mesh.storage.authority import PeerMaterial, create_mesh, enrol
+from mesh.storage.authority import PeerMaterial, create_mesh, enrol, sign_peer
 from mesh.storage.blobs import BlobStore
 from mesh.storage.board_file import BoardFile
 from mesh.storage.electorate import found_electorate
@@ -38,27 +38,12 @@ from mesh.storage.folder import IGNORE_FILE, PEERS, MeshFolder, PeerFolder, keep
 from mesh.storage.journal import Journal
 from mesh.storage.store.reader import StoreReader
 from mesh.storage.store.writer import StoreWriter
-from mesh.storage.version_file import require_supported, write_version
+from mesh.storage.version_file import write_version
 from protocols.blackboard.storage.tables import ON_DISK
 from protocols.errors import ConfigurationError
-from protocols.machine import MILLISECOND_NS, SECOND_NS
-from protocols.partitions.founding import check_numbers, found
-from protocols.partitions.membership.members import site_at
-from protocols.partitions.routes import Generation
+from protocols.machine import MILLISECOND_NS
 from protocols.partitions.storage.layout import read_replicas
-from protocols.partitions.storage.store import Change, ChangeRows, Write
-from protocols.tasks.placement.pause import PAUSED
-from protocols.tasks.reactions.share import restored_row
-from protocols.tasks.rows.chain_rows import restored_tally
-from protocols.tasks.rows.tables import Row, register_row
-from protocols.tasks.tokens.rows import DESCRIPTIONS, EXPIRIES, STATUSES
 from protocols.versions import ActiveVersion
-from protocols.voting.blocks import TOKENS_PER_MS
-from protocols.wire import encode
-
-WRITE_BYTES = 4 * 1024 * 1024
-"""About how much goes into the store in one transaction."""
-_PAUSE_ROW = register_row(PAUSED, encode(True))
 
 
 class Restore:
@@ -70,36 +55,15 @@ class Restore:
 
     def __init__(self, backup: Backup, is_paused: bool) -> None:
         self._backup, self._manifest = backup, backup.manifest
-        self._is_paused = is_paused
-        require_supported(self._manifest.mesh_version, "the backup")
-        check_numbers(self._manifest.partitions, self._manifest.replicas)
-        self._ledger = restore_journal.read_ledger(backup)
-        self._now_ms = self._checked_time_ms()
-        self._local = restore_journal.LocalStores(backup)
-        self._board = OldBoard(backup)
-        self._board_vector = self._board.vector()
-        self._survey = Survey(self._local.tasks.values())
-
-    def _checked_time_ms(self) -> int:
-        tokens = [version for _, _, version in self._ledger.entries]
-        tokens += [lease.token for _, lease in self._ledger.leases]
-        ended_ms = self._manifest.ended_wall_ns // MILLISECOND_NS
-        newest_ms = max(ended_ms, max(tokens, default=0) // TOKENS_PER_MS)
-        now_ms = time.time_ns() // MILLISECOND_NS
-        if now_ms < newest_ms:
-            raise BackupError(
-                f"this host's clock is {(newest_ms - now_ms) / 1000:.1f} s behind the backup, so "
-                "fencing tokens would repeat. Correct the clock, or wait for that long"
-            )
-        return now_ms
+        self._contents = Contents(backup, is_paused, time.time_ns() // MILLISECOND_NS, os.urandom)
 
     def rehearse(self) -> dict[str, Any]:
         """Read everything that a restore reads, write nothing, and return the report."""
         for partition in range(self._manifest.partitions):
-            deque(self._rows(partition), maxlen=0)
+            deque(self._contents.rows(partition), maxlen=0)
         deque(self._backup.blobs(), maxlen=0)
         deque(restore_journal.records_of(self._backup, BLOBS), maxlen=0)
-        return self._report()
+        return self._contents.report()
 
     def into(self, path: Path, title: str, peer: str, agents: Sequence[str]) -> dict[str, Any]:
         """Create a mesh folder with one peer that has all the data, and return the report."""
@@ -123,7 +87,7 @@ class Restore:
                 write_version(place.path, self._manifest.mesh_version)
                 self._write_store(place, material)
                 new.founding.unlink()
-                report = self._report()
+                report = self._contents.report()
                 self._write_journal(new, place, material)
                 sync_folder(place.path)
                 _move_up(staging.rename(folder.restored))
@@ -131,42 +95,29 @@ class Restore:
                 shutil.rmtree(staging, ignore_errors=True)
         return report
 
-    def _rows(self, partition: int) -> Iterator[Row]:
-        """Yield a partition's rows, without the registry of the old mesh's access tokens."""
-        rows = ((row.key, row.value) for row in self._backup.rows(partition))
-        for key, value in self._survey.watch(rows):
-            if key != _PAUSE_ROW[0] and not key.startswith((STATUSES, DESCRIPTIONS, EXPIRIES)):
-                yield key, restored_row(key, restored_tally(key, value), self._board_vector)
-        if self._is_paused:
-            yield _PAUSE_ROW
-
     def _write_store(self, place: PeerFolder, material: PeerMaterial) -> None:
-        manifest, me = self._manifest, material.keys.peer
-        # The positions in channels and feeds begin with the generation, and must keep growing.
-        generation = Generation(max(manifest.generations) + 1, 0)
-        numbers = manifest.partitions, manifest.replicas
+        me = material.keys.peer
         with contextlib.closing(StoreWriter(place.store, material.root, me)) as store:
-            store.apply(found(me, [site_at(me, "", ())], *numbers, generation=generation))
+            store.apply(self._contents.founding(me))
             with contextlib.closing(StoreReader(place.store)) as reader:
                 replicas = read_replicas(reader)
-            for replica in replicas:
-                for changes in _batches(self._rows(replica.partition)):
-                    store.apply(Write((ChangeRows(replica.rows_space, changes),), sync=False))
-            store.apply(Write((), sync=True))
+            for write in self._contents.writes(replicas):
+                store.apply(write)
 
     def _write_journal(self, new: MeshFolder, place: PeerFolder, material: PeerMaterial) -> None:
-        board: Iterable[msgspec.Struct] = self._board.records_for(new, material.root)
+        board: Iterable[msgspec.Struct] = self._contents.board.records_for(
+            partial(sign_peer, new), material.root
+        )
         if ActiveVersion(self._manifest.mesh_version).allows(ON_DISK):
             with contextlib.closing(
                 BoardFile(place.board, material.root, material.keys.peer)
             ) as file:
                 board = into_store(board, file)
-        awaited = self._survey.named_peers | self._survey.busy_peers
+        awaited = self._contents.awaited_peers()
         records: dict[str, Iterable[msgspec.Struct]] = {
             GOSSIP: restore_journal.revocations(authorities.root(new), awaited),
-            TASKS: self._local.records(),
+            **self._contents.records(),
             BOARD: board,
-            LOG: [restore_journal.log_start(self._ledger, self._now_ms)],
             BLOBS: list(restore_journal.store_blobs(self._backup, BlobStore(place.blobs))),
         }
         journal = Journal(place.journal, material.root, material.keys.peer)
@@ -176,23 +127,6 @@ class Restore:
                 for machine in records
                 for each in records[machine]
             )
-
-    def _report(self) -> dict[str, Any]:
-        manifest = self._manifest
-        taken = datetime.fromtimestamp(manifest.started_wall_ns // SECOND_NS, UTC)
-        return {
-            "backup": manifest.backup,
-            "taken": taken.isoformat(),
-            "old_mesh": manifest.mesh,
-            "absent": manifest.absent,
-            "missing_blobs": manifest.missing_blobs,
-            "paused": self._is_paused,
-            "board_keys": self._board.count_keys(),
-            "board_rejected": self._board.rejected,
-            "strong_keys": len(self._ledger.entries),
-            "blobs": sum(part.rows for part in manifest.sections.get(CONTENTS, ())),
-            **self._survey.finish(),
-        }
 
 
 def _require_unused(folder: MeshFolder) -> None:
@@ -215,18 +149,6 @@ def _undo_move(folder: MeshFolder) -> None:
 
 def _keys_in(folder: MeshFolder) -> tuple[Path, ...]:
     return folder.root_key, folder.root_public, folder.issuer_key
-
-
-def _batches(rows: Iterable[Row]) -> Iterator[tuple[Change, ...]]:
-    batch: list[Change] = []
-    size = 0
-    for key, value in rows:
-        batch.append(Change(key, value))
-        if (size := size + len(key) + len(value)) >= WRITE_BYTES:
-            yield tuple(batch)
-            batch, size = [], 0
-    if batch:
-        yield tuple(batch)
 
 
 def _move_up(staging: Path) -> None:

@@ -11,7 +11,7 @@ import shutil
 import tempfile
 import weakref
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import groupby, islice
 from operator import attrgetter
 from pathlib import Path
@@ -23,9 +23,7 @@ from mesh.backup.reader import Backup
 from mesh.backup.restore_journal import records_of
 from mesh.core.routing import BOARD
 from mesh.core.schemas import compile_schema
-from mesh.storage.authority import sign_peer
 from mesh.storage.board_file import BoardFile
-from mesh.storage.folder import MeshFolder
 from mesh.storage.keys import SEED_BYTES
 from protocols.blackboard.log.ops import (
     OP_BYTES_LIMIT,
@@ -64,6 +62,8 @@ from protocols.wire import encode
 SEGMENT_OPS = SEGMENT_BYTES_LIMIT // OP_BYTES_LIMIT
 MEMORY_BYTES = 32 * 1024 * 1024
 """Changed rows go to a file when they take this much."""
+Admit = Callable[[bytes, bytes, tuple[str, ...]], bytes]
+"""Returns a credential of the new mesh for a peer, its transport key and its roles."""
 
 
 class _PeerBoard(msgspec.Struct):
@@ -87,11 +87,11 @@ class OldBoard:
         rejected: How many records were left out, because a peer would have refused them too.
     """
 
-    def __init__(self, backup: Backup) -> None:
+    def __init__(self, backup: Backup, entropy: Callable[[int], bytes] = os.urandom) -> None:
         """Merge the snapshots. Any member may have supplied records, so they are verified."""
-        manifest = backup.manifest
+        manifest, self._entropy = backup.manifest, entropy
         self._mesh = mesh = peer_of_text(manifest.mesh)
-        self._verifier = Ed25519Keyring(os.urandom(SEED_BYTES), mesh)
+        self._verifier = Ed25519Keyring(entropy(SEED_BYTES), mesh)
         self._credentials: dict[bytes, dict[tuple[str, ...], None]] = {}
         """The roles in each credential of each writer."""
         self.rejected = 0
@@ -124,7 +124,7 @@ class OldBoard:
         self._ops = sorted(outlines, key=attrgetter("dot"))
         """The ops that are restored, without their values."""
         writers = sorted({op.writer for op in self._ops})
-        seeds = [os.urandom(SEED_BYTES) for _ in writers]
+        seeds = [entropy(SEED_BYTES) for _ in writers]
         seeds.sort(key=lambda seed: Ed25519Keyring(seed, mesh).peer)
         self._seeds = dict(zip(writers, seeds, strict=True))
         """The key of each writer's substitute."""
@@ -179,13 +179,13 @@ class OldBoard:
         new = {old: Ed25519Keyring(seed, self._mesh).peer for old, seed in self._seeds.items()}
         return encode_vector(Counter((new[op.writer], op.generation) for op in self._ops))
 
-    def records_for(self, folder: MeshFolder, mesh: bytes) -> Iterator[msgspec.Struct]:
+    def records_for(self, admit: Admit, mesh: bytes) -> Iterator[msgspec.Struct]:
         """Yield the journal records that give a peer of a new mesh this blackboard."""
         substitutes = {old: Ed25519Keyring(seed, mesh) for old, seed in self._seeds.items()}
         for writer, keyring in substitutes.items():
-            unused_curve = os.urandom(len(keyring.peer))
+            unused_curve = self._entropy(len(keyring.peer))
             for roles in self._credentials.get(writer) or [(ROLE_PEER,)]:
-                yield WriterKnown(sign_peer(folder, keyring.peer, unused_curve, roles))
+                yield WriterKnown(admit(keyring.peer, unused_curve, roles))
         for (writer, generation), ops in groupby(self._ops, attrgetter("chain")):
             whole = (
                 op

@@ -1,16 +1,17 @@
 """The journal records with which the first peer of a restored mesh starts."""
 
-import os
 from collections.abc import Iterable, Iterator
 from itertools import islice
 
 import msgspec
 from msgspec.structs import replace
 
+from mesh.backup.format import Manifest
 from mesh.backup.reader import Backup
 from mesh.core.routing import BLOBS, TASKS
 from mesh.storage.authorities import Authority
 from mesh.storage.blobs import BlobStore
+from mesh.storage.electorate import RECOMMENDED_ELECTORS
 from protocols.blobs.records import HeldBlob, ShelvedBlob
 from protocols.blobs.uploads import PUT, holder_of
 from protocols.gossip.records import StatementKept
@@ -18,7 +19,8 @@ from protocols.identity import peer_of_text
 from protocols.tasks.records import SnapshotsRecorded, TasksFrozen, TaskSnapshot
 from protocols.tasks.rows.snapshots import records_of_snapshots
 from protocols.trust import STATEMENTS_LIMIT
-from protocols.voting.blocks import EXCLUSIVE_PREFIX, GENESIS, STATE_EVERY
+from protocols.voting.blocks import EXCLUSIVE_PREFIX, STATE_EVERY, TOKENS_PER_MS
+from protocols.voting.expected_electors import EXPECTED_KEY, ExpectedElectors, expected_in
 from protocols.voting.ledger import State
 from protocols.voting.records import LogStateRecord
 from protocols.wire import Signed, encode
@@ -88,13 +90,29 @@ def read_ledger(backup: Backup) -> State:
     return State(old.entries, leases, ())
 
 
-def log_start(ledger: State, now_ms: int) -> LogStateRecord:
+def former_electors(manifest: Manifest, ledger: State) -> int:
+    """Return how many electors the old mesh had, or still expected after a restore of its own.
+
+    Backups before release 0.4.0 do not say. Any peer with replicas may have been one, and waiting
+    for too many does less harm than deciding with too few.
+    """
+    possible = len(manifest.peers) - len(manifest.untrusted) + len(manifest.absent)
+    had = manifest.electors or min(possible, RECOMMENDED_ELECTORS)
+    expected = expected_in(next((it for key, it, _ in ledger.entries if key == EXPECTED_KEY), None))
+    return max(had, expected.electors if expected else 1)
+
+
+def log_start(ledger: State, now_ms: int, electors: int, head: bytes) -> LogStateRecord:
     """Return the start of a log with this ledger, whose fencing tokens are those after `now_ms`.
 
     It starts just before a height whose block carries the whole state, so later electors get the
-    state in the same way as any elector that is far behind.
+    state in the same way as any elector that is far behind. Votes wait for so many `electors`.
     """
-    return LogStateRecord(STATE_EVERY - 1, os.urandom(len(GENESIS)), now_ms, encode(ledger))
+    entries = [entry for entry in ledger.entries if entry[0] != EXPECTED_KEY]
+    if electors > 1:
+        entries.append((EXPECTED_KEY, encode(ExpectedElectors(electors)), now_ms * TOKENS_PER_MS))
+    ledger = replace(ledger, entries=tuple(sorted(entries)))
+    return LogStateRecord(STATE_EVERY - 1, head, now_ms, encode(ledger))
 
 
 def revocations(root: Authority, peers: Iterable[bytes]) -> Iterator[StatementKept]:

@@ -77,7 +77,8 @@ def _take_once(
                 f"the target has the backup {earlier[-1]} from the future, which a restore would "
                 "take for the newest. Correct this host's clock, or use another target"
             )
-        missed = _missed_peers(store, earlier, cut)
+        missed, holders = _missed_peers(store, earlier, cut)
+        without_replicas = missed.difference(cut.absent).union(cut.without_replicas) - holders
         live.wait_until_spooled()
         if unreadable := live.unreadable():
             damaged.update(unreadable)
@@ -115,6 +116,8 @@ def _take_once(
                 untrusted=[
                     text_id(each.peer) for each in cut.sources if not each.may_hold_replicas
                 ],
+                absent_without_replicas=sorted(without_replicas),
+                electors=cut.electors,
             )
             writer.finish(manifest)
         finally:
@@ -123,15 +126,20 @@ def _take_once(
     return manifest
 
 
-def _missed_peers(store: Store, earlier: list[str], cut: Cut) -> set[str]:
-    """Return the peers that the previous backup expects in vain, even if the mesh forgot them."""
+def _missed_peers(store: Store, earlier: list[str], cut: Cut) -> tuple[set[str], set[str]]:
+    """Return the peers that the previous backup expects in vain, even if the mesh forgot them.
+
+    The second set has those of them that had the right to hold replicas.
+    """
     present = [text_id(each.peer) for each in cut.sources]
     for backup in reversed(earlier):
         with contextlib.suppress(BackupError):
             manifest = Backup(store, backup).manifest
             if manifest.mesh == text_id(cut.mesh):
-                return set(manifest.expected).difference(present, cut.departed)
-    return set()
+                missed = set(manifest.expected).difference(present, cut.departed)
+                others = {*manifest.untrusted, *manifest.absent_without_replicas}
+                return missed, missed - others
+    return set(), set()
 
 
 def _gaps_in_board(live: LiveCut, say: Callable[[str], None]) -> list[str]:

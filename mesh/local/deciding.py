@@ -24,7 +24,7 @@ CHOICE_SINCE = 10
 """The mesh version from which a workflow's decisions are encoded with `_ADDED`."""
 LACKS_PROVIDER, LACKS_ANSWERS = "provider", "answers"
 """The values of ``lacks`` in a peer's answer, if the silent voters could have certified it."""
-_ADDED = ("choice", "invalid", "unanswered")
+_ADDED = ("choice", "invalid", "unanswered", "warning")
 
 
 class Choices(TypedDict, total=False):
@@ -121,6 +121,7 @@ class Decision(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     _choice: Any = msgspec.field(default=UNSET, name="choice")
     _invalid: list[Vote] | UnsetType = msgspec.field(default=UNSET, name="invalid")
     _unanswered: list[str] | UnsetType = msgspec.field(default=UNSET, name="unanswered")
+    _warning: str | UnsetType = msgspec.field(default=UNSET, name="warning")
     __mesh_added_fields__ = tuple(f"_{name}" for name in _ADDED)
 
     def __repr__(self) -> str:
@@ -147,6 +148,11 @@ class Decision(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     def unanswered(self) -> list[str]:
         """The voters whose skill failed or ran out of time. They raise `needed`."""
         return [] if self._unanswered is UNSET else self._unanswered
+
+    @cached_property
+    def warning(self) -> str:
+        """Says so if a restored mesh has decided with fewer electors than before, or is empty."""
+        return "" if self._warning is UNSET else self._warning
 
     @property
     def is_certified(self) -> bool:

@@ -1,4 +1,4 @@
-"""The note of when the last whole backup through a mesh folder began, for its metrics."""
+"""The note of when the last sufficient backup through a mesh folder began, for its metrics."""
 
 from pathlib import Path
 
@@ -8,7 +8,7 @@ FILE = "last-backup"
 
 
 def note_backup(folder: Path, started_s: int) -> None:
-    """Note a backup that lacks no peer and no blob, with its start in seconds since 1970."""
+    """Note a backup that counts for the alert, with its start in seconds since 1970."""
     write_atomically(folder / FILE, b"%d\n" % started_s)
 
 

@@ -15,12 +15,14 @@ from mesh.local.messages import Ask, LocalMessage, Refused
 from mesh.runtime.access.tokens import TokenHost, TokenService
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.cluster.backlog import BacklogService
+from mesh.runtime.local_server.cluster.restore_pause import PauseService
 from mesh.runtime.local_server.connection import Link
 from mesh.runtime.local_server.data.actors import ActorService
 from mesh.runtime.local_server.data.ballots import BallotService
 from mesh.runtime.local_server.data.board import BoardService
 from mesh.runtime.local_server.data.board_gate import BoardGate, answer_of
 from mesh.runtime.local_server.data.chains import ChainService
+from mesh.runtime.local_server.data.elector_wait import ElectorWait
 from mesh.runtime.local_server.data.reactions import ReactionService
 from mesh.runtime.local_server.data.registers import RegisterService
 from mesh.runtime.local_server.data.topics import TopicService
@@ -115,7 +117,8 @@ class VirtualServices:
         ]
         if files is None:
             return
-        self._ballots = BallotService(core, driver, views, waits)
+        electors = ElectorWait(core, board.verbs()["strong"], peer.clock, waits)
+        self._ballots = BallotService(core, driver, views, electors, waits)
         blobs = VirtualBlobs(peer, driver.submit, views.find_peer, after)
         outcomes = OutcomeService(driver, views.name_of, waits)
         runs = RunService(driver, views.name_of, waits, chains)
@@ -124,6 +127,7 @@ class VirtualServices:
         )
         self._verbs |= {
             **self._ballots.verbs(),
+            **PauseService(leaders, electors.accept).verbs(),
             **blobs.verbs(),
             **gate.before(queries.verbs()),
             **runs.verbs(),
@@ -141,6 +145,7 @@ class VirtualServices:
             self._ballots.adopt(world.bundle)
             self._ballots.adopt(core.voting.bundle)
             self._ballots.agents_came_up()
+            self.run(electors.run(), _raise_error)
             self.run(self._ballots.watch_tasks(), _raise_error)
 
         after(UP_S, begin)

@@ -549,6 +549,8 @@ class Context(Reviewing):
             held = settled(held, answer)
         assert isinstance(held, Decision), "a refusal is raised"
         decision, runner = with_option(held, options), self._step_runner
+        if decision.warning and runner is not None:
+            runner.history.warn(decision.warning)
         is_earlier = runner is not None and runner.mesh_version < CHOICE_SINCE
         return in_earlier_form(decision) if is_earlier else decision
 

@@ -71,7 +71,7 @@ def backup(
 
     Notes:
         With --list or --verify, the status is 1 if it finds damage, or if the newest backup that
-        lacks nothing is older than --max-age.
+        lacks nothing is older than --max-age. An absent peer without replicas is no lack here.
 
         --json prints `{"backup", "taken", "seconds", "bytes", "mesh", "release", "partitions",
         "peers", "absent", "missing_blobs", "deleted"}`.
@@ -142,7 +142,7 @@ def _take(target: str, keep: int | None, wait_s: float, folder: Path | None, as_
     if keep:
         verify(Backup(store, manifest.backup))
         deleted = prune(store, manifest, keep)
-    if manifest.is_whole:
+    if manifest.is_sufficient:
         _note(folder, manifest)
     row = _row_of(manifest)
     if as_json:
@@ -223,10 +223,13 @@ def _warn_of_gaps(manifest: "Manifest") -> None:
     from mesh.local.errors import counted
 
     if manifest.absent:
+        advice = "Start what is down, or revoke what is gone for good"
+        if manifest.is_sufficient:
+            advice = "It still counts, because only peers without replicas were away"
         say(
             f"mesh: warning: the backup was taken without {', '.join(manifest.absent)}. It has all "
             "partitions, but lacks any blobs, unreplicated tasks and writes to the blackboard "
-            "that no other peer had. Start what is down, or revoke what is gone for good"
+            f"that no other peer had. {advice}"
         )
     if manifest.missing_blobs:
         say(

@@ -33,7 +33,10 @@ def restore(
         bool, typer.Option("--dry-run", help="Show what may run again, and write nothing.")
     ] = False,
     resume: Annotated[
-        bool, typer.Option("--resume", help="End the pause of a restored mesh that is running.")
+        bool,
+        typer.Option(
+            "--resume", help="End a running mesh's pause, and accept its present electors."
+        ),
     ] = False,
     name: NameOption = None,
     mesh_name: Annotated[
@@ -56,10 +59,12 @@ def restore(
         --json prints `{"backup", "taken", "old_mesh", "absent", "missing_blobs", "paused", "tasks",
         "actors", "topics", "subscriptions", "schedules", "board_keys", "board_rejected",
         "strong_keys", "blobs", "may_run_again", "running": [{"task", "skill", "key"}],
-        "for_old_peers", "mesh", "name", "id", "dir"}`.
+        "for_old_peers", "electors", "mesh", "name", "id", "dir"}`.
 
         `may_run_again` counts the unfinished tasks by skill. A dry run lacks the last four keys.
-        --resume prints `{"resumed": [partition], "missing": [partition]}`.
+        `electors` is the number of electors that votes wait for. --resume prints
+        `{"resumed": [partition], "missing": [partition]}`, and adds
+        `"electors": {"present", "expected", "wait_s"}` if it has accepted fewer.
     """
     if resume:
         if any((source, backup, paused, dry_run, name, mesh_name, agents)):
@@ -120,6 +125,12 @@ def _print_report(report: dict[str, Any]) -> None:
             print(f"and {len(running) - RUNNING_SHOWN} more, which --json lists")
     if count := report["for_old_peers"]:
         print(f"\nTasks that name an old peer with `to` become dead letters: {count}.")
+    if (count := report["electors"]) > 1:
+        print(
+            f"\nVotes wait until there are {count} electors, for at most ten minutes from the "
+            "first start.\nInvite the other hosts with --elector, or accept fewer electors with "
+            "`mesh restore --resume`."
+        )
     if report["subscriptions"]:
         print("\nEvents that subscribers handled after the backup are delivered again.")
     if report["schedules"]:
@@ -139,3 +150,5 @@ def _resume(at: Path | None, as_json: bool) -> None:
         )
     if not as_json:
         print("work has resumed" if told["resumed"] else "the mesh is not paused")
+        if electors := told.get("electors"):
+            print(f"votes go on with {electors['present']} of {electors['expected']} electors")

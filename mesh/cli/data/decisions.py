@@ -115,7 +115,8 @@ def decide(
         "reason"}], "dissent", "missing", "rule", "tolerates", "honest_majority", "compared",
         "look_alikes": [{"answers", "difference"}], "ballot", "certificate": path, "error"}`.
         `choice` is the winner as it was spelled, and `outcome` is its normalised form, which is
-        also what the command prints without --json.
+        also what the command prints without --json. `warning` is added if a restored mesh has
+        decided with fewer electors than it had before.
     """
     from mesh.client import Client, Refused
     from mesh.local.ipc.discovery import find_folder
@@ -142,6 +143,8 @@ def decide(
         print_json(_line(decision, path, reasons))
     else:
         _tell(decision, path, reasons)
+    if decision.warning:
+        say(f"mesh: warning: {decision.warning}")
     if decision.status == "undecided":
         raise SystemExit(FAILED)
 
@@ -163,6 +166,8 @@ def _progress(home: Path, peer: str, skill: str) -> Iterator[None]:
                 queues = ask(address, "decide.queues", timeout_s=SLOW_S) if address else {}
                 if line := queues.get(name):
                     text += f" (votes at {peer}: {line['open']:,} open, {line['queued']:,} queued)"
+                if address and (lacking := ask(address, "restore.electors", timeout_s=SLOW_S)):
+                    text += f": {lacking['text']}"
             if text != shown and not ended.is_set():
                 say(shown := text)
 

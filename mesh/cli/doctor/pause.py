@@ -28,6 +28,8 @@ def look(sockets: Iterable[Path]) -> Iterator[Finding]:
                 "the mesh was restored with --paused, so no task starts and no schedule fires",
                 "cancel the tasks that must not run again, and then run `mesh restore --resume`",
             )  # fmt: skip
+        if not status["missing"]:
+            yield from _lacking_electors(socket)
         try:
             # Without a leader for every partition, the list might take long to fail.
             pauses = [] if status["missing"] else ask(socket, "queue.paused", None, ASK_S)
@@ -42,6 +44,24 @@ def look(sockets: Iterable[Path]) -> Iterator[Finding]:
         if not status["missing"]:
             yield from _held_back(socket)
         return
+
+
+def _lacking_electors(socket: Path) -> Iterator[Finding]:
+    from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
+
+    try:
+        lacking = ask(socket, "restore.electors", None, ASK_S)
+    except (NoAnswer, QuestionRefused):
+        return
+    if lacking:
+        waits = f"wait for {lacking['wait_s']} more seconds, and then " if lacking["wait_s"] else ""
+        yield Finding(
+            "restore", "electors", "warning",
+            f"the restored mesh has {lacking['present']} of {lacking['expected']} electors",
+            f"votes {waits}are decided without the others",
+            "add electors with `mesh invite --elector` or `mesh electors add`, or accept the "
+            "present ones with `mesh restore --resume`",
+        )  # fmt: skip
 
 
 def _held_back(socket: Path) -> Iterator[Finding]:

@@ -19,7 +19,7 @@ from mesh.runtime.backups.source import require_right
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.refusals import UNAVAILABLE
-from mesh.runtime.membership.absentees import absentees, departed, known_electors
+from mesh.runtime.membership.absentees import absentees, departed, known_electors, without_replicas
 from protocols.backups import (
     FROM_FOLLOWERS,
     Action,
@@ -117,7 +117,9 @@ class BackupCoordinator:
         away = absentees(core).union(core.gossip.alive(), *known).difference(peers)
         absent = {text_id(peer): self._name_of(peer) for peer in away}
         gone = sorted(map(text_id, departed(core)))
-        return Cut(cut, self._mesh, core.partitions.replication, sources, absent, gone)
+        spare = sorted(map(text_id, without_replicas(core, away)))
+        replicas = core.partitions.replication
+        return Cut(cut, self._mesh, replicas, sources, absent, gone, spare, len(electors))
 
     def _source(self, peer: bytes, body: bytes, is_elector: bool) -> Source:
         captured = self._decoded(peer, body, Captured)

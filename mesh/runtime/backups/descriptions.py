@@ -48,6 +48,8 @@ class Cut(msgspec.Struct, frozen=True):
     Attributes:
         absent: The names of the peers that are away, by their ids as text.
         departed: The ids of the peers that were revoked or drained.
+        without_replicas: The ids of those `absent` that the mesh does not depend on.
+        electors: How many electors there are.
     """
 
     cut: int
@@ -56,6 +58,8 @@ class Cut(msgspec.Struct, frozen=True):
     sources: list[Source]
     absent: dict[str, str]
     departed: list[str]
+    without_replicas: list[str] = []
+    electors: int = 0
 
 
 class Tail(msgspec.Struct, frozen=True):

@@ -11,6 +11,18 @@ def absentees(core: PeerCore) -> set[bytes]:
     return known.difference([core.peer], gossip.alive(), departed(core))
 
 
+def without_replicas(core: PeerCore, away: set[bytes]) -> set[bytes]:
+    """Return those of the absent peers that have no replica, and no known right to one.
+
+    Electors count as holders while they lack a quorum, because only they may have the log's end.
+    """
+    roll = core.log.electorate
+    if roll is not None and roll.alive(away.__contains__) < roll.quorum:
+        away = away.difference(roll.electors)
+    is_listed, has_right = core.partitions.is_listed, core.gossip.may_hold_replicas
+    return {peer for peer in away if not (is_listed(peer) or has_right(peer))}
+
+
 def departed(core: PeerCore) -> set[bytes]:
     """Return the peers that were revoked, or were drained and are not known to have returned."""
     gossip = core.gossip

@@ -84,6 +84,7 @@ from mesh.runtime.local_server.data.blobs import BlobService
 from mesh.runtime.local_server.data.board import BoardService
 from mesh.runtime.local_server.data.board_gate import BoardGate
 from mesh.runtime.local_server.data.chains import ChainService
+from mesh.runtime.local_server.data.elector_wait import ElectorWait
 from mesh.runtime.local_server.data.reactions import ReactionService
 from mesh.runtime.local_server.data.registers import RegisterService
 from mesh.runtime.local_server.data.topics import TopicService
@@ -485,9 +486,11 @@ class PeerProcess:
         self._signs = SignsService(self._core, self._workers.with_default_slot, self._is_loading)
         self._membership.watch_hosting_limit(self._workers.limit_to)
         self._add_agents()
-        self._ballots = BallotService(self._core, self._driver, self._views)
         self._board_gate = BoardGate(self._core.board.freshness, self._clock.now, TrioWaits())
         self._board = BoardService(self._core.board, self._driver, self._clock.now, self._views)
+        strong = self._board.verbs()["strong"]
+        self._elector_wait = ElectorWait(self._core, strong, self._clock.now, TrioWaits())
+        self._ballots = BallotService(self._core, self._driver, self._views, self._elector_wait)
         self._blobs = BlobService(
             self._core,
             self._driver,
@@ -501,7 +504,7 @@ class PeerProcess:
         database = SideDatabase(self._place.events, text_id(self._core.peer), readers=2)
         self._queries = SqlService(
             self._core, self._views, self._events, database, self._search,
-            self._board.verbs()["strong"], self._driver, TrioWaits(), self._board_gate,
+            strong, self._driver, TrioWaits(), self._board_gate,
             self._clock.now,
         )  # fmt: skip
         self._reports = PartitionService(self._core, self._driver, self._views)
@@ -649,6 +652,10 @@ class PeerProcess:
                 nursery.start_soon(self._reloads.run)
                 nursery.start_soon(self._backup_source.run)
                 nursery.start_soon(self._event_search.run)
+                nursery.start_soon(
+                    self._elector_wait.run,
+                    lambda text: self._log.warning("electors-lacking", reason=text),
+                )
                 nursery.start_soon(self._ballots.run, self._folder, lambda: self._status()["ready"])
                 if self._serving.in_foreground:
                     nursery.start_soon(self._tell_ready, monitoring)
@@ -892,7 +899,7 @@ class PeerProcess:
                 **self._signs.verbs(),
                 "workers": self._listing.list_all,
                 **ActorService(self._leaders).verbs(),
-                **PauseService(self._leaders).verbs(),
+                **PauseService(self._leaders, self._elector_wait.accept).verbs(),
                 "renew": lambda arguments: self._renewal.renew(arguments),
                 replication.VERB: lambda _: replication.describe_replication(
                     self._core.peer, self._core.partitions

@@ -25,7 +25,7 @@ NEVER = {
     "chain.catch-up",
     "reactions.declared", "reactions.remove", "reactions.retry",
     "topics.unsubscribe", "trust", "reload.member", "upgrade.finalize", "upgrade.status",
-    "restore.resume", "restore.status", "revocation.confirm", "importing",
+    "restore.electors", "restore.resume", "restore.status", "revocation.confirm", "importing",
 }  # fmt: skip
 HANDLERS_FIELDS = {
     "parent": "t", "depth": 1, "space": "s", "attempt": 1, "places": ["1"], "fresh": True,

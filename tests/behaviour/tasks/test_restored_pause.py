@@ -2,7 +2,6 @@
 
 import pytest
 
-from mesh.runtime.local_server.cluster.restore_pause import PauseService
 from protocols.partitions.storage.store import Change, ChangeRows, Write
 from protocols.tasks.placement.pause import PAUSED
 from protocols.tasks.rows.tables import register_row
@@ -23,7 +22,7 @@ def mesh():
 
 
 def ask(mesh, verb, at="peer-1"):
-    return mesh.wait(at, PauseService(mesh.service(at).host.leaders).verbs()[verb](None))
+    return mesh.connect(at).ask(verb, None)
 
 
 def test_nothing_starts_before_the_resume_even_after_a_failover(mesh, tmp_path):

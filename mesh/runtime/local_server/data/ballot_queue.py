@@ -31,6 +31,7 @@ class Line:
         """Take the skill's slots at this peer, and `Ballots.queue_reports`."""
         self.callers = 0
         """How many wait for a turn or a decision. A line without any is dropped."""
+        self._held_back = 0
         self._waits = waits
         self._slots = slots
         self._reports = reports
@@ -42,7 +43,21 @@ class Line:
     @property
     def queued(self) -> int:
         """How many votes wait for their turn."""
-        return len(self._waiting)
+        return len(self._waiting) + self._held_back
+
+    def _require_place(self, advice: str) -> None:
+        if self.queued >= WAITING_LIMIT:
+            text = f"{WAITING_LIMIT} votes already wait for this skill: {advice}"
+            raise Refused("Busy", text, 5 * SECOND_NS)
+
+    async def hold_back(self, seconds: float) -> None:
+        """Let a vote wait that may not have its turn yet, or raise `Refused` if too many do."""
+        self._require_place("`mesh doctor` says why")
+        self._held_back += 1
+        try:
+            await self._waits.sleep(seconds)
+        finally:
+            self._held_back -= 1
 
     async def open_in_turn(
         self, request: int, until: float, try_to_open: Callable[[], bool]
@@ -52,9 +67,7 @@ class Line:
         Raises:
             Refused: The line is full, or `try_to_open` has refused.
         """
-        if len(self._waiting) >= WAITING_LIMIT:
-            text = f"{WAITING_LIMIT} votes already wait for this skill: give it more slots"
-            raise Refused("Busy", text, 5 * SECOND_NS)
+        self._require_place("give it more slots")
         try:
             while True:
                 changed = self._waiting[request] = self._waits.event()

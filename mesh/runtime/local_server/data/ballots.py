@@ -22,6 +22,7 @@ from mesh.limits import DRAWN_MARK, OUTAGE_LINE, VOTER_PRINCIPAL
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.data.ballot_queue import Line
+from mesh.runtime.local_server.data.elector_wait import LOOK_S, ElectorWait, Shortfall
 from mesh.runtime.local_server.views.certificates import described, lack_in
 from mesh.runtime.local_server.views.core_views import Views
 from mesh.runtime.local_server.waits import Happening, TrioWaits, Waits
@@ -168,10 +169,16 @@ class BallotService:
     )  # fmt: skip
 
     def __init__(
-        self, core: PeerCore, driver: CommandSink, views: Views, waits: Waits | None = None
+        self,
+        core: PeerCore,
+        driver: CommandSink,
+        views: Views,
+        electors: ElectorWait,
+        waits: Waits | None = None,
     ) -> None:
         """Read ballots from `core`, send commands to `driver`, and name peers with `views`."""
         self._waits = waits or TrioWaits()
+        self._electors = electors
         self._me = core.peer
         self._driver = driver
         self._core = core
@@ -234,6 +241,7 @@ class BallotService:
         return {
             "decide": self.decide,
             "decide.queues": self.queues,
+            "restore.electors": self.awaited_electors,
             "abstention": self.abstention,
             "certificates": self.certificates,
             "electorate": self.electorate,
@@ -258,30 +266,67 @@ class BallotService:
             command = self._command(request, wanted)
         line = self._line_of(command.skill)
         line.callers += 1
-        waiting = self._waiting[request] = _Waiting(self._waits.event(), line)
         try:
-            if wanted.total_ms and self._core.voting.has_second_version:
-                await self._queue(request, wanted, line)
-            else:
-                await self._open(command)
-            await waiting.done.wait()
+            end, lacking = await self._vote(request, wanted, command, line)
         finally:
-            del self._waiting[request]
             line.callers -= 1
             if not line.callers:
                 del self._lines[command.skill]
-        end = waiting.end
         if isinstance(end, BallotEnded):
             raise Refused(
                 "NoDecision",
                 f"{end.reason}, so there is no decision; `mesh peers` shows who is alive",
             )
-        assert end is not None, "done"
         decision = self._read(end.certificate)
         told = described(decision, self._views.name_of, wanted.options)
         if lacks := lack_in(decision):
             told["lacks"] = lacks
+        if lacking is not None and len(decision.electors) < lacking.expected:
+            told["warning"] = lacking.text
         return told | {"certificate": end.certificate}
+
+    async def _vote(
+        self, request: int, wanted: Wanted, command: OpenBallot, line: Line
+    ) -> tuple[BallotDecided | BallotEnded, Shortfall | None]:
+        """Hold a ballot, and another one whenever a change of electors has cut the last short."""
+        total_ms = wanted.total_ms or command.deadline_ms
+        ends = self._waits.time() + total_ms / 1000
+        while True:
+            lacking = await self._await_electors(wanted, line, ends)
+            left_ms = max(1, round((ends - self._waits.time()) * 1000))
+            if total_ms - left_ms >= LOOK_S * 1000:
+                wanted = _within(wanted, command.deadline_ms, left_ms)
+                command = self._command(request, wanted)
+            waiting = self._waiting[request] = _Waiting(self._waits.event(), line)
+            try:
+                if wanted.total_ms and self._core.voting.has_second_version:
+                    await self._queue(request, wanted, line)
+                else:
+                    await self._open(command)
+                roll = self._core.voting.electorate
+                await waiting.done.wait()
+            finally:
+                del self._waiting[request]
+            assert waiting.end is not None, "done"
+            may_repeat = roll != self._core.voting.electorate and self._waits.time() + LOOK_S < ends
+            if isinstance(waiting.end, BallotDecided) or not may_repeat:
+                return waiting.end, lacking
+
+    async def _await_electors(self, wanted: Wanted, line: Line, ends: float) -> Shortfall | None:
+        """Wait while a restored mesh expects more electors, and return what it lacks after that."""
+        while (lacking := await self._electors.shortfall()) is not None and lacking.wait_s:
+            left_s = ends - self._waits.time()
+            if wanted.will_retry and left_s > lacking.wait_s:
+                raise Refused("NoElectorate", lacking.text)  # So the reason is logged in its run.
+            if left_s <= 2 * LOOK_S:
+                raise Refused("NoQuorum", lacking.text)
+            await line.hold_back(LOOK_S)
+        return lacking
+
+    async def awaited_electors(self, arguments: Any) -> dict[str, Any] | None:
+        """Answer the verb ``restore.electors``."""
+        lacking = await self._electors.shortfall()
+        return None if lacking is None else msgspec.structs.asdict(lacking) | {"text": lacking.text}
 
     def queues(self, arguments: Any) -> dict[str, dict[str, int]]:
         """Answer the verb ``decide.queues``: the votes that this peer's callers await, by skill."""
@@ -595,6 +640,16 @@ class BallotService:
         has_failed = is_away or kind not in NOT_HOSTED
         cast = CastAnswer(job.ballot, b"", reason=reason[:256], is_cut_short=has_failed)
         self._driver.submit(cast)
+
+
+def _within(wanted: Wanted, deadline_ms: int, left_ms: int) -> Wanted:
+    """Return a vote that takes no longer than its caller still waits."""
+    return msgspec.structs.replace(
+        wanted,
+        total_ms=min(wanted.total_ms, left_ms),
+        close_ms=min(wanted.close_ms, left_ms),
+        deadline_ms=min(deadline_ms, left_ms),
+    )
 
 
 def _traceparent(ballot: bytes) -> str:

@@ -265,8 +265,7 @@ def test_a_late_put_is_not_restored_without_the_delete_that_hides_it(tmp_path, m
         assert mesh.world.peers[0].core.board.replica.state("a/b").puts == 1
     board = OldBoard(open_backup(str(tmp_path)))
     assert board.count_keys() == 1
-    monkeypatch.setattr("mesh.backup.restore_board.sign_peer", lambda *_: b"")
-    *_, segment = board.records_for(None, bytes(32))
+    *_, segment = board.records_for(lambda *_: b"", bytes(32))
     assert [decode_op(op).turn for op in segment.part.ops] == [None]
 
 

@@ -1,5 +1,6 @@
 """What becomes of a backup's leases and blobs in the restored mesh."""
 
+import msgspec
 import pytest
 
 from mesh.backup import restore_journal
@@ -7,7 +8,7 @@ from mesh.backup.reader import open_backup
 from mesh.storage.blobs import BlobStore
 from protocols.blobs.records import HeldBlob
 from protocols.partitions.storage.store import Row
-from protocols.voting.ledger import Acquire, Ledger, Renew
+from protocols.voting.ledger import Acquire, Ledger, Renew, State
 from protocols.wire import encode
 from tests.support.storage.backup_files import BLOB, SECTIONS, written
 
@@ -35,3 +36,23 @@ def test_a_fetched_copy_of_a_blob_is_kept_if_its_owner_may_have_been_absent(tmp_
     written(tmp_path, absent=absent)
     records = restore_journal.store_blobs(open_backup(str(tmp_path)), BlobStore(tmp_path / "blobs"))
     assert (HeldBlob(BLOB.blob, "put") in list(records)) == bool(absent)
+
+
+@pytest.mark.parametrize(
+    ("changes", "still_expected", "electors"),
+    [
+        ({"electors": 5}, 1, 5),
+        ({"electors": 1, "absent": ["laptop"]}, 1, 1),
+        ({"electors": 1}, 3, 3),
+        ({}, 1, 1),
+        ({"peers": dict.fromkeys("abc"), "untrusted": ["c"], "absent": ["d"]}, 1, 3),
+        ({"peers": dict.fromkeys(range(40))}, 1, 7),
+    ],
+)
+def test_the_former_electors_are_estimated_only_for_older_backups(
+    tmp_path, changes, still_expected, electors
+):
+    manifest = msgspec.structs.replace(written(tmp_path), **changes)
+    start = restore_journal.log_start(State((), (), ()), 1, still_expected, bytes(32))
+    ledger = msgspec.msgpack.decode(start.state, type=State)
+    assert restore_journal.former_electors(manifest, ledger) == electors
