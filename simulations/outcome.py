@@ -10,6 +10,7 @@ import msgspec
 from protocols.machine import SECOND_NS
 from simulations.partition_run import PartitionRun
 from simulations.plan import Plan
+from simulations.refund_run import RefundRun
 from simulations.run import Report, Run
 from simulations.world.trace import Tracer
 from simulations.world.world import Violation
@@ -53,8 +54,10 @@ class Outcome(msgspec.Struct, frozen=True):
     failure: Failure | None = None
 
 
-def prepare(plan: Plan) -> Run | PartitionRun:
+def prepare(plan: Plan) -> Run | PartitionRun | RefundRun:
     """Return the kind of run that a plan's scenario asks for."""
+    if plan.scenario.refunds is not None:
+        return RefundRun(plan)
     return Run(plan) if plan.scenario.partitions is None else PartitionRun(plan)
 
 

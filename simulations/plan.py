@@ -29,6 +29,7 @@ from simulations.schedule import (
     Partition,
     Pause,
     Restore,
+    RestoreMesh,
     Revoke,
     Roam,
     Slow,
@@ -105,10 +106,18 @@ def draw(scenario: Scenario, seed: int) -> Plan:
 
 
 def _check_fit(scenario: Scenario, faults: list[Fault]) -> None:
-    """Refuse what only works with a ``[partitions]`` table, or only without one."""
+    """Refuse the faults and liars that do not go with the scenario's kind of load."""
     if scenario.partitions is not None and scenario.liars:
         raise PlanError(f"{scenario.name}: partitions do not tolerate liars; remove `liars`")
+    if scenario.refunds is not None and (scenario.liars or scenario.partitions is not None):
+        raise PlanError(f"{scenario.name}: [refunds] goes with neither `liars` nor [partitions]")
+    can_restore = scenario.refunds and scenario.spares and scenario.signatures == "ed25519"
     for fault in faults:
+        if isinstance(fault, RestoreMesh) and not can_restore:
+            raise PlanError(
+                f"{scenario.name}: the fault {kind_of(fault)!r} needs a [refunds] table, `spares`, "
+                'and `signatures = "ed25519"`'
+            )
         if scenario.partitions is None and isinstance(fault, Disaster):
             raise PlanError(
                 f"{scenario.name}: the fault {kind_of(fault)!r} needs a [partitions] table"

@@ -31,6 +31,7 @@ from simulations.workloads.chains import ChainLoad
 from simulations.workloads.operators import OperatorLoad
 from simulations.workloads.quotes import QuoteLoad
 from simulations.workloads.reactions import ReactionLoad
+from simulations.workloads.refunds import RefundLoad
 from simulations.world.keyrings import Signatures
 from simulations.world.modelled_agents import Behaviour
 from simulations.world.world import PARTITIONS
@@ -212,6 +213,8 @@ class Scenario(
     voting: VotingLoad = VotingLoad()
     partitions: PartitionLoad | None = None
     """If set, the only load is that of clients who commit rows of their own."""
+    refunds: RefundLoad | None = None
+    """If set, the only load is an application that votes and runs exclusive tasks."""
     rates: Rates = Rates()
     faults: tuple[Fault, ...] = ()
     """Faults that strike in every run, beside those that are drawn."""

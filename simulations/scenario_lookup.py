@@ -84,7 +84,7 @@ def resized(
     """
     if peers is not None:
         least = max(min(PEERS_LEAST, scenario.peers), len(scenario.liars) + 1)
-        if scenario.partitions is not None:
+        if scenario.partitions or scenario.refunds:
             least = scenario.spares + 1
         if not least <= peers <= PEERS_MOST:
             raise PlanError(f"{scenario.name} needs {least} to {PEERS_MOST} peers, not {peers}")

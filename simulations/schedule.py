@@ -237,9 +237,28 @@ class Disaster(_Fault, frozen=True, tag="disaster"):
     down_ms: Milliseconds = 1_000
 
 
+class RestoreMesh(_Fault, frozen=True, tag="restore-mesh"):
+    """A backup is taken, all hosts are lost `age_ms` later, and spare peers take over from it.
+
+    Only scenarios with a ``[refunds]`` table have this fault.
+    """
+
+    age_ms: Milliseconds = 2_000
+    down_ms: Annotated[float, msgspec.Meta(ge=2_000)] = 2_000
+    """At least as long as the log's time can be ahead of a right clock."""
+    hosts: Annotated[tuple[Annotated[int, msgspec.Meta(ge=1)], ...], msgspec.Meta(min_length=1)] = (
+        3,
+    )
+    """One of these numbers of new hosts is drawn."""
+    apart_ms: Milliseconds = 5_000
+    """Each further host joins within this time of the one before."""
+    resumed: Share = 0.0
+    """The chance that the operator accepts the electors that are there after that."""
+
+
 Fault = (
     Crash | Leave | Pause | Slow | Cut | Partition | Conditions | Clock | DiskTrouble | Restore
-    | Lose | Join | Blackout | Revoke | Disaster | Lag | Roam
+    | Lose | Join | Blackout | Revoke | Disaster | Lag | Roam | RestoreMesh
 )  # fmt: skip
 """Every kind of fault."""
 
@@ -256,6 +275,7 @@ KINDS: dict[str, type[Fault]] = {
     "clock": Clock,
     "disk": DiskTrouble,
     "restore": Restore,
+    "restore-mesh": RestoreMesh,
     "lose": Lose,
     "join": Join,
     "blackout": Blackout,

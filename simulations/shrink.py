@@ -111,7 +111,7 @@ class Shrinker:
         least = max(
             PEERS_LEAST,
             len(scenario.liars) + PEERS_LEAST,
-            scenario.spares + 1 if scenario.partitions is not None else 0,
+            scenario.spares + 1 if scenario.partitions or scenario.refunds else 0,
             *(int(name.rpartition("-")[2]) for name in named if name.startswith("peer-")),
         )
         for peers in range(least, scenario.peers):

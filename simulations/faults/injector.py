@@ -37,6 +37,7 @@ from simulations.schedule import (
     Partition,
     Pause,
     Restore,
+    RestoreMesh,
     Revoke,
     Roam,
     Slow,
@@ -160,8 +161,8 @@ class Injector:
                 self._begin_spare(world, fault)
             case Blackout():
                 self._black_out(world, fault, rng)
-            case Disaster():
-                pass  # no promise about tasks survives it: see `partition_faults.py`
+            case Disaster() | RestoreMesh():
+                pass  # Tasks may be lost: see `partition_faults.py` and `mesh_restores.py`.
             case _:
                 peer = self._victim(world, fault.peer, rng)
                 if peer is not None:

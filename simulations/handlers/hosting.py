@@ -111,7 +111,7 @@ class Handlers:
 
     def executor(self, world: World, peer: SimulatedPeer, rng: random.Random) -> "Executors":
         """What executes all the jobs of a peer that has just started."""
-        real = _ObservedExecutor(self._agents(world), world, peer, random.Random(rng.random()))
+        real = ObservedExecutor(self._agents(world), world, peer, random.Random(rng.random()))
         return Executors(Workers(world, peer, rng), real)
 
     @contextmanager
@@ -167,7 +167,7 @@ class Executors:
         self._real.hear(event)
 
 
-class _ObservedExecutor(HandlerExecutor):
+class ObservedExecutor(HandlerExecutor):
     """Tells the checkers which children handlers get, and which errors end them.
 
     It cuts tracebacks off errors, because their paths would make a run differ between machines.
