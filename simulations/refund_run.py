@@ -13,13 +13,11 @@ from contextlib import closing
 from functools import partial
 from typing import Any
 
-from mesh.local.messages import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.voting.chain import FIRST_EPOCH
 from simulations.checkers.cluster.blame import NobodyHonestIsBlamed
 from simulations.checkers.nothing_left import CoresHoldTheirInvariants
 from simulations.checkers.voting.refunds import WAIT_NS, RefundsAreRight
-from simulations.executor.hosted_agents import HostedAgents
 from simulations.faults.mesh_restores import RestoreInjector
 from simulations.handlers.hosting import ObservedExecutor
 from simulations.handlers.refunds import PATIENCE_NS, Refunds
@@ -48,10 +46,7 @@ class RefundRun:
         self.injector = RestoreInjector(
             plan.faults, scenario.rates.ambushes, refunds.vote, self._resume
         )
-        self._agents = HostedAgents(
-            [f"peer-{index + 1}" for index in range(scenario.peers)], refunds.agent, 0.0,
-            lambda: self.world.now / SECOND_NS, None, None, None,
-        )  # fmt: skip
+        self._agents = refunds.hosted(scenario.peers, lambda: self.world.now / SECOND_NS)
         count = scenario.peers - scenario.spares
         self.world: World = World(
             plan.seed,
@@ -107,7 +102,7 @@ class RefundRun:
 
     def _resume(self, world: World) -> None:
         def told(_: SimulatedPeer, answer: Any) -> None:
-            if isinstance(answer, Refused) or answer["missing"]:
+            if not isinstance(answer, dict) or answer["missing"]:
                 world.after(SECOND_NS, partial(self._resume, world))
 
         world.observe(world.members[0], ResumeAsked())
@@ -126,7 +121,7 @@ class RefundRun:
             world.run(LOOK_NS)
 
     def _looked_up(self, index: int, _: SimulatedPeer, task: Any) -> None:
-        self._states[index] = task.kind if isinstance(task, Refused) else task["state"]
+        self._states[index] = task["state"] if isinstance(task, dict) else task.kind
         if self._states[index] == "dead":
             if not needs_bank(index):
                 raise Violation(f"refunds-end: refund {index} has failed: {task['error']}")

@@ -25,7 +25,7 @@ from protocols.tasks.rows.chain_rows import restored_tally
 from protocols.tasks.rows.tables import Row, register_row
 from protocols.tasks.tokens.rows import DESCRIPTIONS, EXPIRIES, STATUSES
 from protocols.voting.blocks import GENESIS, TOKENS_PER_MS
-from protocols.voting.expected_electors import EXPECTED_KEY
+from protocols.voting.electorate import EXPECTED_KEY
 from protocols.wire import encode
 
 WRITE_BYTES = 4 * 1024 * 1024

@@ -20,7 +20,7 @@ from protocols.tasks.records import SnapshotsRecorded, TasksFrozen, TaskSnapshot
 from protocols.tasks.rows.snapshots import records_of_snapshots
 from protocols.trust import STATEMENTS_LIMIT
 from protocols.voting.blocks import EXCLUSIVE_PREFIX, STATE_EVERY, TOKENS_PER_MS
-from protocols.voting.expected_electors import EXPECTED_KEY, ExpectedElectors, expected_in
+from protocols.voting.electorate import EXPECTED_KEY, ExpectedElectors, expected_in
 from protocols.voting.ledger import State
 from protocols.voting.records import LogStateRecord
 from protocols.wire import Signed, encode

@@ -29,6 +29,7 @@ from protocols.gossip.gossip import Gossip
 from protocols.identity import Keyring
 from protocols.invitations.invitations import Invitations
 from protocols.lags import Lags
+from protocols.log_clock import LogClock
 from protocols.machine import Machine
 from protocols.majority_clock import MajorityClock
 from protocols.partitions.partitions import Partitions
@@ -39,7 +40,6 @@ from protocols.trust import Trust
 from protocols.versions import ActiveVersion
 from protocols.voting.ballots import Ballots
 from protocols.voting.log import Log
-from protocols.voting.log_clock import LogClock
 
 
 class Machines(NamedTuple):

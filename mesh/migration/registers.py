@@ -9,6 +9,7 @@ from mesh.migration.copies import NOBODY
 from mesh.migration.old_journals import PeerState
 from mesh.migration.old_records import Reader
 from protocols.identity import Ed25519Keyring
+from protocols.log_clock import LogClock
 from protocols.machine import Now
 from protocols.voting.ledger import State
 from protocols.voting.log import Log
@@ -30,8 +31,9 @@ def read_registers(
 ) -> dict[str, bytes]:
     """Return the registers as the most up-to-date copy of the log has them."""
     newest, registers = (0, 0), {}
+    clock = LogClock(NOBODY, lambda _: None, lambda own: own, list)  # No block is made here.
     for peer in peers:
-        log = Log(Ed25519Keyring(NOBODY, mesh), b"", mesh, 1)
+        log = Log(Ed25519Keyring(NOBODY, mesh), b"", mesh, 1, clock)
         try:
             log.restore(reader.decode(_log_decoder, peer.log), now)
         except AssertionError:

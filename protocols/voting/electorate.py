@@ -9,6 +9,10 @@ recovery roll takes over without them, on the root's word alone: it says after w
 
 Where the mesh's root has been succeeded, its successor signs, and the bundle shows how it became
 the root. Once a roll of a later root is followed, no roll of an earlier one is.
+
+A restore leaves one elector, which could certify anything alone. So it puts the former number under
+a key of the strong board, where every peer can read it with the same quorum that a vote needs.
+Nothing else creates the key, so a peer that has once seen it absent need never look again.
 """
 
 import hashlib
@@ -17,6 +21,7 @@ from typing import Annotated
 
 import msgspec
 
+from mesh.limits import LATEST_MS, UNDECODABLE
 from protocols.credentials import SUCCESSIONS_LIMIT, Succession
 from protocols.identity import Keyring
 from protocols.quorum import quorum, tolerated
@@ -28,6 +33,9 @@ ELECTORS_LIMIT = 31
 BUNDLE_LIMIT = 4096
 SKIPPED_LIMIT = 8
 """Lists that the root may have signed in vain before one that is settled."""
+EXPECTED_KEY = "mesh/restore/electors"
+WAIT_MS = 10 * 60_000
+"""How long after the first start of a restored mesh its votes go on with fewer electors."""
 
 
 class Roll(Message, frozen=True, array_like=True, tag="voting.roll"):
@@ -175,6 +183,25 @@ def electors_in(bundle: bytes) -> tuple[bytes, ...]:
     """The electors of a bundle that was verified before."""
     roll: Roll = _roll_decoder.decode(_bundle_decoder.decode(bundle).roll)
     return roll.electors
+
+
+class ExpectedElectors(msgspec.Struct, frozen=True):
+    """The value of `EXPECTED_KEY`.
+
+    Until the first start, `until_ms` is a date that takes as many bytes as the real one, so that
+    even a full ledger accepts the change.
+    """
+
+    electors: Annotated[int, msgspec.Meta(ge=1, le=ELECTORS_LIMIT)]
+    until_ms: CountField = LATEST_MS
+
+
+def expected_in(value: bytes | None) -> ExpectedElectors | None:
+    """Decode the key's value. Any member can write the key, so an invalid one counts as absent."""
+    try:
+        return msgspec.msgpack.decode(value, type=ExpectedElectors) if value else None
+    except UNDECODABLE:
+        return None
 
 
 def _place(instance: bytes, place: int) -> bytes:

@@ -28,6 +28,7 @@ import msgspec
 
 from protocols.effects import Effect
 from protocols.identity import Keyring
+from protocols.log_clock import LogClock
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
 from protocols.outbox import Outbox
 from protocols.signals import ClocksWanted, MemberDown, MemberForgotten, MemberUp
@@ -35,12 +36,10 @@ from protocols.voting import commands, events, messages
 from protocols.voting.blocks import Block, instance_of
 from protocols.voting.chain import BLOCKS_KEPT, Applied, Chain, Electorates
 from protocols.voting.drawing import LotDrawing
-from protocols.voting.electorate import RecoveryRoll, Roll, electors_in
-from protocols.voting.expected_electors import EXPECTED_KEY
+from protocols.voting.electorate import EXPECTED_KEY, RecoveryRoll, Roll, electors_in
 from protocols.voting.instances import HeightMessage, HeightWire, Instance
 from protocols.voting.leases import Leases
 from protocols.voting.ledger import state_digest
-from protocols.voting.log_clock import LogClock
 from protocols.voting.messages import LogBlock, LogEnquiry, LogSeen, LogWant
 from protocols.voting.orders import Orders
 from protocols.voting.readmission import LogReadmission
@@ -295,7 +294,7 @@ class Log:
         later = self._electorates.later
         if not orders and not later:
             return None
-        now = self._clock.date(self._roll, now)
+        now = self._clock.date(self._roll.electors, now)
         chain, state = self._chain, self._chain.next_state()
         time_ms = max(chain.time_ms + 1, chain.floor_ms(now), now.wall_ns // MILLISECOND_NS)
         digest = state_digest(state) if state else b""
@@ -306,7 +305,7 @@ class Log:
     ) -> bool | None:
         """Whether a block may be the next."""
         assert self._roll is not None, "an instance has an electorate"
-        now = self._clock.date(self._roll, now)
+        now = self._clock.date(self._roll.electors, now)
         return self._chain.judge(payload, self._roll, self._electorates.bundle, now)
 
     def finalised(self, payload: bytes, proof: Proof) -> None:
@@ -330,7 +329,9 @@ class Log:
             return None  # those of a roll to come must not settle what came before
         if self.instance is None:
             # In a large mesh, gossip takes minutes to probe every elector by itself.
-            if unread := [peer for peer in self._clock.unread(roll) if not self._is_down(peer)]:
+            if unread := [
+                peer for peer in self._clock.unread(roll.electors) if not self._is_down(peer)
+            ]:
                 self._out.emit(ClocksWanted(tuple(unread), 0))
             wire = HeightWire(self._chain.height + 1, roll.epoch)
             self.instance = Instance(

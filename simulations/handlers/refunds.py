@@ -20,6 +20,7 @@ from mesh.runtime.local_server.connection import InsideLink
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.voting.commands import AskVoter
 from simulations.executor.executor import HandlerExecutor
+from simulations.executor.hosted_agents import HostedAgents
 from simulations.handlers.attempt import ATTEMPT
 from simulations.workloads.refunds import (
     NOTES,
@@ -47,7 +48,7 @@ class Refunds:
         self._rng = rng
         self._open: dict[object, LocalMessage] = {}
         self.is_bank_open = False
-        self.agent = agent = Agent("refunds")
+        self._agent = agent = Agent("refunds")
 
         @agent.skill(slots=16)
         async def judge(index: int) -> str:
@@ -67,6 +68,11 @@ class Refunds:
             if needs_bank(index) and not self.is_bank_open:
                 raise ConnectionError("the bank is closed")
             await ctx.options(exclusive=f"account-{index}").call(pay, index=index)
+
+    def hosted(self, peers: int, clock: Callable[[], float]) -> HostedAgents:
+        """Return the agent as all peers host it."""
+        names = [f"peer-{index + 1}" for index in range(peers)]
+        return HostedAgents(names, self._agent, 0.0, clock, None, None, None)
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Have a peer's agents answer a ballot."""

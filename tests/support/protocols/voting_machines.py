@@ -16,6 +16,7 @@ import msgspec
 from protocols.credentials import Succession
 from protocols.effects import Blame, Effect, Emit, Perform, Persist, Send
 from protocols.identity import Ed25519Keyring, Keyring
+from protocols.log_clock import LogClock
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.statements import RootSucceeded, consent_of
 from protocols.versions import NEWEST_VERSION, ActiveVersion
@@ -28,7 +29,6 @@ from protocols.voting.electorate import Root, make_bundle
 from protocols.voting.events import ElectorContradicted, LotDrawn
 from protocols.voting.ledger import Action, Transact
 from protocols.voting.log import Log
-from protocols.voting.log_clock import LogClock
 from protocols.voting.messages import AnswerShown, LogVote, VoteShown
 from protocols.voting.normalising import choice_of, normalised, number
 from protocols.voting.panels import lot_of

@@ -17,7 +17,7 @@ REMOVED = [
     (
         "electors-clock",
         "payments-run-once",
-        "protocols.voting.log_clock.LogClock.date",
+        "protocols.log_clock.LogClock.date",
         lambda _, roll, now: now,
     ),
 ]

@@ -1,4 +1,4 @@
-"""Tells whether a restored mesh still lacks electors; see `protocols/voting/expected_electors.py`.
+"""Tells whether a restored mesh still lacks electors; see `protocols/voting/electorate.py`.
 
     waiting   there are fewer electors than expected, and no ballot is opened
     warning   ten minutes after the first start, votes go on, and each decision has a warning
@@ -20,7 +20,7 @@ from mesh.runtime.local_server.waits import Slots, Waits
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.partitions.routes import FIRST_GENERATION
-from protocols.voting.expected_electors import EXPECTED_KEY, WAIT_MS, ExpectedElectors, expected_in
+from protocols.voting.electorate import EXPECTED_KEY, WAIT_MS, ExpectedElectors, expected_in
 from protocols.wire import encode
 
 LOOK_S = 1.0

@@ -2,11 +2,10 @@
 
 import pytest
 
+from protocols.log_clock import LogClock
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.signals import ClocksWanted, ReplicaPeers
-from protocols.voting.electorate import Roll
 from protocols.voting.ledger import Acquire
-from protocols.voting.log_clock import LogClock
 from tests.support.protocols.voting_machines import WALL_NS, LogMesh, put
 
 
@@ -42,7 +41,7 @@ def test_only_a_majority_moves_the_date(electors, others, date):
     peers = tuple(bytes([number]) for number in range(len(others) + 1))
     offsets = dict(zip(peers[1:], others, strict=True))
     clock = LogClock(peers[0], offsets.get, lambda _: Now(0, 90), lambda: [ReplicaPeers(peers)])
-    assert clock.date(Roll(b"", 1, peers[:electors]), Now(0, 100)).wall_ns == date
+    assert clock.date(peers[:electors], Now(0, 100)).wall_ns == date
 
 
 def test_an_elector_asks_for_the_clocks_that_gossip_has_not_read():

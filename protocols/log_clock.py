@@ -15,7 +15,6 @@ import msgspec
 
 from protocols.machine import Now
 from protocols.signals import OUTVOTING_CLOCKS, ReplicaPeers
-from protocols.voting.electorate import Roll
 
 
 class LogClock(msgspec.Struct, frozen=True):
@@ -33,23 +32,25 @@ class LogClock(msgspec.Struct, frozen=True):
     task_date: Callable[[Now], Now]
     holders: Callable[[], Sequence[ReplicaPeers]]
 
-    def date(self, roll: Roll, now: Now) -> Now:
+    def date(self, electors: Sequence[bytes], now: Now) -> Now:
         """Return an instant with the date that the log goes by."""
-        if len(roll.electors) < OUTVOTING_CLOCKS:
+        if len(electors) < OUTVOTING_CLOCKS:
             now = self.task_date(now)
-        witnesses, own = self._witnesses(roll), now.wall_ns - now.monotonic_ns
+        witnesses, own = self._witnesses(electors), now.wall_ns - now.monotonic_ns
         ahead = sorted(it for it in map(self.offset_ns, witnesses) if it is not None and it > own)
         majority = len(witnesses) // 2 + 1
         if len(ahead) < majority:
             return now
         return Now(now.monotonic_ns, now.monotonic_ns + ahead[-majority])
 
-    def unread(self, roll: Roll) -> list[bytes]:
+    def unread(self, electors: Sequence[bytes]) -> list[bytes]:
         """Return the peers whose clocks count, and have not been read yet."""
-        return [it for it in self._witnesses(roll) if it != self.me and self.offset_ns(it) is None]
+        return [
+            it for it in self._witnesses(electors) if it != self.me and self.offset_ns(it) is None
+        ]
 
-    def _witnesses(self, roll: Roll) -> Sequence[bytes]:
-        if len(roll.electors) >= OUTVOTING_CLOCKS:
-            return roll.electors
+    def _witnesses(self, electors: Sequence[bytes]) -> Sequence[bytes]:
+        if len(electors) >= OUTVOTING_CLOCKS:
+            return electors
         voters = sorted({peer for each in self.holders() for peer in each.voters})
         return voters if len(voters) >= OUTVOTING_CLOCKS else ()
