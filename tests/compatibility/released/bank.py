@@ -8,6 +8,14 @@ from tests.support.processes.rig import until
 from tests.support.releases.release import PROGRAMS
 
 BANK = str(PROGRAMS / "bank.py")
+BANK_COMMANDS = (
+    "actors",
+    "actors show account ada",
+    "topics",
+    "token ls",
+    "partitions",
+    "upgrade status",
+)
 
 
 class Bank:

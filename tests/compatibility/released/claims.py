@@ -5,6 +5,12 @@ from tests.support.processes.rig import until
 from tests.support.releases.release import PROGRAMS
 
 CLAIMS = str(PROGRAMS / "claims.py")
+CLAIMS_COMMANDS = (
+    "reactions",
+    "skills",
+    "trace claims/handled",
+    "decide is_covered amount:=1 --option Pay --option Refuse",
+)
 
 
 class Claims:

@@ -3,7 +3,7 @@
 import pytest
 
 from protocols.versions import NEWEST_VERSION
-from tests.support.releases.release import at_hand
+from tests.support.releases.release import LATEST, at_hand
 
 
 def journeys(*releases):
@@ -14,15 +14,15 @@ def journeys(*releases):
     return [
         pytest.param(
             (release, name),
-            id=f"{release.name}-{name}",
-            marks=() if name == "finalised" else pytest.mark.slow,
+            id=f"{release.commit}-{name}",
+            marks=() if (release, name) == (LATEST, "finalised") else pytest.mark.slow,
         )
         for release in releases
         for name in ("finalised", "killed", "restored", "back")
     ]
 
 
-def travel(release, journey, folder, agents, begin):
+def travel(release, journey, folder, agents, begin, how="down"):
     """Call `begin` with the version that runs first, change versions, and return its result."""
     older, newer = release.at(folder), at_hand(folder)
     up = ["up", "--detach", *[f"--agents={each}" for each in agents]]
@@ -33,7 +33,7 @@ def travel(release, journey, folder, agents, begin):
     begun = begin(first)
     if journey == "restored":
         older.mesh("backup", "backups")
-    first.stop("kill -9" if journey == "killed" else "down")
+    first.stop("kill -9" if journey == "killed" else how)
     if journey == "restored":
         (folder / "mesh").rename(folder / "lost")
         newer.mesh("backup", "backups", "--verify")
@@ -41,6 +41,6 @@ def travel(release, journey, folder, agents, begin):
     second.mesh(*up)
     if journey == "finalised":
         assert newer.mesh("upgrade", "finalize").rows[0]["mesh_version"] == NEWEST_VERSION
-        newer.stop("down")  # Files are migrated at the next start.
+        newer.stop(how)  # Files are migrated at the next start.
         newer.mesh(*up)
     return begun

@@ -2,6 +2,8 @@
 
 BY_TASK = ("breakers", "history", "progress")
 """Keys whose values tell of what just happened, so that they differ each time."""
+PLACEMENT = ("copies", "custodian")
+"""Keys that say where a task is just now, which changes as replicas catch up or elect a leader."""
 
 
 def shape(value, key=""):
@@ -18,6 +20,13 @@ def shape(value, key=""):
     return {}
 
 
+def shapes(version, commands):
+    """The keys that each of these command lines prints in a version."""
+    found = dict(zip(commands, version.commands([each.split() for each in commands]), strict=True))
+    assert not any(ran.status for ran in found.values()), found
+    return {command: shape(ran.rows) for command, ran in found.items()}
+
+
 def merge(into, more):
     for name, below in more.items():
         merge(into.setdefault(name, {}), below)
@@ -30,3 +39,15 @@ def missing(wanted, found, path=""):
             yield f"{path}{name}"
         else:
             yield from missing(below, found[name], f"{path}{name}.")
+
+
+def differences(found, wanted, path=""):
+    """Where a value is not as wanted; keys may have been added."""
+    if isinstance(wanted, dict) and isinstance(found, dict):
+        for name, each in wanted.items():
+            if name not in found:
+                yield f"{path}.{name} is gone"
+            elif name not in PLACEMENT:
+                yield from differences(found[name], each, f"{path}.{name}")
+    elif found != wanted:
+        yield f"{path} was {wanted!r}, and is {found!r}"

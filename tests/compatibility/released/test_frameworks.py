@@ -17,14 +17,14 @@ from tests.support.processes.rig import until
 from tests.support.releases.release import (
     PROGRAMS,
     ROLLING,
-    SECOND_WITH_FRAMEWORKS,
+    SECOND,
     THIRD,
     at_hand,
     mesh_folder,
     socket_of,
 )
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.slow, pytest.mark.processes]
 CLERKS = ("pydantic_ai", "openai_agents", "langgraph", "langgraph_async")
 STRICT = [name + kind for name in CLERKS[:3] for kind in ("", "_chat")]
 SOURCE = Path("tests", "integrations", "frameworks", "clerks.py")
@@ -63,7 +63,7 @@ def begin(clerks, version):
 
 @pytest.fixture(scope="module")
 def migrated(model):
-    release = SECOND_WITH_FRAMEWORKS
+    release = SECOND
     with mesh_folder() as folder:
         older = release.at(folder)
         older.mesh("up", "--peers", "1", "--agents", str(release.source / SOURCE), "--detach")
@@ -81,7 +81,6 @@ def strict(request, model):
         yield folder, travel(*request.param, folder, [file], partial(begin, STRICT))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("clerk", CLERKS)
 def test_neither_the_model_nor_the_person_is_asked_again(model, migrated, clerk):
     finish(model, *migrated, clerk)

@@ -11,7 +11,7 @@ from tests.support.processes.rig import until
 from tests.support.releases.release import (
     PROGRAMS,
     ROLLING,
-    SECOND_WITH_FRAMEWORKS,
+    SECOND,
     at_hand,
     mesh_folder,
     socket_of,
@@ -30,7 +30,7 @@ EXPECTED = {
 """By workflow: its result, what its task has charged, and what its subgraph has heard."""
 
 
-@pytest.fixture(scope="module", params=[SECOND_WITH_FRAMEWORKS, *ROLLING], ids=lambda it: it.name)
+@pytest.fixture(scope="module", params=[SECOND, *ROLLING], ids=lambda it: it.commit)
 def upgraded(request):
     """The folder, and each workflow's task, which the release ran up to its question."""
     with mesh_folder() as folder:

@@ -20,6 +20,7 @@ from tests.compatibility.released.json_keys import missing, shape
 from tests.compatibility.released.programs import flows
 from tests.support.processes.rig import until
 from tests.support.releases.release import (
+    FIFTH,
     FOURTH,
     LAST_WITH_SHARDS,
     SECOND,
@@ -29,6 +30,7 @@ from tests.support.releases.release import (
     socket_of,
 )
 
+pytestmark = [pytest.mark.slow, pytest.mark.processes]
 OTHERS = ("idempotent", "dead", "fallback", "failed", "resent", "uncertain", "hibernation", "nap")
 LOOKING = [
     ("workflows",),
@@ -85,11 +87,12 @@ class Upgraded:
     scope="module",
     params=[
         pytest.param((SECOND, 3, "down"), id="replicated-down"),
-        pytest.param((SECOND, 3, "kill -9"), id="replicated-kill -9", marks=pytest.mark.slow),
-        pytest.param((SECOND, 1, "kill -9"), id="one peer-kill -9", marks=pytest.mark.slow),
-        pytest.param((THIRD, 3, "kill -9"), id="cc0032d2-kill -9", marks=pytest.mark.slow),
-        pytest.param((FOURTH, 3, "kill -9"), id="a242b26d-kill -9", marks=pytest.mark.slow),
-        pytest.param((LAST_WITH_SHARDS, 3, "down"), id="110ff7c1-down", marks=pytest.mark.slow),
+        pytest.param((SECOND, 3, "kill -9"), id="replicated-kill -9"),
+        pytest.param((SECOND, 1, "kill -9"), id="one peer-kill -9"),
+        pytest.param((THIRD, 3, "kill -9"), id="cc0032d2-kill -9"),
+        pytest.param((FOURTH, 3, "kill -9"), id="a242b26d-kill -9"),
+        pytest.param((FIFTH, 3, "kill -9"), id="effe9f6c-kill -9"),
+        pytest.param((LAST_WITH_SHARDS, 3, "down"), id="110ff7c1-down"),
     ],
 )
 def upgraded(request):

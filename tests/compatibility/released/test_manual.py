@@ -8,7 +8,7 @@ from tests.support.releases.release import RELEASES
 
 FOLDERS = ("docs/tutorial", "docs/how-to", "docs/start", "docs/build", "docs/operate")
 PAGES = [
-    pytest.param(release, name, id=f"{release.name}-{name}")
+    pytest.param(release, name, id=f"{release.commit}-{name}")
     for release in RELEASES
     for name in release.pages("README.md", *FOLDERS)
 ]

@@ -29,7 +29,7 @@ from tests.support.processes.rig import until
 from tests.support.releases.old_mesh import mark_as_old
 from tests.support.releases.release import LAST_WITH_SHARDS, SECOND, at_hand, mesh_folder, socket_of
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.slow, pytest.mark.processes]
 HOSTS = ("anna", "bert", "carl")
 USAGE = 2
 
@@ -59,7 +59,6 @@ def go_back(folder):
     return subprocess.run(["sh", "-c", script], cwd=folder, check=False).returncode
 
 
-@pytest.mark.slow
 def test_a_mesh_that_has_grown_goes_back_as_the_manual_says_and_migrates_again():
     with mesh_folder() as folder:
         older, newer, path = SECOND.at(folder), at_hand(folder), folder / "mesh"
@@ -167,7 +166,7 @@ def add_learners(path):
         mark_as_old(file)
 
 
-@pytest.mark.parametrize("was_restarted", [True, pytest.param(False, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("was_restarted", [True, False])
 def test_tasks_in_records_that_the_release_cannot_read_back_are_there(was_restarted):
     with mesh_folder() as folder:
         older, newer = SECOND.at(folder), at_hand(folder)
@@ -235,7 +234,6 @@ def test_three_hosts_are_migrated_on_one_and_the_others_join(hosts):
             answer(client, task, f"At {name}?")
 
 
-@pytest.mark.slow
 def test_the_replicated_tasks_of_a_lost_host_are_migrated_without_it(hosts):
     newer, tasks = hosts
     (report,) = newer["carl"].mesh("migrate", export(newer["bert"]), "--without", "anna").rows

@@ -20,6 +20,7 @@ from tests.support.processes.fleet import first_line
 from tests.support.processes.gates import TENANTS, Call
 from tests.support.processes.rig import AGENTS, until
 from tests.support.releases.release import (
+    FIFTH,
     FOURTH,
     PROGRAMS,
     ROLLING,
@@ -33,7 +34,7 @@ from tests.support.releases.release import (
 pytestmark = [pytest.mark.slow, pytest.mark.processes]
 
 
-@pytest.mark.parametrize("release", [SECOND, *ROLLING], ids=lambda release: release.name)
+@pytest.mark.parametrize("release", [SECOND, *ROLLING], ids=lambda release: release.commit)
 def test_a_worker_and_a_client_of_the_release_use_a_peer_at_hand(release):
     with mesh_folder() as folder:
         at_hand(folder).mesh("up", "--peers", "1", "--detach")
@@ -136,9 +137,10 @@ def test_no_effect_is_repeated_when_runs_meet_released_and_new_workers():
 
 
 @pytest.mark.parametrize("is_peer_older", [True, False])
-def test_a_worker_votes_through_a_peer_of_the_other_release(is_peer_older):
+@pytest.mark.parametrize("release", [FOURTH, FIFTH], ids=lambda release: release.commit)
+def test_a_worker_votes_through_a_peer_of_the_other_release(release, is_peer_older):
     with mesh_folder() as folder:
-        older, newer = FOURTH.at(folder), at_hand(folder)
+        older, newer = release.at(folder), at_hand(folder)
         peer, worker = (older, newer) if is_peer_older else (newer, older)
         peer.mesh("up", "--peers", "1", "--detach")
         address = socket_of(folder, "peer-1")

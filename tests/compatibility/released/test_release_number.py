@@ -13,9 +13,16 @@ from tests.support.releases.release import RELEASES
 NUMBER = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
 
 
-@pytest.mark.parametrize("release", RELEASES, ids=lambda release: release.name)
+@pytest.mark.parametrize("release", RELEASES, ids=lambda release: release.commit)
 def test_the_number_is_higher_than_that_of_a_released_commit(release):
     assert Version(NUMBER) > Version(release.number()), "raise the version in pyproject.toml"
+
+
+@pytest.mark.parametrize("release", RELEASES, ids=lambda release: release.commit)
+def test_the_environment_of_a_release_has_its_own_code_and_number(release, tmp_path):
+    code = "import importlib.metadata as m, mesh; print(m.version('stigmesh'), *mesh.__path__)"
+    found = release.at(tmp_path).run("-c", code).out
+    assert found == f"{release.number()} {release.source / 'mesh'}\n"
 
 
 def test_the_chart_has_the_number_of_the_package():

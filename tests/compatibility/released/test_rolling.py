@@ -12,12 +12,22 @@ from protocols.versions import NEWEST_VERSION
 from tests.compatibility.released.bank import BANK, Bank
 from tests.compatibility.released.claims import CLAIMS, Claims
 from tests.compatibility.released.flows import AGENT, EXPECTED, PATIENCE_S, Runs
+from tests.compatibility.released.studies import STUDIES, Studies
 from tests.support.processes.fleet import first_line
 from tests.support.processes.rig import until
-from tests.support.releases.release import FOURTH, ROLLING, at_hand, mesh_folder, socket_of
+from tests.support.releases.release import (
+    FIFTH,
+    FOURTH,
+    ROLLING,
+    THIRD,
+    at_hand,
+    mesh_folder,
+    socket_of,
+)
 from tests.support.releases.rolling_work import result_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.processes]
+AGENTS = {THIRD: [BANK], FOURTH: [BANK, CLAIMS], FIFTH: [BANK, CLAIMS, STUDIES]}
 
 
 class Host:
@@ -38,14 +48,14 @@ class Host:
         return self.status("--wait")
 
 
-@pytest.fixture(params=ROLLING, ids=lambda release: release.name)
+@pytest.fixture(params=ROLLING, ids=lambda release: release.commit)
 def release(request):
     return request.param
 
 
 @pytest.fixture
 def hosts(release):
-    agents = [f"--agents={each}" for each in ([BANK, CLAIMS] if release == FOURTH else [BANK])]
+    agents = [f"--agents={each}" for each in AGENTS[release]]
     with ExitStack() as stack:
         made = [
             Host(name, stack.enter_context(mesh_folder()), release)
@@ -108,7 +118,8 @@ def test_hosts_roll_forward_and_back_and_are_then_finalised(release, hosts):
     older, newer = release.at(anna.folder), at_hand(anna.folder)
     token = older.mesh("invite", "--workers").rows[0]["token"]
     bank = Bank(older)
-    claims = Claims(older) if release == FOURTH else None
+    claims = Claims(older) if CLAIMS in AGENTS[release] else None
+    studies = Studies(older) if STUDIES in AGENTS[release] else None
     with under_load(hosts, claims):
         assert bert.install(at_hand)["state"] == "rolling"
         assert "anna" in bert.version.mesh("upgrade", "finalize", expect=1).err
@@ -140,6 +151,8 @@ def test_hosts_roll_forward_and_back_and_are_then_finalised(release, hosts):
         bank.finish_actor_and_topic(client)
         if claims:
             claims.finish(client)
+        for check in Studies.CHECKS if studies else ():
+            check(studies, client)
     bank.check_tokens(cleo.address)
     anna.version.stop("down")
     (anna.folder / "mesh.toml").write_text(f"dir = {str(anna.folder / 'mesh')!r}")

@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from tests.support.releases.release import ROLLING, SECOND, at_hand, mesh_folder
+from tests.support.releases.release import LATEST, ROLLING, SECOND, at_hand, mesh_folder
 
 
 def status_of(url, path):
@@ -19,10 +19,24 @@ def status_of(url, path):
         connection.close()
 
 
-@pytest.mark.parametrize("release", ROLLING, ids=lambda release: release.name)
-def test_no_route_parameter_or_field_has_gone(release, tmp_path, monkeypatch):
-    monkeypatch.delenv("PYTEST_CURRENT_TEST")
-    was, found = (set(at(tmp_path).program("routes.py")) for at in (release.at, at_hand))
+def routes_of(version):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.delenv("PYTEST_CURRENT_TEST")  # NiceGUI would wait for its own test plugin.
+        return set(version.program("routes.py"))
+
+
+@pytest.fixture(scope="module")
+def found(tmp_path_factory):
+    return routes_of(at_hand(tmp_path_factory.mktemp("routes")))
+
+
+@pytest.mark.parametrize(
+    "release",
+    [LATEST, *(pytest.param(each, marks=pytest.mark.slow) for each in ROLLING[:-1])],
+    ids=lambda release: release.commit,
+)
+def test_no_route_parameter_or_field_has_gone(release, found, tmp_path):
+    was = routes_of(release.at(tmp_path))
     assert {"page /runs/{task} step", "GET /health", "GET /v1/skills 200 skills"} <= was
     assert sorted(was - found) == []
 

@@ -5,25 +5,13 @@ from types import SimpleNamespace
 import pytest
 
 from mesh import Client
-from tests.compatibility.released.bank import BANK, Bank
+from tests.compatibility.released.bank import BANK, BANK_COMMANDS, Bank
 from tests.compatibility.released.flows import AGENT, EXPECTED, Runs
 from tests.compatibility.released.journeys import journeys, travel
-from tests.compatibility.released.json_keys import missing, shape
+from tests.compatibility.released.json_keys import missing, shapes
 from tests.support.releases.release import ROLLING, at_hand, mesh_folder, socket_of
 
-pytestmark = pytest.mark.processes
-LOOKING = (
-    "actors",
-    "actors show account ada",
-    "topics",
-    "token ls",
-    "partitions",
-    "upgrade status",
-)
-
-
-def shapes(version):
-    return {command: shape(version.mesh(*command.split()).rows) for command in LOOKING}
+pytestmark = [pytest.mark.slow, pytest.mark.processes]
 
 
 @pytest.fixture(scope="module", params=journeys(*ROLLING))
@@ -31,12 +19,12 @@ def left(request):
     def begin(version):
         bank = Bank(version)
         runs = Runs(version, socket_of(folder, "peer-1"), folder / "logs", EXPECTED)
-        return SimpleNamespace(bank=bank, runs=runs, before=shapes(version))
+        return SimpleNamespace(bank=bank, runs=runs, before=shapes(version, BANK_COMMANDS))
 
     with mesh_folder() as folder:
         left = travel(*request.param, folder, [BANK, AGENT], begin)
         left.journey, left.address = request.param[1], socket_of(folder, "peer-1")
-        left.after = shapes(at_hand(folder))
+        left.after = shapes(at_hand(folder), BANK_COMMANDS)
         with Client(address=left.address) as left.client:
             yield left
 

@@ -8,13 +8,14 @@ from mesh import AsyncClient, Client
 from tests.support.processes.rig import until
 from tests.support.releases.release import FIRST, SECOND, at_hand, mesh_folder, socket_of
 
+pytestmark = [pytest.mark.slow, pytest.mark.processes]
 TRACEPARENT = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
 PATIENCE_S = 60
 USAGE = 2
 ENDLESS = "with recursive r(x) as (select 1 union all select x + 1 from r) select max(x) from r"
 
 
-@pytest.fixture(scope="module", params=[FIRST, SECOND], ids=lambda release: release.name)
+@pytest.fixture(scope="module", params=[FIRST, SECOND], ids=lambda release: release.commit)
 def release(request):
     return request.param
 

@@ -8,8 +8,10 @@ import time
 
 import pytest
 
-from tests.compatibility.released.json_keys import missing, shape
+from mesh import Client
+from tests.compatibility.released.json_keys import differences, missing, shape
 from tests.support.releases.release import (
+    LATEST,
     PROGRAMS,
     RELEASES,
     at_hand,
@@ -17,6 +19,7 @@ from tests.support.releases.release import (
     socket_of,
 )
 
+pytestmark = pytest.mark.processes
 PEERS = 4
 PATIENCE_S = 60
 LOOKING = [
@@ -53,8 +56,6 @@ FAILING = [
     ("peers", "--dir", "nowhere"),
 ]
 """Commands that fail, each with an exit status that scripts rely on."""
-PLACEMENT = ("copies", "custodian")
-"""Keys that say where a task is just now, which changes as replicas catch up or elect a leader."""
 
 
 def shapes(version, left):
@@ -68,9 +69,10 @@ def statuses(version, left):
 
 
 def run_all(version, commands, left, expect):
-    for words in commands:
-        said = [word.format(**left["tasks"]) for word in words]
-        yield " ".join(words), version.mesh(*said, expect=expect)
+    said = [[word.format(**left["tasks"]) for word in words] for words in commands]
+    for words, ran in zip(commands, version.commands(said), strict=True):
+        assert expect in (None, ran.status), f"{words}: {ran}"
+        yield " ".join(words), ran
 
 
 class Stored:
@@ -101,9 +103,13 @@ class Stored:
 @pytest.fixture(
     scope="module",
     params=[
-        pytest.param((release, how), id=f"{release.name}-{how}", marks=marks)
+        pytest.param(
+            (release, how),
+            id=f"{release.commit}-{how}",
+            marks=() if (release, how) == (LATEST, "down") else pytest.mark.slow,
+        )
         for release in RELEASES
-        for how, marks in (("down", ()), ("kill -9", pytest.mark.slow))
+        for how in ("down", "kill -9")
     ],
 )
 def stored(request):
@@ -113,18 +119,6 @@ def stored(request):
         release.at(folder).stop(how)
         at_hand(folder).mesh("up", "--detach")
         yield found
-
-
-def differences(found, wanted, path=""):
-    """Where a value is not as wanted; keys may have been added."""
-    if isinstance(wanted, dict) and isinstance(found, dict):
-        for name, each in wanted.items():
-            if name not in found:
-                yield f"{path}.{name} is gone"
-            elif name not in PLACEMENT:
-                yield from differences(found[name], each, f"{path}.{name}")
-    elif found != wanted:
-        yield f"{path} was {wanted!r}, and is {found!r}"
 
 
 def test_everything_is_there(stored):
@@ -189,10 +183,10 @@ EXPECTED_ASYNC = {
 @pytest.mark.parametrize("is_own_client", [False, True], ids=["at hand", "its own client"])
 def test_programs_go_on_working(stored, is_own_client):
     version = stored.release.at if is_own_client else at_hand
-    forget = at_hand(stored.folder)
-    for key in ("s/a", "s/n", "s/set"):
-        forget.mesh("board", "delete", key)
-    forget.mesh("board", "strong", "delete", "t", expect=None)
+    with Client(address=socket_of(stored.folder, "peer-1")) as client:
+        for key in ("s/a", "s/n", "s/set"):
+            client.board.delete(key)
+        client.board.strong.transaction(writes={"t": None})
     assert version(stored.folder).program("sync_calls.py") == EXPECTED
     assert version(stored.folder).program("async_calls.py") == [EXPECTED_ASYNC] * 2
 

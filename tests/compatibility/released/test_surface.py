@@ -5,11 +5,12 @@ import builtins
 import pytest
 
 from tests.support.releases.release import (
+    FIFTH,
     FIRST,
     FOURTH,
+    LATEST,
     RELEASES,
     SECOND,
-    SECOND_WITH_FRAMEWORKS,
     THIRD,
     at_hand,
 )
@@ -21,15 +22,15 @@ MADE_BY_US = (
 )  # fmt: skip
 """Classes whose objects people are given; how they are made is nobody's business."""
 FIRST_MODULES = ("mesh", "mesh.agent", "mesh.agent.rules", "mesh.client", "mesh.testing")
+FRAMEWORKS = (
+    "mesh.integrations.langgraph",
+    "mesh.integrations.openai_agents",
+    "mesh.integrations.pydantic_ai",
+)
+"""They take seconds to import, so only slow tests look at those of the earlier releases."""
 MODULES = {
     FIRST: FIRST_MODULES,
-    SECOND: (*FIRST_MODULES, "mesh.models"),
-    SECOND_WITH_FRAMEWORKS: (
-        "mesh.integrations.langgraph",
-        "mesh.integrations.openai_agents",
-        "mesh.integrations.pydantic_ai",
-        "mesh.integrations.durable.metering:set_price",
-    ),
+    SECOND: (*FIRST_MODULES, "mesh.models", "mesh.integrations.durable.metering:set_price"),
 }
 """The public modules of each; a name after a colon is the only public one of its module."""
 MOVED = {
@@ -48,7 +49,6 @@ TYPED_SINCE = {
 """
 MODULES[THIRD] = (
     *MODULES[SECOND],
-    *MODULES[SECOND_WITH_FRAMEWORKS],
     # People are given objects of these classes.
     *MOVED,
     "mesh.local:AsyncBlobs",
@@ -69,19 +69,38 @@ MODULES[FOURTH] = (
     "mesh.local.requests.strong_requests:Grant",
     "mesh.topic_format:BoardChange",
 )
+MODULES[FIFTH] = (
+    *MODULES[FOURTH],
+    "mesh.local.grants:NewToken",
+    "mesh.local.requests.board_requests:BoardStatus",
+    "mesh.local.requests.chains:FailedWork",
+    "mesh.local.requests.chains:PendingWork",
+    "mesh.local.requests.strong_requests:Holding",
+    "mesh.local.requests.strong_requests:Transaction",
+)
+
+
+@pytest.fixture(scope="module")
+def today(tmp_path_factory):
+    names = {MOVED.get(name, name) for names in MODULES.values() for name in names}
+    return at_hand(tmp_path_factory.mktemp("surface")).program("surface.py", *names, *FRAMEWORKS)
 
 
 @pytest.fixture(
     scope="module",
-    params=[*RELEASES, pytest.param(SECOND_WITH_FRAMEWORKS, marks=pytest.mark.slow)],
-    ids=lambda release: release.name,
+    params=[
+        *(pytest.param((each, MODULES[each]), id=each.commit) for each in RELEASES[:-1]),
+        pytest.param((LATEST, MODULES[LATEST] + FRAMEWORKS), id=LATEST.commit),
+        *(
+            pytest.param((each, FRAMEWORKS), id=f"{each.commit}-frameworks", marks=pytest.mark.slow)
+            for each in RELEASES[1:-1]
+        ),
+    ],
 )
-def surfaces(request, tmp_path_factory):
+def surfaces(request, today, tmp_path_factory):
     """What a release offers, and what the version at hand does."""
-    folder, release = tmp_path_factory.mktemp("surface"), request.param
-    names = MODULES[release]
-    was = release.at(folder).program("surface.py", *names)
-    return was, at_hand(folder).program("surface.py", *(MOVED.get(name, name) for name in names))
+    release, names = request.param
+    return release.at(tmp_path_factory.mktemp("surface")).program("surface.py", *names), today
 
 
 def accepts(now, was):

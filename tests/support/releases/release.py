@@ -1,7 +1,7 @@
-"""The released commits, each installed from the repository's history into its own environment.
+"""The released commits, each exported from the repository's history into its own environment.
 
-The environments are kept below `.released/` between runs. Dependencies are those that a release's
-own lock named, so that what it did then is what it does here.
+The environments are kept below `.released/` between runs. They use today's dependencies, so nothing
+is downloaded.
 """
 
 import contextlib
@@ -13,13 +13,13 @@ import shutil
 import signal
 import subprocess
 import sys
-import tarfile
 import tempfile
 import tomllib
 from pathlib import Path
 from typing import NamedTuple
 
 from tests.support.paths import ROOT
+from tests.support.releases.environments import DEPENDENCIES, inherited_variables, make_environment
 
 KEPT = ROOT / ".released"
 PROGRAMS = ROOT / "tests/compatibility/released/programs"
@@ -28,20 +28,16 @@ LONGEST_S = 600
 
 
 class Release(NamedTuple):
-    """A released commit, installed with some of its extras into a folder called `name`."""
+    """A released commit, and the newest mesh version that it has."""
 
-    name: str
     commit: str
-    extras: tuple[str, ...] = ("vectors",)
-    packages: tuple[str, ...] = ()
-    """Installed beside it, at the versions in its lock."""
     mesh_version: int = 1
 
     @property
     def source(self):
         """The folder with its files; installs it where that is missing."""
         self.installed()
-        return KEPT / self.name / "source"
+        return KEPT / self.commit / "source"
 
     def is_in_history(self):
         """Whether this checkout has the commit: a source archive or a shallow clone has not."""
@@ -71,50 +67,40 @@ class Release(NamedTuple):
 
     def installed(self):
         """The interpreter of its environment; makes that where it is missing."""
-        kept = KEPT / self.name
+        kept = KEPT / self.commit
         python = kept / "environment" / "bin" / "python"
         KEPT.mkdir(exist_ok=True)
-        with open(KEPT / f"{self.name}.lock", "w") as lock:
+        with open(KEPT / f"{self.commit}.lock", "w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)  # another worker of the tests may be at it
-            if not (kept / "whole").exists():
+            whole, paths = kept / "whole", f"{kept}\n{DEPENDENCIES}\n"
+            if not whole.exists() or whole.read_text() != paths:
                 shutil.rmtree(kept, ignore_errors=True)
-                self._install(kept, python)
-                (kept / "whole").touch()
+                self.export(kept / "source")
+                make_environment(kept / "environment", kept / "source", kept / "source")
+                whole.write_text(paths)
         return python
 
-    def _install(self, kept, python):
-        source = kept / "source"
-        with tempfile.TemporaryFile() as archive:
-            subprocess.run(["git", "archive", self.commit], cwd=ROOT, stdout=archive, check=True)
-            archive.seek(0)
-            with tarfile.open(fileobj=archive) as files:
-                files.extractall(source, filter="data")
-        install(kept, python, source, pins_of(source), self.extras, self.packages)
+    def export(self, folder, without=()):
+        """Write its files into a folder, except for some of its top folders."""
+        command = ["git", "archive", self.commit, ".", *(f":!{each}" for each in without)]
+        archive = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout
+        folder.mkdir(parents=True)
+        subprocess.run(["tar", "-xf", "-"], cwd=folder, input=archive, check=True)
 
 
-FIRST = Release("08ce342", "08ce342")
-SECOND = Release("addc65ee", "addc65ee")
-THIRD = Release(
-    "cc0032d2",
-    "cc0032d2",
-    ("a2a", "archive", "gateway", "langgraph", "openai-agents", "pydantic-ai", "ui", "vectors"),
-    ("langchain-openai",),
-    mesh_version=8,
-)
-FOURTH = Release("a242b26d", "a242b26d", THIRD.extras, THIRD.packages, mesh_version=9)
+FIRST = Release("08ce342")
+SECOND = Release("addc65ee")
+THIRD = Release("cc0032d2", mesh_version=8)
+FOURTH = Release("a242b26d", mesh_version=9)
 """The first release with reactions, quotes and chains."""
-ROLLING = (THIRD, FOURTH)
+FIFTH = Release("effe9f6c", mesh_version=10)
+"""The first release with posted chains, scores and search spaces."""
+ROLLING = (THIRD, FOURTH, FIFTH)
 """The releases from which upgrades roll."""
 RELEASES = (FIRST, SECOND, *ROLLING)
-LAST_WITH_SHARDS = Release("110ff7c1", "110ff7c1")
+LATEST = RELEASES[-1]
+LAST_WITH_SHARDS = Release("110ff7c1")
 """It was not a release, but it is the last commit whose folders have to be migrated."""
-SECOND_WITH_FRAMEWORKS = Release(
-    "addc65ee-frameworks",
-    SECOND.commit,
-    ("langgraph", "openai-agents", "pydantic-ai"),
-    ("langchain-openai",),
-)
-"""Only slow tests use it, because the frameworks take long to install."""
 
 
 class Ran(NamedTuple):
@@ -144,6 +130,10 @@ class Version:
         if expect is not None:
             assert ran.status == expect, f"mesh {' '.join(words)}: {ran.err or ran.out}"
         return ran
+
+    def commands(self, commands):
+        """Run several verbs with ``--json``, which costs much less than one `mesh` for each."""
+        return [Ran(*each) for each in self.program("commands.py", json.dumps(commands))]
 
     def program(self, name, *words):
         """Runs one of `programs` to its good end, and gives the object that it printed last."""
@@ -185,15 +175,13 @@ class Version:
 
     def _process(self, words):
         """How to start its Python; what belongs to another version is kept out of its way."""
-        left_out = ("PYTHONPATH", "PYTHONHOME", "VIRTUAL_ENV", "MESH_DIR")
-        kept = {name: value for name, value in os.environ.items() if name not in left_out}
         runtime = self.folder / "run"
         runtime.mkdir(mode=0o700, exist_ok=True)
         ours = {"MESH_DIR": str(self.folder / "mesh"), "XDG_RUNTIME_DIR": str(runtime)}
         return {
             "args": [self.python, "-P", *words],
             "cwd": self.folder,
-            "env": kept | ours | self.environ,
+            "env": inherited_variables() | ours | self.environ,
             "stdin": subprocess.DEVNULL,
             "text": True,
         }
@@ -230,7 +218,7 @@ def pins_of(source):
     ]
 
 
-def install(folder, python, source, pins, extras, packages=()):
+def install(folder, python, source, pins, extras):
     """Makes an environment with a wheel of some source, and the releases that are pinned.
 
     Args:
@@ -239,7 +227,6 @@ def install(folder, python, source, pins, extras, packages=()):
         source: the folder with ``pyproject.toml``.
         pins: as ``name==release``; other packages are the newest.
         extras: of the project.
-        packages: others to install.
     """
     constraints = folder / "constraints.txt"
     constraints.write_text("\n".join(pins) + "\n")
@@ -251,7 +238,7 @@ def install(folder, python, source, pins, extras, packages=()):
     _done(folder, [*wheel, str(source)])
     (made,) = folder.glob("*.whl")
     wanted = f"{made}[{','.join(extras)}]" if extras else str(made)
-    _done(folder, [*take, wanted, *packages])
+    _done(folder, [*take, wanted])
 
 
 def _done(folder, command):

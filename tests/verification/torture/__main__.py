@@ -19,7 +19,6 @@ from pathlib import Path
 import msgspec
 
 from tests.support.paths import ROOT
-from tests.support.releases.release import THIRD
 from tests.verification.torture import report, sandbox
 from tests.verification.torture.history import HISTORY
 from tests.verification.torture.nemesis import FAULTS, PLANS, plan_named
@@ -67,8 +66,6 @@ def _run_plans(given: argparse.Namespace, parser: argparse.ArgumentParser) -> in
 
 
 def _run(folder: Path, settings: Settings) -> None:
-    if settings.plan == "deploys":
-        THIRD.installed()  # The sandbox reaches no package index.
     (folder / "disks").mkdir(parents=True)
     (folder / SETTINGS).write_bytes(msgspec.json.encode(settings))
     (folder / HISTORY).touch()

@@ -53,7 +53,7 @@ def work(log: str, text: str) -> str:
 
 
 @agent.skill(slots=4)
-def refuse(log: str) -> str:
+def decline(log: str) -> str:
     effect(log, "refused")
     raise NoRetry("out of stock")
 
@@ -149,7 +149,7 @@ async def caught(ctx: Context, log: str) -> list:
     except StepFailed as error:
         seen += [error.kind, error.message.splitlines()[0]]
     try:
-        await ctx.call("refuse", log=log)
+        await ctx.call("decline", log=log)
     except TaskFailed as error:
         seen.append(error.kind)
     try:

@@ -35,13 +35,15 @@ with Client() as client:
         "done": ("shout", {"text": "žluť 🐙"}),
         "failed": ("refuse", {"text": "this"}),
         "dead": ("crash", {}),
+        "family": ("nested", {"words": ["a", "b"]}),
         "running": ("hold", {"name": "on"}),
         "waiting": ("stumble", {}),
-        "family": ("nested", {"words": ["a", "b"]}),
     }
-    tasks = {name: client.submit(skill, **inputs).id for name, (skill, inputs) in asked.items()}
     wanted = {"done": "done", "failed": "failed", "dead": "dead", "family": "done"}
-    while {name: client.task(tasks[name])["state"] for name in wanted} != wanted:
-        time.sleep(0.05)
+    tasks = {}
+    for name, (skill, inputs) in asked.items():  # One at a time, so that the crash hits no other.
+        tasks[name] = client.submit(skill, **inputs).id
+        while name in wanted and client.task(tasks[name])["state"] != wanted[name]:
+            time.sleep(0.05)
 
 print(json.dumps({"tasks": tasks, "blob": blob.blob, "token": grant.token}))
