@@ -16,6 +16,7 @@ MUTANTS_ARGS ?=
 PYTEST_ARGS ?=
 LOCK_ARGS ?=
 PICTURES_ARGS ?=
+RELEASED_ARGS ?=
 TORTURE_ARGS ?=
 SWEEP_ARGS ?=
 EXPLORE_RUNS ?= 200
@@ -116,6 +117,10 @@ mutants: $(STAMP) ## remove safety checks one at a time, and test that the simul
 .PHONY: torture
 torture: $(STAMP) ## test five real hosts under faults, as root; TORTURE_ARGS=--help for the plans
 	@$(BIN)/python -m tests.verification.torture $(TORTURE_ARGS)
+
+.PHONY: released
+released: $(STAMP) ## run the last release's own tests on today's code; RELEASED_ARGS=--help
+	@$(BIN)/python -m tests.compatibility.old_suites --jobs $(JOBS) $(RELEASED_ARGS)
 
 .PHONY: newest
 newest: $(STAMP) ## test the integrations with the newest frameworks, in build/newest

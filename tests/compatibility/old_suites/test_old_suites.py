@@ -1,0 +1,82 @@
+"""A release's own tests run on today's code, and only the listed ones may fail."""
+
+import json
+import subprocess
+
+import pytest
+
+from tests.compatibility.old_suites.__main__ import BY_COMMIT, main
+from tests.compatibility.old_suites.differences import Difference, read_differences, verdict
+from tests.compatibility.old_suites.suite import CannotRunError, Suite
+from tests.support.paths import ROOT
+from tests.support.releases.release import FIFTH
+
+FILE = "tests/behaviour/tasks/test_own_error_names.py"
+FAULT = "\nContext.compensate = lambda *arguments, **options: None\n"
+needs_history = pytest.mark.skipif(not FIFTH.is_in_history(), reason="the history lacks effe9f6c")
+
+
+@pytest.mark.parametrize(
+    ("outcomes", "listed", "problems"),
+    [
+        ({"a/f.py::t": "passed", "a/f.py::u": "skipped"}, [], []),
+        ({"a/f.py::t": "failed"}, [], ["failed"]),
+        ({"a/f.py::t[1]": "failed", "a/f.py::t[2]": "deselected"}, ["a/f.py::t"], []),
+        ({"a/f.py::t": "failed", "a/f.py::two": "failed"}, ["a/f.py::t"], ["failed"]),
+        ({"a/f.py::t": "failed", "a/f.py::u": "passed"}, ["a/f.py"], ["listed, but passed"]),
+        ({"a/f.py": "failed"}, ["a/f.py::t"], ["failed"]),
+        ({"a/f.py::t": "unfinished"}, ["a/f.py::t"], ["unfinished"]),
+        ({"a/f.py::t": "passed"}, ["a/f.py::u", "b/f.py::u"], ["listed, but not found"]),
+    ],
+)
+def test_exactly_the_listed_tests_must_fail(outcomes, listed, problems):
+    outcomes = {test: (outcome, "") for test, outcome in outcomes.items()}
+    found = verdict(outcomes, [Difference("internals", "It uses a private name.", listed)], ["a"])
+    assert [each["problem"] for each in found["problems"]] == problems
+    assert found["ok"] == (not problems)
+
+
+def test_the_list_names_releases_and_rigs_that_exist():
+    for commit, differences in read_differences().items():
+        assert commit in BY_COMMIT
+        assert all((ROOT / rig).is_file() for each in differences for rig in each.rigs)
+
+
+@pytest.fixture(scope="module")
+def broken(tmp_path_factory):
+    """The release's tests, beside today's code in which no undo step is ever registered."""
+    suite = Suite(FIFTH, tmp_path_factory.mktemp("suite"))
+    with open(suite.tree / "mesh/agent/context/context.py", "a") as file:
+        file.write(FAULT)
+    return suite
+
+
+@needs_history
+def test_a_broken_program_is_noticed(broken):
+    found = verdict(broken.run([FILE], ["-k", "PeerGone-False"]), [], [FILE])
+    (problem,) = found["problems"]
+    assert problem["message"].endswith("assert [] == ['unbook']")
+
+
+@needs_history
+def test_a_process_without_any_variables_imports_todays_code_and_the_old_tests(broken):
+    code = (
+        "import protocols.versions as v, tests.support.releases.release as r;"
+        f"assert v.NEWEST_VERSION > {FIFTH.mesh_version} and not hasattr(r, 'FIFTH')"
+    )
+    subprocess.run([broken.python, "-c", code], cwd="/", env={}, check=True)
+
+
+@needs_history
+@pytest.mark.parametrize("area", ["taks", str(ROOT / "tests")], ids=["misspelt", "outside"])
+def test_an_unknown_area_is_refused(broken, area):
+    with pytest.raises(CannotRunError, match="Its areas are access, actors"):
+        broken.paths([area])
+
+
+@needs_history
+@pytest.mark.slow
+@pytest.mark.parametrize(("selected", "status"), [("PeerGone-False", 0), ("no_such_test", 2)])
+def test_the_command_succeeds_only_if_tests_have_run(selected, status, capsys):
+    assert main([FILE, "-k", selected, "--json"]) == status
+    assert json.loads(capsys.readouterr().out)["ok"] == (status == 0)
