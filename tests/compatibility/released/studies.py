@@ -41,12 +41,14 @@ class Studies:
         summaries = [client.board.get(f"summaries/{it}") for it in ("done", "open", "cancelled")]
         assert summaries == [[4, True], [6, True], None], summaries
 
-    def finish_votes(self, client):
-        client.board.delete("read/decided")  # If that vote were held again, it would never end.
+    def finish_open_vote(self, client):
         client.board.put("read/voting", True)
+        assert (found := result_of(client, self.tasks["voting"])) == ["Accept", True], found
+
+    def replay_vote(self, client):
+        client.board.delete("read/decided")  # If the vote were held again, nobody would answer.
         agree(client, "Study the decision?")
-        for name in ("decided", "voting"):
-            assert result_of(client, self.tasks[name]) == ["Accept", True]
+        assert (found := result_of(client, self.tasks["decided"])) == ["Accept", True], found
 
     def finish_reservation(self, client):
         """Each interrupted attempt costs its whole reservation, once."""
@@ -73,4 +75,11 @@ class Studies:
         with pytest.raises(Refused, match="tiny"):
             board.put("notes/west", {"embedding_model": "other"}, embedding=[-1.0, 0.0])
 
-    CHECKS = (finish_votes, finish_chains, finish_reservation, check_scores, check_search)
+    CHECKS = (
+        finish_open_vote,
+        replay_vote,
+        finish_chains,
+        finish_reservation,
+        check_scores,
+        check_search,
+    )

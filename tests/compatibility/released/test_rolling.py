@@ -123,6 +123,9 @@ def test_hosts_roll_forward_and_back_and_are_then_finalised(release, hosts):
     with under_load(hosts, claims):
         assert bert.install(at_hand)["state"] == "rolling"
         assert "anna" in bert.version.mesh("upgrade", "finalize", expect=1).err
+        if studies:  # Electors of both releases decide it. It would close before the end.
+            with Client(address=bert.address) as client:
+                studies.finish_open_vote(client)
         cleo.install(at_hand, "kill -9")
         with worker(newer, token):
             runs = start_runs(bert, "mixed")

@@ -56,7 +56,9 @@ async def referee(ctx: Context, paper: str) -> str:
 
 @agent.workflow(strict=True)
 async def review(ctx: Context, paper: str) -> list:
-    decision = await ctx.decide("referee", {"paper": paper}, options=["Accept", "Reject"])
+    decision = await ctx.decide(
+        "referee", {"paper": paper}, options=["Accept", "Reject"], close=600
+    )
     if paper == "decided":
         await ctx.ask("Study the decision?")
     return [decision.choice, decision.is_certified]
