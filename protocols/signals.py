@@ -516,6 +516,23 @@ class SpaceReported(msgspec.Struct, frozen=True):
     use: SpaceUse
 
 
+WITHDRAWN, BOARD_LACKS_ROOM = "withdrawn", "board-lacks-room"
+"""Kinds of trouble; see `protocols/partitions/replica/troubles.py`."""
+
+
+class TroubleNoted(msgspec.Struct, frozen=True, tag="partitions.trouble-noted"):
+    """This peer has a trouble that all members should know of. An empty `detail` ends it."""
+
+    kind: str
+    detail: str
+
+
+class PeersWithdrawn(msgspec.Struct, frozen=True):
+    """The peers that leave their work to the others. It replaces the previous list."""
+
+    peers: tuple[bytes, ...]
+
+
 class RowsChanged(msgspec.Struct, frozen=True, tag="tasks.rows-changed"):
     """A commit of a partition that this peer leads; `RowsCommitted` follows."""
 

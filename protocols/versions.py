@@ -149,6 +149,7 @@ INTRODUCED: dict[str, int] = {
     "partitions.available-for-now": 10,
     "partitions.echo-wanted": 10,
     "partitions.echo": 10,
+    "partitions.trouble-report": 11,
     "protocols.partitions.storage.layout.TenureRecord": 10,
     "partitions.independent-checksum": 9,
     "protocols.partitions.storage.layout.StandingRecord": 9,

@@ -94,6 +94,7 @@ from protocols.signals import (
     MemberForgotten,
     MemberSuspected,
     MemberUp,
+    PeersWithdrawn,
     SkillAdvert,
 )
 from protocols.tasks.bounds import SCOPED_LIMITS
@@ -120,6 +121,7 @@ OBSERVED = frozenset(
         EntriesChanged,
         AnsweredIndirectly,
         PeerRevoked,
+        PeersWithdrawn,
         RouteChanged,
     )
 )
@@ -206,6 +208,8 @@ class PeerCore:
         self._skills: tuple[SkillAdvert, ...] = ()
         self._withheld: HostSkills | None = None
         """What this peer hosts once the mesh version allows quotes and limits."""
+        self._hosted = HostSkills(())
+        self._must_review_hosts = False
         self.labels: tuple[str, ...] = ()
         self._orders: dict[bytes, FrameOrder] = {}
         relay_rng = random.Random(rng.getrandbits(64))
@@ -679,6 +683,11 @@ class PeerCore:
     def _end_step(self, now: Now) -> None:
         if self._queue:
             self._drain(now)
+        if self._must_review_hosts:
+            self._must_review_hosts = False
+            if self._left_to_others(self._hosted) != self._hosted.left_to_others:
+                self._host(self._withheld or self._hosted)
+                self._drain(now)
         if self._two_way.jobs or self._two_way.relays != self._shown_relays:
             self._follow_two_way_links(now)
         self._gate.end_step()
@@ -708,10 +717,21 @@ class PeerCore:
         if not self.version.allows(SCOPED_LIMITS):
             command = without_limited_skills(command)
         self._withheld = None if command == whole else whole
+        command = msgspec.structs.replace(command, left_to_others=self._left_to_others(command))
+        self._hosted = command
         self._skills, self.labels = advertised(command), command.labels
         self._enqueue([(TASKS, command)])
         self._enqueue((name, self._myself()) for name in (AUCTION, PARTITIONS, BLOBS))
         self._advertise()
+
+    def _left_to_others(self, hosted: HostSkills) -> tuple[tuple[str, str], ...]:
+        """Return the skills that other peers can run, if this one has withdrawn."""
+        withdrawn = self.partitions.troubles.withdrawn
+        return tuple(
+            (spec.name, spec.version)
+            for spec, _ in (hosted.skills if self.peer in withdrawn else ())
+            if any(host not in withdrawn for host in self.tasks.healthy_hosts(spec))
+        )
 
     def _myself(self) -> MemberUp:
         name, door = self._announced.name, self._announced.door
@@ -733,6 +753,8 @@ class PeerCore:
         """What the core itself needs to know; see `OBSERVED`."""
         self._reachability.observe(event)
         at = self._now.monotonic_ns
+        if type(event) in (MemberUp, MemberDown, PeersWithdrawn):
+            self._must_review_hosts = True
         if isinstance(event, MemberUp):
             self._relay.member_up(event.peer, event.is_outbound_only)
             self._two_way.member_up(event.peer, at)

@@ -211,6 +211,10 @@ PUBLIC = {
         "space used_bytes limit_bytes",
         "The level of this peer's disk space has changed. `space` is `ok`, `short` or `full`.",
     ),
+    "partitions.trouble-changed": Described(
+        "trouble detail",
+        "A trouble of this peer, such as `withdrawn`, has begun. An empty `detail` ends it.",
+    ),
     "partitions.evacuated": Described("peer", "All replicas have moved away from that peer."),
     "question.not-told": Described(
         "question reason", "The `--notify` command or URL has failed, and will be retried."

@@ -22,6 +22,7 @@ Sample = tuple[str, dict[str, str], float]
 
 GAUGES = {
     "mesh_peer_ready": "1 if the peer passes its readiness probe, else 0.",
+    "mesh_peer_trouble": "1 for each kind of trouble that the peer has, such as withdrawn.",
     "mesh_board_stale": "1 if the peer serves a blackboard that may be behind, else 0.",
     "mesh_board_catching_up": "1 if requests wait while its blackboard catches up, else 0.",
     "mesh_disk_free_bytes": "Bytes that are free on the file system of the peer's folder.",
@@ -69,6 +70,9 @@ def of_disk(folder: Path) -> Iterator[Sample]:
 def of_peer(status: Row, ready: Row, trust: Row) -> Iterator[Sample]:
     """Describe one peer by its answers to these three requests. A missing answer is empty."""
     yield "mesh_peer_ready", {}, ready.get("why") == ""
+    for trouble in status.get("troubles", ()):
+        if trouble["id"] == status["id"]:
+            yield "mesh_peer_trouble", {"kind": trouble["kind"]}, 1
     if copy := status.get("blackboard", {}).get("copy"):
         yield "mesh_board_stale", {}, copy["state"] == "stale"
         yield "mesh_board_catching_up", {}, copy["state"] == "catching-up"

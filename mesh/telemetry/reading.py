@@ -83,6 +83,8 @@ def level_of(event: Event) -> str:
         return level if level in LEVELS else "info"
     if name in WARNINGS or (name == "partitions.space-changed" and event.get("space") != "ok"):
         return "warning"
+    if name == "partitions.trouble-changed" and event.get("detail"):
+        return "warning"
     return "debug" if name in DETAILS else "info"
 
 

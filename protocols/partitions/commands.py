@@ -4,6 +4,7 @@ import msgspec
 
 from protocols.partitions.reports import ComparisonWanted
 from protocols.partitions.storage.store import Change, ChecksumComputed, Written
+from protocols.signals import TroubleNoted
 
 
 class Commit(msgspec.Struct, frozen=True, tag="partitions.commit", gc=False):
@@ -126,6 +127,7 @@ COMMANDS = (
     SurveyReplicas,
     Recover,
     SpaceMeasured,
+    TroubleNoted,
     Written,
     ChecksumComputed,
 )

@@ -110,6 +110,13 @@ class SpaceChanged(msgspec.Struct, frozen=True, tag="partitions.space-changed"):
     limit_bytes: int
 
 
+class TroubleChanged(msgspec.Struct, frozen=True, tag="partitions.trouble-changed"):
+    """A trouble of this peer has begun, or has ended if `detail` is empty."""
+
+    trouble: str
+    detail: str
+
+
 class BackupSuperseded(msgspec.Struct, frozen=True, tag="partitions.backup-superseded"):
     """This peer was restored from an old backup, and has given up what it committed since.
 

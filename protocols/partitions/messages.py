@@ -25,7 +25,10 @@ ROUND_TRIPS_LIMIT = 4 * PARTITIONS_LIMIT
 """A voter has at most four fellows in each partition."""
 SURVEYED_LIMIT = 3 * PARTITIONS_LIMIT
 """Of each partition, a peer reports its running replica, and a sound and a damaged retired one."""
+TROUBLES_LIMIT, DETAIL_LIMIT = 16, 512
 
+_Kind = Annotated[str, msgspec.Meta(max_length=32)]
+_Detail = Annotated[str, msgspec.Meta(max_length=DETAIL_LIMIT)]
 NonceField = Annotated[bytes, msgspec.Meta(min_length=NONCE_BYTES, max_length=NONCE_BYTES)]
 
 
@@ -85,6 +88,12 @@ class SpaceReport(Message, frozen=True, array_like=True, tag="partitions.space-r
     """How much disk space the sender has left; see `replica/disk_space.py`."""
 
     use: SpaceUse
+
+
+class TroubleReport(Message, frozen=True, array_like=True, tag="partitions.trouble-report"):
+    """The kind and the detail of each trouble that the sender has; see `replica/troubles.py`."""
+
+    troubles: Annotated[tuple[tuple[_Kind, _Detail], ...], msgspec.Meta(max_length=TROUBLES_LIMIT)]
 
 
 class ReplicaWanted(Message, frozen=True, array_like=True, tag="partitions.replica-wanted"):
@@ -270,10 +279,11 @@ KINDS = (
     AvailableForNow,
     EchoWanted,
     Echo,
+    TroubleReport,
 )
 FROM_ANY_MEMBER = (
     Available, AvailableForNow, ReplicaMissing, SpaceReport, SurveyWanted, ReportsWanted,
-    EchoWanted, Echo,
+    EchoWanted, Echo, TroubleReport,
 )  # fmt: skip
 """These ask a question, or say something about the sender alone."""
 FROM_REPLICAS = tuple(kind for kind in KINDS if kind not in FROM_ANY_MEMBER)

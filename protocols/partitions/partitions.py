@@ -68,6 +68,7 @@ from protocols.signals import (
     MemberDown,
     MemberUp,
     ReplicaPeers,
+    TroubleNoted,
 )
 from protocols.versions import ActiveVersion
 from protocols.wire import encode
@@ -107,6 +108,7 @@ class Partitions:
         self._context = ReplicaContext.of(me, parameters, store, rng, self._members, version)
         self._outbox = self._context.outbox
         self.space = self._context.space
+        self.troubles = self._context.troubles
         self._evacuations = Evacuations(self._context)
         self._tenure = Tenure(self._context.writes, self._context.version)
         self._members_seen = 0
@@ -332,7 +334,10 @@ class Partitions:
                 for replica in self._known().running.values():
                     replica.checksum_computed(command.request, command.digest)
             case commands.SpaceMeasured():
-                self.space.measured(command, self.count)
+                self._on_measured(command, at)
+            case TroubleNoted():
+                self.troubles.note(command.kind, command.detail, at)
+                self.troubles.review(self._routes.values(), at)
             case MemberUp():
                 self._on_member_up(command, at)
             case ClocksJudged():
@@ -346,6 +351,7 @@ class Partitions:
             case MemberDown():
                 self._members.note_down(command.peer, at + self._parameters.replace_ns)
                 self.space.forget(command.peer)
+                self.troubles.forget(command.peer, at)
                 self._separate.discard(command.peer)
                 self._answers.pop(command.peer, None)
                 self._following.note_down(command.peer)
@@ -387,6 +393,8 @@ class Partitions:
                 self._context.round_trips.answered(link, message, at)
             case messages.SpaceReport():
                 self.space.reported(link, message.use, at)
+            case messages.TroubleReport():
+                self.troubles.reported(link, message, at)
             case messages.ReplicaWanted():
                 self._on_replica_wanted(link, message, now)
             case messages.EvacuationWanted():
@@ -415,9 +423,11 @@ class Partitions:
             self._members.expire(at)
             self._observe_sites(now)
             self._evacuations.tick(at)
+            self.troubles.review(self._routes.values(), at)
             replicas.tick(at, self._is_stopping)
             if self._announce_at <= at:
                 self._announce_at = at + self._parameters.announce_ns
+                self.troubles.announce(at)
                 self.space.announce(at)
                 if routes := self._own_routes():
                     self._repeat(messages.Announcement(replicas.founding, routes))
@@ -468,6 +478,13 @@ class Partitions:
             self._members.note_available(peer)
 
     # Commands.
+
+    def _on_measured(self, measured: commands.SpaceMeasured, now: Instant) -> None:
+        """Report a withdrawal before the full store, and the return later, or work is refused."""
+        if self.space.measured(measured, self.count):
+            if self.space.own.level == "full":
+                self.troubles.review(self._routes.values(), now)
+            self.space.report()
 
     def _on_operator(self, command: msgspec.Struct, clock: Now) -> None:
         now = clock.monotonic_ns
@@ -565,6 +582,9 @@ class Partitions:
             return
         self._repeats = 0
         self._answers.pop(member.peer, None)
+        if has_restarted:
+            self.troubles.forget(member.peer, now)
+        self.troubles.greet(member.peer)
         self.space.greet(member.peer)
         if self._replicas is None:
             return

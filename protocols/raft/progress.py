@@ -38,6 +38,7 @@ class Progress:
         last_heard_ns: when the follower last responded, or None if not yet in this term.
         is_active: whether it has responded since the last quorum check.
         is_spare: whether new entries are collected for it, instead of being sent at once.
+        is_paused: whether it gets only heartbeats, because the host has said so.
         read_round: the latest round of reads that it has confirmed.
         sent_commit_index: the highest commit index that the messages sent so far give it.
         is_append_due: whether to send one `Append` even without new entries or room.
@@ -50,6 +51,7 @@ class Progress:
         "_inflight_bytes",
         "is_active",
         "is_append_due",
+        "is_paused",
         "is_spare",
         "last_heard_ns",
         "match_index",
@@ -66,7 +68,7 @@ class Progress:
         self.state = Flow.PROBE
         self.last_heard_ns: int | None = None
         self.is_active = is_active
-        self.is_spare = False
+        self.is_spare = self.is_paused = False
         self.read_round = 0
         self.sent_commit_index = 0
         self.is_append_due = True

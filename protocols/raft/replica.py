@@ -676,6 +676,11 @@ class Replica:
         if progress is not None and progress.state is Flow.REPLICATE:
             progress.probe(progress.match_index, at_once=False)
 
+    def pause(self, followers: Sequence[ReplicaId]) -> None:
+        """Send only heartbeats to exactly these followers. It is as if their appends were lost."""
+        for follower, progress in self._followers.items():
+            progress.is_paused = follower in followers
+
     def report_snapshot(self, follower: ReplicaId, index: int | None) -> None:
         """Learn that a snapshot at `index` was delivered, or with None that sending it failed."""
         progress = self._followers.get(follower)
@@ -700,7 +705,7 @@ class Replica:
     def _replicate(self, follower: ReplicaId, progress: Progress) -> None:
         """Send a follower as much as flow control allows."""
         log, settings = self._log, self._settings
-        while True:
+        while not progress.is_paused:
             previous = progress.next_index - 1
             has_entries = previous < log.last_index and progress.has_room(settings)
             has_commit = (

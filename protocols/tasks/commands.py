@@ -194,6 +194,8 @@ class HostSkills(msgspec.Struct, frozen=True):
     """The slots of remote workers. A skill that only they run has no slots in `skills`."""
     agents: tuple[PlainAgent, ...] = ()
     """The agents without a quote handler. The others are among `groups`."""
+    left_to_others: tuple[tuple[str, str], ...] = ()
+    """The skills of a withdrawn peer for which it takes only the tasks that name it."""
 
 
 class QuoteGiven(msgspec.Struct, frozen=True):

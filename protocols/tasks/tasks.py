@@ -33,6 +33,7 @@ from protocols.signals import (
     PartitionLed,
     PartitionLost,
     PartitionRouted,
+    PeersWithdrawn,
     PricesListed,
     RowsCommitted,
     SlotsGranted,
@@ -403,6 +404,10 @@ class Tasks:
         version = version or catalogue.newest(skill) or catalogue.last_version(skill) or ""
         is_known = catalogue.remembered(skill, version) is not None
         return catalogue.hosts(skill, version) if is_known else None
+
+    def healthy_hosts(self, spec: SkillSpec) -> list[bytes]:
+        """Return the live peers that offer to run a skill."""
+        return self._catalogue.able(spec.name, spec.version, spec.requires)
 
     def has_hosted(self, skill: str) -> bool:
         """Return whether this peer has hosted any version of a skill."""
@@ -806,6 +811,7 @@ class Tasks:
         PartitionLost: _on_lost,
         RowsCommitted: _on_committed,
         SpaceReported: _on_space_reported,
+        PeersWithdrawn: lambda self, command, now: self._leaders.note_withdrawn(command.peers),
     }  # fmt: skip
     _ASKED: ClassVar[dict[type[msgspec.Struct], Callable[[TaskLeader, bytes, Any, Now], None]]] = {
         messages.Results: lambda of, link, message, now: of.attempts.results(link, message, now),

@@ -94,6 +94,7 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
     from mesh.cli.doctor import skills as skill_checks
     from mesh.cli.doctor import space as space_checks
     from mesh.cli.doctor import targets as target_checks
+    from mesh.cli.doctor import troubles as trouble_checks
     from mesh.cli.doctor import workflows as workflow_checks
     from mesh.cli.doctor import zones as zone_checks
     from mesh.cli.doctor.finding import Finding
@@ -119,6 +120,7 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
     yield from folder_checks.look(folder)
     yield from peer_checks.look(folder, peers)
     yield from space_checks.look(peers)
+    yield from trouble_checks.look(peers)
     yield from board_checks.look(peers)
     yield from disk_checks.look(peers)
     yield from capacity_checks.starved(peers)

@@ -5,6 +5,8 @@ from typing import Any
 
 from mesh.cli.doctor.finding import Finding, size
 from mesh.cli.doctor.peers import Seen
+from mesh.cli.doctor.troubles import MAKE_ROOM
+from protocols.signals import WITHDRAWN
 
 CHECK = "space"
 
@@ -15,8 +17,10 @@ def look(peers: list[Seen]) -> Iterator[Finding]:
     for peer in peers:
         if "space" in peer.status:
             known[peer.id] = {"name": peer.name, **peer.status["space"]}
+    troubles = [row for peer in peers for row in peer.status.get("troubles", ())]
+    withdrawn = {row["name"] for row in troubles if row["kind"] == WITHDRAWN}
     for space in sorted(known.values(), key=lambda each: each["name"]):
-        yield _finding(space)
+        yield _finding(space, space["name"] in withdrawn)
     for peer in peers:
         if (board := peer.status.get("blackboard")) and board["level"] != "ok":
             yield _board_finding(peer.name, board)
@@ -32,7 +36,7 @@ def _board_finding(name: str, board: dict[str, Any]) -> Finding:
     return Finding(CHECK, name, "problem", found, why, remedy)
 
 
-def _finding(space: dict[str, Any]) -> Finding:
+def _finding(space: dict[str, Any], has_withdrawn: bool) -> Finding:
     name, used, limit = space["name"], size(space["used"]), size(space["limit"])
     if space["limited_by"] == "quota":
         found = f"its partitions use {used} of its quota of {limit}"
@@ -52,5 +56,8 @@ def _finding(space: dict[str, Any]) -> Finding:
             "tasks if it fills up"
         )
         return Finding(CHECK, name, "warning", found, why, remedy)
+    if has_withdrawn:
+        why = "it is full, so its replicas fall behind, and new tasks have one copy less"
+        return Finding(CHECK, name, "problem", found, why, MAKE_ROOM)
     why = "it is full, so its partitions refuse new tasks, and it takes no new replicas"
     return Finding(CHECK, name, "problem", found, why, remedy)

@@ -5,6 +5,7 @@ orchestrator take the healthy ones out of service too. Its own replicas do count
 that stops the next peer before they are back can cost a partition its majority. So does its
 first catch-up with the blackboard, which ends by itself if no other peer answers.
 A clock that a majority has outvoted counts too, because the handlers on that host still read it.
+So does a disk without room, but only while the other peers can do the work.
 """
 
 import time
@@ -15,6 +16,7 @@ from mesh.runtime.membership.draining import Draining
 from mesh.runtime.membership.membership import Membership
 from mesh.runtime.workers.host import WorkerHost
 from protocols.machine import SECOND_NS, Now
+from protocols.signals import WITHDRAWN
 
 LOADED_STATES = frozenset({"ready", "asleep"})
 EMPTY_STORE_WAIT_NS = 30 * SECOND_NS
@@ -52,6 +54,8 @@ class OwnHealth:
                 f"{'ahead of' if lead_ns > 0 else 'behind'} those of the majority, so it gives up "
                 "leading: synchronise the host's clock"
             )
+        if withdrawn := self._core.partitions.troubles.of(self._core.peer).get(WITHDRAWN):
+            return withdrawn
         if self._membership.has_ended():
             return "its credential has expired: `mesh doctor` says how to readmit it"
         # Only the first loading counts. A task that crashes its worker at every peer in turn must

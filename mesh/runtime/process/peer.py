@@ -962,6 +962,11 @@ class PeerProcess:
         own["disk"] = self._disk.status(self._driver.overload.is_starved)
         own["forbidden_skills"] = self._workers.forbidden
         own["blackboard"] = self._board_store.status() | {"copy": self._board_gate.status()}
+        own["troubles"] = [
+            {"name": self._views.name_of(peer), "id": text_id(peer), "kind": kind, "detail": detail}
+            for peer, troubles in self._core.partitions.troubles.by_peer.items()
+            for kind, detail in troubles.items()
+        ]
         own |= self._store.space.status(self._core, self._views.name_of)
         return self._draining.shown(self._views.status()) | own
 

@@ -63,6 +63,7 @@ class Members:
         up: The peers that are up, by id.
         revoked: The peers that have been revoked.
         clocks: Whose clocks are fit for leading.
+        unfit: The peers that should not lead, because they have a trouble.
         changes: Grows whenever something here changes that placement may depend on.
     """
 
@@ -72,6 +73,7 @@ class Members:
         self._rights = rights
         self.changes = 0
         self.clocks = ClocksJudged()
+        self.unfit: set[bytes] = set()
         self._evacuated_until: dict[bytes, Instant] = {}
         self._draining: dict[bytes, int] = {}
         """The peers that asked for their own evacuation, with the boot in which they did."""
@@ -121,6 +123,14 @@ class Members:
         self.changes += 1
         for member in self.up.values():
             member.since = now
+
+    def note_fitness(self, peer: bytes, is_fit: bool, now: Instant) -> None:
+        """Note whether a peer is fit to lead. One that has recovered counts as newly up."""
+        if is_fit == (peer in self.unfit):
+            self.changes += 1
+            self.unfit ^= {peer}
+            if is_fit and peer in self.up:
+                self.up[peer].since = now
 
     def note_route(self, route: Route) -> None:
         """Note who votes in a partition."""

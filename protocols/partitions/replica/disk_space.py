@@ -5,8 +5,8 @@ A peer is told its store's use and limit, and derives a level from them:
     ok --80 %--> short --95 %--> full --below 90 %--> short --below 75 %--> ok
 
 It reports each change of its level to all members, and repeats the report for as long as the level
-is not ``ok``. A report that is not repeated lapses, so a lost message corrects itself. At its limit
-it reports every measurement, because leaders then start tasks only while its store does not grow.
+is not ``ok``. A report that is not repeated lapses, so a lost message corrects itself. Meanwhile it
+also reports every measurement, because leaders delete history and start tasks according to its use.
 
 This follows etcd's NOSPACE alarm, with three differences. The level is not committed to a log,
 because no safety rule depends on it. It concerns only the partitions that have a replica at that
@@ -68,8 +68,11 @@ class Space:
         """Return a peer's level, as far as it is known."""
         return self.scarce.get(peer, UNMEASURED).level
 
-    def measured(self, measured: SpaceMeasured, partitions: int) -> None:
-        """Take a measurement of this peer's store. `partitions` is 0 if their number is unknown."""
+    def measured(self, measured: SpaceMeasured, partitions: int) -> bool:
+        """Take a measurement of this peer's store, and return whether to `report` it.
+
+        `partitions` is 0 if their number is unknown.
+        """
         before, used, limit = self.own, measured.used_bytes, measured.limit_bytes
         self.own = SpaceUse(level_of(used, limit, before.level), used, limit, measured.is_quota)
         # Otherwise the logs alone could fill a small quota, and no expiry would make room.
@@ -78,8 +81,11 @@ class Space:
         self._note(self._me, self.own)
         if self.own.level != before.level:
             self._outbox.emit(SpaceChanged(self.own.level, used, limit))
-        if self.own.level != before.level or self.own.is_exhausted or before.is_exhausted:
-            self._outbox.broadcast(SpaceReport(self.own))
+        return self.own.level != "ok" or before.level != "ok"
+
+    def report(self) -> None:
+        """Tell all members of this peer's use."""
+        self._outbox.broadcast(SpaceReport(self.own))
 
     def reported(self, peer: bytes, use: SpaceUse, now: Instant) -> None:
         """Take another peer's report."""
@@ -107,7 +113,7 @@ class Space:
     def announce(self, now: Instant) -> None:
         """Repeat this peer's report if it is short of space, and drop those that have lapsed."""
         if self.own.level != "ok":
-            self._outbox.broadcast(SpaceReport(self.own))
+            self.report()
         for peer in [peer for peer, lapses_at in self._lapses_at.items() if lapses_at <= now]:
             self.forget(peer)
 

@@ -44,6 +44,7 @@ class Leadership:
         self.term = raft.term
         self.snapshots = SnapshotSender(stored, raft, context)
         self.replacement = Replacement(raft, founding, context, now)
+        self.replacement.pause_withdrawn(now)
         self.repair = Repair(
             stored.record.partition, standing, raft, self.snapshots, self.replacement, context, now
         )
@@ -92,6 +93,8 @@ class Leadership:
 
     def tick(self, now: Instant, is_stopping: bool) -> None:
         """Send heartbeats, and look after snapshots, replicas and the balance of leaders."""
+        if self._context.troubles.withdrawn or self.replacement.paused_since:
+            self.replacement.pause_withdrawn(now)
         self._raft.heartbeat(now)
         self._raft.check_quorum_early(now, self._context.parameters.heartbeat_ns)
         self.snapshots.tick(now)
@@ -102,7 +105,9 @@ class Leadership:
         elif self.route is not None:
             if better := self.repair.better_than(self._raft.id):
                 self.hand_over(now, among=better)
-            elif self._context.me in clocks.wrong:
+            elif (
+                self._context.me in clocks.wrong or self._context.me in self._context.members.unfit
+            ):
                 voters = self._raft.configuration.voters
                 self.hand_over(now, among=[each for each in voters if self._may_succeed(each, now)])
             elif now >= self._balance_at:
@@ -143,7 +148,7 @@ class Leadership:
             ReplicaReport(
                 replica,
                 max(0, raft.commit_index - matched.get(replica, 0)),
-                replica in matched and self.replacement.is_healthy(replica, now),
+                replica in matched and self.replacement.answers(replica, now),
                 checksums.get(replica, b""),
             )
             for replica in self.route.replicas
@@ -185,6 +190,7 @@ class Leadership:
             voter != self._raft.id
             and not self.repair.better_than(voter)
             and peer_of(voter) not in members.clocks.wrong
+            and peer_of(voter) not in members.unfit
             and not members.is_evacuated(peer_of(voter))
             and self.replacement.is_caught_up(voter, now)
         )

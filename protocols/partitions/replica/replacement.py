@@ -29,6 +29,7 @@ from protocols.partitions.routes import Route, peer_of
 from protocols.partitions.storage.layout import Founding
 from protocols.partitions.tenure import SITES
 from protocols.raft.configuration import Configuration
+from protocols.raft.quorum import is_quorum
 from protocols.raft.replica import Replica
 
 REQUEST_ELECTIONS = 2
@@ -54,7 +55,11 @@ class Plan(msgspec.Struct, frozen=True):
 
 
 class Replacement:
-    """Watches the replicas of a partition for its leader, and changes its configuration."""
+    """Watches the replicas of a partition for its leader, and changes its configuration.
+
+    Attributes:
+        paused_since: The followers that get no entries. They are replaced as silent ones are.
+    """
 
     def __init__(
         self, raft: Replica, founding: Founding, context: ReplicaContext, now: Instant
@@ -69,6 +74,7 @@ class Replacement:
         self._requests: dict[bytes, Request] = {}
         self._passed_over_until: dict[bytes, Instant] = {}
         self._plan: Plan | None = None
+        self.paused_since: dict[bytes, Instant] = {}
         self._earlier_commit_index = 0
         self._rests_until = self._members_seen = 0
 
@@ -83,7 +89,26 @@ class Replacement:
         if request is not None and request.number == offer.request:
             request.offered = peer + offer.replica
 
+    def pause_withdrawn(self, now: Instant) -> None:
+        """Send no entries to peers that have no room, as long as the others can commit alone."""
+        raft, troubles = self._raft, self._context.troubles
+        full = [each for each in raft.followers if troubles.wants_no_entries(peer_of(each))]
+        others = [it for it in raft.followers if it not in full and self._is_dependable(it, now)]
+        if not is_quorum(raft.configuration, [raft.id, *others]):
+            full = []
+        self.paused_since = {each: self.paused_since.get(each, now) for each in full}
+        raft.pause(full)
+
+    def _is_dependable(self, follower: bytes, now: Instant) -> bool:
+        is_early = now < self._started_at + self._context.parameters.election_ns
+        is_up = peer_of(follower) in self._context.members.up
+        return is_up and (is_early or self.answers(follower, now))
+
     def is_healthy(self, replica: bytes, now: Instant) -> bool:
+        """Return whether a replica answers, and is sent entries."""
+        return replica not in self.paused_since and self.answers(replica, now)
+
+    def answers(self, replica: bytes, now: Instant) -> bool:
         """Return whether a replica has answered within the last election timeout."""
         if replica == self._raft.id:
             return True
@@ -292,7 +317,7 @@ class Replacement:
             return False
         if replica in self._lost or peer_of(replica) in self._context.members.revoked:
             return True
-        heard = self._raft.followers[replica].last_heard_ns
+        heard = self.paused_since.get(replica, self._raft.followers[replica].last_heard_ns)
         since = self._watched_since[replica] if heard is None else heard
         return now - since >= self._context.parameters.replace_ns
 

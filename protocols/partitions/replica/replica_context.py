@@ -11,6 +11,7 @@ from protocols.partitions.parameters import PartitionParameters
 from protocols.partitions.replica.disk_space import Space
 from protocols.partitions.replica.leader_choice import suitable_leaders
 from protocols.partitions.replica.raft_outbox import RaftOutbox
+from protocols.partitions.replica.troubles import Troubles
 from protocols.partitions.round_trips import RoundTrips
 from protocols.partitions.storage.store import Store
 from protocols.partitions.storage.write_queue import WriteQueue
@@ -31,6 +32,7 @@ class ReplicaContext(msgspec.Struct, frozen=True):
     space: Space
     version: ActiveVersion
     round_trips: RoundTrips
+    troubles: Troubles
 
     @classmethod
     def of(
@@ -47,7 +49,20 @@ class ReplicaContext(msgspec.Struct, frozen=True):
         space = Space(me, parameters, members, outbox)
         version = version or ActiveVersion(NEWEST_VERSION)
         trips = RoundTrips(me, parameters.announce_ns, outbox)
-        return cls(me, parameters, store, WriteQueue(), rng, outbox, members, space, version, trips)
+        troubles = Troubles(me, parameters, members, space, outbox, version)
+        return cls(
+            me,
+            parameters,
+            store,
+            WriteQueue(),
+            rng,
+            outbox,
+            members,
+            space,
+            version,
+            trips,
+            troubles,
+        )
 
     def suitable_leaders(
         self, partition: int, voters: Sequence[bytes], leader: bytes

@@ -102,11 +102,11 @@ class SnapshotSender:
             self._send(follower, stream.sent, now)
 
     def tick(self, now: Instant) -> None:
-        """Ask after unanswered chunks, and give up on followers that are silent."""
+        """Ask after unanswered chunks, and give up on followers that are silent or paused."""
         election_ns = self._context.parameters.election_ns
         for follower, stream in list(self.streams.items()):
             progress, sent = self._raft.followers.get(follower), stream.sent
-            heard = None if progress is None else progress.last_heard_ns
+            heard = None if progress is None or progress.is_paused else progress.last_heard_ns
             if heard is None or now - heard > SILENT_ELECTIONS * election_ns:
                 self._end(follower, None)
             elif sent is not None and stream.query_at <= now:

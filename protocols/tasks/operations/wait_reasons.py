@@ -134,6 +134,8 @@ class WaitReasons:
             return f"a peer that hosts {name}{labels if envelope.requires else ''}"
         if not (healthy := catalogue.able(*wanted)):
             text = f"a healthy host: the health check of {envelope.skill} fails at every host"
+            if envelope.requires:
+                text += " with its labels, or that host has withdrawn for lack of disk space"
             if not self._store.version.allows(QUOTES_FORMAT):  # Gossip cannot tell these apart yet.
                 text += ", or its agents use @agent.quote, which needs `mesh upgrade finalize`"
             return text

@@ -64,6 +64,7 @@ class Leaders(Part):
         """The peers whose stores have reached their limits."""
         self._scarce: dict[bytes, SpaceReported] = {}
         """The peers that are short of disk space, or full."""
+        self._withdrawn: tuple[bytes, ...] = ()
 
     # What is learnt.
 
@@ -142,6 +143,10 @@ class Leaders(Part):
             self.exhausted[report.peer] = report
         else:
             self.exhausted.pop(report.peer, None)
+
+    def note_withdrawn(self, peers: tuple[bytes, ...]) -> None:
+        """Replace the list of the peers whose lack of space holds no partition back."""
+        self._withdrawn = peers
 
     # What is known.
 
@@ -294,10 +299,13 @@ class Leaders(Part):
 
     def exhausted_replica(self, partition: int) -> SpaceReported | None:
         """Return the report of a peer that holds a replica and has reached its limit, if any."""
-        return next(filter(None, map(self.exhausted.get, self.replicas(partition))), None)
+        return next(filter(None, map(self.exhausted.get, self._replica_disks(partition))), None)
 
     def _disks(self, partition: int) -> tuple[bytes, ...]:
-        return (self._me,) if partition == LOCAL else self.replicas(partition)
+        return (self._me,) if partition == LOCAL else self._replica_disks(partition)
+
+    def _replica_disks(self, partition: int) -> tuple[bytes, ...]:
+        return tuple([peer for peer in self.replicas(partition) if peer not in self._withdrawn])
 
     def was_heard(self, peer: bytes, now: int) -> bool:
         """Return whether a leader has answered so recently that it needs no probe."""

@@ -16,6 +16,7 @@ def advertised(command: HostSkills) -> tuple[SkillAdvert, ...]:
     for group in command.groups:
         by_skill.setdefault((group.skill, group.version), []).append(group)
     adverts, agents, sick = [], _agents(command), frozenset(command.sick)
+    left = frozenset(command.left_to_others)
     for spec, own_slots in command.skills:
         key = (spec.name, spec.version)
         groups, is_sick = by_skill.get(key, []), key in sick
@@ -23,6 +24,7 @@ def advertised(command: HostSkills) -> tuple[SkillAdvert, ...]:
         if groups:
             labels |= {command.labels} if own_slots else set()
             is_sick = (is_sick or not own_slots) and not any(group.slots for group in groups)
+        is_sick = is_sick or key in left
         quote = _merged([group.quote for group in groups if group.quote is not None])
         if quote is not None and not all(is_own(group.labels) for group in groups):
             quote = replace(quote, has_workers=True)

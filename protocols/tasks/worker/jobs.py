@@ -147,6 +147,7 @@ class Hosted:
         "group",
         "handed_at",
         "held",
+        "is_left_to_others",
         "is_sick",
         "mean_us",
         "observed_at",
@@ -169,7 +170,7 @@ class Hosted:
         """The number of its jobs that have not ended."""
         self.spec = spec
         self.slots = slots
-        self.is_sick = False
+        self.is_sick = self.is_left_to_others = False
         """Whether its agent is unhealthy. Running jobs continue, and no new ones are accepted."""
         self.queue: ServiceOrder[HeldJob] = ServiceOrder()
         """The jobs that are queued or returning."""
@@ -203,7 +204,7 @@ class Hosted:
     @property
     def offered(self) -> int:
         """The number of slots that may be offered to other peers."""
-        return 0 if self.is_sick else self.slots
+        return 0 if self.is_sick or self.is_left_to_others else self.slots
 
     @property
     def limit(self) -> int:

@@ -235,6 +235,7 @@ class Worker(Part):
         given |= {(each.skill, each.version, each.labels): each.slots for each in command.groups}
         given = {key: slots for key, slots in given.items() if slots}
         sick = frozenset((*key, None) for key in command.sick)
+        left = frozenset(command.left_to_others)
         for key, hosted in tuple(self._hosted.items()):
             if key not in given:
                 self._withdraw(hosted)
@@ -244,10 +245,11 @@ class Worker(Part):
             if known is None:
                 known = self._hosted[key] = Hosted(spec, slots, key[2])
             known.spec, known.slots, known.is_sick = spec, slots, key in sick
+            known.is_left_to_others = key[:2] in left
             self._touched[known] = None
             if known.offered != before:
                 self._offer(known, known.offered)
-            if known.is_sick:
+            if not known.offered:
                 self._hand_back(known, "sick")
 
     def _offer(self, hosted: Hosted, slots: int) -> None:
@@ -858,7 +860,7 @@ def reason_against(
     """Return the reason to reject a whole assignment, or "" if there is none."""
     if hosted is None or not hosted.slots:
         return "no-skill"
-    if hosted.is_sick:
+    if hosted.is_sick or (hosted.is_left_to_others and message.lot):
         return "sick"
     if is_draining:
         return "busy"

@@ -138,6 +138,10 @@ FROZEN = [
         messages.SpaceReport(SpaceUse(level="full", used_bytes=1, limit_bytes=2, is_quota=True)),
         "92b7706172746974696f6e732e73706163652d7265706f7274 94a466756c6c0102c3",
     ),
+    (
+        messages.TroubleReport((("k", "d"),)),
+        "92b9706172746974696f6e732e74726f75626c652d7265706f7274 9192a16ba164",
+    ),
     (messages.Available(), "91b4706172746974696f6e732e617661696c61626c65"),
     (
         messages.AvailableForNow(joined_ms=1, has_slept=True),

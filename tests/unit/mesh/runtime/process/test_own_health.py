@@ -48,6 +48,14 @@ def test_a_peer_without_a_store_does_not_wait_for_a_leader_for_ever(cluster):
     assert not why_not_ready()
 
 
+def test_a_full_disk_makes_a_peer_unready_only_while_the_others_can_do_without_it(cluster):
+    cluster.start("c", SpaceMeasured(10**6, 0, False))
+    why_not_ready = probe_of(cluster["c"])
+    cluster.until(lambda: "its disk has no room" in why_not_ready())
+    cluster.kill("b")
+    cluster.until(lambda: not why_not_ready())
+
+
 def test_a_peer_says_when_it_lacks_the_space_to_rebuild_a_replica(cluster):
     cluster.start("c", RetireReplicas(), SpaceMeasured(96 * 10**6, 10**8, True))
     why_not_ready = probe_of(cluster["c"])

@@ -66,9 +66,24 @@ def test_new_work_is_refused_while_any_replica_is_full(full, home, is_awaited, k
 def test_a_refusal_says_when_the_disk_is_the_limit():
     made = founded()
     fill(made, "b", 96, is_quota=False)
+    fill(made, "c", 96, is_quota=False)
     message = refusal(made, "w", spec()).message
     assert "free some space" in message
     assert "--quota" not in message
+
+
+@pytest.mark.parametrize("full", "ac")
+def test_work_goes_on_beside_one_full_disk_until_its_peer_is_needed(full):
+    made = founded()
+    fill(made, full, 120, is_quota=False)
+    for home in "abcw":
+        tasks = made.submit(home, *[spec(value=5)] * 3)
+        assert {made.result(task) for task in tasks} == {("done", 5)}
+        made.run(SECOND_NS)
+    made.crash("b")
+    made.elect()
+    made.run(SECOND_NS)
+    assert f"the peer {full} is out of disk space" in refusal(made, "w", spec(key="k")).message
 
 
 def test_a_leader_is_short_of_space_from_the_first_level_of_any_replica():

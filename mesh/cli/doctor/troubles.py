@@ -1,0 +1,23 @@
+"""What `mesh doctor` says about the troubles that peers have reported, on any host."""
+
+from collections.abc import Iterator
+
+from mesh.cli.doctor.finding import Finding
+from mesh.cli.doctor.peers import Seen
+from protocols.signals import BOARD_LACKS_ROOM, WITHDRAWN
+
+MAKE_ROOM = "free some space on its disk, or enlarge the disk; it then catches up by itself"
+ADVICE = {
+    WITHDRAWN: ("new work is refused if another peer fails or runs short of space", MAKE_ROOM),
+    BOARD_LACKS_ROOM: ("its clients may read old values, or miss entries", MAKE_ROOM),
+}
+"""Why each kind of trouble matters, and its remedy. The kind is the name of the check."""
+UNKNOWN = "this release does not know that kind of trouble", "run `mesh doctor` on that host"
+
+
+def look(peers: list[Seen]) -> Iterator[Finding]:
+    """Report each trouble once, however many local peers have heard of it."""
+    rows = [row for peer in peers for row in peer.status.get("troubles", ())]
+    details = {(row["name"], row["kind"]): row["detail"] for row in rows}
+    for (name, kind), detail in sorted(details.items()):
+        yield Finding(kind, name, "warning", detail, *ADVICE.get(kind, UNKNOWN))
