@@ -488,6 +488,9 @@ class PartitionRouted(msgspec.Struct, frozen=True):
 
 
 SpaceLevel = Literal["ok", "short", "full"]
+SHORT_PERCENT, FULL_PERCENT = 80, 95
+HYSTERESIS_PERCENT = 5
+"""A level ends when the use is this far below the threshold at which it began."""
 
 
 class SpaceUse(msgspec.Struct, frozen=True, array_like=True):
@@ -507,6 +510,12 @@ class SpaceUse(msgspec.Struct, frozen=True, array_like=True):
         """Whether the store has reached its limit, so that there is no room even for results."""
         return self.level == "full" and self.used_bytes >= self.limit_bytes
 
+    @property
+    def excess_bytes(self) -> int:
+        """How much less a store that is short or full would have to use for that level to end."""
+        percent = (FULL_PERCENT if self.level == "full" else SHORT_PERCENT) - HYSTERESIS_PERCENT
+        return max(0, self.used_bytes - self.limit_bytes * percent // 100) + 1
+
 
 class SpaceReported(msgspec.Struct, frozen=True):
     """A member or this peer is short of disk space, or no longer has to be treated as such."""
@@ -516,7 +525,7 @@ class SpaceReported(msgspec.Struct, frozen=True):
     use: SpaceUse
 
 
-WITHDRAWN, BOARD_LACKS_ROOM = "withdrawn", "board-lacks-room"
+WITHDRAWN, BOARD_LACKS_ROOM, DELETED_EARLY = "withdrawn", "board-lacks-room", "deleted-early"
 """Kinds of trouble; see `protocols/partitions/replica/troubles.py`."""
 
 

@@ -24,8 +24,8 @@ RESERVE_BYTES = 512 * 1024 * 1024
 RESERVE_SHARE = 10
 """A small file system has a reserve of one part in this many."""
 WRITING_BYTES = 64 * 1024 * 1024
-"""Freed pages are written through SQLite's log, so they count as room only while this much of the
-file system is free, or half of a smaller reserve."""
+"""Freed pages are written through SQLite's log, so a store has room only while this much of the
+file system is free, or half of a smaller reserve. Below that, no deletion could give it any."""
 IDLE_S, BUSY_S = 1.0, 0.05
 """The time between two measurements, and that time while the store is being written."""
 STEPS = 200
@@ -39,8 +39,7 @@ def measure(
     if not disk.f_blocks:  # Some file systems do not report their size.
         return SpaceMeasured(used_bytes, quota_bytes or 2**62, bool(quota_bytes))
     free, reserve = disk.f_bavail * disk.f_frsize, _reserve(disk)
-    usable = file_bytes if free >= min(WRITING_BYTES, reserve // 2) else used_bytes
-    room = max(0, usable + free - reserve)
+    room = max(0, file_bytes + free - reserve) if free >= min(WRITING_BYTES, reserve // 2) else 0
     is_quota = 0 < quota_bytes <= room
     return SpaceMeasured(used_bytes, quota_bytes if is_quota else room, is_quota)
 
@@ -99,7 +98,7 @@ class DiskSpace:
         moved = abs(latest.used_bytes - told.used_bytes) + abs(
             latest.limit_bytes - told.limit_bytes
         )
-        if moved * STEPS <= latest.limit_bytes:
+        if moved * STEPS <= (latest.limit_bytes or latest.used_bytes):
             return False
         self._told = latest
         self._driver.submit(latest)

@@ -255,6 +255,12 @@ PUBLIC = {
         "A subscription without `hops=` has run beyond hop 32. Each leader says so once, and "
         "shows it as `warning` in `mesh topics`.",
     ),
+    "tasks.deleted-early": Described(
+        "partition count protected short_peer limited_by",
+        "Ended runs were deleted before their time, because the `quota` or the `disk` of "
+        "`short_peer` was nearly used up. `protected` of them had failed, or had a stated "
+        "retention.",
+    ),
     "tasks.entry-missed": Described(
         "reaction key rival message",
         "A reaction did not run for an entry, because the reaction `rival` wrote it back first.",

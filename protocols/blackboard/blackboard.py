@@ -143,7 +143,14 @@ class Blackboard:
             self._me, parameters, rng, store, remote_writes, anti_entropy, collector, outbox
         )
         self.freshness = Freshness(
-            store, anti_entropy, self._repair, outbox, version, is_unaware, is_sole_voter
+            store,
+            anti_entropy,
+            self._repair,
+            remote_writes.refused,
+            outbox,
+            version,
+            is_unaware,
+            is_sole_voter,
         )
         self.catch_up = CatchUp(self._me, store, anti_entropy, outbox, version, self.freshness)
         self.removed = store.removed

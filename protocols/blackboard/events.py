@@ -72,6 +72,12 @@ class CaughtUp(msgspec.Struct, frozen=True, tag="board.caught-up"):
     peers: tuple[bytes, ...]
 
 
+NO_ROOM = "its disk has had no room for other members' writes"
+DISK_BEHIND = "its disk has not kept up with other members' writes"
+WRITER_OVER_QUOTA = "another member has written more than twice this peer's quota"
+"""The reasons for which a copy refuses writes, and is stale until it has fetched them."""
+
+
 class CopyStale(msgspec.Struct, frozen=True, tag="board.stale"):
     """This peer serves a copy that may be behind."""
 

@@ -464,6 +464,20 @@ class EntryMissed(msgspec.Struct, frozen=True, tag="tasks.entry-missed"):
     message: str
 
 
+class DeletedEarly(msgspec.Struct, frozen=True, tag="tasks.deleted-early"):
+    """Ended runs were deleted before their time, for the ``quota`` or the ``disk`` of a peer.
+
+    Attributes:
+        protected: How many of them had failed, or had a stated retention.
+    """
+
+    partition: int
+    count: int
+    protected: int
+    short_peer: str
+    limited_by: str
+
+
 class TaskLookedUp(msgspec.Struct, frozen=True, tag="tasks.looked-up"):
     """The answer to `LookUpTask`; None where no member knows it."""
 

@@ -4,7 +4,9 @@ from collections.abc import Iterator
 
 from mesh.cli.doctor.finding import Finding
 from mesh.cli.doctor.peers import Seen
+from mesh.cli.doctor.troubles import MAKE_ROOM
 from mesh.local.requests.board_requests import BoardStatus
+from protocols.blackboard.events import DISK_BEHIND, NO_ROOM, WRITER_OVER_QUOTA
 
 ADVICE = {
     "catching-up": (
@@ -17,6 +19,12 @@ ADVICE = {
         'gone for good, see "When a host is lost" in the manual',
     ),
 }
+REFUSING = {
+    NO_ROOM: MAKE_ROOM,
+    DISK_BEHIND: "wait for its disk, or write less to the blackboard",
+    WRITER_OVER_QUOTA: "give all peers the same --board-quota",
+}
+"""The remedies for a copy that is stale because it refuses others' writes."""
 
 
 def look(peers: list[Seen]) -> Iterator[Finding]:
@@ -25,4 +33,5 @@ def look(peers: list[Seen]) -> Iterator[Finding]:
         copy = peer.status.get("blackboard", {}).get("copy")
         if copy and copy["state"] in ADVICE:
             why, remedy = ADVICE[copy["state"]]
+            remedy = REFUSING.get(copy["reason"], remedy)
             yield Finding("blackboard", peer.name, "warning", str(BoardStatus(**copy)), why, remedy)

@@ -38,6 +38,7 @@ LATELY = {
         "superseded-*.db in the peer's folder has them"
     ),
     "recording.stopped": "flight recordings ended early",
+    "tasks.deleted-early": "ended runs were deleted before their time, for lack of disk space",
 }
 DEAD_LISTED = 10_000
 REACH_S = 10.0

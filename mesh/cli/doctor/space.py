@@ -52,8 +52,8 @@ def _finding(space: dict[str, Any], has_withdrawn: bool) -> Finding:
         return Finding(CHECK, name, "ok", found)
     if space["level"] == "short":
         why = (
-            "it is short of space, so its partitions forget ended tasks early, and will refuse new "
-            "tasks if it fills up"
+            "it is short of space, so its partitions may delete ended runs early, and may refuse "
+            "new tasks if it fills up"
         )
         return Finding(CHECK, name, "warning", found, why, remedy)
     if has_withdrawn:

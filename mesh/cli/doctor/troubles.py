@@ -4,12 +4,17 @@ from collections.abc import Iterator
 
 from mesh.cli.doctor.finding import Finding
 from mesh.cli.doctor.peers import Seen
-from protocols.signals import BOARD_LACKS_ROOM, WITHDRAWN
+from protocols.signals import BOARD_LACKS_ROOM, DELETED_EARLY, WITHDRAWN
 
 MAKE_ROOM = "free some space on its disk, or enlarge the disk; it then catches up by itself"
 ADVICE = {
     WITHDRAWN: ("new work is refused if another peer fails or runs short of space", MAKE_ROOM),
     BOARD_LACKS_ROOM: ("its clients may read old values, or miss entries", MAKE_ROOM),
+    DELETED_EARLY: (
+        "those runs can no longer be looked up, redriven or archived",
+        "enlarge the quota or the disk, or shorten the retention; `mesh logs --kind "
+        "tasks.deleted-early` on its host shows the times",
+    ),
 }
 """Why each kind of trouble matters, and its remedy. The kind is the name of the check."""
 UNKNOWN = "this release does not know that kind of trouble", "run `mesh doctor` on that host"

@@ -72,6 +72,7 @@ from mesh.runtime.board_store import BoardStore
 from mesh.runtime.checkpoints import Checkpoints
 from mesh.runtime.disk_health import DiskHealth
 from mesh.runtime.driver import Core, Driver, JournalFailed, SystemClock, end_hung_process
+from mesh.runtime.early_deletions import EarlyDeletions
 from mesh.runtime.event_log import Accusations, EventLog
 from mesh.runtime.installed import installed_version
 from mesh.runtime.local_server.cluster.backlog import BacklogService
@@ -586,6 +587,7 @@ class PeerProcess:
         self._disk = DiskHealth(
             self._driver, self._core.partitions, self._store.sync_s, self._damaged
         )
+        self._early_deletions = EarlyDeletions(self._driver)
         self._leaderships = Leaderships(self._driver, self._core)
         self._membership.begin(self._driver, self._transport)
         self._activity = ActivityLog(
@@ -596,7 +598,7 @@ class PeerProcess:
             self._clones,
             self._draining, self._membership, self._invitations, self._ballots, self._board,
             self._addresses, self._member_keys, self._blobs, self._queries, self._questions,
-            self._disk,
+            self._disk, self._early_deletions,
             self._teller, self._leaderships, self._departures, self._surveys, self._reports,
             self._queue, self._market, self._chains,
             self._activity, self._ended_runs, self._leaders, self._versions, self._reloads,
@@ -631,6 +633,7 @@ class PeerProcess:
                 self._store.space.measure()
                 nursery.start_soon(self._store.space.run)
                 nursery.start_soon(self._disk.run)
+                nursery.start_soon(self._early_deletions.run)
                 known = self._folder.read()
                 seeds = [*self._serving.seeds, *known.seeds]
                 self._driver.submit(Join(contacts(self._name, known.peers, seeds)))

@@ -3,6 +3,7 @@
     current --a start, a pause, or the majority is back--> catching up: readers wait
     catching up --it has its target--> current, or stale while it lacks contact with the majority
     catching up --nobody answers, or nothing arrives--> stale: readers go on, and so does the round
+    current --it refuses a member's write--> stale, until a round has reached its target
 
 A *round* asks the members for their version vectors, fixes a *target* from the answers, and waits
 until anti-entropy has fetched that. A member that is current itself is a *witness*. The target is
@@ -21,6 +22,7 @@ from protocols.blackboard.parameters import MEMBERS_LIMIT
 from protocols.blackboard.store import Store
 from protocols.blackboard.sync.anti_entropy import AntiEntropy
 from protocols.blackboard.sync.repair import Repair
+from protocols.blackboard.writes.refused_writes import RefusedWrites
 from protocols.board_view import BoardOpened
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
 from protocols.outbox import Outbox
@@ -82,6 +84,7 @@ class Freshness:
         store: Store,
         anti_entropy: AntiEntropy,
         repair: Repair,
+        refused: RefusedWrites,
         outbox: Outbox,
         version: ActiveVersion,
         is_unaware: Callable[[Now], bool],
@@ -92,6 +95,7 @@ class Freshness:
         self._anti_entropy = anti_entropy
         self._members = anti_entropy.members
         self._repair = repair
+        self._refused = refused
         self._outbox = outbox
         self._version = version
         self._is_unaware = is_unaware
@@ -128,7 +132,8 @@ class Freshness:
 
     @property
     def _doubt(self) -> str:
-        return self._gave_up_because or ("" if self._has_majority else CUT_OFF)
+        reason = self._refused.reason or self._gave_up_because
+        return reason or ("" if self._has_majority else CUT_OFF)
 
     @property
     def _has_majority(self) -> bool:
@@ -272,6 +277,8 @@ class Freshness:
                 self._gather(self._round, now)
             if self._round.target is not None:
                 self._fetch(self._round, now)
+        if self._refused.reason and self._round is None:
+            self._new_round(now.monotonic_ns)
         if (round_ := self._round) is not None and round_.ask_at <= now.monotonic_ns:
             round_.ask_at = now.monotonic_ns + (ASK_NS if self._waits_because else STALE_ASK_NS)
             if round_.target is None:
@@ -335,8 +342,10 @@ class Freshness:
         round_.missing, round_.most_held = missing, max(held, round_.most_held)
         if not missing:
             self._round, self._gave_up_because, self._is_new = None, "", False
+            self._refused.round_ended()
             self._release()
-            self._outbox.emit(CaughtUp(round_.total, tuple(round_.witnesses or round_.answers)))
+            if not self._refused.reason:
+                self._outbox.emit(CaughtUp(round_.total, tuple(round_.witnesses or round_.answers)))
             return
         # A reset compares all live ops, and only then counts the collected ones as known.
         patience = STALL_NS + (self._repair.timeout_ns if self._repair.is_resetting else 0)

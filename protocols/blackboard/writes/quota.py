@@ -2,12 +2,13 @@
 
 Local writes stop at the *limit*, which is the quota or what the disk has room for. Writes of other
 members are taken beyond the quota, because replicas must converge. They wait only while the disk is
-short of space or behind, and anti-entropy brings them later.
+short of space or behind, and anti-entropy brings them later. Until then, the copy is stale.
 
 *Coordination* has a reserve that other entries cannot use. It consists of pheromones, counters and
 the mesh's own keys, such as offers and claims. A write that adds nothing always has room.
 """
 
+from protocols.blackboard.events import DISK_BEHIND, NO_ROOM
 from protocols.blackboard.log.ops import EncodedOp
 from protocols.blackboard.parameters import BoardParameters
 from protocols.blackboard.values.replica import Replica, is_coordination
@@ -68,12 +69,13 @@ class Quota:
                 f"things in blobs, or {REMEDIES[cause]}",
             )
 
-    def admits_remote(self, ops: list[EncodedOp]) -> bool:
-        """Return whether the disk can take a member's ops now."""
+    def reason_against_remote(self, ops: list[EncodedOp]) -> str:
+        """Return why the disk cannot take a member's ops now, or ""."""
         if not self._disk.is_enabled:
-            return True
-        limit = self.disk_bytes + _reserve(self.disk_bytes)
-        return not self._is_behind(ops) and self._fits(ops, limit)
+            return ""
+        if self._is_behind(ops):
+            return DISK_BEHIND
+        return "" if self._fits(ops, self.disk_bytes + _reserve(self.disk_bytes)) else NO_ROOM
 
     def _is_behind(self, ops: list[EncodedOp]) -> bool:
         backlog, most = self._disk.backlog_bytes, self._parameters.unwritten_bytes

@@ -5,7 +5,7 @@ known to have forked adds nothing any more: its ops are taken from others alone,
 took them before they knew, so that both branches end up everywhere.
 """
 
-from protocols.blackboard.events import WriterForked
+from protocols.blackboard.events import WRITER_OVER_QUOTA, WriterForked
 from protocols.blackboard.log.chains import ChainState, is_linked, read_fork
 from protocols.blackboard.log.ops import EncodedOp, decode_ops
 from protocols.blackboard.log.segments import (
@@ -27,6 +27,7 @@ from protocols.blackboard.records import ForkKept, HeadSeen, SegmentKept
 from protocols.blackboard.storage.rows import FEW_ROWS
 from protocols.blackboard.store import Store
 from protocols.blackboard.writes.quota import Quota
+from protocols.blackboard.writes.refused_writes import RefusedWrites
 from protocols.blackboard.writes.writers import Writers
 from protocols.errors import Malformed
 from protocols.identity import Keyring
@@ -49,6 +50,7 @@ class RemoteWrites:
         self._store = store
         self._quota = quota
         self.lacked_room = False
+        self.refused = RefusedWrites(store, outbox)
         self._writers = writers
         self._outbox = outbox
         self.forks: dict[bytes, ForkShown] = {}
@@ -209,9 +211,15 @@ class RemoteWrites:
         if not wanted:
             return True
         ops = self._decode(segment, wanted)
-        if ops is None or not self._store.has_room_for(ops, self._quota.writer_bytes):
+        if ops is None:
             return False
-        if not self._quota.admits_remote(ops):
+        if not self._store.has_room_for(ops, self._quota.writer_bytes):
+            size = self._store.bytes_by.get(header.writer, 0) + sum(len(it) for _, it in ops)
+            if size > self._quota.writer_bytes:
+                self.refused.note(header.chain, wanted, WRITER_OVER_QUOTA)
+            return False
+        if reason := self._quota.reason_against_remote(ops):
+            self.refused.note(header.chain, wanted, reason)
             self.lacked_room = True
             return False
         part = segment.part(dict.fromkeys(wanted))

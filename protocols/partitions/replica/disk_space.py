@@ -21,11 +21,15 @@ from protocols.partitions.membership.members import Members
 from protocols.partitions.messages import SpaceReport
 from protocols.partitions.parameters import DEFAULT_PARTITIONS, PartitionParameters
 from protocols.partitions.replica.raft_outbox import RaftOutbox
-from protocols.signals import SpaceLevel, SpaceReported, SpaceUse
+from protocols.signals import (
+    FULL_PERCENT,
+    HYSTERESIS_PERCENT,
+    SHORT_PERCENT,
+    SpaceLevel,
+    SpaceReported,
+    SpaceUse,
+)
 
-SHORT_PERCENT, FULL_PERCENT = 80, 95
-HYSTERESIS_PERCENT = 5
-"""A level ends when the use is this far below the threshold at which it began."""
 LAPSE_ANNOUNCEMENTS = 3
 """A report lapses when it has not been repeated for this many of `announce_ns`."""
 LOGS_PERCENT = 10

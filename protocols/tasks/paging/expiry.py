@@ -1,4 +1,4 @@
-"""Deletes the families whose retention has passed, and the oldest ones when disks fill up.
+"""Deletes the families whose retention has passed.
 
 Ended families are indexed by their *policy*, and by the time at which they ended. All families of
 one policy are kept equally long, so only the first of each has to be looked at. The index names the
@@ -13,7 +13,7 @@ from protocols.tasks.context import LeaderContext
 from protocols.tasks.ids import drawn_hint
 from protocols.tasks.parameters import CLOCK_LOOK_NS
 from protocols.tasks.rows.deletion import AT_ONCE
-from protocols.tasks.rows.index import ENDED, entry_key, parsed
+from protocols.tasks.rows.index import ENDED, PagedOut, entry_key, parsed
 from protocols.tasks.rows.partition import Partition
 from protocols.tasks.state.task import DEAD, FINISHED, Task
 from protocols.tasks.workflows.separate_children import ANY_CHILD_APART
@@ -35,6 +35,7 @@ class Expiry:
     def __init__(self, context: LeaderContext) -> None:
         self._parameters = context.parameters
         self._store = context.store
+        self._leaders = context.leaders
         self._partitions = context.partitions
         self._doubted_until: dict[int, int] = {}
 
@@ -75,11 +76,14 @@ class Expiry:
         is_call = task.is_awaited and not envelope.is_workflow and task.state != DEAD
         return CALL if is_call else DEFAULT
 
-    def _age_ns(self, policy: bytes, is_short_of_space: bool = False) -> int:
+    def least_age_ns(self, policy: bytes) -> int:
+        """Return how long the families of a policy or a range are kept even without room."""
+        parameters = self._parameters
+        return parameters.keys_age_ns if policy.endswith(KEYED) else parameters.least_age_ns
+
+    def _age_ns(self, policy: bytes) -> int:
         parameters, name = self._parameters, policy.removesuffix(KEYED)
-        least = parameters.least_age_ns if name == policy else parameters.keys_age_ns
-        if is_short_of_space:
-            return least
+        least = self.least_age_ns(policy)
         if name.isdigit():
             return max(least, int(name[:20]) * MILLISECOND_NS)
         return max(least, parameters.settled_age_ns if name == CALL else parameters.runs_age_ns)
@@ -89,21 +93,22 @@ class Expiry:
         until = now.monotonic_ns + self._parameters.least_age_ns
         self._doubted_until |= dict.fromkeys(partitions, until)
 
-    def expire(self, partition: Partition, is_short_of_space: bool, now: Now) -> int:
+    def expire(self, partition: Partition, now: Now) -> int:
         """Delete a step's worth of tombstones or families, and return the time to go on at."""
-        if not now.doubt_ns or is_short_of_space:
-            return self._expire(partition, is_short_of_space, now.wall_ns, now)
-        due = self._expire(partition, is_short_of_space, now.certain_wall_ns, now)
+        if not now.doubt_ns:
+            return self._expire(partition, now.wall_ns, now)
+        due = self._expire(partition, now.certain_wall_ns, now)
         return min(due + now.doubt_ns, now.wall_ns + CLOCK_LOOK_NS)
 
-    def _expire(self, partition: Partition, is_short_of_space: bool, wall: int, now: Now) -> int:
+    def _expire(self, partition: Partition, wall: int, now: Now) -> int:
         index = partition.index
         left: float = ROWS_PER_TASK * self._parameters.resident_tasks
         if index.deleting:
             self._partitions.change(partition.number).deletion.go_on(left)
             return wall
         doubt_ns = self._doubted_until.get(partition.number, 0) - now.monotonic_ns
-        if doubt_ns > 0 and not is_short_of_space:
+        # What has expired must go before anything is deleted early.
+        if doubt_ns > 0 and self._leaders.shortage(partition.number) is None:
             return wall + doubt_ns
         due = partition.tombstones.due()
         if due <= wall:
@@ -111,7 +116,7 @@ class Expiry:
             return wall
         expired: list[tuple[int, bytes]] = []
         for range_ in index.ranges(ENDED):
-            age = self._age_ns(range_.removeprefix(ENDED), is_short_of_space)
+            age = self._age_ns(range_.removeprefix(ENDED))
             keys = index.first(range_, 1)
             if keys and parsed(keys[0])[0] + age <= wall:
                 keys = index.first(range_, FAMILIES_AT_ONCE)
@@ -134,13 +139,20 @@ def _delete(partition: Partition, entry: bytes, most: float, wall: int) -> float
     if found is None or found.head or entry not in found.entries:
         index.discard(entry)
         return most
+    if (call := kept_call(partition, head, found)) is not None:
+        # It goes with its caller, unless that drops the step. The waits for this double.
+        later = entry_key(entry.rpartition(b"\0")[0], head, wall + max(0, wall - call[1]))
+        index.move_expiry(head, found, later)
+        return most - ROWS_PER_TASK
+    return partition.deletion.begin(head, most)
+
+
+def kept_call(partition: Partition, head: str, found: PagedOut) -> tuple[str, int] | None:
+    """Return a caller that still needs this family, and when its call ended, if there is any."""
     for child, caller, place, ended in found.callers:
         if partition.is_called_at(child, caller, place) and not _keeps(partition, head, caller):
-            # It goes with its caller, unless that drops the step. The waits for this double.
-            later = entry_key(entry.rpartition(b"\0")[0], head, wall + max(0, wall - ended))
-            index.move_expiry(head, found, later)
-            return most - ROWS_PER_TASK
-    return partition.deletion.begin(head, most)
+            return caller, ended
+    return None
 
 
 def _keeps(partition: Partition, head: str, task: str) -> bool:

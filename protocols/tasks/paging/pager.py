@@ -16,6 +16,7 @@ from protocols.machine import SECOND_NS, Now
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.lifecycle.stopping import Stopping
 from protocols.tasks.messages import NIL
+from protocols.tasks.paging.early_deletion import EarlyDeletion
 from protocols.tasks.paging.entries import describe
 from protocols.tasks.paging.expiry import Expiry
 from protocols.tasks.paging.families import (
@@ -147,6 +148,7 @@ class Pager(Part):
         self._parameters = parameters = context.parameters
         self._leaders = context.leaders
         self._expiry = Expiry(context)
+        self._early = EarlyDeletion(context, self._expiry)
         tasks, size = parameters.resident_tasks, parameters.resident_bytes
         self._ended = _Idle(tasks, size, parameters.resident_ns)
         self._waiting = _Idle(tasks, size, NEVER)
@@ -227,6 +229,7 @@ class Pager(Part):
         """Forget a partition."""
         self._timers.pop(partition, None)
         self._expiries.pop(partition, None)
+        self._early.forget(partition)
 
     def forget(self, task: Task) -> None:
         """Stop counting a task as idle, for example because it leaves memory."""
@@ -266,9 +269,10 @@ class Pager(Part):
                 left -= self._wake(led[number], left, now)
         for number in sorted(self._expiries, key=self._expiries.__getitem__):
             if self._expiries[number] <= wall:
-                is_short = self._leaders.is_short_of_space(number)
-                self._expiries[number] = self._expiry.expire(led[number], is_short, now)
-                if self._expiries[number] <= wall:
+                if (due := self._expiry.expire(led[number], now)) > wall:
+                    due = min(due, self._early.make_room(led[number], now))
+                self._expiries[number] = due
+                if due <= wall:
                     self._background = self._ticket_in(number)
                     break
         self._wall_due = min((NEVER, *self._timers.values(), *self._expiries.values()))

@@ -25,7 +25,7 @@ from protocols.tasks.ids import (
 )
 from protocols.tasks.parameters import MEMBERS_LIMIT, TERM
 from protocols.tasks.parts import Part
-from protocols.tasks.routing.space import no_space
+from protocols.tasks.routing.space import Shortage, in_need_of_room, no_space
 from protocols.tasks.skills.catalogue import Catalogue
 
 DENIED_NS = 5 * SECOND_NS
@@ -284,6 +284,15 @@ class Leaders(Part):
         For `LOCAL`, it returns whether this peer is.
         """
         return bool(self._scarce) and any(peer in self._scarce for peer in self._disks(partition))
+
+    def shortage(self, partition: int) -> Shortage | None:
+        """Return how much room a partition should make by deleting history, if any."""
+        route = self._routes.get(partition) if self._scarce else None
+        if route is None or (report := in_need_of_room(route, self._scarce)) is None:
+            return None
+        held = sum([report.peer in self.replicas(each) for each in self._routes])
+        excess = report.use.excess_bytes
+        return Shortage(report.name, report.use.is_quota, excess, -(-excess // held))
 
     def require_space(self, partitions: Iterable[int]) -> None:
         """Check that these partitions may take new work. They are only read if a peer is short.

@@ -1,10 +1,39 @@
-"""What callers are told when a peer has run out of disk space."""
+"""When a lack of disk space calls for deletions, and what callers are told about it."""
+
+from collections.abc import Mapping
+
+import msgspec
 
 from protocols.errors import Refused
-from protocols.signals import SpaceReported
+from protocols.signals import PartitionRouted, SpaceReported
 
 NO_SPACE = "NoSpace"
 MIB = 1024 * 1024
+
+
+class Shortage(msgspec.Struct, frozen=True):
+    """The peer that a partition has to make room for, how much it needs, and this one's share."""
+
+    name: str
+    is_quota: bool
+    excess_bytes: int
+    share_bytes: int
+
+
+def in_need_of_room(
+    route: PartitionRouted, scarce: Mapping[bytes, SpaceReported]
+) -> SpaceReported | None:
+    """Return the report of the peer for whose sake a partition should delete history, if any.
+
+    An operator has asked for a quota, so each one counts. Disks count only as far as a majority
+    needs them, and not if even an empty store would be too large.
+    """
+    short = [scarce[peer] for peer in (*route.voters, *route.learners) if peer in scarce]
+    short.sort(key=lambda report: -report.use.excess_bytes)
+    if quotas := [report for report in short if report.use.is_quota]:
+        return quotas[0]
+    needed = [it for it in short if it.peer in route.voters][len(route.voters) // 2 :]
+    return needed[0] if needed and needed[0].use.limit_bytes else None
 
 
 def awaited_space(full: SpaceReported) -> str:
@@ -30,7 +59,7 @@ def no_space(full: SpaceReported) -> Refused:
     return Refused(
         NO_SPACE,
         f"the peer {full.name} is out of disk space, so no new tasks are accepted: it uses {used} "
-        f"of {found}. Running work goes on. Ended tasks are deleted early, but those with an "
-        "idempotency key only after 24 hours. Cancel waiting tasks, delete ended ones with `mesh "
-        f"erase`, or {remedy}; `mesh doctor` shows the space of the peers",
+        f"of {found}. Running work goes on. Ended tasks are deleted early if that helps, but "
+        "those with an idempotency key only after 24 hours. Cancel waiting tasks, delete ended "
+        f"ones with `mesh erase`, or {remedy}; `mesh doctor` shows the space of the peers",
     )

@@ -40,6 +40,7 @@ def disk(size, free):
         pytest.param(GIB, 4 * GIB, 0, 9 * GIB, 512 * MIB, 4 * GIB, False, "ok", id="free pages"),
         pytest.param(GIB, 4 * GIB, 0, 9 * GIB, 64 * MIB, 3648 * MIB, False, "ok", id="a log fits"),
         pytest.param(MIB, 4 * GIB, GIB, 9 * GIB, MIB, 0, False, "full", id="no log fits"),
+        pytest.param(GIB, GIB, 0, 9 * GIB, MIB, 0, False, "full", id="deleting would not help"),
         pytest.param(MIB, 28 * MIB, 0, 100 * MIB, 0, 0, False, "full", id="only free pages"),
         pytest.param(MIB, MIB, 0, 0, 0, 2**62, False, "ok", id="a disk without a size"),
     ],

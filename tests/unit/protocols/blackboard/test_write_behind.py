@@ -12,6 +12,7 @@ from protocols.blackboard.storage.rows import FEW_ROWS, SPACE
 from protocols.blackboard.storage.tables import KEYS, LEAVES, SUMMARY
 from protocols.blackboard.write_behind import LOST
 from protocols.errors import Refused
+from protocols.signals import TroubleNoted
 from protocols.wire import encode
 from simulations.world.store import SimulatedStore, StoreImage
 from tests.support.protocols.boards import QUICK, WALL_S, Boards, Peer
@@ -230,6 +231,28 @@ def test_a_peer_with_a_full_disk_acknowledges_nothing_and_catches_up_later():
     boards.carry(full, full.board.submit(RoomMeasured(10**6), boards.now))
     boards.wait(20)
     assert boards.are_equal
+
+
+@pytest.mark.parametrize("peers", [2, 4])
+def test_a_copy_that_refuses_a_write_is_stale_until_it_has_all_that_it_missed(peers):
+    boards = Boards(peers)
+    full, other = boards.peers[:2]
+    boards.carry(full, full.board.submit(RoomMeasured(100), boards.now))
+    assert not full.board.freshness.why_stale
+    for number in range(9):
+        boards.put(other, f"large/{number}", "x" * 1000)
+        boards.wait(5)
+        assert "no room" in full.board.freshness.why_stale
+        assert not full.board.freshness.must_wait(boards.now)
+    boards.carry(full, full.board.submit(RoomMeasured(5000), boards.now))
+    boards.wait(10)
+    assert boards.value(full, "large/0")
+    assert full.board.freshness.why_stale
+    boards.carry(full, full.board.submit(RoomMeasured(10**6), boards.now))
+    boards.wait(10)
+    assert boards.are_equal
+    assert not full.board.freshness.why_stale
+    assert [bool(it.detail) for it in full.told if isinstance(it, TroubleNoted)] == [True, False]
 
 
 @pytest.mark.parametrize("peers", [1, 2])
