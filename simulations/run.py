@@ -37,6 +37,7 @@ from simulations.checkers.blackboard.reactions import ReactionsFollowTheBoard
 from simulations.checkers.cluster.blame import LiesAreNoticed, NobodyHonestIsBlamed
 from simulations.checkers.cluster.clocks import DatesAreTrue
 from simulations.checkers.cluster.cut_links import WorkPassesCutLinks, has_only_lasting_cuts
+from simulations.checkers.cluster.full_disks import FullDiskStaysLocal
 from simulations.checkers.cluster.membership import (
     MembershipConverges,
     NewsIsNewer,
@@ -303,6 +304,7 @@ def checkers_of(plan: Plan) -> tuple[Checker, ...]:
         CoresHoldTheirInvariants(),
         MembershipConverges(),
         OutboundOnlyPeersTakePart(plan),
+        FullDiskStaysLocal(plan),
         CopiesAreReal(),
         ChildrenOnDisk(),
         MembershipChanges(),

@@ -21,7 +21,7 @@ Share = Annotated[float, msgspec.Meta(ge=0, le=1)]
 """A probability, or a share of something."""
 Milliseconds = Annotated[float, msgspec.Meta(ge=0)]
 Shape = Literal["uniform", "lognormal", "pareto"]
-DiskKind = Literal["full", "failing", "hanging", "slow", "rot", "rot-in-log", "quota"]
+DiskKind = Literal["full", "failing", "hanging", "slow", "rot", "rot-in-log", "quota", "crowded"]
 Moment = Literal[
     "applying",
     "a snapshot",
@@ -190,7 +190,7 @@ class DiskTrouble(_Fault, frozen=True, tag="disk"):
     `full` and `failing` refuse the next writes, `hanging` never answers one, `slow`
     takes `slow_ms` for each; `rot` damages something written long ago, `rot-in-log`
     something written just now. Rot is met at the next start. `quota` holds the store to about
-    its present size.
+    its present size. With `crowded`, another program leaves only the disk's reserve free.
     """
 
     peer: str = ANY

@@ -467,6 +467,8 @@ class Injector:
                 disk.slowest_ns = max(disk.slowest_ns, disk.slow_ns)
             case "quota":
                 quotas.limit(world, peer, world.now + to_ns(fault.for_ms), rng)
+            case "crowded":
+                quotas.crowd(world, peer, world.now + to_ns(fault.for_ms), rng)
             case "rot" | "rot-in-log":
                 # Rot keeps a peer from starting, which is the loss of its disk at an unknown time.
                 if not (self._may_go(world, peer) and self._may_lose(world, fault, peer)):

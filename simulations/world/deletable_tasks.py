@@ -1,8 +1,9 @@
 """Which ended tasks the mesh may have deleted, judged by what was asked of it and done to it.
 
-A task may be gone once somebody has asked to erase it or all of its callers. While a disk is short
-of space, it may also be gone after the shortest retention, unless it has a caller's key. A call of
-an actor may be gone after its skill's own retention, which is short for a query.
+A task may be gone once somebody has asked to erase it or all of its callers. Under a quota, it may
+also be gone after the shortest retention, unless it has a caller's key. So it may while the disks
+of a majority are full, unless it has failed. A call of an actor may be gone after its skill's own
+retention, which is short for a query.
 """
 
 from typing import TYPE_CHECKING
@@ -12,10 +13,16 @@ import msgspec
 from protocols.machine import MILLISECOND_NS, Instant
 from protocols.partitions.replica.disk_space import LAPSE_ANNOUNCEMENTS
 from protocols.tasks.events import TasksSettled
-from protocols.tasks.state.task import CANCELLED
+from protocols.tasks.state.task import CANCELLED, DONE
 from simulations.world.clock import SKEW_MOST_NS
 from simulations.world.guaranteed_tasks import is_drawn
-from simulations.world.observations import Asked, CancelAsked, JobFinished, QuotaMeasured
+from simulations.world.observations import (
+    Asked,
+    CancelAsked,
+    DiskCrowded,
+    JobFinished,
+    QuotaMeasured,
+)
 from simulations.world.peer import SimulatedPeer
 
 if TYPE_CHECKING:
@@ -25,7 +32,7 @@ if TYPE_CHECKING:
 class DeletableTasks:
     """Hears every event before the checkers do."""
 
-    hears = (Asked, CancelAsked, JobFinished, TasksSettled, QuotaMeasured)
+    hears = (Asked, CancelAsked, JobFinished, TasksSettled, QuotaMeasured, DiskCrowded)
 
     def __init__(self) -> None:
         self._keyed: set[str] = set()
@@ -33,11 +40,15 @@ class DeletableTasks:
         self._ended_at: dict[str, Instant] = {}
         """The first sign that each task may have ended."""
         self._short_until: Instant = 0
-        """Until when a leader may believe that a replica is short of space."""
+        """Until when a leader may believe that a replica is near its quota."""
+        self._crowded_until: dict[SimulatedPeer, Instant] = {}
+        self._majority_until: Instant = 0
+        """The same for the full disk of each peer, and for those of a majority."""
+        self._has_failed: dict[str, bool] = {}
 
     def is_any(self, world: "World") -> bool:
-        """Return whether anybody has asked for an erasure, or any disk has had a quota."""
-        return bool(world.promises.erasable or self._short_until)
+        """Return whether anybody has asked for an erasure, or any disk has lacked room."""
+        return bool(world.promises.erasable or self._short_until or self._crowded_until)
 
     def may_be_gone(self, world: "World", task: str) -> bool:
         """Return whether a task may have been erased, or deleted early to make room."""
@@ -48,9 +59,10 @@ class DeletableTasks:
             ended_ns = world.now - self._ended_at[task] + error_ns
             if 0 < call.retention_ms * MILLISECOND_NS <= ended_ns:
                 return True
-        if not self._short_until or task not in self._ended_at or task in self._keyed:
+        until = max(self._short_until, 0 if self._has_failed.get(task) else self._majority_until)
+        if not until or task not in self._ended_at or task in self._keyed:
             return False
-        age_ns = min(world.now, self._short_until) - self._ended_at[task]
+        age_ns = min(world.now, until) - self._ended_at[task]
         return age_ns + error_ns >= world.settings.tasks.least_age_ns
 
     def may_be_replaced(self, world: "World", task: str) -> bool:
@@ -69,12 +81,20 @@ class DeletableTasks:
             case TasksSettled():
                 for settled in event.settled:
                     self._ended_at.setdefault(settled.task, world.now)
+                    self._has_failed[settled.task] = settled.state not in (DONE, CANCELLED)
                     self._cancelled.discard(settled.task)
                     if settled.state == CANCELLED:
                         self._cancelled.add(settled.task)
             case QuotaMeasured():
-                lapse_ns = (LAPSE_ANNOUNCEMENTS + 1) * world.settings.partitions.announce_ns
-                self._short_until = world.now + lapse_ns
+                self._short_until = _lapses_at(world)
+            case DiskCrowded():
+                self._crowded_until[peer] = _lapses_at(world)
+                latest = [*sorted(self._crowded_until.values(), reverse=True), 0]
+                self._majority_until = latest[1 if len(world.members) >= 3 else 0]
 
     def finish(self, world: "World") -> None:
         """Do nothing, because the checkers judge."""
+
+
+def _lapses_at(world: "World") -> Instant:
+    return world.now + (LAPSE_ANNOUNCEMENTS + 1) * world.settings.partitions.announce_ns

@@ -55,6 +55,10 @@ class QuotaMeasured(msgspec.Struct, frozen=True):
     """A peer is told how much of a small quota its store uses, or that the quota is lifted."""
 
 
+class DiskCrowded(msgspec.Struct, frozen=True):
+    """A peer is told that another program has filled its disk, or has just emptied it."""
+
+
 class TasksLost(msgspec.Struct, frozen=True):
     """These tasks never reached their partitions, and may be gone; see `guaranteed_tasks.py`."""
 

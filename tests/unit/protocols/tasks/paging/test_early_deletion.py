@@ -9,6 +9,7 @@ from protocols.signals import SpaceReported, SpaceUse
 from protocols.tasks.events import DeletedEarly
 from tests.support.tasks.attempt import Attempt
 from tests.support.tasks.founded_mesh import HOSTED, founded
+from tests.support.tasks.handlers import note
 from tests.support.tasks.mesh import echo, failing, hanging, skill, spec
 from tests.support.tasks.paged import little_memory
 
@@ -87,9 +88,10 @@ def test_a_run_that_has_survived_a_dead_child_is_protected_with_it(family_tasks)
     parameters = little_memory(least_age_ns=SECOND_NS, family_tasks=family_tasks)
     made = founded(hanging, parameters=parameters)
     flow = Attempt(made, *made.submit("w", spec("flow", "x" * 2 * RUN_BYTES)))
+    flow.begin(note("0"))
     made.run_with(failing())
     (child,) = made.answer("w", flow.call("1")).tasks
     made.run_until(lambda: made.view(child).state == "dead")
     flow.end(value="x" * 2 * RUN_BYTES)
     report(made, "abc", 1, seconds=30)
-    assert made.is_recorded(child)
+    assert kept(made, [flow.task, child]) == [flow.task, child]
