@@ -91,6 +91,13 @@ groups:
           summary: "{{ $labels.peer }} has used three quarters of its space for tasks."
           description: "Add disk space, raise the quota, or shorten the retention."
 
+      - alert: MeshHistoryDeletedEarly
+        expr: mesh_peer_trouble{kind="deleted-early"} == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.peer }} has deleted ended runs before their time."
+          description: "Add disk space, raise the quota, or shorten the retention."
+
       - alert: MeshStoreFull
         expr: mesh_store_space_level == 2
         for: 1m

@@ -163,6 +163,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'mesh_peer_trouble{job="mesh",peer="anna",kind="deleted-early"}', values: '_x10 1x200'}
+      - {series: 'mesh_peer_trouble{job="mesh",peer="bert",kind="withdrawn"}', values: '1x200'}
+    alert_rule_test:
+      - {alertname: MeshHistoryDeletedEarly, eval_time: 9m, exp_alerts: []}
+      - alertname: MeshHistoryDeletedEarly
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {job: mesh, peer: anna, kind: deleted-early, severity: warning}
+            exp_annotations:
+              summary: "anna has deleted ended runs before their time."
+              description: "Add disk space, raise the quota, or shorten the retention."
+
+  - interval: 1m
+    input_series:
       - {series: 'mesh_store_space_level{job="mesh",peer="anna"}', values: '1x9 2x200'}
       - {series: 'mesh_store_space_level{job="mesh",peer="bert"}', values: '1x200'}
     alert_rule_test:
