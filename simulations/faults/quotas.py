@@ -6,6 +6,7 @@ from collections.abc import Callable
 from protocols.blackboard.commands import RoomMeasured
 from protocols.machine import MILLISECOND_NS, Instant
 from protocols.partitions.commands import SpaceMeasured
+from protocols.signals import FULL_PERCENT
 from simulations.world.observations import DiskCrowded, QuotaMeasured
 from simulations.world.peer import SimulatedPeer
 from simulations.world.world import World
@@ -35,8 +36,9 @@ def crowd(world: World, peer: SimulatedPeer, until: Instant, rng: random.Random)
     room = round(peer.disk.store.size() * rng.choice(ROOMS))
 
     def measure(is_over: bool) -> None:
-        world.observe(peer, DiskCrowded())
-        peer.submit(SpaceMeasured(peer.disk.store.size(), AMPLE_BYTES if is_over else room, False))
+        used = peer.disk.store.size()
+        world.observe(peer, DiskCrowded(not is_over and 100 * used >= FULL_PERCENT * room))
+        peer.submit(SpaceMeasured(used, AMPLE_BYTES if is_over else room, False))
         if peer.is_running:
             peer.submit(RoomMeasured(AMPLE_BYTES if is_over else 0))
 

@@ -58,6 +58,9 @@ class QuotaMeasured(msgspec.Struct, frozen=True):
 class DiskCrowded(msgspec.Struct, frozen=True):
     """A peer is told that another program has filled its disk, or has just emptied it."""
 
+    is_full: bool
+    """False also if its store has shrunk enough, as by the compaction of a log."""
+
 
 class TasksLost(msgspec.Struct, frozen=True):
     """These tasks never reached their partitions, and may be gone; see `guaranteed_tasks.py`."""

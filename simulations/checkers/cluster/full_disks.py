@@ -53,6 +53,8 @@ class FullDiskStaysLocal:
         if self._full is None and isinstance(event, DiskCrowded):
             self._full, self._since = peer, world.now
         if world.is_at_peace or not 0 <= world.now - self._since < self._alone_ns:
+            if peer is self._full and isinstance(event, JobHanded):
+                world.coverage["a peer works after its disk was full"] += 1
             return
         is_settled = world.now - self._since >= SETTLED_NS
         match event:
@@ -63,6 +65,8 @@ class FullDiskStaysLocal:
                 world.coverage["work goes on beside a full disk"] += 1
                 if peer is self._full and self._runs_anywhere:
                     raise Violation(f"full-disk-is-spared: {peer.name} runs {event.task}")
+            case DiskCrowded(is_full=False):
+                self._alone_ns = world.now - self._since
             case DiskCrowded():
                 before, self._size = self._size, peer.disk.store.size()
                 if is_settled and self._size > before:

@@ -8,13 +8,19 @@ from protocols.tasks.routing.leaders import Leaders
 from simulations.plan import draw
 from simulations.run import Run
 from simulations.scenario import SCENARIOS, Rates
+from simulations.schedule import DiskTrouble
 from simulations.world.world import Violation
 
 pytestmark = pytest.mark.slow
 
 
-def run_without_random_faults():
-    Run(draw(replace(SCENARIOS["full-disks"], rates=Rates()), 1)).execute()
+def run_without_random_faults(**fields):
+    Run(draw(replace(SCENARIOS["full-disks"], rates=Rates(), **fields), 1)).execute()
+
+
+def run_with_full_disks(*peers):
+    faults = [DiskTrouble(at_ms=25_000, peer=it, kind="crowded", for_ms=25_000) for it in peers]
+    run_without_random_faults(faults=tuple(faults))
 
 
 @pytest.mark.parametrize(
@@ -40,4 +46,12 @@ def test_deleting_all_history_for_one_disk_is_noticed(monkeypatch):
 
     monkeypatch.setattr(Leaders, "space_reported", as_a_quota)
     with pytest.raises(Violation, match="only-the-deleted-is-gone"):
-        run_without_random_faults()
+        run_with_full_disks("peer-1")
+
+
+def test_deleting_failed_runs_for_a_majority_of_disks_is_noticed(monkeypatch):
+    monkeypatch.setattr("simulations.faults.quotas.ROOMS", (1.0,))
+    monkeypatch.setattr("protocols.signals.SpaceUse.excess_bytes", property(lambda _: 1))
+    monkeypatch.setattr("protocols.tasks.paging.early_deletion._examine", lambda *_: (1, False))
+    with pytest.raises(Violation, match="only-the-deleted-is-gone"):
+        run_with_full_disks("peer-1", "peer-2")
