@@ -526,6 +526,7 @@ class SpaceReported(msgspec.Struct, frozen=True):
 
 
 WITHDRAWN, BOARD_LACKS_ROOM, DELETED_EARLY = "withdrawn", "board-lacks-room", "deleted-early"
+SLOW_DISK, BLOCKED_WORKER = "disk-latency", "blocked-worker"
 """Kinds of trouble; see `protocols/partitions/replica/troubles.py`."""
 
 
@@ -538,6 +539,12 @@ class TroubleNoted(msgspec.Struct, frozen=True, tag="partitions.trouble-noted"):
 
 class PeersWithdrawn(msgspec.Struct, frozen=True):
     """The peers that leave their work to the others. It replaces the previous list."""
+
+    peers: tuple[bytes, ...]
+
+
+class PeersBlocked(msgspec.Struct, frozen=True):
+    """The peers that have a blocked worker. It replaces the previous list."""
 
     peers: tuple[bytes, ...]
 

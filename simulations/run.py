@@ -49,6 +49,7 @@ from simulations.checkers.cluster.outbound_only import OutboundOnlyPeersTakePart
 from simulations.checkers.cluster.partition_replicas import MembershipChanges
 from simulations.checkers.cluster.replication import CopiesAreReal, PartitionsServeTasks
 from simulations.checkers.cluster.revoked import RevokedStayOut
+from simulations.checkers.cluster.slow_disks import SlowDisksLeadNothing
 from simulations.checkers.cluster.slow_lines import DataFitsTheLines, has_only_slow_lines
 from simulations.checkers.cluster.zones import watch_lost_zones
 from simulations.checkers.nothing_left import CoresHoldTheirInvariants, NothingIsLeft
@@ -113,6 +114,7 @@ from simulations.schedule import (
     Conditions,
     Crash,
     Cut,
+    DiskTrouble,
     Fault,
     Join,
     Leave,
@@ -212,6 +214,13 @@ def _is_peaceful(plan: Plan) -> bool:
     return all(isinstance(fault, Slow) or _is_mild(fault) for fault in plan.faults)
 
 
+def _has_only_slow_disks(plan: Plan) -> bool:
+    """Whether some disks are slow, and nothing else is wrong."""
+    faults = [fault for fault in plan.faults if not _is_mild(fault)]
+    are_disks = all(isinstance(it, DiskTrouble) and it.kind == "slow" for it in faults)
+    return bool(faults) and are_disks and not plan.scenario.liars
+
+
 LOSS_BORNE = 0.1
 
 
@@ -290,6 +299,7 @@ def checkers_of(plan: Plan) -> tuple[Checker, ...]:
         RequestsAreAnswered(),
         WorkPassesCutLinks(has_only_lasting_cuts(plan)),
         *([DataFitsTheLines()] if has_only_slow_lines(plan) else []),
+        SlowDisksLeadNothing(_has_only_slow_disks(plan)),
         _loss_checker(plan),
         NobodyWaitsBehindASlowOne(_may_run_anywhere(plan)),
         EndsArePushed(_is_peaceful(plan) and not liars),

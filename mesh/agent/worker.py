@@ -31,6 +31,7 @@ from mesh.agent.masking.egress import checked
 from mesh.agent.outcome import Cancelled
 from mesh.agent.process import interpreter, lifetime
 from mesh.agent.process.bid_health_polling import BidHealthPolling
+from mesh.agent.process.blocked_loop import BlockedLoop
 from mesh.agent.process.blocked_replays import BlockedReplays
 from mesh.agent.process.code_digest import code_digest, handler_checksum
 from mesh.agent.process.coroutine_handlers import CoroutineRunner
@@ -193,16 +194,30 @@ class Worker:
         """Tell the peer what a blocked loop holds up, because it cannot see that by itself."""
         before: set[int] = set()
         blocked = BlockedReplays(self._loop, WAITING_S)
+        loop, place = BlockedLoop(self._loop), ""
         while not self.ended.wait(WAITING_S):
             if stuck := blocked.check([each for runner in runners for each in runner.replays()]):
                 self._outbox.send(stuck)
             waiting = [job for runner in runners for job in runner.waiting()]
-            if still := [job for job in waiting if job in before]:
-                self._outbox.send(Waiting(jobs=still))
+            still = [job for job in waiting if job in before]
+            # An application's loop may stop, and `guest_agent.py` watches that one.
+            was_at, place = place, loop.check(bool(self._runner_of) and not self.is_embedded)
+            if still or place or was_at:
+                skills = self._replaceable_skills() if place else []
+                self._outbox.send(Waiting(jobs=still, blocked_at=place, blocked_skills=skills))
             before = set(waiting)
             if self._may_ask_to_retire and leaked_threads.are_too_many(self._runner_of):
                 self._may_ask_to_retire = False
                 self._outbox.send(Alive(retire=True))
+
+    def _replaceable_skills(self) -> list[tuple[str, str]]:
+        """Return the skills that need the loop. An agent that bids keeps the tasks that it wins."""
+        return [
+            key
+            for agent in self._agents
+            for key, skill in agent.skills.items()
+            if skill.is_async and skill.quote is None and agent.bidding is None
+        ]
 
     def _register(self, askings: list[BidHealthPolling]) -> None:
         for asking in askings:

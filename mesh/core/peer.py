@@ -94,6 +94,7 @@ from protocols.signals import (
     MemberForgotten,
     MemberSuspected,
     MemberUp,
+    PeersBlocked,
     PeersWithdrawn,
     SkillAdvert,
 )
@@ -121,6 +122,7 @@ OBSERVED = frozenset(
         EntriesChanged,
         AnsweredIndirectly,
         PeerRevoked,
+        PeersBlocked,
         PeersWithdrawn,
         RouteChanged,
     )
@@ -725,12 +727,25 @@ class PeerCore:
         self._advertise()
 
     def _left_to_others(self, hosted: HostSkills) -> tuple[tuple[str, str], ...]:
-        """Return the skills that other peers can run, if this one has withdrawn."""
-        withdrawn = self.partitions.troubles.withdrawn
+        """Return the skills that others can run, if this peer has withdrawn or they are blocked.
+
+        Peers that could leave a skill to this one in turn do not count, or nobody might keep it.
+        """
+        troubles, specs = self.partitions.troubles, []
+        unable = troubles.withdrawn
+        if self.peer in unable:
+            specs = [spec for spec, _ in hosted.skills]
+        elif self.peer in troubles.blocked:
+            unable += troubles.blocked
+            specs = [
+                spec for spec, _ in hosted.skills if (spec.name, spec.version) in hosted.blocked
+            ]
+            # A call that names this peer or its labels could otherwise get an older version.
+            specs = [spec for spec in specs if not self.tasks.has_other_version(spec)]
         return tuple(
             (spec.name, spec.version)
-            for spec, _ in (hosted.skills if self.peer in withdrawn else ())
-            if any(host not in withdrawn for host in self.tasks.healthy_hosts(spec))
+            for spec in specs
+            if any(host not in unable for host in self.tasks.healthy_hosts(spec))
         )
 
     def _myself(self) -> MemberUp:
@@ -753,7 +768,7 @@ class PeerCore:
         """What the core itself needs to know; see `OBSERVED`."""
         self._reachability.observe(event)
         at = self._now.monotonic_ns
-        if type(event) in (MemberUp, MemberDown, PeersWithdrawn):
+        if type(event) in (MemberUp, MemberDown, PeersBlocked, PeersWithdrawn):
             self._must_review_hosts = True
         if isinstance(event, MemberUp):
             self._relay.member_up(event.peer, event.is_outbound_only)

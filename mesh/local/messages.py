@@ -609,6 +609,10 @@ class Waiting(LocalMessage, frozen=True, tag="waiting"):
     """These jobs have not begun for a while, although they may have slots: `Return` would work."""
 
     jobs: list[int]
+    blocked_at: str = ""
+    """Where the worker's event loop is blocked, if it is. This holds until the next `Waiting`."""
+    blocked_skills: list[tuple[str, str]] = []
+    """The names and versions of the skills that other workers should run meanwhile."""
 
 
 class Stuck(LocalMessage, frozen=True, tag="stuck"):

@@ -61,10 +61,10 @@ class DiskHealth:
             with contextlib.suppress(Refused):  # Another peer leads it, or it is being compared.
                 self._driver.submit(CompareReplicas(turn))
 
-    def status(self, is_starved: bool) -> dict[str, Any]:
-        """Describe the disk. A peer that lacks processor time cannot tell how fast that is."""
+    def status(self) -> dict[str, Any]:
+        """Describe the disk, even if the peer seems starved: slow syncs of its journal do that."""
         return {
-            "sync_seconds": None if is_starved else self._sync_s(),
+            "sync_seconds": self._sync_s(),
             "damaged_partitions": sorted(self._damaged),
             "damaged_at": self._damaged_at,
         }

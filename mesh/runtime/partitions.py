@@ -21,6 +21,7 @@ from mesh.storage.store.reader import StoreReader
 from mesh.storage.store.threads import StoreThreads
 from mesh.storage.store.writer import StoreWriter
 from mesh.storage.watchdog import Watchdog
+from protocols.machine import SECOND_NS
 from protocols.partitions.commands import RetireReplicas, TransferLeaderships
 from protocols.partitions.events import LeadershipEnded
 from protocols.partitions.storage.store import Write, Written
@@ -59,6 +60,7 @@ class PeerStore:
         self.sync_s = self._writer.sync_s
         self.reader = StoreReader(path, watchdog)
         self._writes_until_retired = 0
+        self._is_syncing = False
 
     def begin(self, driver: Driver, quota_bytes: int = 0) -> None:
         """Start taking writes. Call it before the driver gives the restored core anything else."""
@@ -75,6 +77,7 @@ class PeerStore:
 
     def write(self, write: Write) -> None:
         """Begin a write that the core has released."""
+        self._is_syncing = write.sync
         if self._writes_until_retired:
             self._writes_until_retired -= 1
             self._threads.submit(write, completes_retirement=not self._writes_until_retired)
@@ -89,8 +92,13 @@ class PeerStore:
 
     def _write_on_loop(self, write: Write) -> None:
         if self._threads.write_here(write):
-            self._driver.submit(Written())
+            self._driver.submit(self._written())
             self.space.measure()
+
+    def _written(self) -> Written:
+        if not self._is_syncing:
+            return Written()
+        return Written(round(self._writer.latest_syncs_s[-1] * SECOND_NS))
 
     async def run(self, driver: CommandSink) -> None:
         """Give the store's answers to the core until cancelled.
@@ -103,7 +111,7 @@ class PeerStore:
             await trio.lowlevel.wait_readable(self._threads.fileno())
             with self._driver.batch:
                 for answer in self._threads.take_answers():
-                    driver.submit(answer)
+                    driver.submit(self._written() if type(answer) is Written else answer)
                 self.space.measure()
                 driver.flush()
 

@@ -43,6 +43,7 @@ from protocols.partitions.parameters import (
 from protocols.partitions.recovery.founding_choice import FoundingChoice
 from protocols.partitions.recovery.restored_copy import RestoredCopy
 from protocols.partitions.replica.commits import Commits
+from protocols.partitions.replica.disk_speed import SLOW_NS, DiskSpeed
 from protocols.partitions.replica.leadership import Leadership
 from protocols.partitions.replica.local_replicas import LocalReplicas
 from protocols.partitions.replica.replacement import PATIENT_ANNOUNCEMENTS
@@ -109,6 +110,7 @@ class Partitions:
         self._outbox = self._context.outbox
         self.space = self._context.space
         self.troubles = self._context.troubles
+        self._speed = DiskSpeed(self.troubles, self._context.writes)
         self._evacuations = Evacuations(self._context)
         self._tenure = Tenure(self._context.writes, self._context.version)
         self._members_seen = 0
@@ -330,6 +332,8 @@ class Partitions:
             case Written():
                 self._context.writes.end()
                 self._known().written(at)
+                if command.sync_ns > SLOW_NS or (command.sync_ns and self._speed.probe_at != NEVER):
+                    self._speed.synced(command.sync_ns, at)
             case ChecksumComputed():
                 for replica in self._known().running.values():
                     replica.checksum_computed(command.request, command.digest)
@@ -423,6 +427,8 @@ class Partitions:
             self._members.expire(at)
             self._observe_sites(now)
             self._evacuations.tick(at)
+            if self._speed.probe_at <= at:
+                self._speed.probe(at)
             self.troubles.review(self._routes.values(), at)
             replicas.tick(at, self._is_stopping)
             if self._announce_at <= at:

@@ -195,7 +195,9 @@ class HostSkills(msgspec.Struct, frozen=True):
     agents: tuple[PlainAgent, ...] = ()
     """The agents without a quote handler. The others are among `groups`."""
     left_to_others: tuple[tuple[str, str], ...] = ()
-    """The skills of a withdrawn peer for which it takes only the tasks that name it."""
+    """The skills for which this peer takes only the tasks that name it. The core sets this."""
+    blocked: tuple[tuple[str, str], ...] = ()
+    """The skills whose workers here all have a blocked event loop."""
 
 
 class QuoteGiven(msgspec.Struct, frozen=True):

@@ -409,6 +409,10 @@ class Tasks:
         """Return the live peers that offer to run a skill."""
         return self._catalogue.able(spec.name, spec.version, spec.requires)
 
+    def has_other_version(self, spec: SkillSpec) -> bool:
+        """Return whether a live peer hosts another version of a skill."""
+        return len(self._catalogue.versions(spec.name)) > 1
+
     def has_hosted(self, skill: str) -> bool:
         """Return whether this peer has hosted any version of a skill."""
         return skill in self._catalogue.ever_own

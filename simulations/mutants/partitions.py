@@ -11,7 +11,7 @@ from protocols.partitions.evacuation import Evacuations
 from protocols.partitions.events import Committed
 from protocols.partitions.membership import members
 from protocols.partitions.partitions import Partitions
-from protocols.partitions.replica import commits
+from protocols.partitions.replica import commits, troubles
 from protocols.partitions.replica.commits import Commits
 from protocols.partitions.replica.leadership import Leadership
 from protocols.partitions.replica.replacement import Replacement
@@ -261,6 +261,11 @@ PARTITION_MUTANTS = (
         "a partition is recovered without its unapplied entries",
         lambda: _wrap(StoredReplica, "recover", _recovers_the_applied),
         ("partitions-recovery",),
+    ),
+    Mutant(
+        "a peer with a slow disk is fit to lead",
+        lambda: patch.object(troubles, "UNFIT_TO_LEAD", {}),
+        ("slow-disks",),
     ),
     Mutant(
         "an evacuation ends with the first partition",

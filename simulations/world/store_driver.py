@@ -58,11 +58,11 @@ class StoreDriver:
             world.coverage["a write to the store hangs"] += 1
             duration, disk.stuck_for_ns = disk.stuck_for_ns, 0
         if duration < self._watchdog_ns:
-            world.after(duration, partial(self._finish, write))
+            world.after(duration, partial(self._finish, write, duration))
         else:
             world.after(self._watchdog_ns, partial(self._stop, "disk-hangs"))
 
-    def _finish(self, write: Write) -> None:
+    def _finish(self, write: Write, duration_ns: int) -> None:
         world, disk = self._world, self._peer.disk
         if self._peer.core is not self._core:
             return
@@ -78,7 +78,7 @@ class StoreDriver:
             # Until the retirement of its replicas is on the disk, a copy is a copy at every start.
             disk.is_store_a_copy = False
         self._plan_collection()
-        self._answer(Written())
+        self._answer(Written(duration_ns if write.sync else 0))
 
     def take_rows(self, job: WriteRows) -> None:
         """Start a write to the blackboard's store."""

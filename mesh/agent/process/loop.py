@@ -53,6 +53,11 @@ class LoopHost:
         """Whether this is the loop's thread."""
         return threading.get_ident() == self._thread
 
+    @property
+    def has_started(self) -> bool:
+        """Whether the loop takes calls."""
+        return self._ready.is_set()
+
     def stack(self) -> traceback.StackSummary:
         """Return the calls that the loop's thread is in, the outermost first; from any thread."""
         return traceback.StackSummary.extract(self._frames())

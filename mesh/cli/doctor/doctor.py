@@ -40,6 +40,9 @@ def doctor(at: DirOption = None, as_json: JsonOption = False) -> None:
         a peer that runs at two addresses. The check `space` shows the disk space that partitions
         use. The checks `version` and `code` compare the releases and the agents' code of all hosts.
 
+        The check `disk-latency` names a peer on any host whose disk is slow, and `blocked-worker`
+        one with a worker whose event loop is blocked.
+
         The check `zones` says what the loss of each zone would stop, if there are several. It warns
         if partitions or decisions depend on a zone other than the home zone or the larger of two.
 

@@ -4,10 +4,19 @@ from collections.abc import Iterator
 
 from mesh.cli.doctor.finding import Finding
 from mesh.cli.doctor.peers import Seen
-from protocols.signals import BOARD_LACKS_ROOM, DELETED_EARLY, WITHDRAWN
+from protocols.signals import BLOCKED_WORKER, BOARD_LACKS_ROOM, DELETED_EARLY, SLOW_DISK, WITHDRAWN
 
 MAKE_ROOM = "free some space on its disk, or enlarge the disk; it then catches up by itself"
 ADVICE = {
+    SLOW_DISK: (
+        "commits that need this peer wait for its disk",
+        "look for disk errors in the system's log and for other programs that use the disk, or "
+        "move the mesh folder to a faster one; a severe lack of processor time can also cause this",
+    ),
+    BLOCKED_WORKER: (
+        "all async handlers of that worker stand still, while their timeouts run",
+        "await that call, move it into `asyncio.to_thread`, or make its handler a plain `def`",
+    ),
     WITHDRAWN: ("new work is refused if another peer fails or runs short of space", MAKE_ROOM),
     BOARD_LACKS_ROOM: ("its clients may read old values, or miss entries", MAKE_ROOM),
     DELETED_EARLY: (

@@ -962,7 +962,7 @@ class PeerProcess:
             {"chain": each.chain, "hops": each.hops, "path": each.path} for each in runaways
         ]
         own["starved"] = self._driver.overload.is_starved
-        own["disk"] = self._disk.status(self._driver.overload.is_starved)
+        own["disk"] = self._disk.status()
         own["forbidden_skills"] = self._workers.forbidden
         own["blackboard"] = self._board_store.status() | {"copy": self._board_gate.status()}
         own["troubles"] = [

@@ -153,12 +153,13 @@ class RunningJob:
 
     __slots__ = (
         "agent", "delay_s", "id", "is_child", "is_exclusive", "is_parked", "is_workflow",
-        "keeps_steps", "link", "number", "shown_at", "stopped", "stuck",
+        "keeps_steps", "link", "number", "shown_at", "skill", "stopped", "stuck",
     )  # fmt: skip
 
     def __init__(self, number: int, job: RunJob) -> None:
         self.number = number
         self.id: JobId = (job.custodian, job.task, job.attempt)
+        self.skill = job.skill, job.version
         self.keeps_steps = job.steps > 0
         self.is_exclusive = job.fencing_token > 0
         self.is_workflow = job.workflow is not None

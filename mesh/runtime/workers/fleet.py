@@ -68,6 +68,7 @@ class _Slots(Generic[L]):
         self.price = PricedSlots(self.count)
         self.busy: set[int] = set()
         self.quote: QuoteTerms | None = None
+        self.is_blocked = False
 
     def rank(self) -> tuple[bool, int, float]:
         """Return a key that puts free slots first, then cheap ones, then the least loaded."""
@@ -216,6 +217,12 @@ class Fleet(Generic[L]):
             worker.apply_prices()
         return is_news
 
+    def set_blocked(self, link: L, skills: frozenset[Key]) -> None:
+        """Pass a worker over for these skills, as long as another one of its group can run them."""
+        for key, slots in self._workers[link].skills.items():
+            slots.is_blocked = key in skills
+        self._regroup()
+
     def expire_prices(self, now_s: float) -> None:
         """Drop the prices that their workers have not repeated in time."""
         for worker in self._workers.values():
@@ -249,6 +256,8 @@ class Fleet(Generic[L]):
                 group = self._groups.setdefault(key, [])
                 if slots.agent not in worker.sick:
                     group.append(slots)
+        for key, group in self._groups.items():
+            self._groups[key] = [slots for slots in group if not slots.is_blocked] or group
 
     # What the core is told.
 

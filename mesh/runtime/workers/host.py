@@ -46,6 +46,7 @@ from mesh.runtime.ticks import next_tick
 from mesh.runtime.workers.agent_reports import LOOK_S, AgentReports
 from mesh.runtime.workers.arrivals import Arrivals
 from mesh.runtime.workers.attempts import Attempts, JobId, WorkerLink, stop_status
+from mesh.runtime.workers.blocked_workers import BlockedWorkers
 from mesh.runtime.workers.fleet import SLOTS_LIMIT, Fleet
 from mesh.runtime.workers.forked_worker import ForkedWorker
 from mesh.runtime.workers.hosted_skills import (
@@ -157,6 +158,9 @@ class WorkerHost:
         self._arrivals = Arrivals(driver, self._attempts, self.fleet, board)
         self._quotes = QuoteJobs(driver, show)
         self._reports = AgentReports(driver, self._skills, show, self._declare)
+        self._blocked = BlockedWorkers(
+            driver, self._skills, self.fleet, self._attempts, self._declare
+        )
         self._replacements = Replacements(self, self._skills, self._reports, show)
         self._retirements = Retirements(
             self._attempts, stop_grace_s, self._replacements.replace_stuck, has_lease
@@ -351,6 +355,8 @@ class WorkerHost:
             for worker in self.fleet.displaced_by(own):
                 worker.connection.close()  # It is told why when it registers again.
         skills = self.fleet.added_to(self._own)
+        if blocked := [key for key in self._blocked.skills() if not self._inline.hosts(*key)]:
+            skills = msgspec.structs.replace(skills, blocked=tuple(blocked))
         if self._nursery is not None and skills != self._declared:
             self._declared = skills
             self._driver.submit(skills)
@@ -573,6 +579,7 @@ class WorkerHost:
                     self._attempts.said(message)
             case Waiting():
                 self._attempts.wait_at(worker, message.jobs)
+                self._blocked.heard(worker, message)
             case Resize():
                 self._resize(worker, message)
             case Stuck() | Alive():
@@ -602,6 +609,7 @@ class WorkerHost:
     def left(self, link: LocalConnection) -> None:
         """A worker is gone; what it ran has crashed."""
         worker = self._links.pop(link)
+        self._blocked.left(worker)
         self._skills.remove(worker)
         self._rivals.remove(worker)
         self._reports.left(worker)

@@ -78,6 +78,7 @@ class HostedSkills(Generic[L]):
         self._promised: dict[WorkerProcess, dict[Key, SkillDeclaration]] = {}
         self._agents: dict[tuple[L | WorkerProcess | None, Key], str] = {}
         self._sick: dict[tuple[L | WorkerProcess, str], str] = {}
+        self._blocked: dict[L, frozenset[Key]] = {}
         self._declared: HostSkills | None = None
         self._quoting: dict[L | WorkerProcess, tuple[L, dict[GroupKey, SlotGroup]]] = {}
         """The latest link of each process, and its agents that quote. Each is a group by itself."""
@@ -204,7 +205,25 @@ class HostedSkills(Generic[L]):
         """The agents that cannot work, by name, each with the reason."""
         return sorted((agent, reason) for (_, agent), reason in self._sick.items())
 
+    def set_blocked(self, link: L, skills: frozenset[Key]) -> None:
+        """Pass a worker over for these skills, as long as another one can run them."""
+        self._blocked.pop(link, None)
+        if skills:
+            self._blocked[link] = skills
+
     def _is_well(self, owner: L | WorkerProcess | None, key: Key) -> bool:
+        return self._is_healthy(owner, key) and not (self._blocked and self._is_passed(owner, key))
+
+    def _is_passed(self, owner: L | WorkerProcess | None, key: Key) -> bool:
+        blocked = {
+            self._by_link[link][0] or link: key in self._blocked.get(link, ())
+            for link in self._links.get(key, ())
+            if not self.quotes(link, key)
+        }
+        has_other = any(self._is_healthy(each, key) for each in blocked if not blocked[each])
+        return has_other and owner is not None and blocked.get(owner, False)
+
+    def _is_healthy(self, owner: L | WorkerProcess | None, key: Key) -> bool:
         agent = self._agents.get((owner, key), "")
         if owner is None:
             return all(sick != agent for _, sick in self._sick)
@@ -213,7 +232,7 @@ class HostedSkills(Generic[L]):
     def links(self, skill: str, version: str) -> list[L]:
         """The workers that run a skill, those of them whose agents can if there are any."""
         links = self._links.get((skill, version), [])
-        if not self._sick:
+        if not (self._sick or self._blocked):
             return links
         well = [k for k in links if self._is_well(self._by_link[k][0] or k, (skill, version))]
         return well or links

@@ -63,7 +63,7 @@ class Members:
         up: The peers that are up, by id.
         revoked: The peers that have been revoked.
         clocks: Whose clocks are fit for leading.
-        unfit: The peers that should not lead, because they have a trouble.
+        unfit: The peers that should not lead, because they have a trouble, and how bad it is.
         changes: Grows whenever something here changes that placement may depend on.
     """
 
@@ -73,7 +73,7 @@ class Members:
         self._rights = rights
         self.changes = 0
         self.clocks = ClocksJudged()
-        self.unfit: set[bytes] = set()
+        self.unfit: dict[bytes, int] = {}
         self._evacuated_until: dict[bytes, Instant] = {}
         self._draining: dict[bytes, int] = {}
         """The peers that asked for their own evacuation, with the boot in which they did."""
@@ -124,13 +124,18 @@ class Members:
         for member in self.up.values():
             member.since = now
 
-    def note_fitness(self, peer: bytes, is_fit: bool, now: Instant) -> None:
-        """Note whether a peer is fit to lead. One that has recovered counts as newly up."""
-        if is_fit == (peer in self.unfit):
-            self.changes += 1
-            self.unfit ^= {peer}
-            if is_fit and peer in self.up:
-                self.up[peer].since = now
+    def note_unfitness(self, peer: bytes, unfitness: int, now: Instant) -> None:
+        """Note how unfit a peer is to lead. One that has recovered counts as newly up."""
+        before = self.unfit.pop(peer, 0)
+        self.changes += unfitness != before
+        if unfitness:
+            self.unfit[peer] = unfitness
+        elif before and peer in self.up:
+            self.up[peer].since = now
+
+    def is_fit_to_succeed(self, peer: bytes, leader: bytes) -> bool:
+        """Return whether a peer is fit to lead, or at least fitter than the present leader."""
+        return peer not in self.unfit or self.unfit[peer] < self.unfit.get(leader, 0)
 
     def note_route(self, route: Route) -> None:
         """Note who votes in a partition."""

@@ -3,7 +3,7 @@
 The voters have a fixed order, which differs by partition, and the first one that is *suitable*
 should lead. They are narrowed down, and a step is skipped if it would leave nobody:
 
-1. Leave out the peers that are unfit, because they have a trouble (`troubles.py`).
+1. Leave out the peers that a trouble makes less fit than another (`troubles.py`).
 2. Take the voters of the zone that has the majority, so that commits stay inside that zone.
 3. Leave out the peers that have slept lately, or that nobody can dial.
 4. Leave out the peers that are far from a majority, compared with the best of the others.
@@ -34,7 +34,8 @@ def suitable_leaders(
     if partition // len(order) % 2:  # The others then share an unsuitable voter's partitions.
         order[1:] = order[:0:-1]
     zones = [members.site_of(peer_of(each)).zone for each in order]
-    fit = [each for each in order if peer_of(each) not in members.unfit] or order
+    unfitness = {each: members.unfit.get(peer_of(each), 0) for each in order}
+    fit = [each for each in order if unfitness[each] == min(unfitness.values())]
     central = [it for it in fit if 2 * zones.count(zones[order.index(it)]) > len(order)] or fit
     able = [each for each in central if members.is_steady(peer_of(each))] or central
     delays_us = {each: _majority_us(each, voters, members, trips) for each in able}

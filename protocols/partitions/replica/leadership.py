@@ -190,7 +190,7 @@ class Leadership:
             voter != self._raft.id
             and not self.repair.better_than(voter)
             and peer_of(voter) not in members.clocks.wrong
-            and peer_of(voter) not in members.unfit
+            and members.is_fit_to_succeed(peer_of(voter), self._context.me)
             and not members.is_evacuated(peer_of(voter))
             and self.replacement.is_caught_up(voter, now)
         )

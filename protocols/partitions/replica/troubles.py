@@ -19,12 +19,19 @@ from protocols.partitions.parameters import PartitionParameters
 from protocols.partitions.replica.disk_space import LAPSE_ANNOUNCEMENTS, Space
 from protocols.partitions.replica.raft_outbox import RaftOutbox
 from protocols.partitions.routes import Route, peer_of
-from protocols.signals import BOARD_LACKS_ROOM, WITHDRAWN, PeersWithdrawn
+from protocols.signals import (
+    BLOCKED_WORKER,
+    BOARD_LACKS_ROOM,
+    SLOW_DISK,
+    WITHDRAWN,
+    PeersBlocked,
+    PeersWithdrawn,
+)
 from protocols.versions import ActiveVersion
 from protocols.wire import fitted
 
-UNFIT_TO_LEAD = frozenset({WITHDRAWN})
-"""A peer with one of these troubles hands over its partitions to voters that have none of them."""
+UNFIT_TO_LEAD = {SLOW_DISK: 1, WITHDRAWN: 2}
+"""How unfit a trouble makes a peer. It hands over its partitions to voters that are less so."""
 REPORTS = "partitions.trouble-report"
 NO_ROOM = "its disk has no room, so it leaves the work to the other peers until there is room"
 
@@ -35,6 +42,7 @@ class Troubles:
     Attributes:
         by_peer: The details by kind, for each peer that has any trouble.
         withdrawn: The peers that have withdrawn.
+        blocked: The peers that have a blocked worker.
     """
 
     def __init__(
@@ -54,6 +62,7 @@ class Troubles:
         self._version = version
         self.by_peer: dict[bytes, Mapping[str, str]] = {}
         self.withdrawn: tuple[bytes, ...] = ()
+        self.blocked: tuple[bytes, ...] = ()
         self._lapses_at: dict[bytes, Instant] = {}
 
     def of(self, peer: bytes) -> Mapping[str, str]:
@@ -132,8 +141,13 @@ class Troubles:
         else:
             self.by_peer.pop(peer, None)
         # A leader that is not told of a trouble would hand the leadership back.
-        is_unfit = not UNFIT_TO_LEAD.isdisjoint(troubles) and self._version.allows(REPORTS)
-        self._members.note_fitness(peer, not is_unfit, now)
+        if not self._version.allows(REPORTS):
+            return
+        unfitness = max([UNFIT_TO_LEAD.get(kind, 0) for kind in troubles], default=0)
+        self._members.note_unfitness(peer, unfitness, now)
+        if (BLOCKED_WORKER in troubles) != (peer in self.blocked):
+            self.blocked = tuple([it for it in self.by_peer if BLOCKED_WORKER in self.of(it)])
+            self._outbox.emit(PeersBlocked(self.blocked))
         if (WITHDRAWN in troubles) != (peer in self.withdrawn):
             self.withdrawn = tuple([it for it, kinds in self.by_peer.items() if WITHDRAWN in kinds])
             self._outbox.emit(PeersWithdrawn(self.withdrawn))

@@ -131,6 +131,9 @@ class Write(msgspec.Struct, frozen=True, tag="partitions.write", gc=False):
 class Written(msgspec.Struct, frozen=True, tag="partitions.written", gc=False):
     """Tells the machine that the write that was under way has ended."""
 
+    sync_ns: int = 0
+    """How long the disk took for its sync, or 0 if there was none or that is not known."""
+
 
 class ChecksumComputed(msgspec.Struct, frozen=True, tag="partitions.checksum-computed", gc=False):
     """Answers a `ComputeChecksum`."""

@@ -63,6 +63,9 @@ class Reclaiming:
         better to go keeps its place in a worker's queue in the end.
         """
         pool = task.pool
+        able = self._catalogue.able(pool.skill, pool.version, pool.requires)
+        if able and attempt.peer not in able and not pool.to:
+            return True  # Its host has stopped offering the skill.
         if pool.has_no_lots or len(pool.queue):
             return False
         refused = takewhile(lambda each: each.status == REFUSED, reversed(task.history[:-1]))
@@ -73,7 +76,7 @@ class Reclaiming:
             return False
         return any(
             host != attempt.peer and (moves < BLIND_MOVES or not self._catalogue.load_of(host))
-            for host in self._catalogue.able(pool.skill, pool.version, pool.requires)
+            for host in able
         )
 
     def _ask(self, peer: bytes, tasks: Iterable[Task], now: int) -> None:

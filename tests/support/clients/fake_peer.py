@@ -24,6 +24,7 @@ from mesh.runtime.local_server.server import LocalServer
 from mesh.runtime.workers.host import WorkerHost
 from protocols.errors import Refused
 from protocols.identity import text_id
+from protocols.signals import TroubleNoted
 from protocols.tasks import commands, events
 
 PEER = bytes(range(32))
@@ -87,7 +88,7 @@ class FakeDriver:
                 self._ended(command)
             case commands.JobParked():
                 self._parked(command)
-            case commands.JobsWaiting() | commands.JobsDelayed():
+            case commands.JobsWaiting() | commands.JobsDelayed() | TroubleNoted():
                 pass
             case commands.JobProgress():
                 self.tasks[command.task].progress = command.text

@@ -50,6 +50,7 @@ class Peer:
         self.labels = ()
         self.is_outbound_only = False
         self.slept_ns = 0
+        self.sync_ms = 1
 
     def up(self):
         labels = (f"zone={self.zone}", *self.labels) if self.zone else self.labels
@@ -210,7 +211,7 @@ class Cluster:
         return Now(self.now, self.now + peer.slept_ns)
 
     def _later(self, action, *arguments):
-        ms = self.delay_ms(*arguments[1::-1]) if action == self.receive else 1
+        ms = self.delay_ms(*arguments[1::-1]) if action == self.receive else arguments[0].sync_ms
         due = self.now + ms * MILLISECOND_NS
         heapq.heappush(self._queue, (due, next(self._order), action, arguments))
 
@@ -257,7 +258,8 @@ class Cluster:
 
     def _finish_write(self, peer, machine):
         if peer.machine is machine and not peer.holds_writes and peer.store.under_way:
-            for answer in [*peer.store.finish(), Written()]:
+            written = Written(peer.sync_ms * MILLISECOND_NS * peer.writes[-1].sync)
+            for answer in [*peer.store.finish(), written]:
                 self.submit(peer.name, answer)
             while peer.store.is_collecting:
                 peer.store.collect()

@@ -2,7 +2,6 @@
 
 from types import SimpleNamespace
 
-import pytest
 import trio
 import trio.testing
 
@@ -15,16 +14,14 @@ from protocols.partitions.events import ReplicaRetired
 from protocols.partitions.replica.repair import FAULTY
 
 
-def shown(health, is_starved=False):
-    status = {"disk": health.status(is_starved)}
+def shown(health):
+    status = {"disk": health.status()}
     checks = [each.check for each in disks.look([SimpleNamespace(name="anna", status=status)])]
     return checks, [name for name, _, value in of_peer(status, {}, {}) if value]
 
 
-@pytest.mark.parametrize("is_starved", [False, True])
-def test_slow_syncs_are_blamed_on_the_disk_only_if_the_peer_has_processor_time(is_starved):
-    expected = ([], []) if is_starved else (["disk-latency"], ["mesh_disk_sync_seconds"])
-    assert shown(DiskHealth(None, None, lambda: 2.0, ()), is_starved) == expected
+def test_slow_syncs_are_exported():
+    assert shown(DiskHealth(None, None, lambda: 2.0, ())) == ([], ["mesh_disk_sync_seconds"])
 
 
 def test_only_a_faulty_replica_counts_as_damage():

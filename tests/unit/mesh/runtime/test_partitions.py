@@ -14,7 +14,7 @@ from mesh.storage.store.writer import StoreWriter
 from mesh.storage.watchdog import Watchdog
 from protocols.errors import StorageCorrupt
 from protocols.partitions.commands import RetireReplicas
-from protocols.partitions.storage.store import Written
+from protocols.partitions.storage.store import Write, Written
 from protocols.tasks.commands import FreezeLocalStore
 from tests.support.storage.opened_store import MESH, PATIENCE_S, PEER, put
 from tests.support.transport.transport_rig import MemoryJournal, NotingCore
@@ -31,7 +31,7 @@ class NotingDriver:
         self.commands.append(command)
 
     def flush(self) -> None:
-        if Written() in self.commands:
+        if Written in map(type, self.commands):
             self.flushed.set()
 
     def defer(self, work) -> None:
@@ -71,6 +71,20 @@ async def test_a_copy_is_retired_at_each_start_until_the_retirement_is_surely_st
     assert await is_retired_in_a_life_of(path, writes=1)
     assert await is_retired_in_a_life_of(path, writes=2)
     assert not await is_retired_in_a_life_of(path, writes=0)
+
+
+@pytest.mark.parametrize("sync", [True, False])
+async def test_the_core_is_told_how_long_a_sync_took(tmp_path, sync):
+    driver = NotingDriver()
+    with opened(tmp_path / "partitions.db") as store, trio.fail_after(PATIENCE_S):
+        store.begin(driver)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(store.run, driver)
+            store.write(Write((), sync))
+            await driver.flushed.wait()
+            nursery.cancel_scope.cancel()
+    (written,) = [each for each in driver.commands if type(each) is Written]
+    assert bool(written.sync_ns) == sync
 
 
 async def test_damage_ends_the_driver_even_if_the_reader_catches_the_error(tmp_path: Path) -> None:

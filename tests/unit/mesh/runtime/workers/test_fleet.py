@@ -48,6 +48,15 @@ def adverts(fleet):
     return advertised(fleet.added_to(OWN))
 
 
+def test_a_blocked_worker_is_passed_over_only_while_its_group_has_another(fleet):
+    for name in "xy":
+        join(fleet, name, names=("s", "plain"))
+    fleet.set_blocked("x", frozenset({("s", "1")}))
+    assert (fleet.place(GROUP, [1, 2]), fleet.hosts("plain", "1")) == (["y", "y"], ["x", "y"])
+    fleet.drain("y")
+    assert fleet.place(GROUP, [3]) == ["x"]
+
+
 def test_labels_belong_to_a_workers_skills_and_not_to_its_peer(fleet):
     join(fleet, "a", ["gpu"])
     join(fleet, "b", version="2")

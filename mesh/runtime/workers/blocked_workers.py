@@ -1,0 +1,81 @@
+"""The workers that say that their event loops are blocked, and who runs their skills meanwhile.
+
+Such a worker is passed over where another one of its group can run the skill. If no worker of this
+peer can, the core is told, which leaves the skill to other peers if there are any.
+"""
+
+from collections.abc import Callable
+
+from mesh.local.messages import Return, Waiting
+from mesh.runtime.driver import CommandSink
+from mesh.runtime.workers.attempts import Attempts, WorkerLink
+from mesh.runtime.workers.fleet import Fleet
+from mesh.runtime.workers.hosted_skills import HostedSkills, Key
+from protocols.signals import BLOCKED_WORKER, SKILLS_LIMIT, TroubleNoted
+
+TEXT_LIMIT = 200
+"""The characters that are shown of a worker's name, and of the place where it is blocked."""
+
+
+class BlockedWorkers:
+    """The blocked workers of one peer. `declare` tells the core what there is to run."""
+
+    def __init__(
+        self,
+        driver: CommandSink,
+        skills: HostedSkills[WorkerLink],
+        fleet: Fleet[WorkerLink],
+        attempts: Attempts,
+        declare: Callable[[], None],
+    ) -> None:
+        self._driver = driver
+        self._skills = skills
+        self._fleet = fleet
+        self._attempts = attempts
+        self._declare = declare
+        self._blocked: dict[WorkerLink, tuple[str, frozenset[Key]]] = {}
+        """Where each is blocked, and the skills that this holds up."""
+
+    def heard(self, worker: WorkerLink, message: Waiting) -> None:
+        """Take a worker's report, and ask for the waiting jobs that another one here can run."""
+        if bool(message.blocked_at) != (worker in self._blocked):
+            self._set(worker, message.blocked_at, message.blocked_skills[:SKILLS_LIMIT])
+            self._declare()
+        if worker in self._blocked and worker.returns:
+            mine = [self._attempts.running[job] for job in worker.jobs.keys() & message.jobs]
+            skills = self._blocked[worker][1] & {job.skill for job in mine}
+            moved = {key for key in skills if worker not in self._hosts(key)}
+            # A return could cost an exclusive task its lease.
+            if jobs := [job.number for job in mine if job.skill in moved and not job.is_exclusive]:
+                worker.connection.send(Return(jobs=sorted(jobs)))
+
+    def left(self, worker: WorkerLink) -> None:
+        """Forget a worker that is gone."""
+        if worker in self._blocked:
+            self._set(worker, "", [])
+
+    def skills(self) -> list[Key]:
+        """Return the skills whose workers at this peer are all blocked."""
+        held_up = {(link, key) for link, (_, keys) in self._blocked.items() for key in keys}
+        every = sorted({key for _, key in held_up})
+        return [key for key in every if all((link, key) in held_up for link in self._hosts(key))]
+
+    def _hosts(self, key: Key) -> list[WorkerLink]:
+        return [*self._skills.links(*key), *self._fleet.hosts(*key)]
+
+    def _set(self, worker: WorkerLink, place: str, skills: list[Key]) -> None:
+        keys = frozenset(worker.agents.keys() & skills if place else ())
+        if place:
+            self._blocked[worker] = _shown(place), keys
+        else:
+            del self._blocked[worker]
+        (self._fleet if worker.is_remote else self._skills).set_blocked(worker, keys)
+        each = [f"{_shown(it.connection.name)} at {at}" for it, (at, _) in self._blocked.items()]
+        who = "its worker" if len(each) == 1 else f"{len(each)} of its workers:"
+        detail = f"the event loop is blocked in {who} {', '.join(each)}" if each else ""
+        self._driver.submit(TroubleNoted(BLOCKED_WORKER, detail))
+
+
+def _shown(text: str) -> str:
+    """Return the end of a worker's text, without anything that could steer a terminal."""
+    return "…" * (len(text) > TEXT_LIMIT) + "".join(filter(str.isprintable, text[-TEXT_LIMIT:]))
