@@ -86,6 +86,18 @@ def test_work_goes_on_beside_one_full_disk_until_its_peer_is_needed(full):
     assert f"the peer {full} is out of disk space" in refusal(made, "w", spec(key="k")).message
 
 
+def test_a_peer_that_leaves_a_skill_to_others_still_runs_the_tasks_that_name_it():
+    made = founded()
+    made["w"].command(commands.HostSkills(HOSTED, left_to_others=(("echo", "1"),)))
+    named = spec(value=5, strategy="direct", to=made["w"].id)
+    (anywhere,) = made.submit("a", spec())
+    tasks = made.submit("a", named) + made.submit("w", named, is_local=True, is_awaited=True)
+    made.run(SECOND_NS)
+    assert [made.starts(task) for task in (anywhere, *tasks)] == [0, 1, 1]
+    made["w"].command(commands.HostSkills(HOSTED))
+    assert made.result(anywhere)[0] == "done"
+
+
 def test_a_leader_is_short_of_space_from_the_first_level_of_any_replica():
     made = founded()
     fill(made, "w", 99)
