@@ -17,6 +17,13 @@ class Customers:
         self._plans = {}
         """For an order, the state in which its customer will act, and what they will do."""
 
+    def move_to(self, client):
+        self._board = client.board
+
+    def place_burst(self):
+        for _ in range(self._burst):
+            self._place()
+
     def order_more(self):
         """Have another burst of orders placed, however busy the desk is."""
         self._is_burst_due = True
@@ -34,8 +41,7 @@ class Customers:
             if self._is_burst_due or (has_rested and backlog < self._burst // 4):
                 self._rested_at = time.monotonic() + self._between_bursts_s
                 self._is_burst_due = False
-                for _ in range(self._burst):
-                    self._place()
+                self.place_burst()
 
     def _place(self):
         key = f"orders/{len(self.orders)}"

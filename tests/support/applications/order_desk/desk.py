@@ -20,6 +20,12 @@ def price(quantity: int) -> int:
     return 5 * quantity
 
 
+@agent.skill(retries=1)
+def refund(complaint: int) -> None:
+    if Path(__file__).with_name("bank-is-down").exists():
+        raise ConnectionError("the bank is down")
+
+
 @agent.on("orders/", where={"state": "new"}, strict=True)
 async def check(ctx: Context, key: str, value: dict) -> None:
     label = await model.ask(f"Write a label for {value['address']}")

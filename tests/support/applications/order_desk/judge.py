@@ -61,9 +61,18 @@ def faults_of(order, grace_s):
             yield "shipped to an old address"
 
 
-def judge(orders, grace_s):
-    """Return the keys of the orders that had each kind of fault."""
+def judge(orders, grace_s, dead_letters=()):
+    """Return the keys of the orders, or the ids of the tasks, that had each kind of fault.
+
+    `dead_letters` pairs each one that the operator saw during the day with its state after a
+    redrive in the evening, which is None if the mesh no longer knew it. A reaction's is rightly
+    superseded if its customer has changed the order since.
+    """
     verdict = {}
+    for task, state in dead_letters:
+        if state not in ("done", "superseded"):
+            fault = "lost dead letter" if state is None else "dead letter not redriven"
+            verdict.setdefault(fault, []).append(task)
     for key, order in orders.items():
         for fault in faults_of(order, grace_s):
             verdict.setdefault(fault, []).append(key)

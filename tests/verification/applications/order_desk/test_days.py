@@ -1,5 +1,7 @@
 """The order desk gives its customers the right result, whatever the day brings."""
 
+import shutil
+import sys
 import time
 
 import pytest
@@ -8,7 +10,8 @@ from tests.support.applications.order_desk.day import SOURCE, a_day
 from tests.support.applications.order_desk.judge import judge
 from tests.support.processes.rig import until
 from tests.support.processes.shifted_clock import ShiftedClock
-from tests.support.releases.release import FOURTH, Version, at_hand
+from tests.support.processes.troubled_disk import TroubledDisk
+from tests.support.releases.release import FIFTH, FOURTH, Version, at_hand
 
 pytestmark = [pytest.mark.slow, pytest.mark.processes]
 GRACE_S = 5
@@ -83,17 +86,72 @@ def a_peer_is_frozen(day):
     day.version.mesh("resume", "peer-4")
 
 
+def the_bank_is_down(day):
+    (outage := day.file.with_name("bank-is-down")).touch()
+    for refund in [day.client.submit("refund", complaint=number) for number in range(10)]:
+        refund.outcome(120)
+    outage.unlink()
+
+
+def a_disk_is_slow(day):
+    day.disk = TroubledDisk(day.version.folder / "disk")
+    day.version.mesh("down", "peer-2")
+    Version(day.version.python, day.version.folder, day.disk.environ).mesh("up", "--detach")
+    until(lambda: _leads(day, "peer-2"), "peer-2 to lead", 120)
+    with day.disk.being("slow"):
+        time.sleep(40)
+
+
+def that_disk_fills_and_empties(day):
+    with day.disk.being("full"):
+        until(lambda: day.client.ask("status")["short_of_space"], "the others to notice", 60)
+        day.customers.order_more()
+        time.sleep(20)
+
+
+def the_mesh_is_lost_and_restored(day):
+    """The backup has orders under review. Nothing ships after it, so nothing may ship twice."""
+    mesh, folder = day.version.mesh, day.version.folder
+    day.close_shop()
+    day.provider.reviews.clear()
+    day.customers.place_burst()
+    until(
+        lambda: not any(day.client.board.ls("orders/", where={"state": "new"})), "the checks", 120
+    )
+    mesh("backup", "backups")
+    day.version.stop("kill")
+    (folder / "mesh").rename(folder / "lost")
+    day.provider.reviews.set()
+    mesh("restore", "backups", "--name", "peer-1", "--agents", str(day.file))
+    mesh("up", "--detach")
+    day.customers.move_to(day.connect())
+    time.sleep(25)  # The operator logs in to the other hosts.
+    mesh("up", "-n", "4", "--detach")
+    mesh("electors", "add", "peer-2", "peer-3", "peer-4")
+    day.open_shop()
+
+
+BAD_DISKS = [
+    the_bank_is_down,
+    a_disk_is_slow,
+    that_disk_fills_and_empties,
+    the_mesh_is_lost_and_restored,
+]
+troubles_disks = pytest.mark.skipif(
+    sys.platform != "linux" or not shutil.which("cc"), reason="it needs Linux and a C compiler"
+)
 ORDINARY = [code_is_reloaded, a_peer_joins, a_peer_stops_and_returns]
 
 
 def verdict_of(day, events, rng, grace_s=GRACE_S):
     orders = day.run(events, rng)
-    verdict = judge(orders, grace_s)
+    verdict = judge(orders, grace_s, day.dead_letters.items())
     shipped = sum(bool(order.shipments) for order in orders.values())
     changes = sum(len(order.acts) - 1 for order in orders.values())
     print(f"{len(orders)} orders, {changes} changes, {shipped} shipped")
+    print(f"{len(day.dead_letters)} dead letters")
     for fault, keys in verdict.items():
-        print(f"{fault}: {len(keys)}, such as {keys[0]}: {orders[keys[0]]}")
+        print(f"{fault}: {len(keys)}, such as {keys[0]}: {(orders | day.dead_letters)[keys[0]]}")
     assert min(shipped, changes) > 0
     return verdict
 
@@ -118,6 +176,23 @@ def test_a_day_with_crashes(rng):
     with a_day(at_hand) as day:
         # A run that has begun keeps its value, and goes on only after the failover.
         assert verdict_of(day, [a_peer_is_killed, a_peer_is_frozen], rng, grace_s=40) == {}
+
+
+@troubles_disks
+def test_a_day_with_bad_disks_and_a_restore(rng):
+    with a_day(at_hand) as day:
+        # A run that has begun keeps its value, and each of its steps may wait for slow syncs.
+        assert verdict_of(day, BAD_DISKS, rng, grace_s=15) == {}
+        assert len(day.dead_letters) >= 10
+
+
+@troubles_disks
+def test_a_day_with_bad_disks_and_a_restore_goes_wrong_on_commit_effe9f6c(rng):
+    if not FIFTH.is_in_history():
+        pytest.skip("the released commit effe9f6c is not in this checkout's history")
+    with a_day(FIFTH.at) as day:
+        verdict = verdict_of(day, BAD_DISKS, rng, grace_s=15)
+    assert {"lost dead letter", "shipped despite objections"} <= set(verdict)
 
 
 def test_an_ordinary_day_goes_wrong_on_commit_a242b26d(rng):

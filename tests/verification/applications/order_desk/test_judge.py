@@ -9,6 +9,7 @@ from tests.support.applications.order_desk.judge import (
     Order,
     Shipment,
     faults_of,
+    judge,
 )
 
 
@@ -52,3 +53,8 @@ def test_an_order_has_exactly_its_fault(acts, shipments, shown, fault):
 def test_a_lost_or_repeated_receipt_is_a_fault(receipts):
     order = Order([PLACED], [LATE], value("shipped"), receipts)
     assert list(faults_of(order, grace_s=5)) == ["wrong receipts"]
+
+
+def test_a_dead_letter_that_is_gone_or_stays_dead_is_a_fault():
+    verdict = judge({}, 5, [("a", "done"), ("b", None), ("c", "dead"), ("d", "superseded")])
+    assert verdict == {"lost dead letter": ["b"], "dead letter not redriven": ["c"]}
