@@ -730,11 +730,18 @@ class PeerCore:
         """Return the skills that others can run, if this peer has withdrawn or they are blocked.
 
         Peers that could leave a skill to this one in turn do not count, or nobody might keep it.
+        A blocked skill is left even if some calls need this peer, because those wait either way.
         """
         troubles, specs = self.partitions.troubles, []
         unable = troubles.withdrawn
         if self.peer in unable:
-            specs = [spec for spec, _ in hosted.skills]
+            # Its versions stay together, because a call prefers one that is not sick.
+            needed = {
+                advert.name
+                for advert in advertised(hosted)
+                if not self.tasks.has_stand_ins(advert, hosted.labels, unable)
+            }
+            specs = [spec for spec, _ in hosted.skills if spec.name not in needed]
         elif self.peer in troubles.blocked:
             unable += troubles.blocked
             specs = [

@@ -24,6 +24,7 @@ from protocols.signals import (
     BoardCopy,
     DepartureLearned,
     DrainsKnown,
+    Labels,
     LoadChanged,
     MemberDown,
     MemberForgotten,
@@ -36,6 +37,7 @@ from protocols.signals import (
     PeersWithdrawn,
     PricesListed,
     RowsCommitted,
+    SkillAdvert,
     SlotsGranted,
     SlotsLost,
     SlotsRecalled,
@@ -408,6 +410,19 @@ class Tasks:
     def healthy_hosts(self, spec: SkillSpec) -> list[bytes]:
         """Return the live peers that offer to run a skill."""
         return self._catalogue.able(spec.name, spec.version, spec.requires)
+
+    def has_stand_ins(self, own: SkillAdvert, labels: Labels, unable: tuple[bytes, ...]) -> bool:
+        """Return whether peers that are not `unable` can take any call that this peer can.
+
+        A call may require all of its labels. Where agents quote, all others may decline the call.
+        """
+        quoting = self._catalogue.quoted.get(own.key, ())
+        if own.quote is not None or any(peer != self._me for peer in quoting):
+            return False
+        return all(
+            any(host not in unable for host in self._catalogue.able(*own.key, each))
+            for each in own.label_sets or (labels,)
+        )
 
     def has_other_version(self, spec: SkillSpec) -> bool:
         """Return whether a live peer hosts another version of a skill."""

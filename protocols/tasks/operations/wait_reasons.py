@@ -135,7 +135,7 @@ class WaitReasons:
         if not (healthy := catalogue.able(*wanted)):
             text = f"a healthy host: the health check of {envelope.skill} fails at every host"
             if envelope.requires:
-                text += " with its labels, or that host has withdrawn for lack of disk space"
+                text += " with its labels, or the event loop of its worker is blocked"
             if not self._store.version.allows(QUOTES_FORMAT):  # Gossip cannot tell these apart yet.
                 text += ", or its agents use @agent.quote, which needs `mesh upgrade finalize`"
             return text
