@@ -33,7 +33,12 @@ from mesh.storage.authority import PeerMaterial, create_mesh, enrol, sign_peer
 from mesh.storage.blobs import BlobStore
 from mesh.storage.board_file import BoardFile
 from mesh.storage.electorate import found_electorate
-from mesh.storage.files import make_private_folder, refusing_unwritable, sync_folder
+from mesh.storage.files import (
+    make_private_folder,
+    refusing_unwritable,
+    sync_folder,
+    write_atomically,
+)
 from mesh.storage.folder import IGNORE_FILE, PEERS, MeshFolder, PeerFolder, keep_out_of_git
 from mesh.storage.journal import Journal
 from mesh.storage.store.reader import StoreReader
@@ -88,6 +93,8 @@ class Restore:
                 self._write_store(place, material)
                 new.founding.unlink()
                 report = self._contents.report()
+                if report["votes_wait"]:
+                    write_atomically(new.from_backup, b"")
                 self._write_journal(new, place, material)
                 sync_folder(place.path)
                 _move_up(staging.rename(folder.restored))

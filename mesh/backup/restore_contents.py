@@ -50,6 +50,8 @@ class Contents:
         self._ledger = restore_journal.read_ledger(backup)
         self._now_ms = self._checked_time_ms(now_ms)
         self._electors = restore_journal.former_electors(self._manifest, self._ledger)
+        # An estimate holds no vote back, because that mesh may have had a single elector.
+        self._votes_wait = self._electors > 1 and self._manifest.electors > 0
         self._head = entropy(len(GENESIS))
         self._local = restore_journal.LocalStores(backup)
         self.board = OldBoard(backup, entropy)
@@ -98,7 +100,9 @@ class Contents:
 
     def records(self) -> dict[str, Iterable[msgspec.Struct]]:
         """Return the journal's records that need no key, by state machine."""
-        start = restore_journal.log_start(self._ledger, self._now_ms, self._electors, self._head)
+        start = restore_journal.log_start(
+            self._ledger, self._now_ms, self._electors, self._head, self._votes_wait
+        )
         return {TASKS: self._local.records(), LOG: [start]}
 
     def report(self) -> dict[str, Any]:
@@ -116,6 +120,7 @@ class Contents:
             "board_rejected": self.board.rejected,
             "strong_keys": sum(key != EXPECTED_KEY for key, _, _ in self._ledger.entries),
             "electors": self._electors,
+            "votes_wait": self._votes_wait,
             "blobs": sum(part.rows for part in manifest.sections.get(CONTENTS, ())),
             **self._survey.finish(),
         }

@@ -93,8 +93,7 @@ def read_ledger(backup: Backup) -> State:
 def former_electors(manifest: Manifest, ledger: State) -> int:
     """Return how many electors the old mesh had, or still expected after a restore of its own.
 
-    Backups before release 0.4.0 do not say. Any peer with replicas may have been one, and waiting
-    for too many does less harm than deciding with too few.
+    Backups before release 0.4.0 do not say. Any peer with replicas may have been one.
     """
     possible = len(manifest.peers) - len(manifest.untrusted) + len(manifest.absent)
     had = manifest.electors or min(possible, RECOMMENDED_ELECTORS)
@@ -102,15 +101,19 @@ def former_electors(manifest: Manifest, ledger: State) -> int:
     return max(had, expected.electors if expected else 1)
 
 
-def log_start(ledger: State, now_ms: int, electors: int, head: bytes) -> LogStateRecord:
+def log_start(
+    ledger: State, now_ms: int, electors: int, head: bytes, votes_wait: bool = True
+) -> LogStateRecord:
     """Return the start of a log with this ledger, whose fencing tokens are those after `now_ms`.
 
     It starts just before a height whose block carries the whole state, so later electors get the
-    state in the same way as any elector that is far behind. Votes wait for so many `electors`.
+    state in the same way as any elector that is far behind. Votes wait for so many `electors`,
+    or else only warn of fewer.
     """
     entries = [entry for entry in ledger.entries if entry[0] != EXPECTED_KEY]
     if electors > 1:
-        entries.append((EXPECTED_KEY, encode(ExpectedElectors(electors)), now_ms * TOKENS_PER_MS))
+        expected = ExpectedElectors(electors) if votes_wait else ExpectedElectors(electors, 0)
+        entries.append((EXPECTED_KEY, encode(expected), now_ms * TOKENS_PER_MS))
     ledger = replace(ledger, entries=tuple(sorted(entries)))
     return LogStateRecord(STATE_EVERY - 1, head, now_ms, encode(ledger))
 

@@ -16,6 +16,7 @@
     migrating            while a folder of an earlier release is migrated
     dev.lock             held by `mesh dev`; it marks a development mesh
     enlarging            until the new peers of a development mesh are electors
+    from-backup          marks a restored mesh whose votes had to wait for electors
     before-partitions/   the journals as that release left them
     lock                 held while mesh.json changes
     peers/<name>/        peer.key credential journal.db lock pid peer.log events.jsonl recording/
@@ -80,7 +81,7 @@ IGNORED = (
     "dev-token", "founding", "recovering", "migrating", "last-backup", "metrics-*.log", "lock",
     "dev.lock", "launcher.lock", "owners.lock", "owners-turn.lock", "supervisor.lock", "peers/",
     "before-partitions/", "restoring/", "restoring.moving/", "cards/", "decisions/*.cert",
-    "run/folder", "enlarging",
+    "run/folder", "enlarging", "from-backup",
 )  # fmt: skip
 """They are listed by name, because with ``--dir .`` the folder also holds the user's files."""
 
@@ -152,6 +153,7 @@ class MeshFolder:
         self.migrating = self.path / "migrating"
         self.dev_lock = self.path / "dev.lock"
         self.enlarging = self.path / "enlarging"
+        self.from_backup = self.path / "from-backup"
         self.restoring = self.path / "restoring"
         self.restored = self.path / "restoring.moving"
         self.backup = self.path / "before-partitions"

@@ -202,7 +202,7 @@ def change_electors(
     Raises:
         ConfigurationError: the key is not there, or such a list makes no sense.
     """
-    from mesh.runtime.process.development_folder import is_development
+    from mesh.runtime.process.development_folder import appoints_new_peers
     from mesh.storage.electorate import present_root
     from protocols.errors import ConfigurationError
     from protocols.identity import peer_of_text
@@ -214,8 +214,8 @@ def change_electors(
     leaving = [_elector_of(entry, today, text) for text in removed]
     coming = [id_of(entry, text, is_live) for text in added]
     already = [text for text, each in zip(added, coming, strict=True) if each in today]
-    # A script may still add the peers that `mesh up` now adds to a development mesh by itself.
-    if already and (leaving or not is_development(folder)):
+    # A script may still add the peers that `mesh up` now adds by itself.
+    if already and (leaving or not appoints_new_peers(folder)):
         raise ConfigurationError(f"{already[0]} is an elector already")
     places = dict(zip(leaving, coming, strict=False))
     # A successor takes the very place of whom it replaces, and the others keep theirs.

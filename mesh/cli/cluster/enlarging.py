@@ -1,10 +1,12 @@
-"""Gives an enlarged development mesh the electors that a new mesh would have."""
+"""Gives an enlarged development mesh a new mesh's electors, and a restored one those it lacks."""
 
 from collections.abc import Callable
+from pathlib import Path
 
 from mesh.cli.cluster.electors import change_electors
-from mesh.cli.terminal.local_peers import ask_peer, running_peers
-from mesh.runtime.process.development_folder import pending_enlargement
+from mesh.cli.terminal.local_peers import ASK_S, ask_peer, running_peers
+from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
+from mesh.runtime.process.development_folder import is_development, pending_enlargement
 from mesh.runtime.process_table import is_paused
 from mesh.storage.folder import MeshFolder
 from protocols.errors import ConfigurationError
@@ -28,13 +30,19 @@ def appoint_new_peers(folder: MeshFolder, say: Callable[[str], None]) -> bool:
     ]
     if not awake:
         return False
+    kind, most = "development", ELECTORS_LIMIT
+    if not is_development(folder):
+        kind, most = "restored", _expected_electors(Path(awake[0].socket))
+    if not most:
+        folder.enlarging.unlink(missing_ok=True)
+        return False
     electors = ask_peer(awake[0], "electorate", None)["electors"]
     others = [
         entry
         for entry in folder.peers()
         if entry.id not in electors and not folder.peer_folder(entry.name).revoked.exists()
     ]
-    room = min(noted.electors or ELECTORS_LIMIT, ELECTORS_LIMIT) - len(electors)
+    room = min(noted.electors or most, most) - len(electors)
     if noted.electors is None and any(entry.id in noted.earlier for entry in others):
         say(f"the new peers do not vote, because some of the earlier ones do not: {BY_HAND}")
         others = []
@@ -46,7 +54,7 @@ def appoint_new_peers(folder: MeshFolder, say: Callable[[str], None]) -> bool:
     try:
         if added:
             change_electors(folder, awake[0], None, added, [])
-            say(f"this is a development mesh, so {len(electors) + len(added)} peers now vote")
+            say(f"this is a {kind} mesh, so {len(electors) + len(added)} peers now vote")
     except ConfigurationError as error:
         say(f"the new peers do not vote: {error}; {BY_HAND}")
         added, awaited = [], []
@@ -55,3 +63,12 @@ def appoint_new_peers(folder: MeshFolder, say: Callable[[str], None]) -> bool:
     else:
         folder.enlarging.unlink(missing_ok=True)
     return bool(added)
+
+
+def _expected_electors(socket: Path) -> int:
+    """Return how many electors a restored mesh expects, or 0 if it is not known to lack any."""
+    try:
+        lacking = ask(socket, "restore.electors", None, ASK_S)
+    except (NoAnswer, QuestionRefused):  # An earlier release refuses, and does not wait either.
+        return 0
+    return int(lacking["expected"]) if lacking else 0

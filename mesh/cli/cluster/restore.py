@@ -59,10 +59,10 @@ def restore(
         --json prints `{"backup", "taken", "old_mesh", "absent", "missing_blobs", "paused", "tasks",
         "actors", "topics", "subscriptions", "schedules", "board_keys", "board_rejected",
         "strong_keys", "blobs", "may_run_again", "running": [{"task", "skill", "key"}],
-        "for_old_peers", "electors", "mesh", "name", "id", "dir"}`.
+        "for_old_peers", "electors", "votes_wait", "mesh", "name", "id", "dir"}`.
 
         `may_run_again` counts the unfinished tasks by skill. A dry run lacks the last four keys.
-        `electors` is the number of electors that votes wait for. --resume prints
+        Votes expect so many `electors`, and wait for them if `votes_wait` is true. --resume prints
         `{"resumed": [partition], "missing": [partition]}`, and adds
         `"electors": {"present", "expected", "wait_s"}` if it has accepted fewer.
     """
@@ -125,11 +125,19 @@ def _print_report(report: dict[str, Any]) -> None:
             print(f"and {len(running) - RUNNING_SHOWN} more, which --json lists")
     if count := report["for_old_peers"]:
         print(f"\nTasks that name an old peer with `to` become dead letters: {count}.")
-    if (count := report["electors"]) > 1:
+    count = report["electors"]
+    if report["votes_wait"]:
         print(
             f"\nVotes wait until there are {count} electors, for at most ten minutes from the "
             "first start.\nInvite the other hosts with --elector, or accept fewer electors with "
             "`mesh restore --resume`."
+        )
+    elif count > 1:
+        print(
+            "\nThis backup does not say how many electors there were, so votes do not wait for "
+            f"any.\nDecisions have a warning until there are {count}, or you run `mesh restore "
+            "--resume`.\nIf one voter must not decide alone, restore with --paused and add the "
+            "electors first."
         )
     if report["subscriptions"]:
         print("\nEvents that subscribers handled after the backup are delivered again.")

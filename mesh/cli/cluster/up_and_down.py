@@ -121,7 +121,8 @@ def up(
 
         --electors applies to a new mesh, and to a development mesh that -n enlarges. That is one in
         which `mesh dev` has run, and its new peers become electors. `mesh electors` changes them
-        later.
+        later. The peers that -n adds to a restored mesh become the electors that its votes wait
+        for.
 
         While `mesh dev` runs in the folder, the peers that `up` starts without --agents join it.
 

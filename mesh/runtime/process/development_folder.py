@@ -2,7 +2,8 @@
 
 A *development mesh* is one in which `mesh dev` has run, and which has no other hosts. Its new peers
 become electors, as they would in a new mesh. That needs running peers, so the wish is noted before
-they are enrolled, and outlasts a start that fails.
+they are enrolled, and outlasts a start that fails. A restored mesh gets the electors that its votes
+wait for in the same way.
 """
 
 import fcntl
@@ -26,10 +27,15 @@ def is_development(folder: MeshFolder) -> bool:
     return folder.dev_lock.exists() and not folder.read().seeds
 
 
+def appoints_new_peers(folder: MeshFolder) -> bool:
+    """Return whether the peers that are added to a folder may become electors unasked."""
+    return is_development(folder) or folder.from_backup.exists()
+
+
 def note_enlargement(folder: MeshFolder, *, grows: bool, electors: int | None) -> None:
     """Note that peers are about to be added, or amend the note of an earlier command."""
     noted = pending_enlargement(folder)
-    if noted is None and grows and is_development(folder):
+    if noted is None and grows and appoints_new_peers(folder):
         noted = Enlargement([entry.id for entry in folder.peers()])
     if noted is not None:
         noted = Enlargement(noted.earlier, electors or noted.electors)
@@ -42,7 +48,7 @@ def pending_enlargement(folder: MeshFolder) -> Enlargement | None:
         noted = msgspec.json.decode(folder.enlarging.read_bytes(), type=Enlargement)
     except (OSError, msgspec.DecodeError):
         return None
-    return noted if is_development(folder) else None  # Another host may have joined since.
+    return noted if appoints_new_peers(folder) else None  # Another host may have joined since.
 
 
 def note_session(lock: FileIO, pid: int, setup: str) -> None:

@@ -68,6 +68,10 @@ def entries(client):
     return [(each.key, each.type, each.value, each.conflicts) for each in client.board.ls()]
 
 
+def vote(client, folder):
+    return client.decide("tick", {"file": str(folder / "votes")}, deadline=60)
+
+
 class Saved:
     """A backup of a mesh that was split in two, and what its blackboard merged into later."""
 
@@ -140,6 +144,21 @@ def test_a_peer_goes_on_with_what_both_sides_of_a_split_had(saved, tmp_path, mon
             assert client.board.strong.get("owner") == "ada"
             assert client.call("booked", owner="auditor") == [1]
             assert client.handle(saved.alone.id).result(30) is None
+            assert "1 of the 3 electors" in vote(client, tmp_path).warning
+    finally:
+        mesh.down()
+
+
+@pytest.mark.slow
+def test_the_peers_that_up_adds_become_the_electors_that_votes_wait_for(saved, tmp_path):
+    mesh = LocalMesh(tmp_path / "new")
+    saved.restore(electors=2).into(mesh.path, "new", "peer-1", [bank.__file__])
+    try:
+        mesh.cli("up", "-n", "3", "--detach")
+        with mesh.client() as client:
+            decision = vote(client, tmp_path)
+        assert (len(decision.votes), decision.warning) == (2, "")
+        mesh.cli("electors", "add", "peer-2", "peer-3")  # As scripts for release 0.3.0 do.
     finally:
         mesh.down()
 
