@@ -19,6 +19,7 @@ PICTURES_ARGS ?=
 RELEASED_ARGS ?=
 TORTURE_ARGS ?=
 SWEEP_ARGS ?=
+BASE ?= HEAD
 EXPLORE_RUNS ?= 200
 QUICK_TESTS = $(BIN)/python -m pytest -n $(PYTEST_WORKERS) -m "not slow"
 COMPILE := env -u PIP_FIND_LINKS CUSTOM_COMPILE_COMMAND="make lock" $(BIN)/pip-compile --quiet \
@@ -37,7 +38,10 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-9s %s\n", $$1, $$2 }' Makefile
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
+
+.PHONY: install
+install: $(STAMP) ## create .venv, as every other target does when it needs to
 
 .PHONY: demo
 # Only the web UI and the language model need more than the demo's own packages.
@@ -47,16 +51,31 @@ demo: ## run agents that audit a source tree, and kill a peer half-way
 
 .PHONY: test
 test: $(STAMP) ## lint, and run the first tier of the tests, in under five minutes
-	@$(MAKE) --no-print-directory -j 2 first-tier lint
+	@$(MAKE) --no-print-directory -k -j 2 first-tier lint
 
 .PHONY: first-tier
 # The tests of docs/examples are in the second tier, and out of the reach of tests/conftest.py.
+first-tier: PYTEST_WORKERS = 2
 first-tier: $(STAMP)
 	$(QUICK_TESTS) --tier=1 -o testpaths=tests $(PYTEST_ARGS)
 
 .PHONY: test-more
-test-more: $(STAMP) ## run the second tier: all other tests that are not slow
+test-more: $(STAMP) ## run the second tier, which completes continuous integration
 	$(QUICK_TESTS) --tier=2 $(PYTEST_ARGS)
+
+.PHONY: test-changed
+test-changed: $(STAMP) ## run the tests that the changes since BASE touch; the default is HEAD
+	@tests=$$($(BIN)/python -m tests.changed $(BASE)) && $(QUICK_TESTS) $$tests $(PYTEST_ARGS)
+
+.PHONY: test-long
+test-long: $(STAMP) ## run the third tier, the seeds that once failed, and older releases live
+	$(QUICK_TESTS) --tier=3 $(PYTEST_ARGS)
+	$(BIN)/python -m pytest -n $(JOBS) -m slow tests/verification/simulation tests/compatibility \
+		$(PYTEST_ARGS)
+
+.PHONY: durations
+durations: $(STAMP) ## record the durations that decide the tiers; PYTEST_ARGS may name folders
+	$(QUICK_TESTS) --record-durations $(PYTEST_ARGS)
 
 .PHONY: check
 check: lint ## lint, then run every test, including the slow ones
@@ -100,9 +119,9 @@ figures: $(STAMP) ## measure and rewrite docs/benchmarks.md; FIGURES_ARGS=--help
 	$(BIN)/python -m docs.tools.figures $(FIGURES_ARGS)
 
 .PHONY: sweep
-sweep: $(STAMP) ## simulate 2,000 fresh seeds (a rerun resumes them), then `make explore`
+sweep: $(STAMP) ## simulate 2,000 fresh seeds (a rerun resumes them), then test-long and explore
 	@$(BIN)/python -m tests.verification.simulation.fresh_seeds --jobs $(JOBS) $(SWEEP_ARGS)
-	$(if $(SWEEP_ARGS),,@$(MAKE) --no-print-directory explore)
+	$(if $(SWEEP_ARGS),,@$(MAKE) --no-print-directory -k test-long explore)
 
 .PHONY: explore
 explore: $(STAMP) ## run the order desk and the manual's agents under explore, with a fresh seed

@@ -14,8 +14,10 @@ import pytest
 from hypothesis import HealthCheck, settings
 from xdist.scheduler.loadscope import LoadScopeScheduling
 
+from tests.durations import Recorder, recorded
+from tests.support.tree import name_of
 from tests.sweeps import sample_sweeps
-from tests.tiers import tier_of
+from tests.tiers import Tiers
 
 DEFAULT_SEED = 1
 SEED_LIMIT = 2**32
@@ -46,17 +48,18 @@ settings.load_profile("mesh")
 
 RUN_SEED = int(os.environ.get("MESH_SEED") or DEFAULT_SEED) % SEED_LIMIT
 os.environ["MESH_SEED"] = str(RUN_SEED)  # A `LocalMesh` without a seed would draw a random one.
+TIERS = Tiers(recorded(), RUN_SEED)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--tier", type=int, choices=(1, 2), help="only this tier: see tests/tiers.py")
+    parser.addoption("--tier", type=int, choices=(1, 2, 3), help="see tests/tiers.py")
+    parser.addoption("--record-durations", action="store_true", help="see tests/durations.py")
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Leave the other tier out before it is imported. A module that is named always runs."""
-    tier = config.getoption("tier", None)
-    if tier and collection_path.match("test_*.py") and tier_of(collection_path.resolve()) != tier:
-        return True
+    """The first tier imports only the modules that it needs."""
+    if config.getoption("tier", None) == 1 and collection_path.match("test_*.py"):
+        return not TIERS.has_first_tier(name_of(collection_path.resolve()))
     return None
 
 
@@ -65,6 +68,8 @@ def pytest_configure(config: pytest.Config) -> None:
     """Hypothesis follows the run's seed unless it was given one of its own."""
     if getattr(config.option, "hypothesis_seed", None) is None:
         config.option.hypothesis_seed = str(RUN_SEED)
+    if config.getoption("record_durations", False):
+        config.pluginmanager.register(Recorder())
 
 
 class _Scheduling(LoadScopeScheduling):  # type: ignore[misc]  # xdist has no types
@@ -83,9 +88,11 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: object) -> LoadScope
 
 
 @pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Runs before pytest selects tests by their markers."""
     sample_sweeps(items, RUN_SEED)
+    if tier := config.getoption("tier", None):
+        items[:] = TIERS.select(items, tier)
 
 
 def pytest_collection_finish() -> None:

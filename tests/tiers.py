@@ -1,81 +1,84 @@
-"""Divides the test modules into two tiers. `make test` runs the first, and `.ci/run` runs both.
+"""Divides the tests that are not marked ``slow`` into three tiers, by their recorded durations.
 
-The first tier has to stay under five minutes on two cores, including lint. It covers every
-package, and runs tasks, workflows, the blackboard, a vote and a failover on real peers. Neither
-tier includes tests that are marked ``slow``. Modules are named without ``test_`` and ``.py``.
-An entry covers the subfolders that have no entry of their own.
+1. `make test` gives each area an allowance of seconds, and spends it on the quick tests of those
+   modules that check the most in that time.
+2. `make test-more` runs all that is in neither of the other tiers, including new modules.
+3. `make sweep` runs the longest tests, and the further cases of those that have many. Every module
+   keeps a test in the first two tiers, and the tests of compatibility all stay there.
+
+The durations are committed, so every machine runs the same tests.
 """
 
-from pathlib import Path
+import random
+from collections import defaultdict
 
-TESTS = Path(__file__).resolve().parent
+from tests.durations import function_of
 
-FIRST_TIER_EXCEPT = {
-    "compatibility/conformance": "",
-    "unit/mesh/agent": "inbox replays",
-    "unit/mesh/backup": "",
-    "unit/mesh/cli": "long_lists output submit_file why_of_workflows",
-    "unit/mesh/client": "async_lifetimes forks large_maps",
-    "unit/mesh/core": "restoring",
-    "unit/mesh/local": "other_languages",
-    "unit/mesh/storage": "journal_failures journal_properties",
-    "unit/mesh/storage/store": "store_contract",
-    "unit/mesh/telemetry": "",
-    "unit/protocols": "",
-    "unit/protocols/blackboard": "edits ops",
-    "unit/protocols/partitions": "slow_links_and_disks",
-    "unit/protocols/voting": "bursts catch_up lots",
-    "verification/costs": "",
-    "verification/tidy": "",
-    "verification/twins": "",
-}
-"""These folders are in the first tier, apart from the modules that are named."""
-
-FIRST_TIER_ONLY = {
-    "behaviour/access": "real_peer",
-    "behaviour/actors": "actors",
-    "behaviour/queue": "priority_and_age",
-    "behaviour/reactions": "reactions",
-    "behaviour/tokens": "registry",
-    "behaviour/topics": "topics",
-    "behaviour/undo_and_redrive": "undo_steps",
-    "behaviour/workflows": "suspension",
-    "compatibility/migration": "upgrade",
-    "compatibility/upgrades": "barrier version_file",
-    "system/deploy": "bootstrap",
-    "system/docs": "reference",
-    "system/gateway": "routes",
-    "system/processes": "board command_line decisions partition_failover workflows",
-    "unit/mesh/archive": "queries",
-    "unit/mesh/demo": "analysers merging run",
-    "unit/mesh/integrations": "mcp_over_http",
-    "unit/mesh/integrations/frameworks": "langgraph openai_agents pydantic_ai",
-    "unit/mesh/models": "model",
-    "unit/mesh/runtime": "driver partitions",
-    "unit/mesh/runtime/local_server/search": "against_a_scan",
-    "unit/mesh/runtime/local_server": "blobs board local_server sql task_service",
-    "unit/mesh/runtime/transport": "handshake links transport",
-    "unit/mesh/runtime/workers": "retiring worker_host",
-    "unit/mesh/testing": "handlers",
-    "unit/mesh/web": "fields finding guard timeline",
-    "unit/protocols/tasks": (
-        "attempts commits dead_letters deadlines exclusive failover fast_path keys "
-        "local_store lookups paging questions runs scheduler submission topics transcript worker"
-    ),
-    "unit/protocols/tasks/routing": "agenda keepers locator resender",
-    "unit/protocols/tasks/limits": "budgets",
-    "unit/protocols/tasks/schedules": "later",
-    "unit/simulations": "checkers plans",
-}
-"""Of these folders, only the modules that are named are in the first tier."""
+AREA_S, BEHAVIOUR_AREA_S = 2.5, 8.0
+IMPORT_S = 0.25
+"""About what it costs to collect a module with cold caches."""
+ALWAYS_FIRST = ("tests/system/docs/test_readme.py", "tests/verification/costs/")
+CASES_S = 2.0
+"""The second tier runs as many cases of a test as fit into this time, and at least one."""
+LONGEST_S, LONGEST_OF_SYSTEM_S = 8.0, 30.0
+"""A longer case is in the third tier. Tests of real peers spend much of their time waiting."""
 
 
-def tier_of(module):
-    """Return the tier of a test module, given its absolute path."""
-    name = module.stem.removeprefix("test_")
-    for folder in map(Path.as_posix, module.relative_to(TESTS).parents):
-        if folder in FIRST_TIER_EXCEPT:
-            return 2 if name in FIRST_TIER_EXCEPT[folder].split() else 1
-        if folder in FIRST_TIER_ONLY:
-            return 1 if name in FIRST_TIER_ONLY[folder].split() else 2
-    return 2
+def area_of(path):
+    """Return a folder such as ``tests/behaviour/actors`` or ``tests/unit/mesh/cli``."""
+    return "/".join(path.split("/")[:-1][: 4 if path.startswith("tests/unit/") else 3])
+
+
+class Tiers:
+    """The tiers that follow from some durations. The seed chooses among the cases of a test."""
+
+    def __init__(self, modules, seed):
+        self._modules = modules
+        self._seed = seed
+        self._first = set(_first_modules(modules))
+
+    def has_first_tier(self, path):
+        """Return whether the first tier needs a module."""
+        return path in self._first or path.startswith(ALWAYS_FIRST)
+
+    def of_cases(self, cases, is_sweep=False):
+        """Return the tier of each case of one test function. A sweep is a sample already."""
+        path, name = function_of(cases[0])
+        module = self._modules.get(path)
+        long = module.long.get(name) if module else None
+        if long is None or path.startswith(ALWAYS_FIRST):
+            return dict.fromkeys(cases, 1 if self.has_first_tier(path) else 2)
+        if is_sweep or path.startswith("tests/compatibility/"):
+            return dict.fromkeys(cases, 2)
+        longest_s = LONGEST_OF_SYSTEM_S if path.startswith("tests/system/") else LONGEST_S
+        if not module.quick.count:
+            longest_s = max(longest_s, min(each.each_s for each in module.long.values()))
+        kept = 0 if long.each_s > longest_s else max(1, int(CASES_S / long.each_s))
+        shuffled = random.Random(f"{self._seed}/{name}").sample(cases, len(cases))
+        return {case: 2 if place < kept else 3 for place, case in enumerate(shuffled)}
+
+    def select(self, items, tier):
+        """Return those of pytest's items that are in a tier."""
+        functions, tiers = defaultdict(list), {}
+        for item in items:
+            if not item.get_closest_marker("slow"):
+                functions[function_of(item.nodeid)].append(item)
+        for cases in functions.values():
+            is_sweep = cases[0].get_closest_marker("sweep") is not None
+            tiers |= self.of_cases([case.nodeid for case in cases], is_sweep)
+        return [item for item in items if tiers.get(item.nodeid) == tier]
+
+
+def _first_modules(modules):
+    areas = defaultdict(list)
+    for path, module in modules.items():
+        if module.quick.count and path.startswith("tests/"):
+            seconds = module.quick.seconds + IMPORT_S
+            areas[area_of(path)].append((seconds / module.quick.count, seconds, path))
+    for area, choices in areas.items():
+        left_s = BEHAVIOUR_AREA_S if area.startswith("tests/behaviour/") else AREA_S
+        left_s = max(left_s, min(seconds for _, seconds, _ in choices))
+        for _, seconds, path in sorted(choices):
+            if seconds <= left_s:
+                left_s -= seconds
+                yield path

@@ -30,7 +30,7 @@ from protocols.statements import KINDS as STATEMENTS
 from protocols.tasks.messages import KINDS as TASK_KINDS
 from protocols.trust import Trust
 from protocols.voting.messages import BALLOT_KINDS, LOG_KINDS
-from protocols.wire import BULK_LIMIT, MESSAGE_LIMIT, Codec, Signed, Verified, tag_of
+from protocols.wire import BULK_LIMIT, MESSAGE_LIMIT, Codec, Message, Signed, Verified, tag_of
 
 SIGNATURES_PER_SECOND = 2_000
 """Signed messages from one link that are looked at in a second; more are dropped unread."""
@@ -52,25 +52,23 @@ HONESTLY_SHOWN = (
 """Why a record may be no good without a lie of whoever passed it on: clocks, and news, differ."""
 
 SIGNED_KINDS = (MemberRecord, Accusation, *STATEMENTS)
-PLAIN_KINDS = tuple(
-    kind
-    for kind in (
-        *GOSSIP_KINDS,
-        *AUCTION_KINDS,
-        *TASK_KINDS,
-        *BOARD_KINDS,
-        *BALLOT_KINDS,
-        *LOG_KINDS,
-        *BLOB_KINDS,
-        *PARTITION_KINDS,
-        *RELOAD_KINDS,
-        *BACKUP_KINDS,
-        *EVENT_KINDS,
-        *BULK_KINDS,
-        *RELAY_KINDS,
-    )
-    if kind not in SIGNED_KINDS
+# Without these annotations, mypy spends twenty seconds on the union of all the kinds.
+_KINDS: tuple[type[Message], ...] = (
+    *GOSSIP_KINDS,
+    *AUCTION_KINDS,
+    *TASK_KINDS,
+    *BOARD_KINDS,
+    *BALLOT_KINDS,
+    *LOG_KINDS,
+    *BLOB_KINDS,
+    *PARTITION_KINDS,
+    *RELOAD_KINDS,
+    *BACKUP_KINDS,
+    *EVENT_KINDS,
+    *BULK_KINDS,
+    *RELAY_KINDS,
 )
+PLAIN_KINDS: tuple[type[Message], ...] = tuple(kind for kind in _KINDS if kind not in SIGNED_KINDS)
 
 WIRE_KINDS = (*PLAIN_KINDS, Signed)
 

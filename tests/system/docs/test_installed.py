@@ -11,8 +11,8 @@ from tests.support.pages import run, run_in_order
 from tests.support.paths import ROOT
 from tests.support.releases.release import install, pins_of
 from tests.support.tree import PACKAGES, modules, parsed
+from tests.system.docs.readme import README, check_the_readme
 
-README = ROOT / "README.md"
 TUTORIALS = [ROOT / "docs" / "start" / name for name in ("first-agent.md", "first-swarm.md")]
 NOT_IN_A_WHEEL = re.compile(
     r"(?<![\w/])(docs|tests)/\w|README|CONTRIBUTING|CHANGELOG|Makefile|requirements[\w-]*\.lock"
@@ -42,13 +42,6 @@ def test_the_example_of_the_readme_runs_outside_the_checkout(tmp_path, installat
     installation(tmp_path, environment / "bin" / "python")
     assert (environment / "bin" / "mesh").exists()
     check_the_readme(run(README, installed=environment))
-
-
-def check_the_readme(printed):
-    assert re.search(r"chain \w+ is done: 2 tasks, 3 written", printed)
-    assert "\nadd an index: approved\n" in printed
-    assert "A new teapot is on its way." in printed.rpartition("Send this reply?")[2]
-    assert printed.count("Answer this complaint") == 1, "the model is asked once"
 
 
 @pytest.fixture(scope="module")

@@ -8,8 +8,9 @@ import pytest
 
 from tests.support.pages import LANGUAGES, blocks, run, script
 from tests.support.paths import ROOT
+from tests.system.docs.readme import README
 
-PAGES = sorted([ROOT / "README.md", ROOT / "CONTRIBUTING.md", *(ROOT / "docs").rglob("*.md")])
+PAGES = sorted([README, ROOT / "CONTRIBUTING.md", *(ROOT / "docs").rglob("*.md")])
 NOTES = ("second terminal:", "after:", "exits ", "not run:", "downloads:")
 MODELS = "https://huggingface.co/Xenova/all-MiniLM-L6-v2/resolve/main/config.json"
 
@@ -21,7 +22,7 @@ def is_run(page: Path) -> bool:
     )
 
 
-RUN = [page for page in PAGES if is_run(page)]
+RUN = [page for page in PAGES if is_run(page) and page != README]  # That has its own test.
 
 
 @pytest.mark.slow

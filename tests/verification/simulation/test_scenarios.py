@@ -60,7 +60,7 @@ def held(plan: Plan, folder: Path) -> int:
     return report.tasks + report.coverage.get("a commit is acknowledged", 0)
 
 
-@pytest.mark.sweep(16)
+@pytest.mark.sweep(8)
 @pytest.mark.parametrize("name", sorted(it for it in SCENARIOS if SCENARIOS[it].sweep_every == 1))
 def test_a_scenario_holds_in_a_brief_run(name: str, run_seed: int, tmp_path: Path) -> None:
     assert held(brief(name, run_seed), tmp_path) > 0

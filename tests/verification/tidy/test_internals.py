@@ -5,14 +5,16 @@ import re
 
 from tests.support.tree import modules, parsed
 
-INTERNAL = re.compile(r"(agents|lang\w+|openai|pydantic_ai)(\.\w+)*\.(_|run_internal)")
+LIBRARIES = r"(agents|lang\w+|openai|pydantic_ai)"
+LIBRARY = re.compile(rf"(from|import) {LIBRARIES}")
+INTERNAL = re.compile(rf"{LIBRARIES}(\.\w+)*\.(_|run_internal)")
 
 
 def test_internals_are_imported_in_one_place() -> None:
     found = [
         f"{file}: {name}"
         for file, text in modules("mesh")
-        if not file.endswith("/patches.py")
+        if not file.endswith("/patches.py") and LIBRARY.search(text)
         for node in ast.walk(parsed(text))
         if isinstance(node, ast.Import | ast.ImportFrom)
         for alias in node.names

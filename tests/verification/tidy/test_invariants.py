@@ -17,7 +17,7 @@ def named_in(source: str) -> Iterator[str]:
         message = None
         if isinstance(each, ast.Assert):
             message = each.msg
-        elif isinstance(each, ast.Call) and ast.unparse(each.func) == "Violation":
+        elif isinstance(each, ast.Call) and getattr(each.func, "id", "") == "Violation":
             message = each.args[0]
         first = message.values[0] if isinstance(message, ast.JoinedStr) else message
         if isinstance(first, ast.Constant) and (name := NAME.match(str(first.value))):

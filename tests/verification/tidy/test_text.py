@@ -12,16 +12,16 @@ ADDRESSES = [
     r"npm" r"js\.(org|com)",
     r"proxy\.golang" r"\.org",
     r"https?://[^\s\"'<>)]+/simp" r"le\b",
-    r"-{1,2}(extra-)?index" r"-url",
-    r"-{2}find" r"-links",
-    r"-{2}trusted" r"-host",
+    r"--?(extra-)?index" r"-url",
+    r"--find" r"-links",
+    r"--trusted" r"-host",
     r"\bregistry" r"\s*=",
 ]
 MACHINE_PATHS = [
-    r"(?<![\w.~-])/ro" r"ot/",
-    r"(?<![\w.~-])/wo" r"rk/",
-    r"(?<![\w.~-])/home/" r"\w+/",
-    r"(?<![\w.~-])/Users/" r"\w+/",
+    r"/(?<![\w.~-]/)ro" r"ot/",
+    r"/(?<![\w.~-]/)wo" r"rk/",
+    r"/(?<![\w.~-]/)home/" r"\w+/",
+    r"/(?<![\w.~-]/)Users/" r"\w+/",
     r"[A-Z]:\\Us" r"ers\\",
 ]
 UNFINISHED = [
@@ -36,11 +36,12 @@ UNFINISHED = [
 
 
 def found(patterns: list[str], only: str = "") -> list[str]:
-    pattern = re.compile("|".join(f"(?:{each})" for each in patterns))
+    """Search for each pattern alone, which is fast if it begins with plain text."""
     return [
         f"{name}:{number}: {line.strip()[:120]}"
+        for pattern in (re.compile(each, re.MULTILINE) for each in patterns)
         for name, text in texts()
-        if name.endswith(only)
+        if name.endswith(only) and pattern.search(text)
         for number, line in enumerate(text.splitlines(), 1)
         if pattern.search(line)
     ]

@@ -1,0 +1,14 @@
+"""What the commands of the README must print."""
+
+import re
+
+from tests.support.paths import ROOT
+
+README = ROOT / "README.md"
+
+
+def check_the_readme(printed):
+    assert re.search(r"chain \w+ is done: 2 tasks, 3 written", printed)
+    assert "\nadd an index: approved\n" in printed
+    assert "A new teapot is on its way." in printed.rpartition("Send this reply?")[2]
+    assert printed.count("Answer this complaint") == 1, "the model is asked once"
