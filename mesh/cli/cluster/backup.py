@@ -223,7 +223,7 @@ def _warn_of_gaps(manifest: "Manifest") -> None:
     from mesh.local.errors import counted
 
     if manifest.absent:
-        advice = "Start what is down, or revoke what is gone for good"
+        advice = "Start what is down, or revoke what is gone for good. A full disk needs room"
         if manifest.is_sufficient:
             advice = "It still counts, because only peers without replicas were away"
         say(

@@ -269,9 +269,8 @@ def drain(
     Afterwards, stop it with `mesh down PEER`.
 
     Notes:
-        Exits with status 1 if a partition would lose its majority. It warns if the electors have no
-        quorum without the peer, or if tasks are left with a single copy or only one voter, which
-        --wait names.
+        Exits with status 1 if a partition would lose its majority. It warns if the peer is an
+        elector, or if tasks are left with a single copy or only one voter, which --wait names.
 
         --json prints `{"name", "state": "draining" or "left", "idle", "undecided", "keeps",
         "blocked", "only_copy"}`.

@@ -12,7 +12,7 @@ THERE = ("alive", "suspect", "paused")
 
 
 def quorum_warning(entry: Any, timeout_s: float) -> str:
-    """Return a warning if the electors have no quorum without a local peer, or else ""."""
+    """Return a warning if the electors will miss a local peer, or else ""."""
     try:
         told = ask(Path(entry.socket), "electorate", timeout_s=timeout_s)
         members = ask(Path(entry.socket), "peers", timeout_s=timeout_s)
@@ -20,9 +20,14 @@ def quorum_warning(entry: Any, timeout_s: float) -> str:
         return ""
     others = {row["id"] for row in members if row["state"] in THERE} - {entry.id}
     electors = told["electors"]
-    if entry.id not in electors or len(others.intersection(electors)) >= told["quorum"]:
+    if entry.id not in electors:
         return ""
     name = entry.name
+    if len(others.intersection(electors)) >= told["quorum"]:
+        return (
+            f"warning: {name} is still an elector, so votes will lack its answer. If it is leaving "
+            f"for good, run `mesh electors remove {name}`"
+        )
     lack = "is the only elector" if len(electors) == 1 else "is needed for the electors' quorum"
     return (
         f"warning: {name} {lack}, so nothing can be decided by vote without it. Before you "

@@ -96,14 +96,17 @@ class BackupCoordinator:
         bits = b""
         if (damaged := checked(arguments, _Wanted).damaged) and core.version.allows(FROM_FOLLOWERS):
             bits = sum(1 << each for each in damaged).to_bytes(PARTITIONS_LIMIT // 8, "big")
-        peers = [core.peer, *core.gossip.alive()]
+        alive = [core.peer, *core.gossip.alive()]
+        # A peer that has withdrawn has no room for a spool and leads nothing. It counts as absent.
+        peers = [peer for peer in alive if peer not in core.partitions.troubles.withdrawn]
         electors = known_electors(core)
         if electors and set(electors).isdisjoint(peers):
-            raise Refused(UNAVAILABLE, "no elector is up, and only they have the strong keys")
+            text = "no elector is up and has room on its disk, and only they have the strong keys"
+            raise Refused(UNAVAILABLE, text)
         # This round also keeps the others from holding their messages for a peer that has died.
         for peer, body in (await self._ask(peers, cut, "members")).items():
             seen = self._decoded(peer, body, set[bytes])
-            if core.gossip.may_hold_replicas(peer) and not seen.issubset(peers):
+            if core.gossip.may_hold_replicas(peer) and not seen.issubset(alive):
                 raise Refused(UNAVAILABLE, "the peers do not agree on which of them are up")
         try:
             bodies = await self._ask(peers, cut, "capture", blob=bits)
@@ -114,7 +117,7 @@ class BackupCoordinator:
             self._tell_all(cut, "end")
             raise
         known = [not_departed(core, each.captured.known) for each in sources]
-        away = absentees(core).union(core.gossip.alive(), *known).difference(peers)
+        away = absentees(core).union(alive, core.gossip.alive(), *known).difference(peers)
         absent = {text_id(peer): self._name_of(peer) for peer in away}
         gone = sorted(map(text_id, departed(core)))
         spare = sorted(map(text_id, without_replicas(core, away)))
