@@ -17,6 +17,7 @@ from mesh.testing.unnoticed import Trouble, deadlocks
 from protocols.machine import SECOND_NS
 from protocols.tasks.commands import AttachTasks, CancelTasks
 from protocols.tasks.events import TasksAccepted, TaskView
+from protocols.tasks.state.task import WAITING
 from simulations.checkers.actors.turns import TurnsEndByTheRules
 from simulations.checkers.blackboard.board import (
     BoardConverges,
@@ -169,11 +170,9 @@ class Invariants:
             if not advance(have_ended, seconds):
                 # An end that was committed during a failover is told only to whoever asks.
                 self._attach(world, world.honest[0])
-        earlier = set(self.open_tasks(world))
         if not advance(have_ended, QUIET_S):
             self.deadlocks += deadlocks(world, self.open_tasks(world))
-            stuck = [task for task in _stuck(world, self.open_tasks(world)) if task in earlier]
-            if stuck and not _runs_handlers(world):
+            if stuck := self._staying_stuck(world, advance):
                 raise Violation(
                     "no-accepted-task-lost: no handler is running, but these tasks have not "
                     f"ended: {stuck[:5]}"
@@ -183,6 +182,18 @@ class Invariants:
             self._cancelled.update(self.open_tasks(world))
             advance(partial(self._cancel_new, world, set(), True), STOPPING_S)
         advance(lambda: False, QUIET_S)
+
+    def _staying_stuck(self, world: World, advance: Advance) -> list[str]:
+        """Returns the tasks that are stuck for a while, and not just on their way to a worker."""
+        stuck = set(self.open_tasks(world))
+
+        def have_moved() -> bool:
+            waiting = [] if _runs_handlers(world) else _stuck(world, self.open_tasks(world))
+            stuck.intersection_update(waiting)
+            return not stuck
+
+        advance(have_moved, QUIET_S)
+        return sorted(stuck)
 
     def _cancel_new(self, world: World, cancelled: set[str], force: bool) -> bool:
         """Cancels the open tasks, and later the deliveries that follow. True once none is open."""
@@ -213,14 +224,14 @@ def _runs_handlers(world: World) -> bool:
 def _stuck(world: World, tasks: list[str]) -> list[str]:
     """The open tasks that have no reason to wait.
 
-    A task may wait for somebody, for the time, for its turn, or for the key of a suspended
+    A task may wait for somebody, for the time, a retry or its turn, or for the key of a suspended
     workflow. A workflow, a handler's call and a delivery may wait for a peer that hosts its skill.
     """
     views = {task: found[1] for task in tasks if (found := kept(world, task)) is not None}
     keys = [view.exclusive for view in views.values() if view.exclusive and is_away(view)]
 
     def may_wait(view: TaskView) -> bool:
-        if is_away(view) or view.is_held or view.exclusive in keys:
+        if view.state == WAITING or view.is_held or view.exclusive in keys:
             return True
         tags = dict(view.tags).keys()
         is_delivery = {"topic", "event"} <= tags or {"reaction", "key"} <= tags

@@ -40,6 +40,20 @@ def test_a_schedule_may_still_be_firing_at_the_end(takes):
         assert mesh.client.board.get("clock/ticks") > 0
 
 
+@pytest.mark.parametrize("kind", ["skill", "workflow"])
+def test_a_task_may_still_be_retrying_at_the_end(kind):
+    agent, attempts = Agent("mailer"), []
+
+    @getattr(agent, kind)(retries=100)
+    async def mail(ctx: Context) -> None:
+        attempts.append(ctx.attempt)
+        raise RuntimeError("the mail server is down")
+
+    with LocalMesh(agents=agent) as mesh:
+        mesh.client.submit(mail)
+    assert len(attempts) > 1
+
+
 def test_a_cancelled_handler_may_still_be_cleaning_up_at_the_end():
     agent = Agent("sleeper")
 
