@@ -258,7 +258,7 @@ class Cluster:
 
     def _finish_write(self, peer, machine):
         if peer.machine is machine and not peer.holds_writes and peer.store.under_way:
-            written = Written(peer.sync_ms * MILLISECOND_NS * peer.writes[-1].sync)
+            written = Written(peer.sync_ms * MILLISECOND_NS * peer.store.under_way.sync)
             for answer in [*peer.store.finish(), written]:
                 self.submit(peer.name, answer)
             while peer.store.is_collecting:
