@@ -4,7 +4,7 @@
    modules that check the most in that time.
 2. `make test-more` runs all that is in neither of the other tiers, including new modules.
 3. `make sweep` runs the longest tests, and the further cases of those that have many. Every module
-   keeps a test in the first two tiers, and the tests of compatibility all stay there.
+   keeps a test in the first two tiers, and the checks of compatibility and tidiness all stay there.
 
 The durations are committed, so every machine runs the same tests.
 """
@@ -18,9 +18,12 @@ AREA_S, BEHAVIOUR_AREA_S = 2.5, 8.0
 IMPORT_S = 0.25
 """About what it costs to collect a module with cold caches."""
 ALWAYS_FIRST = ("tests/system/docs/test_readme.py", "tests/verification/costs/")
-CASES_S = 2.0
+NEVER_THIRD = ("tests/compatibility/", "tests/verification/tidy/")
+CASES_S = 1.5
 """The second tier runs as many cases of a test as fit into this time, and at least one."""
-LONGEST_S, LONGEST_OF_SYSTEM_S = 8.0, 30.0
+CHEAP_CASE_S = 0.1
+"""It runs all cases of a table if each takes less than this."""
+LONGEST_S, LONGEST_OF_SYSTEM_S = 6.0, 20.0
 """A longer case is in the third tier. Tests of real peers spend much of their time waiting."""
 
 
@@ -48,7 +51,7 @@ class Tiers:
         long = module.long.get(name) if module else None
         if long is None or path.startswith(ALWAYS_FIRST):
             return dict.fromkeys(cases, 1 if self.has_first_tier(path) else 2)
-        if is_sweep or path.startswith("tests/compatibility/"):
+        if is_sweep or long.each_s < CHEAP_CASE_S or path.startswith(NEVER_THIRD):
             return dict.fromkeys(cases, 2)
         longest_s = LONGEST_OF_SYSTEM_S if path.startswith("tests/system/") else LONGEST_S
         if not module.quick.count:

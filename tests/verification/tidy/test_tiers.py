@@ -22,7 +22,7 @@ def test_the_first_tier_covers_every_area_of_behaviour_and_every_package():
 
 
 DURATIONS = {
-    "tests/unit/test_a.py": Module(Cases(50, 2.0), {"many": Cases(4, 4.0), "long": Cases(4, 90.0)}),
+    "tests/unit/test_a.py": Module(Cases(50, 2.0), {"many": Cases(4, 3.0), "long": Cases(4, 90.0)}),
     "tests/unit/test_b.py": Module(Cases(5, 2.0), {}),
     "tests/unit/test_c.py": Module(Cases(0, 0.0), {"long": Cases(4, 90.0)}),
     "tests/compatibility/test_d.py": Module(Cases(1, 0.1), {"long": Cases(4, 90.0)}),
