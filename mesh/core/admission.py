@@ -70,7 +70,7 @@ _KINDS: tuple[type[Message], ...] = (
 )
 PLAIN_KINDS: tuple[type[Message], ...] = tuple(kind for kind in _KINDS if kind not in SIGNED_KINDS)
 
-WIRE_KINDS = (*PLAIN_KINDS, Signed)
+WIRE_KINDS: tuple[type[msgspec.Struct], ...] = (*PLAIN_KINDS, Signed)
 
 _codec, _signed_codec = Codec(WIRE_KINDS), Codec(SIGNED_KINDS)
 
