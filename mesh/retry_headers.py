@@ -1,4 +1,4 @@
-"""Reads from an HTTP response how long its server asks a client to wait."""
+"""Reads from an HTTP response whether and when its server wants a client to retry."""
 
 import time
 from collections.abc import Callable, Mapping
@@ -21,3 +21,9 @@ def seconds_to_wait(headers: Mapping[str, str]) -> float | None:
             if (seconds := read()) >= 0:
                 return min(seconds, RETRY_AFTER_MOST_S)
     return None
+
+
+def should_retry(headers: Mapping[str, str]) -> bool | None:
+    """Returns what OpenAI's and Anthropic's header ``x-should-retry`` says, if it is there."""
+    values = {name.lower(): value for name, value in headers.items()}
+    return {"true": True, "false": False}.get(values.get("x-should-retry", ""))

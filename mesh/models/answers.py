@@ -4,6 +4,7 @@ from typing import Any
 
 import msgspec
 
+from mesh.models.billing import Billing
 from mesh.models.failures import Failure, excerpt, reported_failure
 
 END_OF_STREAM = object()
@@ -67,7 +68,7 @@ class Answer:
         finish: The finish reason, or "" if the answer has not ended.
         has_begun: Whether the model has produced anything, even reasoning, so the try has a cost.
         has_declined: Whether the text is the model's refusal to answer.
-        counts: The input and output token counts, once the endpoint has reported both.
+        billing: What it has shown of its cost.
     """
 
     def __init__(self) -> None:
@@ -75,7 +76,7 @@ class Answer:
         self.characters = 0
         self.finish = ""
         self.has_begun = self.has_declined = False
-        self.counts: tuple[int, int] | None = None
+        self.billing = Billing()
 
     def take(self, data: object) -> str:
         """Adds a completion, a chunk or `END_OF_STREAM`, and returns the new text.
@@ -85,6 +86,7 @@ class Answer:
         """
         if data is END_OF_STREAM:
             self.finish = self.finish or ("stop" if self.has_begun else "")
+            self.billing.has_ended = True
             return ""
         try:
             chunk = msgspec.convert(data, _Chunk)
@@ -96,11 +98,12 @@ class Answer:
         if (chunk.choices, chunk.usage) == (None, None) and chunk.object != "chat.completion.chunk":
             raise Failure(f"the response is not a chat completion: {excerpt(data)}")
 
-        self.counts = _counts_in(chunk.usage or {}) or self.counts
+        self.billing.take(data)
         self.has_begun |= bool(chunk.choices)
         reason = (choice.finish_reason or "").lower()
         is_completion = choice.message is not None and choice.delta is None
         self.finish = _SYNONYMS.get(reason, reason) or ("stop" if is_completion else self.finish)
+        self.billing.has_ended = bool(self.finish)
         said = choice.delta or choice.message or _Message()
         self.has_declined |= bool(said.refusal)
         content = _text_of(said.content)
@@ -120,17 +123,3 @@ def _text_of(content: str | list[_Part | str] | None) -> str:
         )
     # JSON can spell half of a surrogate pair, which could not be stored or sent on.
     return (content or "").encode(errors="replace").decode()
-
-
-def _counts_in(usage: dict[str, Any]) -> tuple[int, int] | None:
-    read, written, total = (
-        _count(usage.get(f"{name}_tokens")) for name in ("prompt", "completion", "total")
-    )
-    if not read or (written is None and total is None):
-        return None
-    # Some endpoints count a model's reasoning in the total alone.
-    return read, max(written or 0, (total or 0) - read)
-
-
-def _count(value: object) -> int | None:
-    return int(value) if isinstance(value, int | float) and 0 <= value < 2**53 else None

@@ -1,4 +1,4 @@
-"""An upper bound of the tokens that a request to a model can cost, without its tokenizer.
+"""Bounds and estimates of the tokens that a request to a model costs, without its tokenizer.
 
 A budget holds only if no request costs more than was reserved for it. No
 tokenizer in use makes more than one token of a byte, so text counts by its
@@ -11,8 +11,8 @@ hosted tool, the pages of a file) is not in the request, and is not bounded here
 
 import json
 import unicodedata
-from collections.abc import Iterable, Mapping
-from typing import Any
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, NamedTuple
 
 DEFAULT_MAX_TOKENS = 4096
 """How long an answer may be under a budget, where the caller has not said."""
@@ -30,6 +30,57 @@ IMAGE_TOKENS = 50_000
 """What an image may cost, however few bytes name it."""
 
 _IMAGES = ("image", "image_url", "image-url", "input_image")
+_ATTACHMENTS = (
+    *_IMAGES,
+    "audio",
+    "binary",
+    "document",
+    "file",
+    "input_audio",
+    "input_file",
+    "media",
+)
+
+BYTES_A_TOKEN, USUAL_MESSAGE_TOKENS, USUAL_ATTACHMENT_TOKENS = 4, 4, 1000
+"""What estimates assume."""
+_TEXTS = (
+    "args", "arguments", "content", "delta", "output", "reasoning", "reasoning_content", "refusal",
+    "text",
+)  # fmt: skip
+"""The fields under which providers and frameworks put what a model reads or writes."""
+_LABELS = ("id", "role", "signature", "thoughtSignature", "type")
+
+
+class PromptSize(NamedTuple):
+    """The `most` tokens of a prompt, how many of those are `attached` files, and an estimate."""
+
+    most: int
+    attached: int
+    likely: int
+
+
+def prompt_size(messages: Sequence[Any], schemas: Sequence[Any] = ()) -> PromptSize:
+    """Measures a prompt. The arguments are those of `prompt_bound`."""
+    likely = sum(USUAL_MESSAGE_TOKENS + likely_tokens(each) for each in messages if each)
+    likely += sum(likely_tokens(json.dumps(each, default=str)) for each in schemas)
+    return PromptSize(prompt_bound(messages, schemas), _attached(messages), likely)
+
+
+def likely_tokens(said: Any) -> int:
+    """Estimates the tokens of a text, or of a message or a part of one as JSON data."""
+    size, left = 0, [(said, isinstance(said, str))]
+    while left:
+        value, is_text = left.pop()
+        if _is_attachment(value):
+            size += USUAL_ATTACHMENT_TOKENS * BYTES_A_TOKEN
+        elif isinstance(value, Mapping):
+            left += [(value[key], is_text or key in _TEXTS) for key in value if key not in _LABELS]
+        elif isinstance(value, list | tuple):
+            left += [(each, is_text) for each in value]
+        elif is_text and isinstance(value, str):
+            size += len(value.encode(errors="replace"))
+    # A part of a stream is usually one token, so rounding up would count many of them twice.
+    return size and max(1, size // BYTES_A_TOKEN)
 
 
 def prompt_bound(messages: Iterable[Any], schemas: Iterable[Any] = ()) -> int:
@@ -59,6 +110,18 @@ def answer_bound(budget: Mapping[str, float], usd_per_token: float = 0.0) -> int
     if usd_per_token and "usd" in budget:
         most = min(most, budget["usd"] / usd_per_token / 4)
     return max(1, int(most))
+
+
+def _is_attachment(value: Any) -> bool:
+    return isinstance(value, Mapping) and value.get("type", value.get("kind")) in _ATTACHMENTS
+
+
+def _attached(value: Any) -> int:
+    if _is_attachment(value):
+        return _size(value)
+    if isinstance(value, Mapping):
+        return sum(map(_attached, value.values()))
+    return sum(map(_attached, value)) if isinstance(value, list | tuple) else 0
 
 
 def _size(value: Any) -> int:

@@ -1,4 +1,4 @@
-"""The state of one model request across its retries: its reservation, answer and cost. No I/O."""
+"""The state of one model request across its retries: what it sends, and its answer. No I/O."""
 
 import contextlib
 import random
@@ -14,11 +14,13 @@ from mesh.limits import DECLINED
 from mesh.local.options import Backoff
 from mesh.local.values.step_summaries import MODEL
 from mesh.models.answers import WHOLE, Answer
-from mesh.models.bounds import answer_bound, prompt_bound
+from mesh.models.bounds import BYTES_A_TOKEN, prompt_size
 from mesh.models.errors import ModelFailed, ModelRefused
 from mesh.models.failures import Failure, excerpt
 from mesh.models.lengths import LENGTHS, Fields, LengthFields, fields_after
+from mesh.models.meter import Meter
 from mesh.models.structured import Structure, without_reasoning
+from mesh.models.tariffs import given_tariff
 
 T = TypeVar("T")
 
@@ -27,7 +29,6 @@ ANSWER_LIMIT = 1_000_000
 WAIT_MOST_S = 60.0
 """A longer wait is left to the mesh, where it holds no slot."""
 BACKOFF = Backoff(first=1, growth=2, most=30)
-BYTES_A_TOKEN = 4
 USUAL_ANSWER_TOKENS = 512
 """What a rate limit counts for an answer whose length is open."""
 _NO_BUDGET_HOLDS = (
@@ -43,7 +44,7 @@ class Usage(msgspec.Struct, frozen=True):
         input_tokens: The number of tokens in the prompt.
         output_tokens: The number of tokens in the answer.
         usd: The cost in US dollars, or 0 if the model has no prices.
-        is_estimate: Whether the endpoint reported no usage, so that the numbers are upper bounds.
+        is_estimate: Whether the endpoint reported no usage, so that the numbers are estimates.
     """
 
     input_tokens: int = 0
@@ -76,7 +77,7 @@ class Exchange:
     """The state of one request to a model, across all its retries.
 
     Attributes:
-        most: The budget that each try must reserve, by unit.
+        meter: What reserves and charges the cost of each try.
         likely_tokens: The estimated tokens that each try counts against a rate limit.
         reply: The answer as text, once a try has succeeded.
     """
@@ -87,7 +88,7 @@ class Exchange:
         structure: Structure | None,
         context: Context | None,
         *,
-        prices: tuple[float, float] | None,
+        prices: tuple[float, ...] | None,
         retries: int,
         lengths: LengthFields,
         host: str,
@@ -100,31 +101,22 @@ class Exchange:
         self._body, self.context, self._lengths = body, context, lengths
         self.reply: Reply[str] | None = None
         self._structure, self._retries, self._failures = structure, retries, 0
-        self._has_prices = prices is not None
-        self._usd_in, self._usd_out = (price / 1e6 for price in prices or (0, 0))
-        budget = context.budget if context else {}
-        if "usd" in budget and prices is None:
+        given = {name: limit for name in LENGTHS if (limit := body.pop(name, None))}
+        formats = [body["response_format"]] if "response_format" in body else []
+        size, own_limit = prompt_size(body["messages"], formats), min(given.values(), default=0)
+        self.meter = Meter(context, body["model"], given_tariff(prices), lambda: size, own_limit)
+        if self.meter.lacks_price:
             raise ModelRefused(
                 f"a budget in usd applies, and {body['model']} has no prices: write "
                 "Model(…, prices=(IN, OUT)), in dollars for a million tokens"
             )
-
-        self._is_budgeted = "tokens" in budget or "usd" in budget
-        if self._is_budgeted and lengths.is_ignored:
+        if self.meter.is_limited and lengths.is_ignored:
             raise ModelRefused(f"model {body['model']}: {_NO_BUDGET_HOLDS}")
 
-        given = {name: limit for name in LENGTHS if (limit := body.pop(name, None))}
-        self._is_limited_by_caller = bool(given)
-        self._length: int = min(given.values(), default=0)
-        if not given and self._is_budgeted:
-            self._length = answer_bound(budget, self._usd_out)
-        self._fields = lengths.first(tuple(given), is_budgeted=self._is_budgeted)
+        self._is_limited_by_caller, self._length = bool(given), self.meter.limit
+        self._fields = lengths.first(tuple(given), is_budgeted=self.meter.is_limited)
         self._rejected: list[Fields] = []
-        formats = [body["response_format"]] if "response_format" in body else []
-        self._prompt = prompt_bound(body["messages"], formats)
-        most = self._priced(self._prompt, self._length)
-        self.most: dict[str, Any] = {"tokens": most.tokens, "usd": most.usd}
-        self.likely_tokens = self._prompt // BYTES_A_TOKEN + (self._length or USUAL_ANSWER_TOKENS)
+        self.likely_tokens = size.most // BYTES_A_TOKEN + (self._length or USUAL_ANSWER_TOKENS)
         self._answer = Answer()
 
     @property
@@ -134,37 +126,29 @@ class Exchange:
 
     @contextlib.contextmanager
     def trying(self) -> Iterator[None]:
-        """Wraps one try, and afterwards charges its cost and validates its answer.
-
-        Use it inside the try's budget reservation. If the cost is unknown, nothing is reported
-        here, so the whole reservation is charged.
-        """
+        """Wraps one try inside its reservation, and then charges it and validates its answer."""
         answer = self._answer = Answer()
         # The conventions name a provider after the API that the client speaks.
         seen = Observation(MODEL, self._body["model"], lambda: self._body["messages"], "openai")
         seen.answer = lambda: {"role": "assistant", "content": "".join(answer.parts)}
-        with seen.running(), self._settling(answer):
-            yield
+        with seen.running():
+            try:
+                yield
+            except Failure as failure:
+                if failure.is_free and not answer.has_begun:
+                    self.meter.waive()
+                raise
+            finally:
+                usage = Usage(*self.meter.charge(answer.billing, seen))
             seen.finished(answer.finish)
-            if answer.counts:
-                usd = self._priced(*answer.counts).usd if self._has_prices else None
-                seen.used(*answer.counts, usd)
+            self._accept(answer, usage)
 
-    @contextlib.contextmanager
-    def _settling(self, answer: Answer) -> Iterator[None]:
-        try:
-            yield
-        except Failure as failure:
-            if failure.is_free and not answer.has_begun:
-                self._spend(Usage())
-            raise
+    def _accept(self, answer: Answer, usage: Usage) -> None:
         if not answer.finish:
             raise Failure("its answer broke off", is_outage=True)
         if self._rejected:
             self._lengths.accepted = self._fields
         text = "".join(answer.parts)
-        usage = self._usage(text)
-        self._spend(usage)
         self._check_cost(usage)
         self._check(text)
         self.reply = Reply(text, usage, answer.finish)
@@ -222,8 +206,7 @@ class Exchange:
         return True
 
     def _check_cost(self, usage: Usage) -> None:
-        is_over = usage.tokens > self.most["tokens"] or usage.usd > self.most["usd"]
-        if self._is_budgeted and is_over and usage.output_tokens > self._length:
+        if self.meter.is_limit_ignored:
             self._lengths.is_ignored = True
             raise Failure(
                 f"its answer has {usage.output_tokens} tokens where {self._length} were allowed: "
@@ -263,16 +246,3 @@ class Exchange:
                 "budget: set a higher max_tokens, and a budget that covers it"
             )
         return Failure(f"its answer was cut off at {where}", is_final=True)
-
-    def _usage(self, text: str) -> Usage:
-        if self._answer.counts:
-            return self._priced(*self._answer.counts)
-        written = self._length or len(text.encode(errors="replace"))
-        return self._priced(self._prompt, written, is_estimate=True)
-
-    def _priced(self, read: int, written: int, is_estimate: bool = False) -> Usage:
-        return Usage(read, written, read * self._usd_in + written * self._usd_out, is_estimate)
-
-    def _spend(self, usage: Usage) -> None:
-        if self.context:
-            self.context.spend(tokens=usage.tokens, usd=usage.usd)

@@ -13,6 +13,13 @@ UNBILLED = (500, 502, 503, 521, 522, 523, 529)
 """A provider, or what is behind its gateway, has failed. An outage must not use up a budget."""
 REFUSING = (401, 402, 403, 404, 429)
 """A final error with such a status is about a key, credit, a quota or the model's name."""
+UNSENT = (
+    "ClientConnectorDNSError", "ClientConnectorError", "ConnectError", "ConnectTimeout",
+    "ConnectTimeoutError", "ConnectionRefusedError", "EndpointConnectionError", "PoolTimeout",
+    "ProxyError",
+)  # fmt: skip
+"""The errors with which httpx, aiohttp and botocore say that a request has got no connection."""
+_NO_CREDIT = ("billing_hard_limit_reached", "credit_balance_exhausted", "insufficient_quota")
 _HINTS = {
     401: "Check the key, which `secret=` names",
     403: "Check the key's permissions",
@@ -20,7 +27,7 @@ _HINTS = {
 }
 _STATUS_OF_CODE = {
     "context_length_exceeded": 400,
-    "insufficient_quota": 429,
+    **dict.fromkeys(_NO_CREDIT, 429),
     "rate_limit_exceeded": 429,
     "rate_limit_error": 429,
     "invalid_request_error": 400,
@@ -57,13 +64,16 @@ class Failure(Exception):
         self.complaint: str | None = None
 
 
-def reported_failure(who: str, error: object, status: int = 0) -> Failure:
+def reported_failure(
+    who: str, error: object, status: int = 0, should_retry: bool | None = None
+) -> Failure:
     """Converts an error that a model endpoint reported to a `Failure`.
 
     Args:
         who: how the message names the endpoint.
         error: the error as JSON data, usually an object with a ``message`` and a ``code``.
         status: the HTTP status, or 0 for an error inside a 200 response.
+        should_retry: the endpoint's own advice, which overrides the status.
     """
     if isinstance(error, list) and error and isinstance(error[0], dict):  # Gemini sends a list.
         error = error[0].get("error", error)
@@ -71,18 +81,34 @@ def reported_failure(who: str, error: object, status: int = 0) -> Failure:
     status = status or _status_in(fields)
     what = f"answered {status}" if status else "reported an error"
     said = excerpt(fields.get("message") or error).rstrip(".")
-    is_transient = status in (0, 408, 409, 429) or status >= 500
+    is_transient = (
+        status in (0, 408, 409, 429) or status >= 500 if should_retry is None else should_retry
+    )
+    lacks_credit = is_out_of_credit(error)
     failure = Failure(
         f"{who} {what}: {said}. {_HINTS.get(status, '')}".rstrip(". "),
-        # Behind a gateway that timed out, the model may have kept working.
-        is_free=0 < status < 500 or status in UNBILLED,
-        is_final=not is_transient or fields.get("code") == "insufficient_quota",
+        is_free=is_unbilled(status),
+        is_final=not is_transient or lacks_credit,
     )
     failure.is_outage, failure.wait_s = not failure.is_final, delay_in(error)
-    failure.is_refusal = failure.is_final and status in REFUSING
-    if status in (400, 422):
+    failure.is_refusal = lacks_credit or (failure.is_final and status in REFUSING)
+    if status in (400, 422) and not lacks_credit:
         failure.complaint = str(error)
     return failure
+
+
+def is_unbilled(status: int) -> bool:
+    """Returns whether an error's status rules out a cost. After a timeout, a model may work on."""
+    return status in UNBILLED or (0 < status < 500 and status != 408)
+
+
+def is_out_of_credit(body: object) -> bool:
+    """Returns whether an error says that the account has no credit, whatever its status is."""
+    error = body.get("error", body) if isinstance(body, dict) else None
+    # Anthropic has no code for it.
+    return isinstance(error, dict) and (
+        error.get("code") in _NO_CREDIT or "credit balance is too low" in str(error.get("message"))
+    )
 
 
 def delay_in(body: object) -> float | None:

@@ -16,11 +16,12 @@ class LengthFields:
     Attributes:
         accepted: the fields that the endpoint accepted after it had rejected others.
         is_ignored: an answer has cost more than its limit allowed, so no budget can hold.
+        rejects_usage: the endpoint rejects a request for the usage of a stream.
     """
 
     def __init__(self, host: str) -> None:
         self.accepted: Fields = ()
-        self.is_ignored = False
+        self.is_ignored = self.rejects_usage = False
         self._is_openai = host.endswith((".openai.com", ".openai.azure.com"))
 
     def first(self, given: Fields, *, is_budgeted: bool) -> Fields:

@@ -66,7 +66,8 @@ class Model:
             host: ``owner/name[:quantisation]`` on the Hugging Face hub, a GGUF file, or a folder.
         url: The URL of an OpenAI-compatible endpoint, such as ``https://api.openai.com/v1``.
         secret: The name of the secret that holds the API key.
-        prices: The prices in dollars per million input tokens and per million output tokens.
+        prices: The prices in dollars per million input tokens and per million output tokens. A
+            third one applies to input that the provider has read from its cache.
         rate: Mesh-wide rate limits, such as ``"60/min"`` or ``["60/min", "90000 tokens/min"]``.
         retries: How often a request is retried if the endpoint is busy or its answer is invalid.
             With 0, a workflow does not wait for the end of an outage either.
@@ -82,7 +83,7 @@ class Model:
         *,
         url: str | None = None,
         secret: str | None = None,
-        prices: tuple[float, float] | None = None,
+        prices: tuple[float, float] | tuple[float, float, float] | None = None,
         rate: str | Sequence[str] = (),
         retries: int = 3,
         timeout: Duration = 600.0,
@@ -271,7 +272,7 @@ class Model:
                         self._find, server, context, abandon_on_cancel=True
                     )
                     async with (
-                        context.reserve(**exchange.most) if context else nullcontext(),
+                        exchange.meter.reserved(),
                         aclosing(send(endpoint, exchange.request, self._timeout)) as chunks,
                     ):
                         with exchange.trying():
@@ -300,7 +301,7 @@ class Model:
                 with server.in_use() if server else nullcontext():
                     endpoint = self._find(server, context)
                     with (
-                        context.reserve(**exchange.most) if context else nullcontext(),
+                        exchange.meter.reserved_sync(),
                         closing(send_sync(endpoint, exchange.request, self._timeout)) as chunks,
                         exchange.trying(),
                     ):
@@ -377,7 +378,7 @@ def _host_of(url: str) -> str:
 def _are_prices(prices: object) -> bool:
     return (
         isinstance(prices, tuple | list)
-        and len(prices) == 2
+        and len(prices) in (2, 3)
         and all(isinstance(price, int | float) and 0 <= price < math.inf for price in prices)
     )
 

@@ -1,7 +1,6 @@
 """Sends one chat completion request with the `openai` package.
 
-The package's own retries are off, because each try has to reserve its budget. Each request has
-a connection of its own, so a model may be shared by loops, threads and forks.
+The package's own retries are off, because each try has to reserve its budget.
 """
 
 import contextlib
@@ -13,11 +12,14 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from mesh.models.answers import END_OF_STREAM
-from mesh.models.failures import Failure, excerpt, reported_failure
+from mesh.models.connections import blocking_client, loop_client
+from mesh.models.failures import UNSENT, Failure, excerpt, reported_failure
 from mesh.models.streams import DONE, EventReader
-from mesh.retry_headers import seconds_to_wait
+from mesh.retry_headers import seconds_to_wait, should_retry
 
 CONNECT_S = 10.0
+LAST_BYTES_S = 0.05
+"""How long the end of a response may follow its last event, for its connection to be kept."""
 HTTP_SETTINGS = ("extra_headers", "extra_query")
 """The settings that belong to the HTTP request and not to its body."""
 
@@ -41,8 +43,8 @@ async def send(to: Endpoint, request: dict[str, Any], seconds: float) -> AsyncGe
     """Yields the whole answer or its chunks as JSON data, for `Answer.take`."""
     import openai
 
-    http = openai.DefaultAsyncHttpxClient(trust_env=_may_use_proxy(to))
-    async with openai.AsyncOpenAI(http_client=http, **_options(to, seconds)) as client:
+    async with loop_client(to.url) as http:
+        client = openai.AsyncOpenAI(http_client=http, **_options(to, seconds))
         with _failures(to):
             async with _post(client, to, request) as response:
                 if not _is_stream(request, response):
@@ -54,6 +56,8 @@ async def send(to: Endpoint, request: dict[str, Any], seconds: float) -> AsyncGe
                         for chunk in map(_chunk_of, events.feed(piece)):
                             yield chunk
                             if chunk is END_OF_STREAM:
+                                if "network_stream" in response.http_response.extensions:
+                                    await _unwind(received, LAST_BYTES_S)
                                 return
                     for chunk in _last_chunks(events):
                         yield chunk
@@ -65,9 +69,8 @@ def send_sync(to: Endpoint, request: dict[str, Any], seconds: float) -> Generato
     """Yields the whole answer or its chunks as JSON data. This is the blocking form of `send`."""
     import openai
 
-    http = openai.DefaultHttpxClient(trust_env=_may_use_proxy(to))
-    client = openai.OpenAI(http_client=http, **_options(to, seconds))
-    with client, _failures(to), _post(client, to, request) as response:
+    client = openai.OpenAI(http_client=blocking_client(to.url), **_options(to, seconds))
+    with _failures(to), _post(client, to, request) as response:
         if not _is_stream(request, response):
             yield _decoded(response.text())
             return
@@ -91,12 +94,12 @@ def _last_chunks(events: EventReader) -> list[object]:
         return []
 
 
-async def _unwind(received: AsyncGenerator[bytes]) -> None:
+async def _unwind(received: AsyncGenerator[bytes], seconds: float = 0) -> None:
     import anyio
 
     # Closing would abandon the HTTP library's inner generators, which trio warns of.
     # A read that is cancelled at once unwinds all of them.
-    with anyio.move_on_after(0), contextlib.suppress(Exception):
+    with anyio.move_on_after(seconds), contextlib.suppress(Exception):
         async for _ in received:
             pass
 
@@ -165,10 +168,6 @@ def _options(to: Endpoint, seconds: float) -> dict[str, Any]:
     return {"base_url": to.url, "api_key": to.key, "max_retries": 0, "timeout": timeout}
 
 
-def _may_use_proxy(to: Endpoint) -> bool:
-    return urlsplit(to.url).hostname not in ("127.0.0.1", "::1", "localhost")
-
-
 @contextlib.contextmanager
 def _failures(to: Endpoint) -> Iterator[None]:
     import openai
@@ -178,7 +177,8 @@ def _failures(to: Endpoint) -> Iterator[None]:
     except Failure:
         raise
     except openai.APIStatusError as error:
-        failure = reported_failure(to.url, error.body, error.status_code)
+        advice = should_retry(error.response.headers)
+        failure = reported_failure(to.url, error.body, error.status_code, advice)
         if (seconds := seconds_to_wait(error.response.headers)) is not None:
             failure.wait_s = seconds
         raise failure from None
@@ -186,7 +186,7 @@ def _failures(to: Endpoint) -> Iterator[None]:
         cause = error.__cause__ or error
         kind = type(cause).__name__
         reason = f"{kind}: {excerpt(cause)}".rstrip(": ")
-        if kind in ("ConnectError", "ConnectTimeout"):
+        if kind in UNSENT:
             raise Failure(
                 f"{to.url} cannot be reached ({reason}). Check the URL, and that its server runs",
                 is_free=True,

@@ -32,7 +32,8 @@ def tokens_of(operation: Operation) -> str:
     """Returns a text such as ``1,200 in (800 cached), 35 out``, or "" if none were reported."""
     read, written = operation["input_tokens"], operation["output_tokens"]
     cached = f" ({operation['cached_tokens']:,} cached)" if operation["cached_tokens"] else ""
-    return "" if None in (read, written) else f"{read:,} in{cached}, {written:,} out"
+    about = "about " if operation.get("estimated") else ""
+    return "" if None in (read, written) else f"{about}{read:,} in{cached}, {written:,} out"
 
 
 def dollars(usd: float | None) -> str:

@@ -49,5 +49,6 @@ def attributes_of(operation: Operation, call_id: str, cache_writes: int) -> dict
         "error.type": operation.error,
         "mesh.node": names.get(NODE),
         "mesh.usd": operation.usd,
+        "mesh.estimated": operation.is_estimate or None,
     }
     return {key: each for key, each in attributes.items() if each not in (None, "")}

@@ -33,6 +33,8 @@ TEXT_LIMIT = 40_000
 """Characters of one text, or of a tool's arguments or result. A longer one loses its middle."""
 MESSAGES_LIMIT, MESSAGES_BYTES = 1000, 900 * 1024
 """The limits of one prompt or answer. A longer one keeps its first message and its last ones."""
+ESTIMATES_SINCE = 11
+"""The mesh version from which every view tells an estimate from a reported usage."""
 
 Messages = Callable[[], Any]
 """Returns data for `messages_of`. It is called only if messages are recorded."""
@@ -58,10 +60,21 @@ class Observation:
         self._is_enclosure = self._has_work = False
 
     def used(
-        self, read: int, written: int, usd: float | None, cached: int = 0, cache_writes: int = 0
+        self,
+        read: int,
+        written: int,
+        usd: float | None,
+        cached: int = 0,
+        cache_writes: int = 0,
+        *,
+        is_estimate: bool = False,
     ) -> None:
-        """Notes the tokens that a provider has reported, and their cost if that is known."""
+        """Notes the tokens that a request is billed for, and their cost if that is known."""
+        runner = self._context and self._context._step_runner  # noqa: SLF001
+        if is_estimate and runner and runner.mesh_version < ESTIMATES_SINCE:
+            return
         operation = self._operation
+        operation.is_estimate = is_estimate
         counts = (min(max(int(each), 0), AMOUNT_LIMIT) for each in (read, written, cached))
         operation.input_tokens, operation.output_tokens, operation.cached_tokens = counts
         operation.usd = None if usd is None else float(usd)
@@ -123,7 +136,7 @@ class Observation:
             so_far = msgspec.structs.replace(
                 operation, elapsed_us=max(0, round((clock() - began) * 1e6))
             )
-            if context.cancelled and so_far.output_tokens is None:
+            if context.cancelled and (so_far.output_tokens is None or so_far.is_estimate):
                 so_far.error = so_far.error or "Cancelled"
             context._port.send(self._log_of(context, so_far))  # noqa: SLF001
 

@@ -66,23 +66,39 @@ class Meter:
 
     Attributes:
         spent: The amount spent in each unit, or None before the first cost is reported.
+            This is what limits count.
+        unbilled: The part of `spent` that is on no bill: what reservations have kept beyond the
+            estimates that they were settled with.
+        is_estimate: Whether the bill, `spent` less `unbilled`, includes an estimate.
         open: The reservations that are not settled yet, by their number.
     """
 
     def __init__(self) -> None:
         self.spent: Amounts | None = None
+        self.unbilled: Amounts = NOTHING
+        self.is_estimate = False
         self.open: dict[int, Reservation] = {}
         self._number = 0
 
     def report(
-        self, more: Amounts | None = None, wanted: "Reservation | None" = None, closed: int = 0
+        self,
+        more: Amounts | None = None,
+        wanted: "Reservation | None" = None,
+        closed: int = 0,
+        estimate: Amounts | None = None,
     ) -> msgspec.Raw:
-        """Adds a cost, opens or closes a reservation, and returns the encoded report of totals."""
+        """Adds a cost, opens or closes a reservation, and returns the encoded report of totals.
+
+        With an `estimate`, limits count `more`, and the bill gets only the estimate.
+        """
         with _lock:
             self._number += 1
             self.open.pop(closed, None)
             if more is not None:
                 self.spent = _sum(self.spent or NOTHING, more)
+                if estimate is not None:
+                    self.unbilled = _sum(self.unbilled, tuple(map(sub, more, estimate)))
+                    self.is_estimate = True
             if wanted is not None:
                 wanted.number = self._number
                 if any(wanted.most):
@@ -110,7 +126,7 @@ class Reservation:
         self.most = most
         self.spent: Amounts | None = None
         self.number = 0
-        self.is_open = False
+        self.is_open = self.is_estimate = False
 
     async def __aenter__(self) -> None:
         if self._context.budget:
@@ -130,7 +146,10 @@ class Reservation:
         self.is_open = False
         if _RESERVED.get() is self:  # a generator may be closed from elsewhere
             _RESERVED.set(self._outer)
-        if self.number or self.spent is not None:
+        if self.is_estimate and self.spent is not None:
+            kept = tuple(map(max, self.most, self.spent))
+            self._context._settle(kept, self.number, self.spent)  # noqa: SLF001
+        elif self.number or self.spent is not None:
             spent = self.most if self.spent is None else self.spent
             self._context._settle(spent, self.number)  # noqa: SLF001
 
@@ -249,9 +268,11 @@ class Spending(StreamingSteps):
         is_replayed = self._step_runner is not None and not STEP.get() and self._port.is_on_loop
         return partial(self._reserve_as_step if is_replayed else self._reserve, reservation)
 
-    def _settle(self, spent: Amounts | None, reservation: int = 0) -> None:
+    def _settle(
+        self, spent: Amounts | None, reservation: int = 0, estimate: Amounts | None = None
+    ) -> None:
         """Reports a cost to the peer that manages this task, without awaiting a reply."""
-        job, report = self._job, self._meter.report(spent, closed=reservation)
+        job, report = self._job, self._meter.report(spent, closed=reservation, estimate=estimate)
         self._port.send(
             Keep(
                 request=UNAWAITED, task=job.task, attempt=job.attempt, place=NOWHERE, kind=SPEND,

@@ -19,7 +19,7 @@ from functools import partial
 from typing import Any
 
 from mesh.agent.workflow.model_requests import Api, body_of
-from mesh.integrations.durable.billing import Billing
+from mesh.models.billing import Billing
 from mesh.models.failures import Failure, reported_failure
 from mesh.models.streams import DONE, EventReader
 from mesh.patching import Function
@@ -48,7 +48,6 @@ class AnswerEnd:
     def __init__(self, api: Api, response: Any) -> None:
         self._api, self._request = api, response.request
         self._events = EventReader()
-        self._has_ended = False
         self.reason = ""
         self.billing = Billing()
         self.failure: Failure | None = None
@@ -68,8 +67,10 @@ class AnswerEnd:
         return self._take_body(await read())
 
     def _take_body(self, body: bytes) -> bytes:
+        self.billing = Billing()  # A client may read the body twice.
         if not self._take(body.decode(errors="replace")) and body.lstrip()[:1] in (b"", b"{"):
             self.failure = Failure(BROKEN)
+        self.billing.has_ended = True
         return body
 
     def _chunks(self, read: Function, *given: Any, **named: Any) -> Iterator[bytes]:
@@ -92,8 +93,10 @@ class AnswerEnd:
             if not data.startswith(DONE):
                 self._take(data)
             elif self._api == "chat":
-                self._has_ended = True
-            elif not self._has_ended:  # A proxy has added it, and the client reads no further.
+                self.billing.has_ended = True
+            elif (
+                not self.billing.has_ended
+            ):  # A proxy has added it, and the client reads no further.
                 self.failure = self.failure or Failure(BROKEN)
 
     def _take(self, text: str) -> bool:
@@ -103,11 +106,11 @@ class AnswerEnd:
         except (ValueError, RecursionError):
             return False
         kind, answer = _at(event, "type"), _at(event, "response") or event
-        self.billing.take(_at(event, "message") or answer)
+        self.billing.take(event)
         for path in _REASONS[self._api]:
             if isinstance(reason := _at(answer, *path), str) and reason not in ("", "null"):
                 self.reason = reason
-        self._has_ended |= bool(self.reason) or kind in _LAST_EVENTS
+        self.billing.has_ended |= bool(self.reason) or kind in _LAST_EVENTS
         error, status = (
             _at(answer, "error") or _at(event, "choices", 0, "error"),
             _at(answer, "status"),
@@ -120,7 +123,7 @@ class AnswerEnd:
 
     def _close(self) -> None:
         self._take_events(self._events.close())
-        if self._has_ended or self.failure:
+        if self.billing.has_ended or self.failure:
             return
         self.failure = Failure(BROKEN)
         # These are the errors on which the frameworks fall back to another model.

@@ -2,7 +2,8 @@
 
 Each framework sends the limit on an answer's length in one field, which some endpoints ignore and
 others reject (`mesh.models.lengths`). All three use the same client, so its method ``request`` is
-wrapped. It changes only requests that a `Meter` makes under a budget.
+wrapped. It changes the limit only under a budget. It also asks for the usage of a stream, which
+two frameworks leave out unless the endpoint is OpenAI's own.
 
 A graph whose models come from other providers runs without the package, so it is used only once the
 program has imported it.
@@ -20,7 +21,7 @@ from mesh.agent.workflow.model_requests import OBSERVER, Api, watch_http_clients
 from mesh.integrations.durable.answer_ends import AnswerEnd
 from mesh.integrations.durable.failures import causes_of, status_of
 from mesh.models.errors import ModelRefused
-from mesh.models.failures import delay_in
+from mesh.models.failures import delay_in, is_out_of_credit
 from mesh.models.lengths import LENGTHS, Fields, LengthFields, fields_after
 from mesh.retry_headers import RETRY_AFTER_MOST_S, seconds_to_wait
 
@@ -36,12 +37,14 @@ class Sending:
         lengths: what is known about the endpoint, once the request has reached the client.
         end: how the answer ended, if the latest HTTP response was seen and was successful.
         is_refused: the request was not sent, because the endpoint ignores limits.
+        wants_usage: the user has left open whether a stream is to report its usage.
     """
 
     limit: int = 0
     lengths: LengthFields = field(default_factory=lambda: LengthFields(""))
     end: AnswerEnd | None = None
     is_refused: bool = False
+    wants_usage: bool = False
 
     def __call__(self, api: Api, response: Any) -> None:
         """Takes an HTTP response. A client that retries has several, and the last one counts."""
@@ -86,7 +89,7 @@ def retry_after(error: BaseException) -> float:
 
 
 class _Negotiation:
-    """Sends a request's limit in the fields that its endpoint accepts."""
+    """Sends a request's limit, and asks for its usage, in the fields that its endpoint accepts."""
 
     def __init__(self, client: Any, options: Any) -> None:
         request = OBSERVER.get()
@@ -96,13 +99,19 @@ class _Negotiation:
         self._rejected: list[Fields] = []
         body, limit = options.json_data, self._request.limit
         is_chat = options.url.endswith("/chat/completions") and isinstance(body, dict)
-        if not (limit and is_chat and limit in map(body.get, LENGTHS)):
+        self._asks_usage = self._has_dropped_usage = False
+        if not is_chat or self._request is not request:
+            return
+        url, model = client.base_url, str(body.get("model"))
+        lengths = self._lengths = lengths_of(url.host, str(url), model)
+        if body.get("stream") is True and not body.get("stream_options"):
+            self._asks_usage = self._request.wants_usage and not lengths.rejects_usage
+        if not (limit and limit in map(body.get, LENGTHS)):
             return
         # The framework's `extra_body` may lower the limit, but not raise it.
         extra = map((options.extra_json or {}).get, LENGTHS)
         self._limit = min([limit, *(each for each in extra if isinstance(each, int) and each > 0)])
-        url, model = client.base_url, str(body.get("model"))
-        lengths = self._request.lengths = lengths_of(url.host, str(url), model)
+        self._request.lengths = lengths
         if lengths.is_ignored:
             self._request.is_refused = True
             raise limit_ignored(model)
@@ -110,19 +119,31 @@ class _Negotiation:
 
     def options(self) -> Any:
         """The client's options for the next try."""
-        if not self._fields:
+        if not (self._fields or self._asks_usage):
             return self._options
 
         def others(body: Any) -> dict[str, Any]:
             return {name: each for name, each in (body or {}).items() if name not in LENGTHS}
 
-        body = others(self._options.json_data) | dict.fromkeys(self._fields, self._limit)
-        extra = others(self._options.extra_json)
+        body, extra = self._options.json_data, self._options.extra_json
+        if self._fields:
+            body, extra = others(body) | dict.fromkeys(self._fields, self._limit), others(extra)
+        if self._asks_usage:
+            body = body | {"stream_options": {"include_usage": True}}
         return self._options.model_copy(update={"json_data": body, "extra_json": extra})
 
     def switch_fields(self, error: Exception) -> bool:
-        """Moves the limit to other fields if the endpoint may have rejected these."""
-        if not self._fields or status_of(error) not in (400, 422):
+        """Drops or replaces the fields that were added, if the endpoint may have rejected them."""
+        if status_of(error) not in (400, 422) or is_out_of_credit(getattr(error, "body", None)):
+            return False
+        is_about_limit = any(name in str(error) for name in self._fields)
+        self._has_dropped_usage = self._asks_usage and (
+            "stream_options" in str(error) or not is_about_limit
+        )
+        if self._has_dropped_usage:
+            self._asks_usage = False
+            return True
+        if not self._fields:
             return False
         self._rejected.append(self._fields)
         self._fields = fields_after(self._fields, str(error))
@@ -132,6 +153,8 @@ class _Negotiation:
         """Notes what worked, and returns the client's result."""
         if self._rejected:
             self._request.lengths.accepted = self._fields
+        if self._has_dropped_usage:
+            self._lengths.rejects_usage = True
         return result
 
 

@@ -1,17 +1,13 @@
-"""Charges a framework's model requests to the budget of the running task.
+"""Puts a framework's model request on the meter (`mesh.models.meter`), and judges how it ended.
 
-A request's maximum cost is reserved before it is sent, and the usage that the provider reports is
-charged afterwards. If the provider reports none, the whole reservation is charged. An answer that
-was cut off is charged, and then raises an error.
+An answer that was cut off is charged, and then raises an error.
 """
 
 import math
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
-from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, contextmanager, suppress
+from contextlib import asynccontextmanager, contextmanager
 from json import JSONDecodeError
 from typing import Any
-
-from genai_prices import Usage, calc_price
 
 from mesh.agent import Context, Refused
 from mesh.agent.context.observing import Messages, Observation
@@ -20,16 +16,18 @@ from mesh.agent.outcome import ASKED_PAUSE
 from mesh.agent.workflow.model_requests import check_recorded
 from mesh.agent.workflow.step_positions import LANE, STEP
 from mesh.integrations.durable.answer_ends import BROKEN
-from mesh.integrations.durable.billing import Billing, terms_in
 from mesh.integrations.durable.clients import Sending, limit_ignored, retry_after, sending
 from mesh.integrations.durable.failures import IS_TRANSIENT, causes_of, is_transient, status_of
 from mesh.local.values.step_summaries import MODEL
 from mesh.models.answers import ABORTED, AT_LIMIT, FILTERED, OUT_OF_CONTEXT
-from mesh.models.bounds import answer_bound
+from mesh.models.billing import Billing, terms_in
+from mesh.models.bounds import PromptSize, likely_tokens
 from mesh.models.errors import ModelFailed, ModelRefused
-from mesh.models.failures import REFUSING, UNBILLED
+from mesh.models.failures import REFUSING, UNSENT, is_out_of_credit, is_unbilled
+from mesh.models.meter import Meter, is_limited
+from mesh.models.tariffs import CACHE_READ, CACHE_WRITE, INPUT, OUTPUT, given_tariff, list_tariff
+from mesh.retry_headers import should_retry
 
-MILLION = 1_000_000
 ONE_HOUR = "1h"
 """How a request asks Anthropic to cache its prompt for longer, at a higher price."""
 _prices: dict[str, tuple[float, float]] = {}
@@ -53,35 +51,21 @@ def set_price(model: str, *, input: float, output: float) -> None:
     _prices[model] = (input, output)
 
 
-def is_limited(ctx: Context) -> bool:
-    """Returns whether the task has a budget in tokens or dollars, which model requests use."""
-    return "tokens" in ctx.budget or "usd" in ctx.budget
-
-
-@contextmanager
-def _no_replay() -> Iterator[None]:
-    """A request that is no step, such as a stream, is sent again in a replay, and costs again."""
-    reset = STEP.set(STEP.get() or "request")
-    try:
-        yield
-    finally:
-        STEP.reset(reset)
-
-
-class Meter:
-    """Reserves and charges the cost of one model request that a framework sends.
+class MeteredRequest:
+    """One model request that a framework sends.
 
     Args:
         ctx: The context of the task whose budget pays for the request.
         model: The model's name, by which its price is looked up.
         provider: The provider's id in the genai-prices package, or "" if it is not known.
-        prompt: A function that returns an upper bound on the prompt's tokens.
+        prompt: A function that measures the prompt.
         max_tokens: The user's limit on the length of an answer, or None.
         answers: The number of answers that the request asks for.
         is_default_limit: The framework has chosen `max_tokens`, so nobody wants a shortened answer.
         messages: A function that returns the prompt, for the run's view.
         vendor: The provider's name in traces, where `provider` is not known.
         settings: The request's settings, which may ask for a dearer tier or cache.
+        wants_usage: The user has left open whether a stream is to report its usage.
 
     Attributes:
         cap: The ``max_tokens`` that must be added to the request, or None if none is needed.
@@ -96,7 +80,7 @@ class Meter:
         ctx: Context,
         model: str,
         provider: str,
-        prompt: Callable[[], int],
+        prompt: Callable[[], PromptSize],
         max_tokens: int | None,
         answers: int = 1,
         *,
@@ -104,40 +88,26 @@ class Meter:
         messages: Messages = list,
         vendor: str = "",
         settings: Mapping[str, Any] | None = None,
+        wants_usage: bool = False,
     ) -> None:
         self.observation = Observation(MODEL, model, messages, provider or vendor)
-        self._ctx, self._model, self._provider = ctx, model, provider
+        self._model, self._answers = model, answers
         self._vendor, self._is_aborted = provider or vendor, False
-        self._most_tokens, self._most_usd = 0, 0.0
-        self._read = self._written = 0
-        self._answers = answers
-        self._has_own_limit = max_tokens is not None and max_tokens > 0 and not is_default_limit
-        self._sending = Sending()
-        self.cap: int | None = None
-        if not is_limited(ctx):
-            return
-        terms = terms_in(settings or {})
-        usd_per_token = self._usd(Usage(input_tokens=0, output_tokens=1), terms)
-        if usd_per_token is None and "usd" in ctx.budget:
+        own_limit = max(0, max_tokens or 0)
+        self._has_own_limit = own_limit > 0 and not is_default_limit
+        tariff = given_tariff(_prices[model]) if model in _prices else list_tariff(model, provider)
+        meter = self._meter = Meter(
+            ctx, model, tariff, prompt, own_limit, answers, terms=terms_in(settings or {}),
+            is_cached_long=is_limited(ctx) and repr(ONE_HOUR) in repr((settings, messages())),
+        )  # fmt: skip
+        if meter.lacks_price:
             raise Refused(
                 "UnknownPrice",
                 f"a budget in usd applies, and the price of {model} is not known: call "
                 f"`{__name__}.set_price({model!r}, input=…, output=…)`, or limit tokens instead",
             )
-        if max_tokens is None or max_tokens <= 0:
-            max_tokens = self.cap = answer_bound(ctx.budget, usd_per_token or 0)
-        self._sending.limit = max_tokens
-        read, written = prompt(), max_tokens * answers
-        self._most_tokens = read + written
-        # Some providers charge more for a prompt that they write to their cache.
-        cached = {"cache_write_tokens": read}
-        if repr(ONE_HOUR) in repr((settings, messages())):
-            cached["cache_write_1h_tokens"] = read
-        self._most_usd = max(
-            self._usd(Usage(input_tokens=read, output_tokens=written, **counts), tariff) or 0
-            for counts in ({}, cached)
-            for tariff in (({}, terms) if terms else ({},))
-        )
+        self.cap = meter.limit if meter.limit != own_limit else None
+        self._sending = Sending(meter.limit if meter.is_limited else 0, wants_usage=wants_usage)
 
     @asynccontextmanager
     async def reserved(self) -> AsyncIterator[None]:
@@ -150,10 +120,7 @@ class Meter:
             Refused: A strict workflow makes the request, and does not record it.
         """
         check_recorded()
-        async with AsyncExitStack() as stack:
-            with _no_replay():
-                reservation = self._ctx.reserve(tokens=self._most_tokens, usd=self._most_usd)
-                await stack.enter_async_context(reservation)
+        async with self._meter.reserved():
             with self._settling():
                 yield
 
@@ -161,40 +128,24 @@ class Meter:
     def reserved_sync(self) -> Iterator[None]:
         """Reserves the request's maximum cost like `reserved`, for a ``with`` block in a thread."""
         check_recorded()
-        with ExitStack() as stack:
-            if is_limited(self._ctx):
-                stack.enter_context(self._ctx.reserve(tokens=self._most_tokens, usd=self._most_usd))
-            with self._settling():
-                yield
+        with self._meter.reserved_sync(), self._settling():
+            yield
 
     def spend(
         self, read: int, written: int, cache_read: int = 0, cache_write: int = 0, **others: int
     ) -> None:
-        """Charges the input (`read`) and output (`written`) tokens that the provider reported.
+        """Charges the input (`read`) and output (`written`) tokens that the framework has counted.
 
         Tokens that were read from or written to the provider's cache are included in `read`.
         `others` are further units of genai-prices, such as ``cache_write_1h_tokens``.
         """
-        self._read, self._written = read, written
-        if not read + written:
-            self._pay(tokens=self._most_tokens, usd=self._most_usd)
-            return
-        billing = Billing() if self._sending.end is None else self._sending.end.billing
-        others = billing.counts | {unit: count for unit, count in others.items() if count}
-        cache_read = min(max(cache_read, others.pop("cache_read_tokens", 0)), read)
-        cache_write = min(max(cache_write, others.pop("cache_write_tokens", 0)), read - cache_read)
-        totals = {
-            "input_tokens": read,
-            "output_tokens": written,
-            "cache_read_tokens": cache_read,
-            "cache_write_tokens": cache_write,
-        }
-        try:
-            usd = self._usd(Usage(**totals, **others), billing.terms)
-        except ValueError:  # The details do not add up, which is no reason to lose the answer.
-            usd = self._usd(Usage(**totals), billing.terms)
-        self.observation.used(read, written, usd, cache_read, cache_write)
-        self._pay(tokens=read + written, usd=usd or 0)
+        billing = self._billing()
+        if read + written:
+            billing.add(
+                {INPUT: read, OUTPUT: written, CACHE_READ: cache_read, CACHE_WRITE: cache_write}
+            )
+            billing.add(others)
+        self._meter.charge(billing, self.observation)
 
     def check(
         self, finish_reason: str | None, *, is_empty: bool, needs_reason: bool = False
@@ -210,9 +161,8 @@ class Meter:
             ModelFailed: the provider aborted the answer. Another try may succeed.
             ModelRefused: the answer was cut off, or cost more than was reserved for it.
         """
-        limit, model = self._sending.limit, self._model
-        is_over = self._read + self._written > self._most_tokens
-        if limit and is_over and self._written > limit * self._answers:
+        model = self._model
+        if self._meter.is_limit_ignored:
             self._sending.lengths.is_ignored = True
             raise limit_ignored(model)
         end = self._sending.end
@@ -232,7 +182,9 @@ class Meter:
             raise ModelFailed(f"model {model}: the provider aborted its answer ({reason})")
         if reason in FILTERED and not is_empty:
             raise ModelRefused(f"model {model}: a content filter cut its answer off ({reason})")
-        if self.cap and (reason in AT_LIMIT or (not reason and self._written == self.cap)):
+        cost = self._meter.cost
+        is_full = cost is not None and not cost.is_estimate and cost.written == self.cap
+        if self.cap and (reason in AT_LIMIT or (not reason and is_full)):
             raise ModelRefused(
                 f"model {model}: its answer was cut off at {self.cap} tokens, the default under "
                 "this budget: set a higher max_tokens, and a budget that covers it"
@@ -244,44 +196,67 @@ class Meter:
                 "shorten the prompt"
             )
 
-    def _pay(self, tokens: int, usd: float) -> None:
-        with _no_replay():
-            self._ctx.spend(tokens=tokens, usd=usd)
+    def _billing(self) -> Billing:
+        if self._sending.end is not None:
+            return self._sending.end.billing
+        billing = Billing()  # The framework's client does not use httpx.
+        billing.arrived, billing.has_ended = likely_tokens(self.observation.answer()), True
+        return billing
+
+    @contextmanager
+    def _charging(self) -> Iterator[None]:
+        """Charges a request that ends before the framework has counted its tokens."""
+        try:
+            yield
+        except Exception as error:
+            # An answer that has begun has a cost, whatever status a framework gives its error.
+            if self._sending.end is None and not self._billing().arrived:
+                is_unsent = any(type(each).__name__ in UNSENT for each in causes_of(error))
+                if is_unsent or self._sending.is_refused or is_unbilled(status_of(error)):
+                    self._meter.waive()
+                elif not is_transient(error):  # Nothing shows that it has left this process.
+                    self._meter.waive(is_certain=False)
+            raise
+        finally:
+            if self._meter.cost is None:
+                billing = self._billing()
+                billing.has_ended &= self._answers == 1  # It is only that of the last response.
+                self._meter.charge(billing, self.observation)
 
     @contextmanager
     def _settling(self) -> Iterator[None]:
         self._is_aborted = False
         try:
-            with self.observation.running(), sending(self._sending):
+            with self.observation.running(), sending(self._sending), self._charging():
                 yield
         except Exception as error:
             if (end := self._sending.end) and end.failure:
                 vars(error)[IS_TRANSIENT] = not end.failure.is_final
             elif not end and any(isinstance(each, JSONDecodeError) for each in causes_of(error)):
                 vars(error)[IS_TRANSIENT] = True  # A response that was not seen has broken off.
-            # An answer that has begun has a cost, whatever status a framework gives its error.
-            status = 0 if end else status_of(error)
-            is_turned_away = status in UNBILLED or (400 <= status < 500 and status != 408)
-            if is_turned_away or self._sending.is_refused:
-                self._pay(tokens=0, usd=0)
+            lacks_credit = any(
+                is_out_of_credit(getattr(it, "body", None)) for it in causes_of(error)
+            )
+            if not (end or lacks_credit) and (advice := _advice_with(error)) is not None:
+                vars(error)[IS_TRANSIENT] = advice
+            is_refusal = lacks_credit or (not end and status_of(error) in REFUSING)
             # A durable run waits by itself, and records the error that it gives up on.
             if LANE.get() is None and is_transient(error) and (seconds := retry_after(error)):
                 vars(error)[ASKED_PAUSE] = seconds
             # Outside steps and durable runs, another attempt would also repeat what came before.
             if (STEP.get() or LANE.get()) and is_transient(error) and not self._is_aborted:
                 mark(error, outage_at(self._vendor, self._model, retry_after(error)))
-            elif not self._is_aborted and (is_transient(error) or status in REFUSING):
+            elif not self._is_aborted and (is_transient(error) or is_refusal):
                 provider = outage_at(self._vendor, self._model).provider
                 blame_provider(error, provider, may_pass=is_transient(error))
             raise
 
-    def _usd(self, usage: Usage, terms: Mapping[str, str]) -> float | None:
-        if self._model in _prices:
-            read, written = _prices[self._model]
-            total = read * int(usage.input_tokens or 0) + written * int(usage.output_tokens or 0)
-            return total / MILLION
-        for provider in dict.fromkeys((self._provider or None, None)):
-            with suppress(LookupError):
-                price = calc_price(usage, self._model, provider_id=provider, price_context=terms)
-                return float(price.total_price)
-        return None
+
+def _advice_with(error: BaseException) -> bool | None:
+    """Returns whether the provider has advised a retry, or None if it has not said."""
+    for each in causes_of(error):
+        if isinstance(
+            headers := getattr(getattr(each, "response", None), "headers", None), Mapping
+        ):
+            return should_retry(headers)
+    return None

@@ -19,10 +19,10 @@ from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.callbacks.recording import RECORDED_SINCE
 from mesh.integrations.durable.descriptions import fingerprint
-from mesh.integrations.durable.metering import Meter
+from mesh.integrations.durable.metering import MeteredRequest
 from mesh.integrations.openai_agents import patches
 from mesh.integrations.openai_agents.events import EventCodec
-from mesh.models.bounds import prompt_bound
+from mesh.models.bounds import PromptSize, prompt_size
 
 _PARAMETERS = (
     "system_instructions", "input", "model_settings", "tools", "output_schema", "handoffs",
@@ -94,7 +94,7 @@ class _Proxy:
         return self._kept_stream(request) if units.in_run() else self._stream(request)
 
     async def _kept_stream(self, request: dict[str, Any]) -> AsyncGenerator[Any]:
-        # By default the SDK asks only OpenAI itself for the usage of a streamed chat completion.
+        # The recorded events have the usage, and this setting is part of the request's `_details`.
         if (settings := request["model_settings"]).include_usage is None:
             request["model_settings"] = dataclasses.replace(settings, include_usage=True)
 
@@ -156,8 +156,8 @@ class _Proxy:
             meter.check(None, is_empty=not any(getattr(part, "text", "") for part in parts))
         return response
 
-    def _meter(self, request: dict[str, Any]) -> tuple[Meter, dict[str, Any]]:
-        def prompt() -> int:
+    def _meter(self, request: dict[str, Any]) -> tuple[MeteredRequest, dict[str, Any]]:
+        def prompt() -> PromptSize:
             schemas: list[Any] = [
                 [tool.name, tool.description, tool.params_json_schema]
                 if isinstance(tool, FunctionTool)
@@ -169,7 +169,7 @@ class _Proxy:
             output = request["output_schema"]
             if output is not None and not output.is_plain_text():
                 schemas.append(output.json_schema())
-            return prompt_bound([request["system_instructions"], *request["input"]], schemas)
+            return prompt_size([request["system_instructions"], *request["input"]], schemas)
 
         def messages() -> Any:
             system = {"role": "system", "content": request["system_instructions"]}
@@ -181,7 +181,7 @@ class _Proxy:
         body = settings.extra_body if isinstance(settings.extra_body, dict) else {}
         extra = {**(settings.extra_args or {}), **body}
         with as_agent(self._agent):
-            meter = Meter(
+            meter = MeteredRequest(
                 self._ctx,
                 self._name,
                 "",
@@ -190,6 +190,7 @@ class _Proxy:
                 messages=messages,
                 vendor=vendor,
                 settings=extra,
+                wants_usage=settings.include_usage is None,
             )
         if meter.cap:
             settings = dataclasses.replace(settings, max_tokens=meter.cap)
@@ -239,7 +240,7 @@ def _is_cache_key(fields: dict[Any, Any], name: Any) -> bool:
     )
 
 
-def _spend(meter: Meter, usage: Any) -> None:
+def _spend(meter: MeteredRequest, usage: Any) -> None:
     cached = getattr(usage.input_tokens_details, "cached_tokens", 0)
     stored = getattr(usage.input_tokens_details, "cache_write_tokens", 0)
     meter.spend(usage.input_tokens, usage.output_tokens, cached or 0, stored or 0)

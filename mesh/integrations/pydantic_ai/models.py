@@ -15,9 +15,9 @@ from pydantic_core import to_jsonable_python
 
 from mesh.agent import Context
 from mesh.integrations.durable.descriptions import fingerprint
-from mesh.integrations.durable.metering import Meter
+from mesh.integrations.durable.metering import MeteredRequest
 from mesh.integrations.pydantic_ai.patches import is_later_default
-from mesh.models.bounds import prompt_bound
+from mesh.models.bounds import PromptSize, prompt_size
 
 PRICED_UNITS = (
     "cache_audio_read_tokens", "cache_write_1h_tokens", "input_audio_tokens", "output_audio_tokens",
@@ -90,8 +90,8 @@ class _Metered(WrapperModel):
         messages: list[ModelMessage],
         settings: ModelSettings | None,
         parameters: ModelRequestParameters,
-    ) -> tuple[Meter, ModelSettings | None]:
-        def prompt() -> int:
+    ) -> tuple[MeteredRequest, ModelSettings | None]:
+        def prompt() -> PromptSize:
             parts = [part for message in messages for part in message.parts]
             instructions: Any = parameters.instruction_parts or getattr(
                 messages[-1], "instructions", None
@@ -102,7 +102,7 @@ class _Metered(WrapperModel):
             ]
             if parameters.output_object is not None:
                 schemas.append([parameters.output_object, parameters.prompted_output_template])
-            return prompt_bound(as_json([instructions, *parts]), as_json(schemas))
+            return prompt_size(as_json([instructions, *parts]), as_json(schemas))
 
         def said() -> Any:
             parts = [part.content for part in parameters.instruction_parts or ()]
@@ -111,7 +111,7 @@ class _Metered(WrapperModel):
 
         merged: ModelSettings = {**(self.settings or {}), **(settings or {})}
         limit = merged.get("max_tokens")
-        meter = Meter(
+        meter = MeteredRequest(
             self._ctx, self.model_name, self.system, prompt, limit, messages=said, settings=merged
         )
         return meter, {**(settings or {}), "max_tokens": meter.cap} if meter.cap else settings
@@ -135,7 +135,7 @@ def as_json(value: Any) -> Any:
     return to_jsonable_python(value, bytes_mode="base64", exclude_none=True, fallback=str)
 
 
-def _spend(meter: Meter, response: ModelResponse) -> None:
+def _spend(meter: MeteredRequest, response: ModelResponse) -> None:
     """Pays for an answer, and raises if it was cut off."""
     usage = response.usage
     meter.spend(

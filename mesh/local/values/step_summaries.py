@@ -32,6 +32,7 @@ class Operation(msgspec.Struct, array_like=True):
         error: The kind of error that it raised.
         inputs, outputs: How many of the annotation's messages it took and gave.
         usd: Its cost, or None if that is not known.
+        is_estimate: Whether the provider has not reported its tokens.
     """
 
     kind: str
@@ -50,6 +51,7 @@ class Operation(msgspec.Struct, array_like=True):
     cached_tokens: Count = 0
     usd: Amount | None = None
     finish_reason: str = ""
+    is_estimate: bool = False
 
 
 class Summary(msgspec.Struct, frozen=True, array_like=True):
@@ -101,6 +103,7 @@ def summary_row(
             "output_tokens": each.output_tokens,
             "cached_tokens": each.cached_tokens or None,
             "usd": each.usd,
+            "estimated": each.is_estimate,
             "finish_reason": each.finish_reason or None,
         }
         for each in summary.operations

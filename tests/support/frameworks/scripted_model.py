@@ -32,6 +32,10 @@ class Reply:
     """Tool calls, each a name and its arguments."""
     usage: tuple | bool = True
     """Tokens in and out. True counts words, False leaves usage out."""
+    cached: int = 0
+    """How many of the tokens in were read from a cache."""
+    reasoning: int = 0
+    """Further tokens out, which only the total shows."""
     finish: str | None = None
     status: int = 200
     """Any other makes `text` the message of an error."""
@@ -187,10 +191,12 @@ class _Handler(BaseHTTPRequestHandler):
         model = self.server.model
         with model.lock:
             model.answered.append(body)
-            model.tokens += read + written
+            model.tokens += (total := read + written + reply.reasoning)
             head = {"id": f"chatcmpl-{len(model.answered)}", "created": 1, "model": body["model"]}
         counts = {"prompt_tokens": read, "completion_tokens": written}
-        usage = {"usage": {**counts, "total_tokens": read + written}} if reply.usage else {}
+        if reply.cached:
+            counts["prompt_tokens_details"] = {"cached_tokens": reply.cached}
+        usage = {"usage": {**counts, "total_tokens": total}} if reply.usage else {}
 
         if not body.get("stream"):
             text = None if reply.text is None else "".join(words)

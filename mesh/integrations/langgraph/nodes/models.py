@@ -31,13 +31,14 @@ from mesh.agent import Context, Refused, current_context
 from mesh.agent.context.steps import hold_of, step_runner_of
 from mesh.agent.workflow.fallbacks import CHAINS, called_by, callers
 from mesh.integrations.durable import units
-from mesh.integrations.durable.billing import TERMS
 from mesh.integrations.durable.descriptions import fingerprint
-from mesh.integrations.durable.metering import Meter, is_limited
+from mesh.integrations.durable.metering import MeteredRequest
 from mesh.integrations.langgraph import patches
 from mesh.integrations.langgraph.history.log import LOG, blocking, is_on_loop
 from mesh.integrations.langgraph.nodes.open_calls import with_calls_closed
-from mesh.models.bounds import prompt_bound
+from mesh.models.billing import TERMS
+from mesh.models.bounds import PromptSize, prompt_size
+from mesh.models.meter import is_limited
 
 LIMITS = (
     "max_completion_tokens",
@@ -85,9 +86,10 @@ class _Request:
             found = [*map(bound.get, names), *(getattr(model, name, None) for name in names)]
             return next(filter(None, found), None)
 
-        def prompt() -> int:
+        def prompt() -> PromptSize:
             schemas = [_as_json(each) for key, each in named.items() if each and key not in UNSENT]
-            return sum(prompt_bound(messages, schemas) for messages in self._sent())
+            sizes = [prompt_size(messages, schemas) for messages in self._sent()]
+            return PromptSize(*map(sum, zip((0, 0, 0), *sizes, strict=True)))
 
         self._ctx, self._prompts, self._named, self._original = ctx, prompts, named, model
         self._reason: str | None = None
@@ -99,11 +101,12 @@ class _Request:
         limit = setting(*LIMITS)
         is_default = limit == _default_limit(model)
         vendor = type(model).__module__.partition(".")[0].partition("langchain_")[2]
-        self.meter = Meter(
+        self.meter = MeteredRequest(
             ctx, self._name, "", prompt, limit, answers, is_default_limit=is_default,
             messages=lambda: [*chain.from_iterable(self._sent())],
             vendor="azure" if hasattr(model, "azure_endpoint") else vendor,
             settings={name: setting(name) for name in (*TERMS, "cache_control", "tools")},
+            wants_usage=named.get("stream_usage", getattr(model, "stream_usage", False)) is None,
         )  # fmt: skip
         self._received: list[Any] = []
         self.meter.observation.answer = self._answer

@@ -305,10 +305,10 @@ def test_only_the_key_that_was_named_is_sent_and_none_is_shown(monkeypatch):
             Model("m", url=server.url).ask_sync("?")
 
 
-def test_usage_that_is_not_told_is_counted_at_its_most():
+def test_usage_that_is_not_told_is_estimated():
     with in_turn(Reply("At six.", usage=False)) as server:
         usage = Model("m", url=server.url).reply_sync("When?", max_tokens=50).usage
-    assert usage == Usage(prompt_bound(server.requests[0]["messages"]), 50, 0, is_estimate=True)
+    assert usage == Usage(5, 1, 0, is_estimate=True)
 
 
 @pytest.mark.parametrize(

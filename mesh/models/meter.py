@@ -1,0 +1,176 @@
+"""Prices every request to a model, whether `Model` or a framework sends it.
+
+Under a budget, a try reserves the most that it can cost. That is a bound, and never a price.
+
+    the try                                 its bill                     a limit counts
+    has a usage that its provider reported  that usage                   the same
+    was never sent, or was turned away      nothing                      nothing
+    has no such usage, as when it is        an estimate of its prompt    the reservation
+    stopped, lost or timed out              and of what has arrived
+
+The limit keeps the reservation because the provider may have charged for hidden reasoning.
+"""
+
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, contextmanager
+from functools import cache
+from typing import NamedTuple
+
+from mesh.agent import Context
+from mesh.agent.context.observing import Observation
+from mesh.agent.context.spending import Reservation
+from mesh.agent.workflow.step_positions import STEP
+from mesh.local.amounts import amounts_of
+from mesh.models.billing import Billing
+from mesh.models.bounds import PromptSize, answer_bound
+from mesh.models.tariffs import (
+    CACHE_READ,
+    CACHE_WRITE,
+    INPUT,
+    OUTPUT,
+    Tariff,
+    Terms,
+    context_window,
+)
+
+
+class Cost(NamedTuple):
+    """The tokens that one try has read and written, and their price in US dollars."""
+
+    read: int = 0
+    written: int = 0
+    usd: float = 0.0
+    is_estimate: bool = False
+
+
+def is_limited(ctx: Context | None) -> bool:
+    """Returns whether the task has a budget in tokens or dollars, which model requests use."""
+    return ctx is not None and ("tokens" in ctx.budget or "usd" in ctx.budget)
+
+
+class Meter:
+    """Reserves and charges the cost of each try of one request.
+
+    Args:
+        ctx: The context of the task that pays, or None outside handlers.
+        model: The model's name.
+        tariff: Its prices.
+        prompt: Measures the prompt. It is called only if that is needed.
+        max_tokens: The caller's limit on the length of an answer, or 0.
+        answers: The number of answers that the request asks for.
+        terms: What the request asks for that may select a dearer tariff.
+        is_cached_long: The request asks to cache its prompt for an hour.
+
+    Attributes:
+        limit: The most tokens that an answer may have, or 0. Under a budget there always is one.
+        lacks_price: A budget in dollars applies and the price is not known, so nothing may be sent.
+        cost: What the latest try was charged, or None while it is under way.
+    """
+
+    def __init__(
+        self,
+        ctx: Context | None,
+        model: str,
+        tariff: Tariff,
+        prompt: Callable[[], PromptSize],
+        max_tokens: int,
+        answers: int = 1,
+        *,
+        terms: Terms | None = None,
+        is_cached_long: bool = False,
+    ) -> None:
+        self._ctx, self._tariff, self._prompt = ctx, tariff, cache(prompt)
+        self._answers, self._terms = answers, terms or {}
+        self._most = Cost()
+        self._reservation: Reservation | None = None
+        self.is_limited, self.limit, self.lacks_price = is_limited(ctx), max_tokens, False
+        self.cost: Cost | None = None
+        if ctx is None or not self.is_limited:
+            return
+        usd_per_token = tariff({INPUT: 0, OUTPUT: 1}, self._terms)
+        self.lacks_price = usd_per_token is None and "usd" in ctx.budget
+        self.limit = max_tokens or answer_bound(ctx.budget, usd_per_token or 0)
+        size = self._prompt()
+        read, written = size.most, self.limit * answers
+        if size.attached and (window := context_window(model)):
+            read -= max(0, size.attached - window * answers)
+        # Some providers charge more for a prompt that they write to their cache.
+        cached = {CACHE_WRITE: read} | ({"cache_write_1h_tokens": read} if is_cached_long else {})
+        usd = max(
+            tariff({INPUT: read, OUTPUT: written, **counts}, each) or 0
+            for counts in ({}, cached)
+            for each in (({}, terms) if terms else ({},))
+        )
+        self._most = Cost(read, written, usd)
+
+    @asynccontextmanager
+    async def reserved(self) -> AsyncIterator[None]:
+        """Reserves the most that a try can cost. Send it inside the block, and `charge` it there.
+
+        Raises:
+            BudgetExceeded: The budget does not cover the reservation.
+        """
+        async with AsyncExitStack() as stack:
+            if reservation := self._begin_try():
+                # A request that is no step is sent again in a replay, so this is not recorded.
+                reset = STEP.set(STEP.get() or "request")
+                try:
+                    await stack.enter_async_context(reservation)
+                finally:
+                    STEP.reset(reset)
+            yield
+
+    @contextmanager
+    def reserved_sync(self) -> Iterator[None]:
+        """Is `reserved` for a ``with`` block. It blocks only if the meter `is_limited`."""
+        with ExitStack() as stack:
+            if (reservation := self._begin_try()) and self.is_limited:
+                stack.enter_context(reservation)
+            elif reservation:
+                stack.push(reservation)
+            yield
+
+    def charge(self, billing: Billing, observation: Observation) -> Cost:
+        """Charges a try by what its response has shown, unless it has been charged already."""
+        if self.cost is not None:
+            return self.cost
+        counts = {INPUT: 0, OUTPUT: 0} | billing.counts
+        is_estimate = not billing.is_reported
+        if is_estimate:
+            arrived = min(billing.arrived, self.limit * self._answers or billing.arrived)
+            counts[INPUT] = counts[INPUT] or self._prompt().likely
+            counts[OUTPUT] = max(counts[OUTPUT], arrived)
+        read, written = counts[INPUT], counts[OUTPUT]
+        cached = counts[CACHE_READ] = min(counts.get(CACHE_READ, 0), read)
+        stored = counts[CACHE_WRITE] = min(counts.get(CACHE_WRITE, 0), read - cached)
+        usd = self._tariff(counts, billing.terms or (self._terms if is_estimate else {}))
+        observation.used(read, written, usd, cached, stored, is_estimate=is_estimate)
+        return self._pay(Cost(read, written, usd or 0.0, is_estimate))
+
+    def waive(self, *, is_certain: bool = True) -> None:
+        """Bills nothing for a try that no model has worked on, unless it is charged already."""
+        if self.cost is None:
+            self._pay(Cost(is_estimate=not is_certain))
+
+    @property
+    def is_limit_ignored(self) -> bool:
+        """Whether the answer was longer than allowed, and so cost more than was reserved."""
+        cost, most = self.cost, self._most
+        if cost is None or not self.is_limited or cost.written <= most.written:
+            return False
+        return cost.read + cost.written > most.read + most.written or cost.usd > most.usd
+
+    def _begin_try(self) -> Reservation | None:
+        self.cost, most = None, self._most
+        if self._ctx is not None:
+            self._reservation = self._ctx.reserve(tokens=most.read + most.written, usd=most.usd)
+        return self._reservation
+
+    def _pay(self, cost: Cost) -> Cost:
+        self.cost = cost
+        if self._reservation is not None:
+            self._reservation.take(
+                amounts_of({"tokens": cost.read + cost.written, "usd": cost.usd})
+            )
+            self._reservation.is_estimate = cost.is_estimate
+        return cost

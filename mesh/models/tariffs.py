@@ -1,0 +1,63 @@
+"""What a model's tokens cost: the prices that a user has given, or those of its provider's list.
+
+The names of units and terms are those of the genai-prices package, which has the lists.
+"""
+
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import Any
+
+MILLION = 1_000_000
+INPUT, OUTPUT = "input_tokens", "output_tokens"
+CACHE_READ, CACHE_WRITE = "cache_read_tokens", "cache_write_tokens"
+"""Both are included in `INPUT`."""
+
+Counts = Mapping[str, int]
+Terms = Mapping[str, str]
+Tariff = Callable[[Counts, Terms], float | None]
+"""Returns the US dollars that a request costs, or None if the model's price is not known."""
+
+
+def given_tariff(prices: tuple[float, ...] | None) -> Tariff:
+    """Takes the dollars for a million tokens of input, of output, and perhaps of cached input."""
+
+    def usd(counts: Counts, terms: Terms) -> float | None:
+        if prices is None:
+            return None
+        cached = counts.get(CACHE_READ, 0) if len(prices) > 2 else 0
+        tokens = (counts[INPUT] - cached, counts[OUTPUT], cached)
+        return sum(count * (price / MILLION) for count, price in zip(tokens, prices, strict=False))
+
+    return usd
+
+
+def list_tariff(model: str, provider: str) -> Tariff:
+    """Returns a model's list prices. `provider` is "" if it is not known."""
+
+    def usd(counts: Counts, terms: Terms) -> float | None:
+        try:
+            price = _listed(model, provider, counts, terms)
+        except ValueError:  # The details do not add up, which is no reason to lose the answer.
+            totals = {it: counts.get(it, 0) for it in (INPUT, OUTPUT, CACHE_READ, CACHE_WRITE)}
+            price = _listed(model, provider, totals, terms)
+        return None if price is None else float(price.total_price)
+
+    return usd
+
+
+def context_window(model: str) -> int | None:
+    """Returns the most tokens that a model reads in one request, if the price list says so."""
+    try:
+        price = _listed(model, "", {INPUT: 0, OUTPUT: 0}, {})
+    except ImportError:  # `Model` needs only the `openai` package.
+        return None
+    return None if price is None else price.model.context_window
+
+
+def _listed(model: str, provider: str, counts: Counts, terms: Terms) -> Any:
+    from genai_prices import Usage, calc_price
+
+    for each in dict.fromkeys((provider or None, None)):
+        with suppress(LookupError):
+            return calc_price(Usage(**counts), model, provider_id=each, price_context=terms)
+    return None
