@@ -1,72 +1,11 @@
 """What the tasks machine may read of its peer's blackboard, in order to run reactions."""
 
-from contextlib import suppress
 from typing import Annotated, NamedTuple, Protocol
 
 import msgspec
 
-from protocols.errors import Malformed
-from protocols.wire import CountField, PeerIdField, decode_as, encode
-
 LARGE_OPS = 256
 """A key with more live ops than this is not read again for every change."""
-
-
-class _Reach(msgspec.Struct, array_like=True):
-    """One writer's part of a vector that is passed on (`catch_up.PassedReach`)."""
-
-    writer: PeerIdField
-    generation: CountField
-    prefix: CountField
-    beyond: tuple[tuple[int, int], ...] = ()
-    missed_ms: CountField = 0
-
-    @property
-    def chain(self) -> tuple[bytes, int]:
-        return self.writer, self.generation
-
-
-_reaches = msgspec.msgpack.Decoder(list[_Reach])
-_prefixes = msgspec.msgpack.Decoder(tuple[tuple[PeerIdField, CountField, CountField], ...])
-
-
-def joined(*vectors: bytes) -> bytes:
-    """Return the least vector that covers some from `BoardView.own_writes`. Others name nothing."""
-    prefixes: dict[tuple[bytes, int], int] = {}
-    for vector in filter(None, dict.fromkeys(vectors)):
-        with suppress(msgspec.MsgspecError):
-            for writer, generation, prefix in _prefixes.decode(vector):
-                prefixes[writer, generation] = max(prefix, prefixes.get((writer, generation), 0))
-    return encode([(*chain, prefixes[chain]) for chain in sorted(prefixes)]) if prefixes else b""
-
-
-def extended(seen: bytes, writes: bytes) -> bytes:
-    """Return a vector of `BoardCopy.seen` that also names the ops of one from `joined`."""
-    reaches = _reaches_in(seen)
-    for writer, generation, prefix in _prefixes.decode(writes) if writes else ():
-        same = next((each for each in reaches if each.chain == (writer, generation)), None)
-        if same is None:
-            reaches.append(_Reach(writer, generation, prefix))
-        elif same.prefix < prefix:
-            same.prefix, same.missed_ms = prefix, 0
-            same.beyond = tuple([it for it in same.beyond if it[1] > prefix])
-    return encode(reaches) if reaches else b""
-
-
-def together(*vectors: bytes) -> bytes:
-    """Return a vector that names the ops of several from `BoardCopy.seen`, without repeats."""
-    reaches: dict[object, _Reach] = {}
-    for vector in vectors:
-        for each in _reaches_in(vector):
-            reaches.setdefault((each.chain, each.prefix, each.beyond), each)
-    return encode(list(reaches.values())) if reaches else b""
-
-
-def _reaches_in(vector: bytes) -> list[_Reach]:
-    try:
-        return decode_as(_reaches, vector, "a version vector") if vector else []
-    except Malformed:
-        return []
 
 
 class Extent(msgspec.Struct, frozen=True, array_like=True):

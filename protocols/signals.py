@@ -588,6 +588,9 @@ class BoardCopy(Protocol):
     def seen(self, inherited: bytes = b"", size: int = VECTOR_BYTES_LIMIT) -> bytes:
         """Return a vector of up to `size` bytes of what it has, and of what it lacks of another."""
 
+    def missed(self, vector: bytes) -> bytes:
+        """Return what it lacks of a vector, marked so that nobody waits for that again."""
+
     def includes(self, vector: bytes) -> bool:
         """Return whether it has all that a vector names."""
 

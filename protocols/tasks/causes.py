@@ -17,7 +17,7 @@ from msgspec.structs import astuple, replace
 
 from mesh.limits import AMOUNT_LIMIT, CAUSE_BYTES, CHAIN_TASKS, HOPS_LIMIT
 from mesh.topic_format import SeenEntry
-from protocols.board_view import extended
+from protocols.board_vectors import dependencies_in, extended, joined, vector_with
 from protocols.errors import Refused
 from protocols.tasks.bounds import (
     CALLS,
@@ -139,6 +139,7 @@ class Cause(msgspec.Struct, frozen=True, array_like=True):
         own_entry: In a task below a reaction, its caller's `SeenEntry`. Writes omit it.
         heard: The place of the sender of the last message that its task has received.
         author: In a handler's write or event, its task, or "" if that is `run`, and its attempt.
+        vector: In a write, an event or a vote, what the tasks that it starts depend on.
     """
 
     chain: Digest
@@ -153,6 +154,7 @@ class Cause(msgspec.Struct, frozen=True, array_like=True):
     heard: Place | None = None
     author: tuple[RunId, CountField] | None = None
     origin: Origin | None = None
+    vector: bytes = b""
 
     @property
     def place(self) -> Place:
@@ -172,8 +174,8 @@ class Cause(msgspec.Struct, frozen=True, array_like=True):
 
 _BEFORE_HOPS = Cause(NO_CHAIN, 0, "", "", ())
 _ALWAYS_ENCODED = Cause.__struct_fields__.index("seen")
-_WITH_ORIGIN = encode(_BEFORE_HOPS)[:1]
-"""The first byte of a cause whose last field is encoded."""
+_WITH_ORIGIN = encode([None] * (Cause.__struct_fields__.index("origin") + 1))[:1]
+"""The least first byte of a cause whose origin is encoded."""
 _decoder = msgspec.msgpack.Decoder(Cause)
 _place_decoder = msgspec.msgpack.Decoder(Place)
 
@@ -201,7 +203,7 @@ def decode_cause(encoded: bytes) -> Cause | None:
 
 def origin_in(encoded: bytes) -> Origin:
     """Return the origin in a cause. Causes without one are not decoded."""
-    cause = _whole(encoded) if encoded[:1] == _WITH_ORIGIN else None
+    cause = _whole(encoded) if encoded[:1] >= _WITH_ORIGIN else None
     return HOUSE if cause is None or cause.origin is None else cause.origin
 
 
@@ -292,8 +294,7 @@ def after_message(encoded: bytes, carried: bytes) -> bytes:
 def after_rest(encoded: bytes, writes: bytes) -> bytes:
     """Return the cause of a task that has waited for a chain, given the vector of its writes."""
     cause = _whole(encoded) or _BEFORE_HOPS
-    if len(seen := extended(cause.seen, writes)) > SEEN_BYTES:
-        seen = writes if len(writes) <= SEEN_BYTES else cause.seen
+    seen = extended(cause.seen, writes, SEEN_BYTES)
     return _with_entry(replace(cause, seen=seen), cause.own_entry) if writes else encoded
 
 
@@ -374,9 +375,10 @@ def _with_entry(cause: Cause, own_entry: bytes) -> bytes:
 
 
 def without_seen(encoded: bytes) -> bytes:
-    """Return a cause without its version vector, whose ops are no longer expected."""
+    """Return a cause without its version vectors, whose ops are no longer expected."""
     cause = _whole(encoded)
-    return _encoded(replace(cause, seen=b"")) if cause is not None and cause.seen else encoded
+    has_any = cause is not None and (cause.seen or cause.vector)
+    return _encoded(replace(cause, seen=b"", vector=b"")) if cause and has_any else encoded
 
 
 def with_seen(encoded: bytes, seen: bytes) -> bytes:
@@ -385,12 +387,36 @@ def with_seen(encoded: bytes, seen: bytes) -> bytes:
     return encoded if cause is None else _fitted(replace(cause, seen=seen, own_entry=b""))
 
 
-def stamped(encoded: bytes, seen: Callable[[bytes, int], bytes]) -> bytes:
-    """Return the cause of a task's write or event, given `BoardCopy.seen` of its peer."""
+def with_vector(encoded: bytes, vector: bytes) -> bytes:
+    """Return a cause that passes a task's vector on, or with no bytes passes none on."""
+    cause, vector = _whole(encoded) or _BEFORE_HOPS, extended(b"", vector, SEEN_BYTES // 2)
+    return encoded if vector == cause.vector else _fitted(replace(cause, vector=vector))
+
+
+def vector_in(encoded: bytes) -> bytes:
+    """Return the vector that a cause passes on, or no bytes."""
+    return cause.vector if (cause := _whole(encoded)) else b""
+
+
+def stamped(
+    encoded: bytes, seen: Callable[[bytes, int], bytes], own: bytes, passed: bytes
+) -> bytes:
+    """Return the cause of a write or an event.
+
+    Args:
+        encoded: The cause of its task.
+        seen: `BoardCopy.seen` of its peer.
+        own: The task's vector. The next hop is stale if it lacks what the task has missed.
+        passed: What the tasks that it starts depend on.
+    """
+    encoded = with_vector(encoded, passed) if passed else encoded
     cause = _whole(encoded)
     if cause is None or not (cause.hops or (cause.origin or HOUSE).posts):
         return encoded
-    return _fitted(replace(cause, seen=seen(cause.seen, SEEN_BYTES), own_entry=b""))
+    missed = own and vector_with([each for each in dependencies_in(own) if each.missed_ms])
+    inherited = joined(cause.seen, missed) if missed else cause.seen
+    room = SEEN_BYTES - len(cause.vector)
+    return _fitted(replace(cause, seen=seen(inherited, room), own_entry=b""))
 
 
 def is_dispensable(encoded: bytes) -> bool:
@@ -415,7 +441,7 @@ def _fitted(cause: Cause) -> bytes:
     if len(cause.path) <= PATH_LIMIT and len(encoded := _encoded(cause)) <= CAUSE_BYTES:
         return encoded
     bare = replace(cause, seen=b"")
-    least = replace(bare, reached={}, author=None)
+    least = replace(bare, reached={}, author=None, vector=b"")
     clipped = tuple(Link(kind, source[:16], name[:16]) for kind, source, name in cause.path)
     for each in (cause, bare, least, replace(least, path=clipped)):
         if len(encoded := _encoded(_shortened(each))) <= CAUSE_BYTES:
@@ -490,7 +516,10 @@ def caused(
         bounds = replace(bounds, budgets=(*budgets, *bounds.budgets), chain_fault=fault)
     trace = envelope.traceparent or f"00-{cause.chain.hex()}-{trigger[:8].hex()}-01"
     priority = origin.priority if terms.priority is msgspec.UNSET else terms.priority
-    return replace(envelope, cause=encoded, bounds=bounds, traceparent=trace, priority=priority)
+    return replace(
+        envelope, cause=encoded, bounds=bounds, traceparent=trace, priority=priority,
+        vector=before.vector,
+    )  # fmt: skip
 
 
 def is_echo(carried: bytes, link: Link) -> bool:

@@ -2,6 +2,7 @@
 
 import msgspec
 
+from protocols.board_vectors import Lapse
 from protocols.identity import PEER_ID_BYTES
 from protocols.quotes import Answer
 from protocols.tasks.bounds import ActorPrefixes, Amounts
@@ -309,6 +310,15 @@ class JobProgress(msgspec.Struct, frozen=True):
     text: str
 
 
+class ExtendVector(msgspec.Struct, frozen=True):
+    """A running attempt here depends on more writes, or has gone on without some."""
+
+    task: str
+    attempt: int
+    vector: bytes
+    lapse: Lapse = ""
+
+
 class AddPart(msgspec.Struct, frozen=True):
     """A running attempt here has yielded a part. If `number` is 0, its stream starts again."""
 
@@ -444,6 +454,7 @@ class SendToTask(msgspec.Struct, frozen=True):
     value: msgspec.Raw
     user: str = ""
     cause: bytes = b""
+    vector: bytes = b""
 
 
 class QuestionsTold(msgspec.Struct, frozen=True):

@@ -80,6 +80,8 @@ class Settled(msgspec.Struct, frozen=True, omit_defaults=True):
     confidence: int
     elapsed_us: int
     warnings: tuple[str, ...] = ()
+    vector: bytes = b""
+    """The blackboard's writes that its caller has to see."""
 
 
 class TasksSettled(msgspec.Struct, frozen=True, tag="tasks.settled"):

@@ -21,6 +21,7 @@ from mesh.limits import (
 )
 from mesh.sensitive_spans import SPANS_BYTES
 from mesh.topic_format import TopicEvent
+from protocols.board_vectors import Lapse
 from protocols.signals import LabelsField, PriorityField, VectorField
 from protocols.tasks.bounds import (
     ActorPrefixes,
@@ -220,6 +221,8 @@ class Job(msgspec.Struct, frozen=True, array_like=True):
     """What the worker's copy of the blackboard must include. If it does not, the job goes back."""
     inherits: VectorField = b""
     """What the last holder of its exclusive or reaction's key had seen. Without it, it is stale."""
+    vector: VectorField = b""
+    """Its task's vector, for which the first read or write of the blackboard waits."""
 
 
 class Assign(Message, frozen=True, array_like=True, tag="tasks.assign"):
@@ -336,11 +339,15 @@ class Outcome(msgspec.Struct, frozen=True, array_like=True):
     """In a posted chain, what `written` leaves out."""
     has_written: bool = False
     """A plain handler has failed after it asked for a write or an event."""
+    vector: VectorField = b""
+    """The attempt's vector."""
+    lapse: Lapse = ""
 
     @property
     def size(self) -> int:
         """About how many bytes its variable parts take."""
         size, report = len(self.value) + len(self.error_message) + len(self.seen), self.workflow
+        size += len(self.vector)
         for _, name in (*self.written, *self.more_written):
             size += len(name)
         if report is not None:
@@ -655,6 +662,9 @@ class StepsWanted(Message, frozen=True, array_like=True, tag="tasks.steps"):
     """The only actors that these calls may address, if their worker is a restricted one."""
     token_budget: Budget | None = None
     """That worker's budget, from which they draw in addition to their parent's."""
+    vector: VectorField = b""
+    """The attempt's vector, if that has more than its leader has told it."""
+    lapse: Lapse = ""
 
 
 class HistoryWanted(Message, frozen=True, array_like=True, tag="tasks.history"):
@@ -725,6 +735,8 @@ class StepsTold(Message, frozen=True, array_like=True, tag="tasks.steps-told"):
     retry_ms: Annotated[int, msgspec.Meta(ge=-1, le=2**40)] = -1
     index: Annotated[int, msgspec.Meta(ge=-1, le=2**40)] = -1
     left: CountField = 0
+    vector: VectorField = b""
+    """The task's vector."""
 
 
 LATER = "later"
@@ -755,6 +767,8 @@ class TaskEnd(msgspec.Struct, frozen=True, array_like=True):
     confidence: Annotated[int, msgspec.Meta(ge=-1, le=1_000_000)] = -1
     elapsed_us: CountField = 0
     warnings: Annotated[tuple[TextField, ...], msgspec.Meta(max_length=WARNINGS_LIMIT)] = ()
+    vector: VectorField = b""
+    """The task's vector."""
 
 
 class TasksEnded(Message, frozen=True, array_like=True, tag="tasks.followed"):
@@ -905,6 +919,8 @@ class MessageGiven(Message, frozen=True, array_like=True, tag="tasks.message"):
     """Who sends it, which rests on the sender's word."""
     heard: HeardField = b""
     """Its cause."""
+    vector: VectorField = b""
+    """Its sender's vector."""
 
 
 class GivenTaken(Message, frozen=True, array_like=True, tag="tasks.given-taken"):

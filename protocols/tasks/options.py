@@ -18,6 +18,7 @@ import msgspec
 from mesh.limits import DURATION_LIMIT_MS, Tags, fault_of_tags
 from mesh.sensitive_spans import SPANS_BYTES
 from protocols.quotes import MARKET_FORMAT
+from protocols.signals import VectorField
 from protocols.tasks.bounds import BidLimits, Bounds, Budget, CauseField, Terms, Worth
 from protocols.tasks.messages import KeyField, SpansField, TagsField, VersionField
 from protocols.tasks.parameters import EXCLUSIVE_LIMIT
@@ -114,6 +115,8 @@ class TaskSpec(msgspec.Struct, frozen=True):
     """The caller passed a function, whose `version` gives way to a lower current version."""
     voter: VoterTerms | msgspec.UnsetType = msgspec.UNSET
     """Set only by peers, for a voter's answer."""
+    vector: VectorField | msgspec.UnsetType = msgspec.UNSET
+    """Set only by peers: what the clients of the caller's peer have written."""
 
 
 class Call(msgspec.Struct, frozen=True, array_like=True):
@@ -209,6 +212,8 @@ class Envelope(msgspec.Struct, frozen=True, array_like=True):
     """None if its caller gave none of them, or if it was accepted before mesh version 9."""
     worth: Worth | None = None
     """What its caller has said that time and errors are worth."""
+    vector: VectorField = b""
+    """The blackboard's writes that it has to see (`protocols/board_vectors.py`). It grows."""
 
     @property
     def is_version_implied(self) -> bool:
@@ -308,7 +313,7 @@ def likeness_of(spec: TaskSpec) -> tuple[object, ...]:
         spec.space, spec.principal, spec.requires, spec.submitter, spec.exclusive, spec.tracestate,
         spec.backoff, spec.terms, spec.stands_for, spec.tags, spec.is_one_way, spec.submitted_by,
         spec.token_budget, spec.sensitive, spec.is_version_chosen, spec.own_entry,
-        spec.is_version_implied, spec.voter,
+        spec.is_version_implied, spec.voter, spec.vector,
     )  # fmt: skip
 
 

@@ -184,6 +184,8 @@ class StepSnapshot(msgspec.Struct, frozen=True, array_like=True):
     annotation: StoredAnnotation | None = None
     heard: bytes = b""
     """The cause of a message, also in the step that has received it."""
+    vector: bytes = b""
+    """The vector of an unread message's sender."""
 
 
 class OutageWait(msgspec.Struct, frozen=True, array_like=True):

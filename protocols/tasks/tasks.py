@@ -215,6 +215,9 @@ class Tasks:
         if type(command) is commands.JobsEnded:
             self._worker.ended(command)
             return self._phases.finish_worker_input(now)
+        if type(command) is commands.ExtendVector:
+            self._worker.extend_vector(command)
+            return ()
         handler = self._COMMANDS.get(type(command))
         if handler is None:
             raise Refused(
@@ -512,6 +515,10 @@ class Tasks:
         """Return when an attempt at this peer must stop because its lease ends, or `NEVER`."""
         job = self._worker.running(task, attempt)
         return NEVER if job is None else job.lease_until
+
+    def held_job(self, task: str, attempt: int) -> HeldJob | None:
+        """Return an attempt that runs at this peer. The caller only reads it."""
+        return self._worker.running(task, attempt)
 
     def running_job(self, task: str, attempt: int) -> messages.Job | None:
         """Return the job of an attempt that runs at this peer."""

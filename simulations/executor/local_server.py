@@ -28,7 +28,7 @@ from mesh.local.messages import (
 from mesh.local.requests.streams import PARTS
 from mesh.runtime.access.requests import Access
 from mesh.runtime.local_server.connection import Link
-from mesh.runtime.local_server.origins import AttemptOf
+from mesh.runtime.local_server.sessions import AttemptOf
 from mesh.runtime.local_server.tasks.tasks import TaskService
 from mesh.runtime.local_server.views.core_views import Views
 from protocols.identity import text_id
@@ -122,13 +122,13 @@ class SimulatedLocalServer:
         self._rng = rng
         self._driver = Driver(world, peer)
         self._views = Views(peer.core, peer.name, peer.door, 0)
-        self._tasks = TaskService(
-            self._driver, self._views.find_peer, self._views.name_of, new_trace=self._traceparent,
-            user_of=user_of, hints=peer.core.tasks,
-        )  # fmt: skip
         self.questions = VirtualServices(
             world, peer, self._driver, self._views, files, after, attempt_of
         )
+        self._tasks = TaskService(
+            self._driver, self._views.find_peer, self._views.name_of, new_trace=self._traceparent,
+            user_of=user_of, hints=peer.core.tasks, clients=self.questions.sessions.of_clients,
+        )  # fmt: skip
         self.access = Access(
             peer.core, self.questions.tokens, VirtualWaits(world, after), lambda _: None
         )

@@ -27,7 +27,8 @@ from mesh.runtime.local_server.data.reactions import ReactionService
 from mesh.runtime.local_server.data.registers import RegisterService
 from mesh.runtime.local_server.data.topics import TopicService
 from mesh.runtime.local_server.leaders import LeaderClient
-from mesh.runtime.local_server.origins import AttemptOf, Origins
+from mesh.runtime.local_server.origins import Origins
+from mesh.runtime.local_server.sessions import AttemptOf, Sessions
 from mesh.runtime.local_server.tasks.market import MarketService
 from mesh.runtime.local_server.tasks.outcomes import OutcomeService
 from mesh.runtime.local_server.tasks.questions import QuestionService
@@ -95,6 +96,7 @@ class VirtualServices:
         registers = RegisterService(driver, waits)
         chains = ChainService(core, driver, leaders, board, gate, registers, waits)
         self._origins = Origins(core, driver, registers, attempt_of, chains, waits)
+        self.sessions = Sessions(core, driver, board.vectors, attempt_of)
         self._verbs: dict[str, Callable[[Any], Any]] = {
             **gate.verbs(),
             **gate.before(board.verbs()),
@@ -187,7 +189,8 @@ class VirtualServices:
             return self._verbs[asked.verb](arguments)
 
         async def ask() -> Any:
-            answer = self._origins.before(link, asked, service)(arguments)
+            stamped = self._origins.before(link, asked, service)
+            answer = self.sessions.before(link, asked, stamped)(arguments)
             return await answer if hasattr(answer, "__await__") else answer
 
         self.run(ask(), lambda ended: link.send(_reply(asked.request, ended)))

@@ -12,6 +12,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from mesh.agent.context.legacy import TASK_VECTORS_VERSION
 from mesh.agent.context.publishing import Publishing
 from mesh.agent.failures.transient_errors import Retry
 from mesh.agent.records.step_records import DONE, REST, refusal_of
@@ -37,7 +38,8 @@ class Chains(Publishing):
             answer = await self._post(plain)
         else:  # A name or key in the options belongs to the post.
             answer = await Chains._follow(self._without_label(), plain)
-        if seen := answer.get("seen"):
+        runner = self._step_runner
+        if runner and runner.mesh_version < TASK_VECTORS_VERSION and (seen := answer.get("seen")):
             self._awaited_writes[seen] = None
         return asked.read(answer)
 

@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 import msgspec
 
+from mesh.agent.context.legacy import await_reported_writes
 from mesh.agent.context.own_entry import OwnEntry, source_for
 from mesh.agent.outcome import Cancelled
 from mesh.agent.records.step_records import NOWHERE, WARN
@@ -76,7 +77,7 @@ class Shared:
     _stale_reads: set[bool]
     """Not empty after a read from a stale copy. All copies of a context share it."""
     _awaited_writes: dict[bytes, None]
-    """The version vectors of the chains that it has waited for, until its peer has them."""
+    """The vectors of the chains that an older run has waited for (`legacy.py`)."""
     _written_to: dict[tuple[str, str], None]
     """The first keys and topics that this task of a chain has written to."""
     _listed_writes: dict[tuple[str, str], None]
@@ -128,11 +129,12 @@ class Shared:
 
     async def _ask_peer(self, asked: BoardAsked) -> Any:
         """Send a request. A write gets its cause and turn only here, so no fingerprint has them."""
-        if self._awaited_writes:
-            await self._await_writes()
+        awaited = self._awaited_writes
+        if awaited and not await await_reported_writes(awaited, self._port.children, self._job.job):
+            self._note_stale_read()
         if asked.verb in CHANGES or (asked.verb == "strong" and _writes_strongly(asked)):
             self._changes_asked.add(asked.verb)
-        asked = msgspec.structs.replace(asked, on_stale=self._note_stale)
+        asked = msgspec.structs.replace(asked, on_stale=self._note_stale_read)
         if self._job.is_board_stale and asked.verb in BOARD_READS:
             self._note_stale_read()
         if (turn := self._turn_for(asked)) is not None:
@@ -164,15 +166,6 @@ class Shared:
         """This is `_has_rival` for synchronous handlers."""
         return self._job.job >= 0 and self._port.run_on_loop(self._job.job, self._has_rival)
 
-    async def _await_writes(self) -> None:
-        """A replay may run at another peer than the one that has reported on a chain."""
-        seen = list(self._awaited_writes)
-        asked = BoardAsked("chain.catch-up", {"seen": seen}, dict)
-        if (await self._port.children.ask(asked, job=self._job.job))["stale"]:
-            self._note_stale_read()
-        for vector in seen:
-            self._awaited_writes.pop(vector, None)
-
     def _turn_for(self, asked: BoardAsked) -> tuple[bytes, int, bool] | None:
         """Return the turn of a reaction's write. A fork has the event of another task, and none."""
         event = self._job.event
@@ -181,11 +174,6 @@ class Shared:
         if (change := event.change) is None:
             return None
         return source_for(event), change.turn, False
-
-    def _note_stale(self) -> None:
-        # The holder of an exclusive key has exact knowledge from the last holder's vector.
-        if not self._job.fencing_token:
-            self._note_stale_read()
 
     def _note_stale_read(self) -> None:
         self._stale_reads.add(True)

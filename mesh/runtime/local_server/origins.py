@@ -21,6 +21,7 @@ from mesh.runtime.local_server.connection import Link, LocalConnection
 from mesh.runtime.local_server.data.chains import ChainService
 from mesh.runtime.local_server.data.registers import RegisterService
 from mesh.runtime.local_server.pending import PendingRequests
+from mesh.runtime.local_server.sessions import AttemptOf, refuse
 from mesh.runtime.local_server.token_link import TokenLink
 from mesh.runtime.local_server.waits import TrioWaits, Waits
 from protocols.errors import Refused
@@ -57,8 +58,6 @@ QUIET_LOOKS = 6
 """The meter must stay the same for longer than a peer rests between two swaps of a register."""
 
 Answerer = Callable[[Any], Any]
-AttemptOf = Callable[[Link, int], tuple[str, int] | None]
-"""Returns the task and the attempt of a job, if the worker behind a link runs it."""
 
 
 class Origins:
@@ -110,7 +109,7 @@ class Origins:
             if job and way in ("write", "event", "post"):
                 cause = by_task(cause, job.task, job.attempt)
         except Refused as refused:
-            return partial(_refuse, refused)
+            return partial(refuse, refused)
         if way == "vote":
             return partial(self._vote, answer, job, cause, budget)
         if way in ("write", "post") and job and _is_voter_in_chain(job):
@@ -224,7 +223,3 @@ def _not_running() -> Refused:
         "this request is for a task that does not run at this worker, or no longer does; await it "
         "before the handler returns",
     )
-
-
-def _refuse(refused: Refused, arguments: Any) -> None:
-    raise refused

@@ -63,6 +63,7 @@ from mesh.runtime.local_server.connection import (
 from mesh.runtime.local_server.data.board_gate import answer_of
 from mesh.runtime.local_server.data.registers import RegisterService
 from mesh.runtime.local_server.origins import Origins
+from mesh.runtime.local_server.sessions import NO_SESSION, Sessions
 from mesh.runtime.local_server.tasks.erasure import PostedChains
 from mesh.runtime.local_server.tasks.key_hints import Hints
 from mesh.runtime.local_server.tasks.outcomes import OutcomeService
@@ -146,6 +147,7 @@ class LocalServer:
         agents_are_up: whether this peer's agents have come up since its start.
         hints: says what clients are to end their drawn keys with.
         guard: makes the guard of a connection with a token; without it, tokens are refused.
+        sessions: gives requests the blackboard's writes that they depend on.
         origins: makes what stamps requests with their cause.
         outgoing_limit: unsent bytes at which a connection is closed.
         overload: decides whether new tasks are taken.
@@ -170,6 +172,7 @@ class LocalServer:
         hints: Hints | None = None,
         guard: Callable[["LocalServer", LocalConnection, str], Guard] | None = None,
         origins: Callable[[RegisterService], Origins] | None = None,
+        sessions: Sessions | None = None,
         outgoing_limit: int = OUTGOING_LIMIT,
         overload: Overload | None = None,
         chains: PostedChains | None = None,
@@ -195,8 +198,16 @@ class LocalServer:
         self._guards: dict[LocalConnection, Guard] = {}
         self._lookups = lookups
         self._outgoing_limit = outgoing_limit
+        self._sessions = sessions
+        clients = NO_SESSION if sessions is None else sessions.of_clients
         self._tasks = TaskService(
-            driver, find_peer, name_of, agents_are_up, user_of=_user_of, hints=hints
+            driver,
+            find_peer,
+            name_of,
+            agents_are_up,
+            user_of=_user_of,
+            hints=hints,
+            clients=clients,
         )
         self.flusher = Flusher()
         self._connections: dict[LocalConnection, None] = {}
@@ -557,6 +568,8 @@ class LocalServer:
         """Has a question answered beside all else."""
         if self._origins is not None:
             answer = self._origins.before(link, ask, answer)
+        if self._sessions is not None:
+            answer = self._sessions.before(link, ask, answer)
         if ask.verb not in READING and ask.verb != "decide":  # A queued vote is dropped too.
             nursery.start_soon(self._answer, link, ask.request, answer, arguments)
             return

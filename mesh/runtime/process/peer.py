@@ -97,6 +97,7 @@ from mesh.runtime.local_server.query.sql import SideDatabase
 from mesh.runtime.local_server.query.sql_service import SqlService
 from mesh.runtime.local_server.search.service import SearchService
 from mesh.runtime.local_server.server import LocalServer
+from mesh.runtime.local_server.sessions import Sessions
 from mesh.runtime.local_server.tasks.ended_runs import EndedRunService
 from mesh.runtime.local_server.tasks.key_hints import until_partitions_are_known
 from mesh.runtime.local_server.tasks.market import MarketService
@@ -861,6 +862,9 @@ class PeerProcess:
             self._workers,
             welcome=welcome,
             is_moving=lambda: self._core.lags.is_moving(time.monotonic_ns()),
+            sessions=Sessions(
+                self._core, self._driver, self._board.vectors, self._workers.attempt_of
+            ),
             origins=partial(
                 Origins,
                 self._core,

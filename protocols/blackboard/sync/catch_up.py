@@ -1,6 +1,6 @@
 """Lets a reader wait until this copy includes what another peer had seen.
 
-Leases, exclusive keys and reactions pass a version vector to the peer that acts next. Its ops have
+Tasks, locks, reactions and chains pass a version vector to the peer that acts next. Its ops have
 nearly always arrived by then. Otherwise that peer asks for them, without waiting for its next round
 of anti-entropy. It gives up after a while, because they may have been lost with their writer.
 
@@ -11,18 +11,18 @@ and tries again would take its old copy for the current one.
 
 from collections.abc import Iterable, Iterator
 
-import msgspec
+from msgspec.structs import astuple, replace
 
 from protocols.blackboard.log.version_vectors import Chain, IntervalSet, Reach, vector_of
 from protocols.blackboard.store import DotKey, Store
 from protocols.blackboard.sync.anti_entropy import AntiEntropy
 from protocols.blackboard.sync.freshness import Freshness
-from protocols.errors import Malformed
+from protocols.board_vectors import Dependency, dependencies_in, vector_with
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
 from protocols.outbox import Outbox
-from protocols.signals import MISSED_FOR_MS, VECTOR_BYTES_LIMIT, VectorAwaited
+from protocols.signals import VECTOR_BYTES_LIMIT, VectorAwaited
 from protocols.versions import ActiveVersion
-from protocols.wire import CountField, decode_as, encode
+from protocols.wire import encode
 
 PASSED_VECTORS = "board.passed-vectors"
 PASSED_CHAINS_LIMIT = 30
@@ -32,15 +32,6 @@ WAITS_LIMIT = 1024
 """The different vectors that are awaited. A further one is given up at once."""
 WAIT_NS = 5 * SECOND_NS
 FIRST_ASK_NS, ASK_NS = 20 * MILLISECOND_NS, 200 * MILLISECOND_NS
-
-
-class PassedReach(Reach, frozen=True, array_like=True, gc=False):
-    """One chain of a passed vector. `missed_ms` is when a holder first went on without it, or 0."""
-
-    missed_ms: CountField = 0
-
-
-_decoder = msgspec.msgpack.Decoder(tuple[PassedReach, ...])
 
 
 class CatchUp:
@@ -70,6 +61,11 @@ class CatchUp:
         """Whether this copy is served although it may be behind."""
         return bool(self._freshness.why_stale)
 
+    @property
+    def wall_ms(self) -> int:
+        """The time by which dependencies expire."""
+        return self._store.wall_ms
+
     def seen(self, inherited: bytes = b"", size: int = VECTOR_BYTES_LIMIT) -> bytes:
         """Return a vector of what this copy has, or no bytes until the upgrade is finalised.
 
@@ -80,11 +76,8 @@ class CatchUp:
         room = min(size // REACH_BYTES, PASSED_CHAINS_LIMIT)
         if room < 1 or not self._version.allows(PASSED_VECTORS):
             return b""
-        prefixes, wall_ms = self._store.chains.prefixes(), self._store.wall_ms
-        missed = [
-            PassedReach(*reach.chain, reach.prefix, (), min(reach.missed_ms or wall_ms, wall_ms))
-            for reach, _ in self._lacking(inherited)
-        ][: room - 1]
+        prefixes = self._store.chains.prefixes()
+        missed = self._missed(inherited)[: room - 1] if inherited else []
         room -= len(missed)
         if len(prefixes) > room:
             current, members = dict(sorted(prefixes)), self._anti_entropy.members
@@ -100,7 +93,22 @@ class CatchUp:
 
             kept = sorted(prefixes, key=rank)[-room:]
             prefixes = {chain: prefixes[chain] for chain in kept}
-        return encode([*vector_of(prefixes), *missed]) if prefixes or inherited else b""
+        rows = [astuple(each)[:-1] for each in missed]  # These expire by when they were missed.
+        return encode([*vector_of(prefixes), *rows]) if prefixes or inherited else b""
+
+    def missed(self, vector: bytes) -> bytes:
+        """Return what this copy lacks of a vector, marked so that nobody waits for it again."""
+        return vector_with(self._missed(vector, has_intervals=True))
+
+    def _missed(self, vector: bytes, has_intervals: bool = False) -> list[Dependency]:
+        wall_ms = self.wall_ms
+        return [
+            replace(
+                each, beyond=each.beyond if has_intervals else (),
+                missed_ms=min(each.missed_ms or wall_ms, wall_ms),
+            )
+            for each, _ in self._lacking(vector)
+        ]  # fmt: skip
 
     def own_writes(self) -> bytes:
         """Return a vector of this peer's last two generations, as one may have just ended."""
@@ -117,24 +125,21 @@ class CatchUp:
 
     def includes(self, vector: bytes) -> bool:
         """Return whether this copy has all that a vector names. An invalid one names nothing."""
-        return not any(self._lacking(vector))
+        return not (vector and any(self._lacking(vector)))
 
     def _missing(self, vector: bytes) -> DotKey | None:
         """Return an op that is worth waiting for."""
         return next((dot for reach, dot in self._lacking(vector) if not reach.missed_ms), None)
 
-    def _lacking(self, vector: bytes) -> Iterator[tuple[PassedReach, DotKey]]:
-        try:
-            reaches = decode_as(_decoder, vector, "a version vector") if vector else ()
-        except Malformed:
-            return
-        for reach in reaches:
-            if 0 < reach.missed_ms <= self._store.wall_ms - MISSED_FOR_MS:
-                continue
-            state = self._store.chains.get(reach.chain)
+    def _lacking(self, vector: bytes) -> Iterator[tuple[Dependency, DotKey]]:
+        for reach in dependencies_in(vector):
+            state = self._store.chains.get((reach.writer, reach.generation))
             known = IntervalSet() if state is None else state.known
-            for first, last in IntervalSet.of(reach).stretches:
-                if gaps := known.missing(first, last):
+            is_here = reach.prefix <= known.prefix and not reach.beyond
+            if is_here or reach.has_expired(self.wall_ms):
+                continue
+            for first, last in ((1, reach.prefix), *reach.beyond):
+                if 0 < first <= last and (gaps := known.missing(first, last)):
                     yield reach, (reach.writer, reach.generation, gaps[-1][1])
                     break
 

@@ -383,6 +383,7 @@ class Mailboxes(Part):
                 break
             self._depart(call, actor)
             self._gate.note_turn(call, joined=task.id)
+            self._outcomes.depend(task, call.envelope.vector, now)
             if call.state == WAITING:
                 self._outcomes.due(call)  # The gate says what it waits for now.
             joined.append(call)

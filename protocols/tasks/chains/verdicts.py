@@ -13,7 +13,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from protocols.board_view import joined
+from protocols.board_vectors import joined
 from protocols.tasks import chain_messages as states
 from protocols.tasks.bounds import total
 from protocols.tasks.chain_messages import (

@@ -255,7 +255,7 @@ class Attempts:
             if number > 1:
                 job_size += self._begin_again(task, now)
             job = self._job(task, attempt, wall, is_ordered, memory)
-            job_size += len(job.needs) + len(job.inherits) + len(job.cause)
+            job_size += len(job.needs) + len(job.inherits) + len(job.cause) + len(job.vector)
             job_size += 0 if job.event is None else len(encode(job.event))
             if jobs and size + job_size > MESSAGE_BYTES:
                 outbox.send(
@@ -479,6 +479,8 @@ class Attempts:
                 self._take_last_report(task, attempt, outcome, now)
                 self._stopped(task, attempt if has_stopped else None)
                 continue
+            if outcome.vector or outcome.lapse:
+                self._outcomes.depend(task, outcome.vector, now, outcome.lapse)
             if outcome.written and task.envelope.cause:
                 self._note_written(task, outcome.written, attempt.agent)
                 self._note_write_backs_below(task, outcome)
@@ -1099,7 +1101,7 @@ def job_of(
         priority=envelope.priority if is_ordered else 0,
         share=crc32(envelope.submitter.encode()) if is_ordered else 0,
         inherits=b"" if task.lease is None else task.lease.written or task.lease.vector,
-        cause=cause,
+        cause=cause, vector=envelope.vector,
         needs=event.change.needs if event is not None and event.change is not None else b"",
     )  # fmt: skip
 

@@ -23,6 +23,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from mesh.limits import DURATION_LIMIT_MS, OUTAGE_LINE, VOTER_PRINCIPAL
+from protocols.board_vectors import Lapse, extended
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.quotes import QUOTED
 from protocols.tasks.awards import NO_BIDDER
@@ -91,6 +92,7 @@ from protocols.tasks.state.task import (
     DEAD,
     DONE,
     FAILED,
+    FINISHED,
     LOST,
     OWN_STATUSES,
     REFUSED,
@@ -126,6 +128,18 @@ SILENCES_MOST = 8
 OVER, REDRIVEN, PUT, LATE, UNDO_DUE = "over", "redriven", "put", "late", "undo-due"
 FELL_BACK = "fell-back"
 KEEPS_KEY = "it was undone, so it does not run again under the same key: use a new key"
+
+
+LAPSES = {
+    "missed": (
+        "went on without some blackboard writes that led to it, because they did not reach its "
+        "peer in time: check ctx.is_board_stale before acting on what was read"
+    ),
+    "shortened": (
+        "depends on blackboard writes from more peers than can be recorded, so it did not wait "
+        "for the oldest: pass values that it must see as inputs or results"
+    ),
+}
 
 
 class Change(NamedTuple):
@@ -331,7 +345,21 @@ class Outcomes:
         every = dict.fromkeys((*steps_of(task).status.warnings, *warnings))
         self.update(task, now, warnings=tuple(every)[-WARNINGS_LIMIT:])
 
-    def pass_warning_up(self, caller: Task, child: Task, now: Now) -> None:
+    def depend(self, task: Task, vector: bytes, now: Now, lapse: Lapse = "") -> None:
+        """Extend the vector of an unfinished task, and warn its run of an attempt's lapse."""
+        if vector and (longer := extended(task.envelope.vector, vector)) != task.envelope.vector:
+            task.envelope = envelope = msgspec.structs.replace(task.envelope, vector=longer)
+            self._outbox.record(task, StepsRecorded(now.wall_ns, task.id, (), envelope=envelope))
+        if lapse:
+            run = [each for each in self._store.lineage(task) if each.state not in FINISHED][-1]
+            self.warn(run, (f"{task.envelope.skill} {LAPSES[lapse]}",), now)
+
+    def pass_up(self, caller: Task, child: Task, now: Now) -> None:
+        """Give a caller what comes with its child's end."""
+        self.depend(caller, child.envelope.vector, now)
+        self._pass_warning_up(caller, child, now)
+
+    def _pass_warning_up(self, caller: Task, child: Task, now: Now) -> None:
         """Warn a workflow that gets a result with a warning, without displacing its own warnings.
 
         The text is not copied, because it may quote values that are erased with the child.
@@ -381,6 +409,7 @@ class Outcomes:
 
     def end_like(self, task: Task, end: Settled, now: Now) -> None:
         """End a stand-in with the outcome of its shared task."""
+        self.depend(task, end.vector, now)
         if end.state != DONE:
             self.end(task, end.state, end.error_kind, end.error_message, now, None)
             return
@@ -1022,5 +1051,5 @@ def told_of(task: Task) -> Settled:
     return Settled(
         task.id, task.state, task.value, task.error_kind, task.error_message,
         task.tries, task.incomplete, task.producer, task.confidence,
-        task.elapsed_us, () if steps is None else steps.status.warnings,
+        task.elapsed_us, () if steps is None else steps.status.warnings, task.envelope.vector,
     )  # fmt: skip

@@ -11,6 +11,7 @@ from operator import attrgetter
 
 import msgspec
 
+from protocols.board_vectors import extended
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.bounds import (
@@ -23,7 +24,7 @@ from protocols.tasks.bounds import (
     Bounds,
     Budget,
 )
-from protocols.tasks.causes import CHILD_CAUSES, ORIGINS, passed_on
+from protocols.tasks.causes import CHILD_CAUSES, ORIGINS, passed_on, vector_in, with_vector
 from protocols.tasks.commands import NOBODY, SubmitTasks, TaskSpec
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.events import SubmissionRefused, TasksAccepted
@@ -699,6 +700,7 @@ class Checks:
         return envelope_of(
             spec,
             cause=self._cause(spec, known),
+            vector=self._vector(spec),
             version=version,
             to=to,
             timeout_ms=spec.timeout_ms or known.spec.timeout_ms,
@@ -723,7 +725,7 @@ class Checks:
 
     def _cause(self, spec: TaskSpec, known: KnownSkill) -> bytes:
         if spec.voter is not msgspec.UNSET:
-            return spec.voter.cause
+            return with_vector(spec.voter.cause, b"")
         parent, allows = self._store.tasks.get(spec.parent), self._version.allows
         cause = b"" if parent is None else parent.envelope.cause
         if not (cause or spec.submitted_by or spec.token_budget):
@@ -735,6 +737,12 @@ class Checks:
             budget=spec.token_budget if allows(ORIGINS) else None,
             own_entry=(spec.own_entry or b"") if allows(CHILD_CAUSES) else b"",
         )  # fmt: skip
+
+    def _vector(self, spec: TaskSpec) -> bytes:
+        if spec.voter is not msgspec.UNSET:
+            return vector_in(spec.voter.cause)
+        parent, own = self._store.tasks.get(spec.parent), spec.vector or b""
+        return own if parent is None else extended(parent.envelope.vector, own)
 
     def _queue_age_ms(self, known: KnownSkill) -> int:
         if not self._version.allows("protocols.tasks.options.Envelope:queue_age_ms"):

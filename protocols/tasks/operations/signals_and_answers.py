@@ -102,6 +102,7 @@ class SignalsAndAnswers:
                 by,
                 now=now,
                 heard=message.heard,
+                vector=message.vector,
             )
         except Refused as refused:
             taken = GivenTaken(message.request, refused.kind, refused.message[:TEXT_LIMIT])

@@ -25,17 +25,15 @@ import msgspec
 from msgspec.structs import replace
 
 from mesh.topic_format import Basis, BoardChange, TopicEvent
+from protocols.board_vectors import extended, joined
 from protocols.board_view import (
     BoardView,
     Extent,
     KeyOutline,
     KeyVersion,
     SeenVersion,
-    extended,
-    joined,
 )
 from protocols.machine import MILLISECOND_NS, Now
-from protocols.signals import VECTOR_BYTES_LIMIT
 from protocols.tasks.bounds import UNBOUND, ReactionTerms
 from protocols.tasks.causes import chains_in, is_shared, seen_in, signature_of, with_seen
 from protocols.tasks.context import LeaderContext
@@ -200,8 +198,8 @@ class LateReads:
     def note_writes(self, task: Task, writes: bytes) -> None:
         """Add what a running attempt may have written. A retry does not repeat recorded steps."""
         before = self.seen_before(task)
-        if (own := joined(writes)) and (seen := extended(before, own)) != before:
-            self.note_seen(task, seen if len(seen) <= VECTOR_BYTES_LIMIT else writes)
+        if (seen := extended(before, joined(writes))) != before:
+            self.note_seen(task, seen)
 
     def _take(
         self, share: Share, task: Task, key: str, state: KeyState, version: KeyVersion, now: Now
@@ -295,7 +293,7 @@ def _in_own_chain(task: Task, fresh: Envelope) -> Envelope:
     """Return the envelope for a newer state, in the chain whose budgets a task draws from."""
     bounds = replace(task.bounds, event=(fresh.bounds or UNBOUND).event)
     cause = with_seen(task.envelope.cause, seen_in(fresh.cause))
-    return replace(task.envelope, bounds=bounds, cause=cause)
+    return replace(task.envelope, bounds=bounds, cause=cause, vector=fresh.vector)
 
 
 def _with_change(task: Task, change: BoardChange) -> Envelope:

@@ -123,6 +123,7 @@ class Lookups(Part):
                     command.value,
                     user=command.user,
                     heard=command.cause,
+                    vector=command.vector,
                 )
         self._begin(command, message.task, message, now.monotonic_ns)
 

@@ -8,7 +8,7 @@ Invariants:
     followed-until-told: a task is followed until its end has come, and each awaiter is told once.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 import msgspec
 
@@ -63,13 +63,15 @@ class _Followed(Search):
         serial: A number that distinguishes it from earlier tasks with the same key and id.
     """
 
-    __slots__ = ("awaiters", "serial", "spec")
+    __slots__ = ("awaiters", "heirs", "serial", "spec")
 
     def __init__(self, task: str, pace: Pace, serial: int) -> None:
         super().__init__(task, pace)
         self.serial = serial
         self.awaiters: dict[bytes, int] = {}
         self.spec: tuple[TaskSpec, int] | None = None
+        self.heirs: tuple[Callable[[bytes], None], ...] = ()
+        """These take the task's vector, for the attempts that await it."""
 
 
 class _Attaching(msgspec.Struct):
@@ -177,8 +179,12 @@ class ResultWatches(Part):
         self._attaching.append(_Attaching(command.request, dict.fromkeys(command.tasks), due))
         self.add(CLIENTS, command.tasks, b"", now)
 
-    def with_serials(self, tasks: Iterable[str]) -> list[tuple[str, int]]:
-        """Return tasks that are awaited now, in the form that `drop` takes."""
+    def for_attempt(
+        self, tasks: list[str], inherit: Callable[[bytes], None]
+    ) -> list[tuple[str, int]]:
+        """Have an attempt get the vectors of awaited tasks. Return them as `drop` takes them."""
+        for task in tasks:
+            self._tasks[task].heirs += (inherit,)
         return [(task, self._tasks[task].serial) for task in tasks]
 
     def drop(self, awaiter: bytes, tasks: Iterable[tuple[str, int]]) -> None:
@@ -243,7 +249,10 @@ class ResultWatches(Part):
             attaching.undecided.pop(followed.task, None)
 
     def _ended(self, end: Settled, ends: dict[bytes, list[Settled]]) -> None:
-        awaiters = self._forget(end.task).awaiters
+        followed = self._forget(end.task)
+        for inherit in followed.heirs if end.vector else ():
+            inherit(end.vector)
+        awaiters = followed.awaiters
         for attaching in self._attaching:
             if attaching.undecided.pop(end.task, True) is None:
                 attaching.ends.append(end)

@@ -22,7 +22,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from mesh.limits import VOTER_PRINCIPAL
-from protocols.board_view import joined
+from protocols.board_vectors import joined
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.bounds import NOTHING, Account, Amounts, minus, plus
 from protocols.tasks.causes import chains_in, decode_cause

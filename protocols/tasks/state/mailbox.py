@@ -52,7 +52,13 @@ def summary_of(steps: Steps) -> Summary:
 
 
 def letter_of(
-    message_id: str, name: str, value: msgspec.Raw, by: str, wall: int, heard: bytes
+    message_id: str,
+    name: str,
+    value: msgspec.Raw,
+    by: str,
+    wall: int,
+    heard: bytes,
+    vector: bytes = b"",
 ) -> StepSnapshot:
     """Return a message as it is stored.
 
@@ -72,7 +78,7 @@ def letter_of(
         )
     return StepSnapshot(
         message_id, MAIL, name, OPEN, value.copy(), begun_wall_ns=wall,
-        fingerprint=call_digest("", name, "", value), by=by, heard=heard,
+        fingerprint=call_digest("", name, "", value), by=by, heard=heard, vector=vector,
     )  # fmt: skip
 
 

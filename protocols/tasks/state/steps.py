@@ -259,8 +259,10 @@ class Steps:
 
     def only_unread(self) -> "Steps | None":
         """Return what a task retains whose history is dropped at its end, or None for nothing."""
-        if not (self.mail and self.by_place):
-            return self if self.mail else None
+        if not (self.mail or self.status.warnings):
+            return None
+        if not self.by_place:
+            return self
         kept = Steps()
         kept.status = self.status
         for letter in self.mail.values():

@@ -46,9 +46,10 @@ class StoredMailbox(NamedTuple):
         *,
         now: Now,
         heard: bytes = b"",
+        vector: bytes = b"",
     ) -> bool:
         """Store that message, with the results and refusals of `OpenSteps.mail`."""
-        letter = mailbox.letter_of(message_id, name, value, by, now.wall_ns, heard)
+        letter = mailbox.letter_of(message_id, name, value, by, now.wall_ns, heard, vector)
         if mailbox.is_repeat(letter, self.known):
             return False
         paged_out, before = self.paged_out, self.summary

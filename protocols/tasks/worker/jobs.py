@@ -13,6 +13,7 @@ Invariants:
 from collections import deque
 from typing import NamedTuple
 
+from protocols.board_vectors import Lapse, dated, extended, joined
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.signals import Group
 from protocols.tasks.messages import Job, JobKey, Progress
@@ -67,6 +68,7 @@ class HeldJob:
         "is_suspect",
         "job",
         "key",
+        "lapse",
         "lease_until",
         "lot",
         "may_move",
@@ -76,8 +78,11 @@ class HeldJob:
         "size",
         "state",
         "taken_at",
+        "taken_ms",
         "term",
         "time_up",
+        "told_vector",
+        "vector",
         "worker_version",
     )  # fmt: skip
 
@@ -126,6 +131,20 @@ class HeldJob:
         self.worker_version: int | None = None
         self.progress: Progress | None = None
         """What its handler has reported last, which is repeated for a new leader."""
+        self.vector = self.told_vector = job.vector
+        """The blackboard's writes that it has to see, and what its leader last said of them."""
+        self.lapse: Lapse = ""
+        self.taken_ms = at.wall_ns // MILLISECOND_NS
+
+    def depend(self, vector: bytes) -> None:
+        """Extend its vector."""
+        self.vector = extended(self.vector, vector)
+
+    def passed_on(self, more: bytes = b"") -> bytes:
+        """Return its vector, with what it has waited for before its start."""
+        if (job := self.job) is None or not (job.needs or job.inherits or more):
+            return self.vector
+        return extended(self.vector, dated(joined(job.needs, job.inherits, more), self.taken_ms))
 
     @property
     def may_go_back(self) -> bool:

@@ -1,12 +1,8 @@
 """The worker's half of `reactions/late_reads.py`: the last look before a handler begins."""
 
-from msgspec.structs import replace
-
 from mesh.topic_format import BoardChange
 from mesh.where import parse, with_decimals
-from protocols.board_view import BoardView, Extent, SeenVersion, together
-from protocols.signals import BoardCopy
-from protocols.tasks.causes import SEEN_BYTES, seen_in, with_seen
+from protocols.board_view import BoardView, Extent, SeenVersion
 from protocols.tasks.messages import AWAY, Job, Outcome
 from protocols.tasks.reactions.key_state import passes
 
@@ -27,13 +23,7 @@ def passes_writes_on(job: Job | None, outcome: Outcome) -> bool:
     if job is None or not is_read_late(job):
         return False
     is_cut_short = outcome.status not in ("ok", AWAY)  # Then it may not have listed its writes.
-    return bool(outcome.written or job.inherits or is_cut_short)
-
-
-def with_missed_writes(job: Job, copy: BoardCopy) -> Job:
-    """Return a reaction's job whose cause tells the next hops what it lacks of `Job.inherits`."""
-    seen = copy.seen(together(job.inherits, seen_in(job.cause)), SEEN_BYTES)
-    return replace(job, cause=with_seen(job.cause, seen))
+    return bool(outcome.written or outcome.vector or job.inherits or is_cut_short)
 
 
 def is_replaced(change: BoardChange, board: BoardView, wall_ms: int) -> bool:

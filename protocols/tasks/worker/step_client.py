@@ -17,6 +17,7 @@ from typing import Any
 import msgspec
 
 from mesh.limits import NotAValue, check_value
+from protocols.board_vectors import TASK_VECTORS
 from protocols.board_view import BoardView
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
@@ -230,6 +231,7 @@ class StepClient(Part):
             )
         calls = [_call_of(index, spec, self._version) for index, spec in enumerate(specs)]
         attempt = self._attempt_of(job)
+        job.vector = job.passed_on()
         steps: list[Step] = []
         counted: list[tuple[str, int]] = []
         for spec, call in zip(specs, calls, strict=True):
@@ -317,6 +319,9 @@ class StepClient(Part):
         self._counter += 1
         writes = self._board.own_writes() if attempt.reports_writes and self._board else b""
         message = StepsWanted(*attempt.key, self._counter, steps, attempt.worker_version, writes)
+        held = attempt.held
+        if (held.vector != held.told_vector or held.lapse) and self._version.allows(TASK_VECTORS):
+            message = msgspec.structs.replace(message, vector=held.vector, lapse=held.lapse)
         if isinstance(command, SubmitTasks) and command.actors is not None:
             budget = command.tasks[0].token_budget
             message = msgspec.structs.replace(message, actors=command.actors, token_budget=budget)
@@ -340,6 +345,9 @@ class StepClient(Part):
         if attempt is None:
             return
         _hear(attempt.held, message.steps)
+        if message.vector:
+            attempt.held.told_vector = message.vector
+            attempt.held.depend(message.vector)
         if not message.number:
             self._ended(attempt, message.steps)
             if message.refusal == UNKNOWN_STEP:
@@ -396,7 +404,7 @@ class StepClient(Part):
         is_open = [step.task for step in steps if step.state == OPEN]
         if is_open:
             self._watches.add(attempt.origin, is_open, attempt.custodian, now, is_known=True)
-            attempt.children += self._watches.with_serials(is_open)
+            attempt.children += self._watches.for_attempt(is_open, attempt.held.depend)
         if len(is_open) < len(steps):
             ended = [child_of(step) for step in steps if step.state != OPEN]
             self._outbox.emit(ChildrenSettled(tuple(ended), attempt.origin))
@@ -482,6 +490,7 @@ class StepClient(Part):
         if attempt is not None:
             self._attempts[job.custodian, *job.key] = attempt
             attempt.custodian = job.custodian
+            job.told_vector = b""
             self._watches.moved([task for task, _ in attempt.children], job.custodian)
             self._hurry(attempt, now)
 

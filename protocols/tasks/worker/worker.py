@@ -17,6 +17,7 @@ from collections.abc import Container, Iterable, Sized
 import msgspec
 
 from mesh.limits import NotAValue, check_value
+from protocols.board_vectors import TASK_VECTORS, dated, extended
 from protocols.board_view import BoardView
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.quotes import PINNED, QUOTED, agent_of, bidder_id, labels_of
@@ -103,10 +104,8 @@ from protocols.tasks.worker.jobs import (
 )
 from protocols.tasks.worker.replaced_entries import (
     change_to_check,
-    is_read_late,
     is_replaced,
     passes_writes_on,
-    with_missed_writes,
 )
 from protocols.tasks.worker.step_client import StepClient
 from protocols.tasks.worker.workload import OwnLoad, SkillWorkloads
@@ -419,9 +418,9 @@ class Worker(Part):
                     continue
                 del hosted.behind[held]
                 held.is_board_stale = not answer.is_reached
-                is_missed = held.is_board_stale and answer.vector == held.job.inherits
-                if is_missed and is_read_late(held.job) and self._copy is not None:
-                    held.job = with_missed_writes(held.job, self._copy)
+                held.lapse = "missed" if held.is_board_stale else ""
+                if held.is_board_stale and answer.vector == held.job.inherits and self._copy:
+                    held.depend(self._copy.missed(answer.vector))  # A cause passes its own on.
                 hosted.line_up(held, self._await_board(held) if answer.is_reached else b"")
 
     def board_opened(self) -> None:
@@ -522,6 +521,8 @@ class Worker(Part):
         run = None
         if job and hosted and len(self._jobs.get(link, ())) < JOBS_PER_CUSTODIAN_LIMIT:
             held = self._jobs.setdefault(link, {})[key] = HeldJob(link, key, job, hosted, "", now)
+            if self._copy is not None:  # It has waited for all that the worker's last peer had.
+                held.depend(dated(self._copy.seen(), held.taken_ms))
             hosted.take_running(held, mono - ran_ms * MILLISECOND_NS)
             self._bytes += held.size
             self._touched[hosted] = None
@@ -634,9 +635,14 @@ class Worker(Part):
             if outcome.status in RAISED and self._step_client.is_disowned(job):
                 outcome = msgspec.structs.replace(outcome, error_kind=DISOWNED)
             outcome = fit_to_send(outcome)
+            if (job.vector or job.lapse) and self._version.allows(TASK_VECTORS):
+                outcome = msgspec.structs.replace(outcome, vector=job.vector, lapse=job.lapse)
             is_passed_on = job.lease_until < NEVER or passes_writes_on(job.job, outcome)
             if is_passed_on and self._copy is not None and job.job is not None:
-                outcome = msgspec.structs.replace(outcome, seen=self._copy.seen(job.job.inherits))
+                seen = self._copy.seen(job.job.inherits)
+                if not self._copy.includes(outcome.vector):  # A child has written elsewhere.
+                    seen = extended(seen, outcome.vector)
+                outcome = msgspec.structs.replace(outcome, seen=seen)
             if job.job is not None and job.job.cause and self._board and chains_in(job.job.cause):
                 outcome = msgspec.structs.replace(outcome, writes=self._board.own_writes())
             elif outcome.more_written:
@@ -726,6 +732,12 @@ class Worker(Part):
         for key in command.jobs:
             if (job := self._named(*key)) is not None:
                 job.worker_version = command.version
+
+    def extend_vector(self, command: commands.ExtendVector) -> None:
+        """Extend the vector of an attempt. Its next request or its outcome tells its leader."""
+        if (job := self.running(command.task, command.attempt)) is not None:
+            job.depend(command.vector)
+            job.lapse = job.lapse if job.lapse == "missed" else command.lapse or job.lapse
 
     def progress(self, command: commands.JobProgress) -> None:
         """Forward a running handler's progress to its leader."""

@@ -211,7 +211,7 @@ class Consequences(Part):
                 if task.is_unasked:
                     self._withdrawals.withdraw(parent, (step,), now)
                 else:
-                    self._outcomes.pass_warning_up(parent, task, now)
+                    self._outcomes.pass_up(parent, task, now)
                     ended = ended_call(parent, step, task, now.wall_ns)
                     self._open_steps.end(parent, ended, now)
                     if led := self._partitions.by_number.get(parent.partition):

@@ -13,6 +13,7 @@ from collections.abc import Callable, Collection
 
 import msgspec
 
+from protocols.board_vectors import joined
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.causes import after_message, after_rest
@@ -135,6 +136,7 @@ class OpenSteps(Part):
         )  # fmt: skip
         if steps.status.mailbox_closed_at is None:
             self._outcomes.update(task, now, mailbox_closed_at=step.place)
+        self._outcomes.depend(task, joined(*[letter.vector for letter in letters]), now)
         taken = [taken_of(letter, task) for letter in letters]
         steps.put(kept)
         for letter in taken:
@@ -285,6 +287,7 @@ class OpenSteps(Part):
         *,
         now: Now,
         heard: bytes = b"",
+        vector: bytes = b"",
     ) -> bool:
         """Store a message for `RECEIVE`, or deliver it to the oldest open step with its name.
 
@@ -297,6 +300,7 @@ class OpenSteps(Part):
             by: Who sent it, as for `end_step`.
             now: The time of this step of the machine.
             heard: Its cause.
+            vector: Its sender's vector.
 
         Returns:
             False if the message is a duplicate.
@@ -306,7 +310,7 @@ class OpenSteps(Part):
                 if the id was used for another message, or ``Busy`` if the mailbox is full. Nothing
                 has changed.
         """
-        letter = mailbox.letter_of(message_id, name, value, by, now.wall_ns, heard)
+        letter = mailbox.letter_of(message_id, name, value, by, now.wall_ns, heard, vector)
         there = self._known(task)
         steps = steps_of(there)
         if mailbox.is_repeat(letter, steps.letter_by_id(message_id)):
@@ -347,6 +351,7 @@ class OpenSteps(Part):
     def _hear(self, task: Task, letter: StepSnapshot, now: Now) -> None:
         """Have what a task starts from now on follow from the message that it receives."""
         self._set_cause(task, after_message(task.envelope.cause, letter.heard), now)
+        self._outcomes.depend(task, letter.vector, now)
 
     def end_rest(self, task: Task, place: str, is_over: bool, writes: bytes, now: Now) -> None:
         """End a `REST` step. What the task calls from now on waits for the chain's writes."""
@@ -445,4 +450,4 @@ class OpenSteps(Part):
 def taken_of(letter: StepSnapshot, task: Task) -> StepSnapshot:
     """Mark a message as received. It keeps its value if a plain handler may need it again."""
     value = NIL if task.envelope.is_workflow else letter.value
-    return msgspec.structs.replace(letter, state=DONE, value=value)
+    return msgspec.structs.replace(letter, state=DONE, value=value, vector=b"")

@@ -64,7 +64,8 @@ class StepReplies(Part):
     def _send(self, task: Task, to: bytes, attempt: int, number: int, told: list[StepTold]) -> None:
         if self._pauses.by_target and self._pauses.of(task) is not None:
             told = [replace(step, is_paused=True) for step in told]
-        self._outbox.send_about(task, to, StepsTold(task.id, attempt, number, tuple(told)))
+        reply = StepsTold(task.id, attempt, number, tuple(told), vector=task.envelope.vector)
+        self._outbox.send_about(task, to, reply)
 
     def add(self, task: Task, place: str) -> None:
         """Queue the end of a step for the current attempt."""

@@ -151,6 +151,8 @@ class StepRequests(Part):
             self._parked.pop(key, None)
             self._supersede(link, message, now)
             return
+        if message.vector or message.lapse:
+            self._outcomes.depend(task, message.vector, now, message.lapse)
         if message.writes:
             self._submissions.partitions.note_writes(task, message.writes)
             self._attempts.entries.note_writes(task, message.writes)
@@ -204,7 +206,10 @@ class StepRequests(Part):
                 break
             told.append(told_of(step))
         left = count - len(told)
-        page = StepsTold(message.task, message.attempt, message.number, tuple(told), left=left)
+        vector = task.envelope.vector
+        page = StepsTold(
+            task.id, message.attempt, message.number, tuple(told), left=left, vector=vector
+        )
         self._outbox.send_about(task, link, page)
 
     def _current(self, link: bytes, message: StepsWanted | HistoryWanted, now: Now) -> Task | None:
@@ -558,7 +563,7 @@ class StepRequests(Part):
             steps.put(kept)
             child = self._store.tasks[kept.child]
             if child.state in FINISHED:
-                self._outcomes.pass_warning_up(task, child, now)
+                self._outcomes.pass_up(task, child, now)
                 steps.put(ended_call(task, kept, child, child.settled_wall))
                 if led := self._submissions.partitions.by_number.get(task.partition):
                     ended, most = steps.by_place[kept.place], self._parameters.family_tasks

@@ -129,3 +129,21 @@ def test_a_job_that_needs_a_vector_stays_pending_without_using_a_retry(mesh, los
     mesh.run(20)
     lost.clear()
     assert run.result() == [1, False]
+
+
+@agent.skill
+async def count_elsewhere(ctx: Context, has_lock: bool) -> None:
+    grant = has_lock and await ctx.board.strong.lease("n")
+    await ctx.options(to="peer-4").call("count")
+    if grant:
+        await ctx.board.strong.release(grant)
+
+
+def test_the_next_holder_depends_on_what_the_last_ones_child_has_written(mesh, lost):
+    lost.add(Delta)
+    mesh.client.options(exclusive="n", to="peer-2").call("count_elsewhere", has_lock=False)
+    assert counted_at(mesh, "peer-3").result() == [0, True]
+    mesh.client.options(to="peer-2").call("count_elsewhere", has_lock=True)
+    assert mesh.connect("peer-3").board.strong.lease("n").is_stale
+    lost.clear()
+    mesh.run(20)

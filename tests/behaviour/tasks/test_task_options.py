@@ -178,7 +178,7 @@ def test_each_format_has_the_fields_of_a_spec_except_those_listed(
     kind: type[msgspec.Struct], own: str, lacking: str
 ) -> None:
     assert fields(kind) - fields(TaskSpec) == set(own.split())
-    of_peers = {"submitted_by", "token_budget", "is_version_chosen", "voter"}
+    of_peers = {"submitted_by", "token_budget", "is_version_chosen", "voter", "vector"}
     assert fields(TaskSpec) - fields(kind) - of_peers == set(lacking.split())
     assert "token_budget" not in fields(kind)
     assert ("submitted_by" in fields(kind)) == (kind is Envelope)

@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from protocols.board_view import joined
+from protocols.board_vectors import joined
 from protocols.tasks import chain_messages as chains
 from protocols.tasks.bounds import NOTHING
 from protocols.tasks.rows import chain_rows

@@ -23,6 +23,7 @@ from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.data.ballot_queue import Line
 from mesh.runtime.local_server.data.elector_wait import LOOK_S, ElectorWait, Shortfall
+from mesh.runtime.local_server.sessions import SESSION
 from mesh.runtime.local_server.views.certificates import described, lack_in
 from mesh.runtime.local_server.views.core_views import Views
 from mesh.runtime.local_server.waits import Happening, TrioWaits, Waits
@@ -32,7 +33,7 @@ from mesh.storage.folder import MeshFolder
 from protocols.errors import Refused
 from protocols.identity import text_id
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from protocols.tasks.causes import origin_in
+from protocols.tasks.causes import origin_in, with_vector
 from protocols.tasks.commands import CancelTasks, SubmitTasks, TaskSpec
 from protocols.tasks.events import (
     ChildrenAccepted,
@@ -494,7 +495,7 @@ class BallotService:
             close_ms=wanted.close_ms,
             deadline_ms=wanted.deadline_ms or wanted.close_ms + max(30_000, wanted.close_ms // 2),
             grace_ms=GRACE_MS if wanted.may_close_early else 0,
-            origin=wanted.origin,
+            origin=_with_callers_vector(wanted.origin),
         )
 
     # From the core.
@@ -650,6 +651,14 @@ def _within(wanted: Wanted, deadline_ms: int, left_ms: int) -> Wanted:
         close_ms=min(wanted.close_ms, left_ms),
         deadline_ms=min(deadline_ms, left_ms),
     )
+
+
+def _with_callers_vector(origin: bytes) -> bytes:
+    """Return the terms of voters who see what their caller has written."""
+    if not (vector := SESSION.get().passed_on(has_cause=True)):
+        return origin
+    terms = decoded(origin or None, VoterTerms, VoterTerms())
+    return encode(msgspec.structs.replace(terms, cause=with_vector(terms.cause, vector)))
 
 
 def _traceparent(ballot: bytes) -> str:

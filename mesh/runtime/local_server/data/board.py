@@ -21,6 +21,8 @@ from mesh.local.store_keys import is_listed
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.data.strong import StrongService
+from mesh.runtime.local_server.sessions import SESSION
+from mesh.runtime.local_server.vector_waits import VectorWaits
 from mesh.runtime.local_server.waits import Happening, TrioWaits, Waits
 from mesh.where import InvalidWhere, Where, conditions_in, matches, missed_text, parse
 from protocols.blackboard.change_feed import POSITION_BYTES, Change, Prefix, key_in, with_key
@@ -38,17 +40,16 @@ from protocols.board_view import Extent, SeenVersion
 from protocols.errors import Malformed, Refused
 from protocols.identity import PEER_ID_BYTES
 from protocols.machine import MILLISECOND_NS, Now
-from protocols.signals import BoardCopy
+from protocols.signals import BoardCopy, VectorAwaited
 from protocols.tasks.causes import (
     author_in,
     chains_in,
     decode_cause,
     is_dispensable,
-    seen_in,
     signature_of,
     stamped,
-    with_seen,
     without_author,
+    without_seen,
 )
 from protocols.wire import encode
 
@@ -206,7 +207,7 @@ class _Waiting:
 class BoardService:
     """Answers what clients and handlers ask of the blackboard."""
 
-    hears = (BoardWritten, EntriesChanged, *StrongService.hears)
+    hears = (BoardWritten, EntriesChanged, VectorAwaited, *StrongService.hears)
 
     def __init__(
         self,
@@ -225,7 +226,8 @@ class BoardService:
         self._number = 0
         self._waiting: dict[int, _Waiting] = {}
         self._changed = self._waits.event()
-        self._strong = StrongService(driver, board.catch_up, self._waits)
+        self.vectors = VectorWaits(driver, board.catch_up, self._waits)
+        self._strong = StrongService(driver, self.vectors, self._waits)
 
     def verbs(self) -> dict[str, Callable[[Any], Any]]:
         """The verbs of ``ask``, and what answers them."""
@@ -250,6 +252,7 @@ class BoardService:
             self._changed.set()
             self._changed = self._waits.event()
         else:
+            self.vectors.notify(event)
             self._strong.notify(event)
 
     def get(self, arguments: Any) -> dict[str, Any] | None:
@@ -413,7 +416,8 @@ class BoardService:
         number = self._number
         wall_ms = self._wall_ms()
         edits = tuple(_edit(each, self._spelled(each.key), wall_ms) for each in wanted.edits)
-        cause = stamped(wanted.cause, self._board.key_versions.seen_for_cause)
+        session, seen = SESSION.get(), self._board.key_versions.seen_for_cause
+        cause = stamped(wanted.cause, seen, session.vector, session.for_write())
         if (replaces := wanted.replaces) is not None:
             replaces = msgspec.structs.replace(replaces, signature=signature_of(cause))
         command = WriteBoard(
@@ -428,6 +432,8 @@ class BoardService:
                 raise
         finally:
             del self._waiting[number]
+        if waiting.written is not None:
+            session.add_write(waiting.written)
         return waiting.written
 
     def check(self, arguments: Any) -> tuple[str, ...]:
@@ -446,8 +452,8 @@ class BoardService:
         try:
             self._driver.submit(command)
         except Refused as refused:
-            if refused.kind == "TooLarge" and seen_in(command.cause):
-                self._submit(msgspec.structs.replace(command, cause=with_seen(command.cause, b"")))
+            if refused.kind == "TooLarge" and without_seen(command.cause) != command.cause:
+                self._submit(msgspec.structs.replace(command, cause=without_seen(command.cause)))
             elif refused.kind == "TooLarge" and author_in(command.cause):
                 self._submit(msgspec.structs.replace(command, cause=without_author(command.cause)))
             elif refused.kind == "TooLarge" and command.step:

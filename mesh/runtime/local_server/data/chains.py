@@ -29,13 +29,14 @@ from mesh.runtime.local_server.data.registers import RegisterService
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.pending import PendingRequests
 from mesh.runtime.local_server.refusals import RETRY_NS
-from mesh.runtime.local_server.waits import Happening, Waits
+from mesh.runtime.local_server.sessions import SESSION
+from mesh.runtime.local_server.vector_waits import WAIT_S
+from mesh.runtime.local_server.waits import Waits
 from protocols.blackboard.keys import full_key
 from protocols.blackboard.log.ops import Turn
 from protocols.blackboard.writes.local_writes import EDITS_LIMIT
-from protocols.board_view import joined
+from protocols.board_vectors import joined
 from protocols.errors import Refused
-from protocols.signals import AwaitVector, VectorAwaited
 from protocols.tasks.bounds import CHAIN_ACCOUNTS, SECONDS, Amounts
 from protocols.tasks.causes import ENTRY, chains_in, opened, owner_in
 from protocols.tasks.chain_messages import (
@@ -61,8 +62,6 @@ from protocols.wire import NameField, encode
 
 SLICE_MS = 30_000
 """How long the core is asked to wait, which it goes on doing if the client leaves."""
-CATCH_UP_S = 5.0
-"""How long a request waits for a chain's writes to reach this peer."""
 TURN_KEYS = 256
 """How many entries a report looks at before the peer's other work has a turn."""
 FIRST_REQUEST = 1 << 45
@@ -123,7 +122,7 @@ class _Seen(msgspec.Struct, forbid_unknown_fields=True):
 class ChainService:
     """Answers what clients and handlers ask about chains."""
 
-    hears = (ChainReported, TasksListed, VectorAwaited)
+    hears = (ChainReported, TasksListed)
 
     def __init__(
         self,
@@ -145,7 +144,6 @@ class ChainService:
         self._waits = waits
         self._reports = PendingRequests[ChainView](driver, waits)
         self._lists = PendingRequests[TasksListed](driver, waits, FIRST_REQUEST)
-        self._awaited: dict[bytes, Happening] = {}
 
     def verbs(self) -> dict[str, Callable[[Any], Any]]:
         """Return the verbs of this service."""
@@ -162,8 +160,6 @@ class ChainService:
             self._reports.answer(event.request, event.report)
         elif isinstance(event, TasksListed):
             self._lists.answer(event.request, event)
-        elif isinstance(event, VectorAwaited) and event.vector in self._awaited:
-            self._awaited.pop(event.vector).set()
 
     async def post(self, arguments: Any) -> dict[str, Any]:
         """Answer ``chain.post``, once the entries and the chain's row are stored."""
@@ -245,21 +241,22 @@ class ChainService:
             left_ms = max(0, (ends - self._waits.time()) * 1000)
             if view.state == "running" and left_ms >= 1:
                 continue
-            is_here = await self._has(view.vector, CATCH_UP_S)
+            is_here = await self._board.vectors.reach(view.vector)
             if not is_here and view.state == "done":
                 # A chain with other states may have writes that are lost.
                 pending = (ChainPending("writes", "", "", BEHIND),)
                 view = replace(view, state="running", pending=pending)
                 if (left_ms := max(0, (ends - self._waits.time()) * 1000)) >= 1:
                     continue
+            SESSION.get().add(view.vector)
             report = await self._report(asked.chain, view, is_here)
             return msgspec.structs.asdict(report) | {"seen": view.vector}
 
     async def catch_up(self, arguments: Any) -> dict[str, Any]:
-        """Answer ``chain.catch-up``, once this peer has the writes of some reports."""
-        ends, is_stale = self._waits.time() + CATCH_UP_S, False
+        """Answer ``chain.catch-up``, by which older workers and runs wait for reported writes."""
+        ends, is_stale = self._waits.time() + WAIT_S, False
         for vector in checked(arguments, _Seen).seen:
-            is_stale |= not await self._has(vector, ends - self._waits.time())
+            is_stale |= not await self._board.vectors.reach(vector, ends - self._waits.time())
         return {"stale": is_stale}
 
     async def owned_at_rest(self, owner: str) -> list[str]:
@@ -340,16 +337,6 @@ class ChainService:
         """Return False if every partition says that it has no task of a chain."""
         listed = await self._lists.ask(partial(ListTasks, limit=1, only=Selection(chain=chain)))
         return bool(listed.views or listed.unavailable or listed.unsearched_before)
-
-    async def _has(self, vector: bytes, seconds: float) -> bool:
-        """Fetch what this peer lacks of a version vector, and return whether that is all here."""
-        copy = self._core.board.catch_up
-        if not copy.includes(vector) and seconds > 0:
-            over = self._awaited.setdefault(vector, self._waits.event())
-            self._driver.submit(AwaitVector(vector))
-            self._driver.flush()
-            await self._waits.at_most(over, seconds)
-        return copy.includes(vector)
 
     async def _bill(self, chain: str, view: ChainView) -> Amounts:
         """Return what a chain has spent.

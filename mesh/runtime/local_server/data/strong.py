@@ -13,9 +13,12 @@ import msgspec
 
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
+from mesh.runtime.local_server.sessions import SESSION
+from mesh.runtime.local_server.vector_waits import VectorWaits
 from mesh.runtime.local_server.waits import Happening, TrioWaits, Waits
+from protocols.board_vectors import extended
 from protocols.errors import Refused
-from protocols.signals import AwaitVector, BoardCopy, VectorAwaited
+from protocols.signals import VECTOR_BYTES_LIMIT
 from protocols.voting.commands import PutInOrder, TakeBack
 from protocols.voting.events import PutInOrderDone
 from protocols.voting.ledger import (
@@ -82,12 +85,13 @@ class _Waiting:
 class StrongService:
     """Has requests put in order, and tells what came of them."""
 
-    hears = (PutInOrderDone, VectorAwaited)
+    hears = (PutInOrderDone,)
 
-    def __init__(self, driver: CommandSink, copy: BoardCopy, waits: Waits | None = None) -> None:
+    def __init__(
+        self, driver: CommandSink, vectors: VectorWaits, waits: Waits | None = None
+    ) -> None:
         """Takes the way to the core, this peer's blackboard, and how to wait."""
-        self._copy = copy
-        self._awaited: dict[bytes, Happening] = {}
+        self._vectors, self._copy = vectors, vectors.copy
         self._inherited: dict[int, bytes] = {}
         """The vectors of the latest grants that this copy did not include, by token."""
         self._waits = waits or TrioWaits()
@@ -102,8 +106,6 @@ class StrongService:
             if waiting is not None:
                 waiting.done = event
                 waiting.settled.set()
-        elif isinstance(event, VectorAwaited) and event.vector in self._awaited:
-            self._awaited.pop(event.vector).set()
 
     async def put_in_order(self, arguments: Any) -> list[dict[str, Any]]:
         """Answers the verb ``strong``: a result for each action.
@@ -144,8 +146,10 @@ class StrongService:
                 if len(self._inherited) > VECTORS_LIMIT:
                     del self._inherited[next(iter(self._inherited))]
                 if isinstance(action, _Acquire):
-                    await self._catch_up(result.vector, ends - self._waits.time())
+                    await self._vectors.reach(result.vector, ends - self._waits.time())
                 answer["stale"] = not self._copy.includes(result.vector)
+            if result.is_done and isinstance(action, _Acquire):
+                SESSION.get().add(extended(result.vector, self._copy.missed(result.vector)))
         return answers
 
     def _with_vectors(self, actions: tuple[Action, ...]) -> tuple[Action, ...]:
@@ -154,17 +158,18 @@ class StrongService:
             return actions
         size = (REQUEST_LIMIT - len(encode(actions))) // releases - VECTOR_TAG_BYTES
         return tuple(
-            with_vector(each, self._copy.seen(self._inherited.get(each.token, b""), size))
+            with_vector(each, self._left_by(each.token, size))
             if isinstance(each, Release) and each.token
             else each
             for each in actions
         )
 
-    async def _catch_up(self, vector: bytes, seconds: float) -> None:
-        over = self._awaited.setdefault(vector, self._waits.event())
-        self._driver.submit(AwaitVector(vector))
-        self._driver.flush()
-        await self._waits.at_most(over, max(0.0, seconds))
+    def _left_by(self, token: int, size: int) -> bytes:
+        """Return what this copy has, and what a holder's children have written elsewhere."""
+        seen = self._copy.seen(self._inherited.get(token, b""), size)
+        if self._copy.includes(own := SESSION.get().passed_on(has_cause=True)):
+            return seen
+        return extended(seen, own, min(size, VECTOR_BYTES_LIMIT))
 
     def _give_up(self, command: PutInOrder) -> NoReturn:
         """Nobody waits any longer.

@@ -9,6 +9,7 @@ from mesh.core.peer import PeerCore
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.data.reactions import ReactionService
 from mesh.runtime.local_server.leaders import LeaderClient
+from mesh.runtime.local_server.sessions import SESSION
 from mesh.topic_format import BATCH_EVENTS, Count, EventId, EventKey, Name
 from protocols.errors import Refused
 from protocols.tasks.bounds import ActorPrefixes, CauseField, Duration
@@ -78,7 +79,8 @@ class TopicService:
         """Append events to a topic, and return their offsets once they are committed."""
         asked = checked(arguments, Publish)
         events = [requests.NewEvent(e.id, e.key, msgspec.Raw(encode(e.data))) for e in asked.events]
-        cause = stamped(asked.cause, self._core.board.key_versions.seen_for_cause)
+        session, seen = SESSION.get(), self._core.board.key_versions.seen_for_cause
+        cause = stamped(asked.cause, seen, session.vector, session.passed_on(has_cause=True))
         request = requests.Publish(
             asked.topic, tuple(events), continued(asked.traceparent), asked.from_handler,
             asked.may_differ, asked.actors,

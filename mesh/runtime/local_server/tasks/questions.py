@@ -15,6 +15,7 @@ from mesh.local.ipc.codec import encode_value
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.refusals import unavailable, unknown_question
+from mesh.runtime.local_server.sessions import SESSION
 from mesh.runtime.local_server.views.core_views import Views, seconds
 from mesh.runtime.local_server.views.step_masks import decoded
 from mesh.runtime.local_server.waits import Happening, TrioWaits, Waits
@@ -155,9 +156,9 @@ class QuestionService:
         """
         sent = checked(arguments, _MessageSent)
         key = _message_id(sent.key)
-        value = encode_value(sent.value)
+        value, vector = encode_value(sent.value), SESSION.get().passed_on()
         await self._answer(
-            SendToTask(self._next(), sent.task, key, sent.name, value, user, sent.cause)
+            SendToTask(self._next(), sent.task, key, sent.name, value, user, sent.cause, vector)
         )
         return {"task": sent.task, "name": sent.name}
 

@@ -40,6 +40,7 @@ from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.connection import Link, LocalConnection
 from mesh.runtime.local_server.refusals import UNAVAILABLE, unavailable, unknown_task
+from mesh.runtime.local_server.sessions import NO_SESSION, Session
 from mesh.runtime.local_server.tasks.key_hints import ConnectionHints, Hints
 from mesh.runtime.local_server.tasks.merged_submissions import Merger, Submission
 from mesh.runtime.local_server.token_link import TokenLink
@@ -148,14 +149,17 @@ class TaskService:
         new_trace: Callable[[], str] = new_traceparent,
         user_of: Callable[[Link], str] = lambda link: "",
         hints: Hints | None = None,
+        clients: Session = NO_SESSION,
     ) -> None:
         """Takes the driver, how peers are found and named, and whether agents are up.
 
         `new_trace` begins one for work that came without; `user_of` names the system user behind
-        a connection; `hints` says what clients are to end their drawn keys with.
+        a connection; `hints` says what clients are to end their drawn keys with; `clients` knows
+        what they have written.
         """
         self._driver = driver
         self._find_peer = find_peer
+        self._clients = clients
         self._name_of = name_of
         self._agents_are_up = agents_are_up
         self.may_restart = False
@@ -638,6 +642,7 @@ class TaskService:
             tags=tuple(sorted(message.tags.items())), submitter=link.submitter,
             states_priority=message.states_priority or msgspec.UNSET,
             own_entry=message.own_entry or msgspec.UNSET,
+            vector=(not message.parent and self._clients.passed_on()) or msgspec.UNSET,
             is_version_implied=message.is_version_implied or msgspec.UNSET,
         )  # fmt: skip
         keys = message.keys or [""] * count

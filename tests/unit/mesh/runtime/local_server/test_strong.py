@@ -8,6 +8,8 @@ import trio
 import trio.testing
 
 from mesh.runtime.local_server.data.strong import StrongService
+from mesh.runtime.local_server.vector_waits import VectorWaits
+from mesh.runtime.local_server.waits import TrioWaits
 from protocols.errors import Refused
 from protocols.voting.commands import PutInOrder, TakeBack
 from protocols.voting.events import PutInOrderDone
@@ -51,7 +53,9 @@ async def test_only_where_nothing_has_changed_it_is_said_so(
 ) -> None:
     log = SilentLog(is_known)
     with pytest.raises(Refused) as refused:
-        await StrongService(log, Peer(1).board.catch_up).put_in_order({"actions": [action]})
+        await StrongService(
+            log, VectorWaits(log, Peer(1).board.catch_up, TrioWaits())
+        ).put_in_order({"actions": [action]})
     assert refused.value.kind == kind
     assert ("nothing has changed" in refused.value.message) == (kind == "NoQuorum")
     assert log.taken_back == ([] if is_known else [1])
@@ -67,6 +71,6 @@ async def test_who_has_a_lease_is_told_with_the_time_that_is_left() -> None:
         def flush(self) -> None:
             pass
 
-    desk = StrongService(Log(), Peer(1).board.catch_up)
+    desk = StrongService(Log(), VectorWaits(Log(), Peer(1).board.catch_up, TrioWaits()))
     (told,) = await desk.put_in_order({"actions": [LEASE]})
     assert told["lease"] == {"holder": "bob", "token": 7, "ends_ms": 9_500, "left_ms": 500}

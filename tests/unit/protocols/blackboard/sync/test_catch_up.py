@@ -1,5 +1,6 @@
 """Waiting for a version vector."""
 
+from protocols import board_vectors
 from protocols.blackboard.messages import Delta, Push
 from protocols.blackboard.sync import catch_up
 from protocols.blackboard.sync.catch_up import CatchUp
@@ -60,7 +61,7 @@ def test_no_vector_is_passed_on_until_the_upgrade_is_finalised():
 
 
 def test_missed_writes_are_passed_on_for_a_while_and_nobody_waits_for_them_again(monkeypatch):
-    monkeypatch.setattr(catch_up, "MISSED_FOR_MS", 20_000)
+    monkeypatch.setattr(board_vectors, "MISSED_FOR_MS", 20_000)
     boards = Boards(2)
     one, two = boards.peers
     boards.loses = lambda *_: True

@@ -1,0 +1,177 @@
+"""Lets a request see the blackboard's writes that led to it, and pass them on.
+
+A *session*, as in Bayou, is a version vector and the requests that share it. Each attempt has one,
+whose vector is its task's. All the clients of a peer share another, so that it covers commands and
+HTTP requests too, which have a connection each. Services find a request's session in `SESSION`.
+"""
+
+from collections.abc import Callable
+from contextvars import ContextVar
+from functools import partial
+from inspect import isawaitable
+from typing import Any
+
+from mesh.core.peer import PeerCore
+from mesh.limits import BOARD_READS
+from mesh.local.messages import Ask
+from mesh.runtime.driver import CommandSink
+from mesh.runtime.local_server.connection import Link
+from mesh.runtime.local_server.data.board_gate import Answerer, FromStaleCopy
+from mesh.runtime.local_server.vector_waits import VectorWaits
+from protocols.blackboard.events import BoardWritten
+from protocols.board_vectors import (
+    TASK_VECTORS,
+    Dependency,
+    Lapse,
+    dated,
+    dependencies_in,
+    extended,
+    is_shortened,
+    vector_with,
+)
+from protocols.errors import Refused
+from protocols.tasks.causes import seen_in
+from protocols.tasks.commands import ExtendVector
+from protocols.tasks.worker.jobs import HeldJob
+
+WAITING = frozenset((*BOARD_READS, "board.author", "board.write", "chain.post"))
+"""The verbs that read or write the blackboard, and first wait for their task's vector."""
+VERBS = WAITING | {"publish", "send", "decide", "strong", "chain.wait", "chain.cancel"}
+"""Those, and the verbs that only pass a vector on or bring one back."""
+
+AttemptOf = Callable[[Link, int], tuple[str, int] | None]
+"""Returns the task and the attempt of a job, if the worker behind a link runs it."""
+
+
+class Session:
+    """A session that depends on nothing, for the requests that a peer makes itself."""
+
+    @property
+    def vector(self) -> bytes:
+        """What its own reads and writes wait for."""
+        return b""
+
+    def passed_on(self, *, has_cause: bool = False) -> bytes:
+        """Return the vector of work that it starts, which may get the session's cause too."""
+        return b""
+
+    def for_write(self) -> bytes:
+        """Return what a write has to name, beside the earlier ones of its own peer."""
+        return b""
+
+    def add_write(self, written: BoardWritten) -> None:
+        """Depend on a write of its own."""
+
+    def add(self, vector: bytes) -> None:
+        """Depend on the writes of a lock's last holder, or of a chain."""
+
+
+NO_SESSION = Session()
+SESSION = ContextVar("SESSION", default=NO_SESSION)
+
+
+class _ClientsSession(Session):
+    def __init__(self, core: PeerCore) -> None:
+        self._core = core
+        self._last: dict[tuple[bytes, int], Dependency] = {}
+
+    def passed_on(self, *, has_cause: bool = False) -> bytes:
+        if not (self._last and self._core.version.allows(TASK_VECTORS)):
+            return b""
+        wall_ms = self._core.board.catch_up.wall_ms
+        self._last = {chain: it for chain, it in self._last.items() if not it.has_expired(wall_ms)}
+        return extended(b"", vector_with(self._last.values()))
+
+    def add_write(self, written: BoardWritten) -> None:
+        new, chain = _dependency_on(written, self._core), (written.writer, written.generation)
+        if self._last.get(chain, new).prefix <= new.prefix:
+            self._last[chain] = new
+
+
+class _AttemptSession(Session):
+    def __init__(self, core: PeerCore, driver: CommandSink, held: HeldJob) -> None:
+        assert held.job is not None, "an attempt that runs has its job"
+        self._core = core
+        self._driver = driver
+        self._held = held
+        self.job = held.job
+
+    @property
+    def vector(self) -> bytes:
+        return self._held.vector
+
+    def passed_on(self, *, has_cause: bool = False) -> bytes:
+        if not self._core.version.allows(TASK_VECTORS):
+            return b""
+        return self._held.passed_on(b"" if has_cause else seen_in(self.job.cause))
+
+    def for_write(self) -> bytes:
+        if not (self.vector and self._core.version.allows(TASK_VECTORS)):
+            return b""
+        me = self._core.peer
+        return vector_with([it for it in dependencies_in(self.vector) if it.writer != me])
+
+    def add_write(self, written: BoardWritten) -> None:
+        self.extend(vector_with((_dependency_on(written, self._core),)))
+
+    def add(self, vector: bytes) -> None:
+        if vector:
+            self.extend(dated(vector, self._core.board.catch_up.wall_ms))
+
+    def extend(self, vector: bytes, lapse: Lapse = "") -> None:
+        self._driver.submit(ExtendVector(*self._held.key, vector, lapse))
+
+
+def _dependency_on(written: BoardWritten, core: PeerCore) -> Dependency:
+    last, wall_ms = written.first + written.count - 1, core.board.catch_up.wall_ms
+    return Dependency(written.writer, written.generation, last, since_ms=wall_ms)
+
+
+class Sessions:
+    """Stands before all services, and gives each request its session."""
+
+    def __init__(
+        self, core: PeerCore, driver: CommandSink, waits: VectorWaits, attempt_of: AttemptOf
+    ) -> None:
+        """Take the core, which is only read, the way to it, the waits, and the workers' jobs."""
+        self._core = core
+        self._driver = driver
+        self._waits = waits
+        self._attempt_of = attempt_of
+        self.of_clients: Session = _ClientsSession(core)
+
+    def before(self, link: Link, ask: Ask, answer: Answerer) -> Answerer:
+        """Return what answers a request. The attempt is looked up now, because it may end soon."""
+        if ask.verb not in VERBS:
+            return answer
+        try:
+            attempt = self._attempt_of(link, ask.job) if ask.job else None
+        except Refused as refused:
+            return partial(refuse, refused)
+        if not (held := attempt and self._core.tasks.held_job(*attempt)):
+            return partial(_within, self.of_clients, answer)
+        session = _AttemptSession(self._core, self._driver, held)
+        return partial(self._after_wait if ask.verb in WAITING else _within, session, answer)
+
+    async def _after_wait(self, session: _AttemptSession, answer: Answerer, arguments: Any) -> Any:
+        copy, vector = self._core.board.catch_up, session.vector
+        if is_stale := bool(vector) and not await self._waits.reach(vector):
+            session.extend(copy.missed(vector), "missed")
+        elif vector and is_shortened(vector, copy.wall_ms):
+            session.extend(b"", "shortened")
+        value = await _within(session, answer, arguments)
+        if isinstance(value, FromStaleCopy):
+            # The holder of an exclusive key has exact knowledge from the last holder's vector.
+            value, is_stale = value.value, is_stale or not session.job.fencing_token
+        return FromStaleCopy(value) if is_stale else value
+
+
+async def _within(session: Session, answer: Answerer, arguments: Any) -> Any:
+    SESSION.set(session)  # Each request is answered by a task of its own.
+    value = answer(arguments)
+    return await value if isawaitable(value) else value
+
+
+def refuse(refused: Refused, arguments: Any) -> None:
+    """Answer a request that was refused before its task began."""
+    raise refused
