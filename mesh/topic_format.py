@@ -22,6 +22,8 @@ BOARD_TOPIC = "mesh/board"
 """What stands in the place of a topic in the event of a reaction."""
 PAUSED = "it waits for "
 """How the reason begins for which a paused subscription or reaction is listed as stalled."""
+EXPIRED_ADVICE = "to handle such an entry all the same, declare the reaction with keep_state=True"
+YIELDED_ADVICE = "to write over a change, read the entry again just before the write-back"
 
 Name = Annotated[str, msgspec.Meta(pattern=NAME_PATTERN)]
 EventId = Annotated[str, msgspec.Meta(min_length=1, max_length=LABEL_LIMIT)]
@@ -107,6 +109,7 @@ class BoardChange(msgspec.Struct, frozen=True, omit_defaults=True):
         follows_yield: Whether this reaction's previous task for the key had its write-back
             dropped in favour of a newer edit. Its other effects have happened.
         basis: Internal: what tells this version from a newer one.
+        present: Internal: the version and the clock of the entry, if this state is a kept one.
     """
 
     reaction: Name
@@ -118,8 +121,9 @@ class BoardChange(msgspec.Struct, frozen=True, omit_defaults=True):
     turn: Count = 0
     follows_yield: bool = False
     basis: Basis | None = None
+    present: tuple[EventKey, bytes] | None = None
 
-    __mesh_added_fields__: ClassVar = ("follows_yield", "basis")
+    __mesh_added_fields__: ClassVar = ("follows_yield", "basis", "present")
 
     def unchecked(self) -> "BoardChange":
         """Returns it for a handler that runs whatever has become of the entry. Internal."""
@@ -164,4 +168,7 @@ def is_stuck(stalled: str | None) -> bool:
 
 def missed_advice(reaction: str, rival: str) -> str:
     """Return what to do about a reaction that misses entries which another one writes back."""
-    return f"if both must run, let {reaction} select the state that {rival} writes, or merge them"
+    return (
+        f"if both must run, declare {reaction} with keep_state=True, or let {reaction} select the "
+        f"state that {rival} writes"
+    )

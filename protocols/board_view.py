@@ -35,6 +35,7 @@ class KeyVersion(msgspec.Struct, kw_only=True):
         is_explained: Each of those is live, or named by a live op. Otherwise it was collected, or
             its successor has not arrived yet.
         is_in_doubt: It has expired by the shared clock, but half of the members' clocks disagree.
+        has_expired: It is absent because its value has expired, which is still stored.
         digest: Identifies what the key reads as, and the write that it comes from. It is empty if
             the key is absent. Collecting tombstones does not change it.
         value: Its value in MessagePack, as clients read it.
@@ -60,6 +61,7 @@ class KeyVersion(msgspec.Struct, kw_only=True):
     is_included: bool
     is_explained: bool
     is_in_doubt: bool = False
+    has_expired: bool = False
     digest: bytes = b""
     value: bytes = b"\xc0"
     stamp_ms: int = 0

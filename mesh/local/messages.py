@@ -542,6 +542,8 @@ class JobEnd(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """What `written` leaves out, because it is full or the attempt was stopped."""
     has_written: bool = False
     """A plain handler has failed after it asked for a write or an event."""
+    subtracted: int = 0
+    """How much a reaction has taken from its own counter, less what it has added."""
 
 
 class Ended(LocalMessage, frozen=True, tag="ended"):

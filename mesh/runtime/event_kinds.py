@@ -265,6 +265,11 @@ PUBLIC = {
         "reaction key rival message",
         "A reaction did not run for an entry, because the reaction `rival` wrote it back first.",
     ),
+    "tasks.entry-dropped": Described(
+        "reaction key reason message",
+        "An entry has `expired` before its reaction began, or a run's last write-back has "
+        "`yielded` to a state that no reaction selects.",
+    ),
     "tasks.cache-hit": Described(
         "task skill",
         "A task was completed without an attempt, with the cached result of an equal task.",

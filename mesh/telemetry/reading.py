@@ -25,7 +25,7 @@ WARNINGS = frozenset(
     {
         "core.blamed", "core.command-refused", "gossip.member-down", "gossip.member-suspected",
         "log.lost", "recording.stopped", "tasks.attempts-failed", "tasks.long-chain",
-        "tasks.entry-missed", "tasks.deleted-early",
+        "tasks.entry-missed", "tasks.entry-dropped", "tasks.deleted-early",
     }
 )  # fmt: skip
 DETAILS = frozenset(

@@ -1,5 +1,6 @@
 """The versions of single keys, by which reactions tell new states from old ones."""
 
+from collections.abc import Callable
 from hashlib import blake2b
 from heapq import nlargest
 
@@ -7,7 +8,7 @@ import msgspec
 from msgspec.structs import replace
 
 from protocols.blackboard.commands import Edit
-from protocols.blackboard.keys import COUNTER, PHEROMONE, REGISTER, WHOLE_VALUES, full_key
+from protocols.blackboard.keys import COUNTER, LOG, MAP, PHEROMONE, REGISTER, WHOLE_VALUES, full_key
 from protocols.blackboard.log.ops import EARLIER_TURNS_LIMIT, Op, OrderedOp, cause_of
 from protocols.blackboard.log.version_vectors import (
     INTERVALS_LIMIT,
@@ -37,8 +38,11 @@ from protocols.wire import encode
 
 DIGEST_BYTES = 8
 EXTENT_CHAINS_LIMIT = 256
-"""The most chains in one vector of an extent."""
+"""The most chains in one vector of an extent. Beyond it, a key always looks new, but its digest
+still decides about its tasks, and a level is only sampled."""
 NEW_CAUSES_LIMIT = 16
+"""How many new ops are searched for one that is not a reaction's own. If there is none, that
+reaction's hops go on counting, which at worst ends in a dead letter."""
 ALARM_CLOCKS = "protocols.board_view.Extent:alarm_clock"
 
 _vector = msgspec.msgpack.Decoder(Vector)
@@ -145,6 +149,25 @@ class KeyVersions:
         is_own_delete = len(others) < len(ops) and all(op.is_tombstone for op in ops)
         return not (version.digest or is_own_delete)
 
+    def is_superseded(
+        self, key: str, is_own: Callable[[bytes], bool], since_ms: int, wall_ms: int
+    ) -> bool:
+        """Return whether others have replaced or deleted what some work has written since a time.
+
+        `is_own` knows the causes of that work. An addition replaces nothing, although its op may
+        take the place of the work's own.
+        """
+        version, ops = self._read(key, Extent(), wall_ms)
+        if not version.merges:
+            return not is_own(version.cause)
+        for op in sorted(ops, key=lambda op: (op.stamp, op.dot), reverse=True):
+            if is_own(cause_of(op)):
+                return False
+            is_recent = op.stamp >> 16 >= since_ms
+            if (op.type == MAP and op.context) or (is_recent and (op.is_tombstone or is_reset(op))):
+                return True
+        return any(op.type in (MAP, LOG) for op in ops)
+
     def version(self, key: str, recorded: Extent, wall_ms: int) -> KeyVersion:
         """Return the present version of a key. `wall_ms` is the time by this peer's clock."""
         return self._read(key, recorded, wall_ms)[0]
@@ -197,6 +220,7 @@ class KeyVersions:
         else:
             certain_ms = max(recorded.expired_ms, read_ms - self._clock.doubt_ms)
             version.is_in_doubt = version.extent.expired_ms > certain_ms
+            version.has_expired = bool(latest) and 0 < latest[0].expires_ms <= read_ms
         return version, shown
 
     def _compared(self, ops: list[Op], recorded: Extent, read_ms: int) -> KeyVersion:

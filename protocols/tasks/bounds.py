@@ -253,6 +253,7 @@ class SubscriptionTerms(msgspec.Struct, frozen=True):
 
 REACTIONS_FORMAT = "reactions"
 """Their entry in `protocols/versions.py`."""
+KEPT_STATES = "protocols.tasks.reactions.key_state.KeptState"
 REACTION_HISTORY = "protocols.tasks.reactions.share.ShareHistory"
 """The entry for their failed entries, their starts and their renames."""
 
@@ -277,6 +278,7 @@ class ReactionTerms(msgspec.Struct, frozen=True, omit_defaults=True):
     renamed_from: Name | None = None
     decimals: tuple[str, ...] = ()
     beside: tuple[Name, ...] = ()
+    keep_state: bool = False
 
     @property
     def needs_history(self) -> bool:

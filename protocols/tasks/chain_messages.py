@@ -12,9 +12,13 @@ CHAINS = "tasks.chains-wanted"
 """The entry in `protocols/versions.py`."""
 QUERIES_LIMIT = 64
 HOLDS_LIMIT = 64
+"""How many keys, turns and permits a waiter names. If the chain needs a further one, the wait lasts
+to its timeout, and its report says what is pending."""
 WRITTEN_LIMIT, FAILED_LIMIT, PENDING_LIMIT = 8192, 64, 32
 """How many of each one partition lists for a report. The first also holds for one leader."""
 POSTED_LIMIT = 4096
+NOTICES_LIMIT = 1024
+"""How many missed entries and failed children one partition lists."""
 RUNNING: Final = "running"
 DONE: Final = "done"
 FAILED: Final = "failed"
@@ -65,7 +69,8 @@ class ChainHead(msgspec.Struct, frozen=True, array_like=True):
 class ChainFailure(msgspec.Struct, frozen=True, array_like=True):
     """A task of a chain that has ended without a result, and the key or topic that started it.
 
-    Without a task, a write was lost or the post was interrupted, and `source` says which.
+    Without a task, a write was lost or the post was interrupted, and `source` says which. Among
+    notices, the reaction `skill` has missed the entry `source` because of `error_kind`.
     """
 
     task: NameField
@@ -97,6 +102,7 @@ class ChainLists(msgspec.Struct, frozen=True, array_like=True):
     failed: Annotated[tuple[ChainFailure, ...], msgspec.Meta(max_length=FAILED_LIMIT)] = ()
     pending: Annotated[tuple[ChainPending, ...], msgspec.Meta(max_length=PENDING_LIMIT)] = ()
     is_cut: bool = False
+    notices: Annotated[tuple[ChainFailure, ...], msgspec.Meta(max_length=NOTICES_LIMIT)] = ()
 
 
 class ChainMark(msgspec.Struct, frozen=True, array_like=True):
@@ -265,3 +271,4 @@ class ChainView(msgspec.Struct, frozen=True):
     is_cut: bool = False
     is_cancelling: bool = False
     cancelled_by: str = ""
+    notices: tuple[ChainFailure, ...] = ()

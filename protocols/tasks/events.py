@@ -466,6 +466,15 @@ class EntryMissed(msgspec.Struct, frozen=True, tag="tasks.entry-missed"):
     message: str
 
 
+class EntryDropped(msgspec.Struct, frozen=True, tag="tasks.entry-dropped"):
+    """An entry has ``expired`` before its reaction began, or a write-back has ``yielded``."""
+
+    reaction: str
+    key: str
+    reason: str
+    message: str
+
+
 class DeletedEarly(msgspec.Struct, frozen=True, tag="tasks.deleted-early"):
     """Ended runs were deleted before their time, for the ``quota`` or the ``disk`` of a peer.
 

@@ -342,6 +342,8 @@ class Outcome(msgspec.Struct, frozen=True, array_like=True):
     vector: VectorField = b""
     """The attempt's vector."""
     lapse: Lapse = ""
+    subtracted: CountField = 0
+    """How much a reaction has taken from its own counter, less what it has added."""
 
     @property
     def size(self) -> int:

@@ -11,7 +11,7 @@ from protocols.blackboard.key_versions import KeyVersions
 from protocols.blackboard.values import turns
 from protocols.board_view import Extent, KeyVersion
 from protocols.tasks.reactions import key_state
-from protocols.tasks.reactions.key_state import KeyState
+from protocols.tasks.reactions.key_state import KeyState, Need, Run
 from protocols.tasks.reactions.late_reads import LateReads
 from protocols.tasks.reactions.reactions import Reactions
 from protocols.tasks.reactions.share import Share
@@ -72,12 +72,14 @@ REACTION_MUTANTS = (
     ),
     Mutant(
         "a reaction starts a task for a key that has one",
-        lambda: _rows(lambda state: replace(state, is_running=False)),
+        lambda: _rows(lambda state: replace(state, run=Run.DONE)),
         _ANY,
     ),
     Mutant(
         "a reaction forgets a change that comes during a task",
-        lambda: _rows(lambda state: replace(state, is_due=state.is_due and not state.is_running)),
+        lambda: _rows(
+            lambda state: replace(state, need=Need.NOTHING) if state.is_running else state
+        ),
         _ANY,
     ),
     Mutant(

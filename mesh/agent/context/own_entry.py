@@ -28,6 +28,13 @@ class OwnEntry:
         self._hidden = hidden
         self.key = seen.key
         self._seen = seen
+        self._increments: dict[int, dict[str, Any]] = {}
+        """The edits by their identity, because a step's answer is noted again once it is stored."""
+
+    @property
+    def subtracted(self) -> int:
+        """How much the task has taken from its counter, less what it has added."""
+        return max(0, -sum(edit["value"] for edit in self._increments.values()))
 
     @classmethod
     def of(cls, job: LocalJob) -> "OwnEntry | None":
@@ -93,6 +100,9 @@ class OwnEntry:
             for change in answer["changes"]:
                 self._note_read(change["key"], change["entry"])
         elif (actions := self.actions_in(asked)) and answer["replicated"] is not None:
+            for edit in asked.arguments["edits"] if "increment" in actions else ():
+                if edit["action"] == "increment" and self._is_own(edit["key"]):
+                    self._increments[id(edit)] = edit
             if "delete" in actions:
                 self._hidden = None
             if actions[-1:] in REMOVALS:

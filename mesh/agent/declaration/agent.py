@@ -652,6 +652,7 @@ class Agent:
         where: Mapping[str, Any] | None = None,
         deletes: bool = False,
         above: float | None = None,
+        keep_state: bool = False,
         start: Literal["beginning", "now"] = "beginning",
         renamed_from: str | None = None,
         budget: Mapping[str, Any] | None = None,
@@ -678,6 +679,9 @@ class Agent:
                 The value is then None.
             above: It runs when a counter or a pheromone is seen above this level, and again only
                 after that has fallen to this level or below, or at its next change after a failure.
+                It counts as a fall if the handler subtracts that much from the value it was given.
+            keep_state: Whether it still gets a selected state that another reaction writes back,
+                or that expires, before its turn. Any other change withdraws the state.
             start: With ``"now"``, a new reaction skips the existing entries until they change. It
                 has no effect on a reaction that exists.
             renamed_from: The reaction's previous name. What that has handled stays handled. It has
@@ -700,7 +704,7 @@ class Agent:
             ValueError: An argument is invalid, or the agent has this reaction already.
         """
         check_options(self.on, options, HandlerOptions)
-        terms = selection_of(prefix, where, deletes, above)
+        terms = selection_of(prefix, where, deletes, above, keep_state)
         terms |= charging_of(budget, principal, max_cost) | beginning_of(start, renamed_from)
         if hops == "auto":
             terms["chain"] = chain_of(DEFAULT_HOPS, chain_budget, priority) | {"is_relative": True}

@@ -17,7 +17,11 @@ from mesh.where import parse, plain
 
 
 def selection_of(
-    prefix: str, where: Mapping[str, Any] | None, deletes: bool, above: float | None
+    prefix: str,
+    where: Mapping[str, Any] | None,
+    deletes: bool,
+    above: float | None,
+    keep_state: bool,
 ) -> dict[str, Any]:
     """Returns the terms that say which changes a reaction gets.
 
@@ -42,6 +46,13 @@ def selection_of(
         terms["above"] = float(typed("above", above, float))
         if not math.isfinite(above):
             raise ValueError(f"above must be a finite number, not {above}")
+    if typed("keep_state", keep_state, bool):
+        if above is not None:
+            raise ValueError(
+                "above= samples a level, and so has no state to keep: remove keep_state=, or "
+                f'select the states with where={{"$gt": {above}}}'
+            )
+        terms["keep_state"] = True
     return terms
 
 

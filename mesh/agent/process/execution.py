@@ -229,6 +229,8 @@ def metered(end: JobEnd, context: Context | None) -> JobEnd:
         end = msgspec.structs.replace(end, has_written=True)
     if written:
         end = msgspec.structs.replace(end, written=tuple(written))
+        if (own := context._own_entry) is not None and own.subtracted:  # noqa: SLF001
+            end = msgspec.structs.replace(end, subtracted=own.subtracted)
     return end if spent is None else msgspec.structs.replace(end, spent=spent)
 
 

@@ -96,7 +96,8 @@ def show(chain: ChainArgument, folder: DirOption = None, as_json: JsonOption = F
     Notes:
         --json prints `{"chain", "state", "tasks", "spent", "written", "superseded", "failed":
         [{"kind", "why", "name", "key", "task"}], "pending": [{"kind", "why", "name", "key",
-        "task"}], "is_cut", "is_cancelling"}`.
+        "task"}], "is_cut", "is_cancelling"}`. If there are any, `missed` and `failed_children` are
+        lists like `failed`.
 
         `state` is running, done, failed or cancelled. `superseded` has the written keys that
         somebody else has changed since. `is_cut` says that a list is incomplete, because it was too
@@ -237,7 +238,11 @@ def _print(report: "ChainReport", as_json: bool) -> None:
     superseded = set(report.superseded)
     for key in report.written:
         print_line(f"{'superseded' if key in superseded else 'written':<12}{key}")
-    for label, items in (("failed", report.failed), ("pending", report.pending)):
+    children = [each for each in report.failed_children if each not in report.failed]
+    for label, items in (
+        ("failed", report.failed), ("failed call", children), ("missed", report.missed),
+        ("pending", report.pending),
+    ):  # fmt: skip
         for each in items:
             print_line(line_of(f"{label:<12}{each}"))
     if report.is_cut:

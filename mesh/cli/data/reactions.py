@@ -7,7 +7,7 @@ import typer
 from mesh.cli.data.topics import client_of
 from mesh.cli.terminal.options import DirOption, JsonOption
 from mesh.cli.terminal.output import fail, fail_refused, line_of, print_json, print_table, say
-from mesh.topic_format import missed_advice
+from mesh.topic_format import EXPIRED_ADVICE, YIELDED_ADVICE, missed_advice
 
 COLUMNS = ["reaction", "prefix", "pending", "in_flight", "done", "failed"]
 
@@ -20,12 +20,14 @@ def ls(folder: DirOption = None, as_json: JsonOption = False) -> None:
     Notes:
         --json prints lines of `{"reaction", "prefix", "pending", "failed", "skill", "in_flight",
         "done", "scanning", "stalled", "failed_entries", "former_names", "missed", "last_missed":
-        {"time", "key", "rival"}}`.
+        {"time", "key", "rival"}, "expired", "last_expired": {"time", "key"}, "yielded",
+        "last_yielded": {"time", "key"}}`.
 
         `pending` counts the keys that are yet to be handled, including those in flight.
         `failed_entries` counts the entries whose latest state has failed. `failed` counts its dead
         letters, but is never below `failed_entries`. `missed` counts the entries that another
-        reaction wrote back before this one began.
+        reaction wrote back before this one began, and `expired` those that expired before that.
+        `yielded` counts the runs whose last write-back yielded to a state that no reaction selects.
     """
     with client_of(folder) as client:
         rows = client.reactions()
@@ -53,6 +55,12 @@ def ls(folder: DirOption = None, as_json: JsonOption = False) -> None:
                 lost = f"{name} has missed {_entries(row['missed'])}"
                 why = f"the latest is {last['key']}, which {last['rival']} wrote back first"
                 say(line_of(f"{lost}; {why}: {missed_advice(name, last['rival'])}"))
+            if last := row.get("last_expired"):
+                lost = f"{_entries(row['expired'])} expired before {name} began"
+                say(line_of(f"{lost}; the latest is {last['key']}: {EXPIRED_ADVICE}"))
+            if last := row.get("last_yielded"):
+                lost = f"{name} could not write back {_entries(row['yielded'])} that had changed"
+                say(line_of(f"{lost}; the latest is {last['key']}: {YIELDED_ADVICE}"))
             if row["failed"]:
                 say(f"{name} has had failures: `mesh tasks --tag reaction={name}` lists its runs")
     if rows.unanswered:

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 from mesh.local.notices.finding import Finding
 from mesh.local.requests.partition_status import Row
-from mesh.topic_format import is_stuck, missed_advice
+from mesh.topic_format import EXPIRED_ADVICE, is_stuck, missed_advice
 
 MISSED_S = 24 * 3600
 """How long a missed entry is warned of."""
@@ -35,6 +35,13 @@ def of_reaction(row: Row) -> Iterator[Finding]:
             f"{last['rival']} wrote back first",
             "it does not run for those entries, which the log lists as tasks.entry-missed",
             missed_advice(name, last["rival"]),
+        )  # fmt: skip
+    if (last := row.get("last_expired")) and time.time() < last["time"] + MISSED_S:
+        yield Finding(
+            "reactions", name, "warning",
+            f"{row['expired']} of its entries expired before it began; the latest is {last['key']}",
+            "it does not run for those entries, which the log lists as tasks.entry-dropped",
+            EXPIRED_ADVICE,
         )  # fmt: skip
 
 

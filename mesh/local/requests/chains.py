@@ -2,9 +2,10 @@
 
 import re
 from collections.abc import Mapping
-from typing import Any, Literal
+from typing import Any, ClassVar, Literal
 
 import msgspec
+from msgspec import UNSET, UnsetType
 
 from mesh.local.amounts import budget_of
 from mesh.local.options import NUMBER_LIMIT, Options, milliseconds, typed
@@ -43,7 +44,7 @@ class PendingWork(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class FailedWork(msgspec.Struct, frozen=True, kw_only=True):
-    """A dead letter of a chain, or a write of it that was lost.
+    """A task of a chain that has failed, a write that was lost, or an entry that was missed.
 
     Attributes:
         kind: The kind of the error, such as ``BudgetExceeded``.
@@ -75,7 +76,8 @@ class ChainReport(msgspec.Struct, frozen=True, kw_only=True):
         tasks: How many tasks the chain has had, without voters and their calls.
         spent: What they and the voters have spent, by the units of a budget.
         written: The keys that were posted, or that the chain's tasks have written.
-        superseded: Those of the written keys that somebody else has changed or deleted since.
+        superseded: Those of the written keys that somebody else has replaced or deleted since.
+            An addition to a counter, a log or a set replaces nothing.
         failed: The dead letters.
         pending: What keeps the chain from being at rest.
         is_cut: Whether any of these lists is incomplete, because it would be too long, or
@@ -93,6 +95,21 @@ class ChainReport(msgspec.Struct, frozen=True, kw_only=True):
     pending: list[PendingWork] = []
     is_cut: bool = False
     is_cancelling: bool = False
+    # These are left out while they are empty, so a step that takes a report keeps its fingerprint.
+    _missed: list[FailedWork] | UnsetType = msgspec.field(default=UNSET, name="missed")
+    _children: list[FailedWork] | UnsetType = msgspec.field(default=UNSET, name="failed_children")
+
+    __mesh_added_fields__: ClassVar = ("_missed", "_children")
+
+    @property
+    def missed(self) -> list[FailedWork]:
+        """The selected entries that were written back, or expired, before their reaction began."""
+        return [] if self._missed is UNSET else self._missed
+
+    @property
+    def failed_children(self) -> list[FailedWork]:
+        """The calls that have failed, even if their callers went on."""
+        return [] if self._children is UNSET else self._children
 
     @property
     def is_at_rest(self) -> bool:
@@ -103,9 +120,10 @@ class ChainReport(msgspec.Struct, frozen=True, kw_only=True):
     def is_complete(self) -> bool:
         """Whether it is ``done``, and the entries in `written` are its whole result.
 
-        A chain is also ``done`` if somebody has replaced or deleted an entry before it was handled.
+        A chain is also ``done`` if one of its entries was replaced, deleted or missed before it
+        was handled.
         """
-        return self.state == "done" and not self.superseded and not self.is_cut
+        return self.state == "done" and not (self.superseded or self.missed or self.is_cut)
 
 
 def _described(name: str, key: str, task: str, text: str) -> str:

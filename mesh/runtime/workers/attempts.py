@@ -248,6 +248,7 @@ def outcome_of(job: RunningJob, end: JobEnd) -> Outcome:
         written=_listed(end.written, Written) if end.written else (),
         more_written=_listed(end.more_written, MoreWritten) if end.more_written else (),
         has_written=end.has_written,
+        subtracted=min(max(0, end.subtracted), 2**62) if end.subtracted else 0,
     )
 
 

@@ -69,7 +69,7 @@ from protocols.hosting import HostingLimit
 from protocols.machine import MILLISECOND_NS
 from protocols.quotes import QUOTES_FORMAT, agent_of, is_own
 from protocols.signals import BoardCopy, Group
-from protocols.tasks.bounds import REACTION_HISTORY, REACTIONS_FORMAT, SCOPED_LIMITS
+from protocols.tasks.bounds import KEPT_STATES, REACTION_HISTORY, REACTIONS_FORMAT, SCOPED_LIMITS
 from protocols.tasks.commands import HostSkills
 from protocols.tasks.events import (
     JobBrought,
@@ -88,6 +88,7 @@ from protocols.versions import NEWEST_VERSION, ActiveVersion
 NOT_FINALIZED = "its skills with quotes get no tasks until you run `mesh upgrade finalize`"
 NO_LIMITS = "it has concurrency= or per=, and gets no tasks until you run `mesh upgrade finalize`"
 NO_REACTIONS = "it uses @agent.on, and reacts to nothing until you run `mesh upgrade finalize`"
+NOT_KEPT = "its keep_state=True has no effect until you run `mesh upgrade finalize`"
 STOP_GRACE_S = 2.0
 """How long a stopped job may go on before its worker is retired."""
 
@@ -230,9 +231,11 @@ class WorkerHost:
         if self._declared is not None and not self._version.allows(REACTIONS_FORMAT):
             specs = [spec for spec, _ in self._declared.skills]
             failed += [(spec.name, NO_REACTIONS) for spec in specs if reactions_in(spec)]
-        elif self._declared is not None and not self._version.allows(REACTION_HISTORY):
+        elif self._declared is not None and not self._version.allows(KEPT_STATES):
             every = [terms for spec, _ in self._declared.skills for terms in reactions_in(spec)]
-            failed += [(terms.name, TOO_EARLY) for terms in every if terms.needs_history]
+            failed += [(terms.name, NOT_KEPT) for terms in every if terms.keep_state]
+            if not self._version.allows(REACTION_HISTORY):
+                failed += [(terms.name, TOO_EARLY) for terms in every if terms.needs_history]
         return [{"agent": agent, "reason": why} for agent, why in self._skills.ailing() + failed]
 
     @property

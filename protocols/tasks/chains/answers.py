@@ -15,6 +15,7 @@ from protocols.tasks.actors.cleaning import Cleaning
 from protocols.tasks.chain_messages import (
     CHAINS,
     FAILED_LIMIT,
+    NOTICES_LIMIT,
     PENDING_LIMIT,
     POSTED_LIMIT,
     WRITTEN_LIMIT,
@@ -42,7 +43,7 @@ from protocols.tasks.chains.open_work import Item, OpenWork
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.reactions.reactions import Reactions
 from protocols.tasks.reactions.share import Share
-from protocols.tasks.rows.chain_rows import FAILURES, STOPPING, TASK, TASKS, WRITTEN, Tally
+from protocols.tasks.rows.chain_rows import FAILURES, NOTICES, STOPPING, TASK, TASKS, WRITTEN, Tally
 from protocols.tasks.rows.partition import Partition
 
 CLAIM_MS = 5000
@@ -121,6 +122,9 @@ class ChainAnswers:
             items, has_more = self._open_work.first(led, chain, most, now)
             self._rows_left -= 4 * len(items)
             tally = led.chains.get(chain)
+        if tally is not None and tally.failed and not items:
+            self._rows_left -= min(tally.failed, FAILED_LIMIT)
+            items, tally = self._open_work.redriven(led, chain), led.chains.get(chain)
         copy = self._copy(led.number, query, tally, shares.get(led.number, []), now)
         if tally is None:
             return ChainReading(led.number, copy=copy) if copy else None
@@ -169,12 +173,15 @@ class ChainAnswers:
         has_more |= bool(led.chains.page(chain, WRITTEN, 1, rows[-1][0] if rows else b""))
         self._written_left -= len(rows)
         failures = led.chains.page(chain, FAILURES, FAILED_LIMIT) if tally.failed else ()
-        self._rows_left -= len(rows) + len(failures)
+        notices = led.chains.page(chain, NOTICES, NOTICES_LIMIT + 1)
+        has_more |= len(notices) > NOTICES_LIMIT
+        self._rows_left -= len(rows) + len(failures) + len(notices)
         return ChainLists(
             tuple([_target(name) for name, _ in rows]),
             tuple([_failure.decode(value) for _, value in failures]),
             tuple([item.pending for item in items]),
             tally.is_cut or has_more or tally.failed > FAILED_LIMIT,
+            tuple([_failure.decode(value) for _, value in notices[:NOTICES_LIMIT]]),
         )
 
     # Requests to one partition.

@@ -10,17 +10,17 @@ from mesh.topic_format import BOARD_TOPIC
 from protocols.machine import Now
 from protocols.tasks.actors.channels import Channels
 from protocols.tasks.causes import chains_in
-from protocols.tasks.chain_messages import HOLDS_LIMIT, ChainPending
+from protocols.tasks.chain_messages import FAILED_LIMIT, HOLDS_LIMIT, ChainPending
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.limits.scopes import scope_of, terms_now
 from protocols.tasks.messages import CALL, REST
 from protocols.tasks.operations.wait_reasons import WaitReasons
 from protocols.tasks.placement.lingering import Lingering
 from protocols.tasks.reactions.reactions import Reactions
-from protocols.tasks.rows.chain_rows import KEY, OPEN, STOPPING, TASK, source_of
+from protocols.tasks.rows.chain_rows import FAILURES, KEY, OPEN, STOPPING, TASK, source_of
 from protocols.tasks.rows.index import NUMBER_LENGTH
 from protocols.tasks.rows.partition import Partition
-from protocols.tasks.state.task import ACCEPTED, UNFINISHED, WAITING, Task
+from protocols.tasks.state.task import ACCEPTED, DONE, SUPERSEDED, UNFINISHED, WAITING, Task
 from protocols.tasks.state.waiting import awaited_steps
 from protocols.tasks.stored.reading import peek
 from protocols.tasks.topics.deliveries import Deliveries
@@ -85,6 +85,23 @@ class OpenWork:
                     closed += 1
         return items, False
 
+    def redriven(self, led: Partition, chain: bytes) -> list[Item]:
+        """Follow the redrives of failed tasks that a chain has only shared with others.
+
+        It waits for one that is open, and no longer lists one that has succeeded or was superseded.
+        """
+        for name, _ in led.chains.page(chain, FAILURES, FAILED_LIMIT):
+            task = self._store.tasks.get(name.decode())
+            if task is None and (peeked := peek(led, name.decode())):
+                task = peeked.task
+            if task is None or chain in chains_in(task.envelope.cause):
+                continue
+            if task.state in UNFINISHED:
+                return [Item(STOPPING, _pending(task, "the end of its redrive"))]
+            if task.state == DONE or task.error_kind == SUPERSEDED:
+                self._partitions.change(led.number).chains.set_failure(chain, task.id, None)
+        return []
+
     def _item(
         self, led: Partition, chain: bytes, kind: str, name: bytes, value: bytes, now: Now
     ) -> Item | None:
@@ -130,7 +147,8 @@ class OpenWork:
         share = self._reactions.shares.get(origin, {}).get(led.number)
         if share is None or share.progress.number != number:
             return None
-        if (state := share.get(key)) is None or chain not in share.waiting_chains(state):
+        key, _, batch = key.partition("\0")  # Only `reactions/overflow.py` closes a batch.
+        if (state := share.get(key)) is None or not (batch or chain in share.waiting_chains(state)):
             return None
         if state.is_running:
             why, need = f"the task {state.task}, which has its key", _hold(BOARD_TOPIC, origin, key)

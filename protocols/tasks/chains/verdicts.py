@@ -141,6 +141,7 @@ class Snapshot:
             tuple(sorted({target for each in lists for target in each.written})), tuple(failed),
             tuple(pending), any(each.is_cut for each in lists),
             cancelled_by="" if self.mark is None else self.mark.by,
+            notices=tuple([notice for each in lists for notice in each.notices]),
         )  # fmt: skip
         if not is_at_rest:
             return view

@@ -137,6 +137,9 @@ class ActorMemory(Protocol):
 class Entries(Protocol):
     """What the attempts of reactions need from `reactions/late_reads.py`."""
 
+    def note_subtraction(self, task: Task, amount: int) -> None:
+        """Note what a run that has succeeded has subtracted from the level that it was given."""
+
     def seen_before(self, task: Task) -> bytes:
         """Return a version vector with what earlier tasks and attempts for a key have written."""
 
@@ -487,6 +490,8 @@ class Attempts:
             if attempt is task.current:
                 if outcome.seen:
                     self.entries.note_seen(task, outcome.seen)
+                if outcome.subtracted and outcome.status == OK:
+                    self.entries.note_subtraction(task, outcome.subtracted)
                 # A cancel may have interrupted a request, so its whole reservation is charged.
                 if outcome.spent is not None and outcome.status != "cancelled":
                     attempt.spent = outcome.spent

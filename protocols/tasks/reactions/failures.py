@@ -1,7 +1,9 @@
 """Entries whose latest state has failed. They are listed in rows, which outlast dead letters."""
 
+from msgspec.structs import replace
+
 from protocols.board_view import KeyVersion
-from protocols.tasks.reactions.key_state import KeyState
+from protocols.tasks.reactions.key_state import KeyState, Maker, Run
 from protocols.tasks.reactions.share import Share
 
 REWRITTEN = (
@@ -16,23 +18,26 @@ STRANDED = (
 
 def is_failed(share: Share, key: str, state: KeyState, version: KeyVersion) -> bool:
     """Return whether a key's last task has failed, and was given or has written its state."""
-    if not state.has_failed or state.is_due:
+    if state.run is not Run.FAILED or state.needs_task:
         return False
-    if state.is_rewritten:
+    if state.is_task_kept:
+        return True
+    if state.maker is Maker.LAST_TASK:
         return bool(version.digest) and key.startswith(share.terms.prefix)
     return state.recent[-1:] == (version.digest,) and share.selects(key, version)
 
 
 def why_not_retried(state: KeyState, has_task: bool) -> str | None:
     """Return why a key that is listed as failed can get neither a redrive nor a new task."""
-    if state.is_rewritten:
+    if state.maker is Maker.LAST_TASK:
         return None if has_task else REWRITTEN
     return STRANDED if state.own_states and not state.handled else None
 
 
 def handle_again(share: Share, key: str, state: KeyState) -> None:
     """Forget that a failed state has had its task, so that the next look finds it due."""
-    state.handled, state.task, state.has_failed, state.below_ms = b"", "", False, 0
+    state.handled, state.task, state.run, state.below_ms = b"", "", Run.UNFINISHED, 0
+    state.kept = tuple([replace(each, has_task=False) for each in state.kept])
     if state.recent[-1:] == (b"",):  # A delete is due only after a task for a value.
         state.recent = state.recent[:-1]
     share.put(key, state)

@@ -12,33 +12,36 @@ import msgspec
 from mesh.limits import UNDECODABLE
 from mesh.where import Where, conditions_in, field_at, matches
 from protocols.board_view import KeyVersion
-from protocols.tasks.reactions.key_state import RECENT_LIMIT, KeyState
+from protocols.tasks.reactions.key_state import KeyState, Maker, Run
 
 UNSEEN = b"?"
 """Stands for a state that a run has written, but that was replaced before the leader looked."""
+STATES_LIMIT = 64
+"""A row keeps this many of a run's latest states. If an edit returns to an older one, the run is
+still reported, as one whose write-back has yielded (`dropped_work`)."""
 
 
 def note_state(state: KeyState, version: KeyVersion, where: Where) -> None:
     """Record the states that a key's last task writes, until somebody moves the entry on."""
-    if not (state.is_rewritten or state.own_states):
+    if not (state.maker is Maker.LAST_TASK or state.own_states):
         return
     present = _state_of(version, where)
-    if state.is_rewritten:
+    if state.maker is Maker.LAST_TASK:
         earlier = [each for each in state.own_states if each not in (present, UNSEEN)]
-        state.own_states = (*earlier, present)[-RECENT_LIMIT:]
+        state.own_states = (*earlier, present)[-STATES_LIMIT:]
     elif present and state.own_states == (UNSEEN,):
         state.own_states = (present,)
     elif version.is_new and not state.is_running:
-        is_next_stage = version.has_turn and not state.is_unfinished
+        is_next_stage = version.has_turn and state.run is Run.DONE
         if is_next_stage or present not in state.own_states:
             state.own_states = ()
 
 
 def is_stranded(state: KeyState, version: KeyVersion, where: Where) -> bool:
     """Return whether somebody else's version has a state that its last task has not left."""
-    if state.is_running or state.is_rewritten:
+    if state.is_running or state.maker is Maker.LAST_TASK:
         return False
-    interim = state.own_states if state.is_unfinished else state.own_states[:-1]
+    interim = state.own_states[:-1] if state.run is Run.DONE else state.own_states
     return any(interim) and _state_of(version, where) in filter(None, interim)
 
 

@@ -1,15 +1,24 @@
 """What a reaction records about one key, and whether the key's present version needs a task.
 
-idle    -> queued    a version is due, and there is no room or no host
-idle    -> running   a version is due, and its task is created
-queued  -> running   its turn has come; the task gets the version of that moment
-queued  -> idle      the key has changed again, and is no longer selected
-running -> running   the key has changed before the handler began, which gets the new version
-running -> idle      its task has ended; it is looked at again if it became due meanwhile
+Four small machines describe a key. Only `Run` and `Need` decide whether a task starts.
+
+    Run        DONE, UNFINISHED, FAILED -> RUNNING    a task is created, or the last one is redriven
+               RUNNING -> DONE, UNFINISHED, FAILED    it has ended
+               FAILED -> UNFINISHED                   its entry is to be handled again
+    Need       NOTHING, MISSED -> DUE                 a selected version has had no task
+               DUE -> NOTHING                         it has got its task, or was withdrawn
+               NOTHING -> MISSED                      that withdrawal has been reported
+    Maker      any -> OTHER, LAST_TASK                a version is judged
+               any -> REMOVAL                         a removal is seen, but cannot be judged yet
+    WriteBack  STANDS -> YIELDED -> REVIEWED          it is dropped, and then reported if need be
+               any -> STANDS                          the next task is told, or the key is gone
+
+A due key that has no task, and finds no room or no host, waits in a queue with a ticket.
 """
 
 from collections.abc import Iterable
 from copy import copy
+from enum import Enum, auto
 from math import ceil, log2
 
 import msgspec
@@ -20,64 +29,152 @@ from mesh.where import Where, matches
 from protocols.board_view import Extent, KeyVersion
 from protocols.tasks.bounds import ReactionTerms
 from protocols.tasks.causes import Link, chains_in, decode_cause, is_echo
+from protocols.tasks.chain_messages import ChainFailure
 
-MERGED_LIMIT = 32
-"""How many posted chains wait for one task. The reports of older ones say "superseded"."""
 RECENT_LIMIT = 8
-"""How many handled versions of a key are recognised if they reappear, after a newer one is lost."""
+"""How many handled versions of a key are recognised if they reappear, after newer ones are lost.
+An older one is then handled again, which is right for what has become the key's latest state."""
 
 
-class KeyState(msgspec.Struct, array_like=True):
-    """The row of one reaction and key.
+class Run(Enum):
+    """What has become of a key's last task."""
+
+    DONE = auto()
+    """It has succeeded, or there has been none."""
+    RUNNING = auto()
+    """It holds the key, although its handler may not have begun."""
+    UNFINISHED = auto()
+    """It was stopped, or a write-back of it has yielded."""
+    FAILED = auto()
+    """It is a dead letter, whose redrive needs the row."""
+
+
+class Need(Enum):
+    """What the version needs that was seen last."""
+
+    NOTHING = auto()
+    DUE = auto()
+    MISSED = auto()
+    """Nothing, and the state before it has been counted as missed."""
+
+
+class Maker(Enum):
+    """Who has made the state that was seen last. A tombstone shows that only for a while."""
+
+    OTHER = auto()
+    LAST_TASK = auto()
+    REMOVAL = auto()
+    """A delete or an expiry, which was seen while the recorded version was still awaited."""
+
+
+class WriteBack(Enum):
+    """Whether the next task has to be told that the last one's write-back was dropped."""
+
+    STANDS = auto()
+    YIELDED = auto()
+    REVIEWED = auto()
+    """It has yielded, and `dropped_work` has nothing more to report."""
+
+
+class KeptState(msgspec.Struct, frozen=True, array_like=True):
+    """A selected version that outlasts a write-back or an expiry (`kept_states`)."""
+
+    digest: bytes
+    value: bytes
+    cause: bytes
+    clock: bytes
+    needs: bytes
+    stamp_ms: int
+    has_task: bool = False
+
+
+class Overflow(msgspec.Struct, frozen=True, array_like=True):
+    """Where the further chains of a key stand (`overflow`).
+
+    Attributes:
+        batch: The batch that new changes join.
+        ended: The task for the batches before this one has ended.
+        failure: Its id and its failure, unless it has succeeded.
+    """
+
+    batch: int = 1
+    ended: int = 0
+    failure: tuple[str, ChainFailure] | None = None
+
+
+class KeyState(msgspec.Struct):
+    """What one reaction knows of one key. `key_rows` stores it.
 
     Attributes:
         extent: What the leader's copy had of the key when it last looked.
         handled: The digest of the version that needs no further task, if the key still has it.
         recent: The digests of the versions that got the last tasks, oldest first.
         task: The id of the last of these tasks.
-        is_due: The version that was seen last needs a task.
         ticket: Its place in the queue, or 0.
         below_ms: When a level that has had its task will have decayed to the threshold, unless it
             is raised. It is 0 once the level has been there.
         cause: The cause of the change that is due. A delete may be collected before its task.
-        has_failed: Its last task is a dead letter, whose redrive needs this row.
-        was_removed: A delete or an expiry was seen while the recorded version was awaited. Its
-            tombstone may be collected before that wait ends.
-        has_yielded: The write-back of its last task was dropped, and no task has been told yet.
         written_turn: The turn of its last task, if that has written the key. A concurrent edit can
             still win over that write.
         seen: A version vector that includes what its tasks have written. Each attempt waits for it.
-        is_rewritten: Its last task has made the state that was seen last. If that was a delete,
-            nothing else shows it once the tombstone is collected.
-        is_missed: It has been counted as missed, and has not been due since.
         own_states: The states that its last task has written, oldest first (`interim_states`).
-        is_unfinished: That task has failed or was stopped, or its write-back has yielded.
         merged: The causes of other posted chains' changes that wait with it (`merged_changes`).
         carried: The same for the changes that its running or failed task has, its own first.
         counted: The posted chains that count this key as open.
+        yields: How many of its runs in a row have ended with a write-back that yielded.
+        lost_to: What has moved the entry out of the selection while its task was open.
+        level: The level that its last task was given, less what that task has subtracted.
+        judged: The digest of the version that was seen last, while states are kept.
     """
 
     extent: Extent = Extent()
     handled: bytes = b""
     recent: tuple[bytes, ...] = ()
     task: str = ""
-    is_running: bool = False
-    is_due: bool = False
+    run: Run = Run.DONE
+    need: Need = Need.NOTHING
+    maker: Maker = Maker.OTHER
+    write_back: WriteBack = WriteBack.STANDS
     ticket: int = 0
     below_ms: int = 0
     cause: bytes = b""
-    has_failed: bool = False
-    was_removed: bool = False
-    has_yielded: bool = False
     written_turn: int = 0
     seen: bytes = b""
-    is_rewritten: bool = False
-    is_missed: bool = False
     own_states: tuple[bytes, ...] = ()
-    is_unfinished: bool = False
     merged: tuple[bytes, ...] = ()
     carried: tuple[bytes, ...] = ()
     counted: tuple[bytes, ...] = ()
+    yields: int = 0
+    lost_to: str = ""
+    level: float | None = None
+    judged: bytes = b""
+    kept: tuple[KeptState, ...] = ()
+    overflow: Overflow | None = None
+
+    @property
+    def is_running(self) -> bool:
+        """Whether a task holds the key."""
+        return self.run is Run.RUNNING
+
+    @property
+    def is_due(self) -> bool:
+        """Whether the version that was seen last needs a task."""
+        return self.need is Need.DUE
+
+    @property
+    def needs_task(self) -> bool:
+        """Whether that version, or a kept one, needs a task."""
+        return self.need is Need.DUE or bool(self.kept and not self.kept[-1].has_task)
+
+    @property
+    def is_task_kept(self) -> bool:
+        """Whether the state of its last task is kept."""
+        return bool(self.kept) and self.kept[0].has_task
+
+    def set_due(self, is_due: bool) -> None:
+        """Record whether the version that was seen last needs a task."""
+        if is_due or self.need is Need.DUE:
+            self.need = Need.DUE if is_due else Need.NOTHING
 
 
 def observe(state: KeyState, version: KeyVersion, terms: ReactionTerms, where: Where) -> None:
@@ -87,11 +184,11 @@ def observe(state: KeyState, version: KeyVersion, terms: ReactionTerms, where: W
     may still come back then, so the row remembers it until another value gets a task.
     """
     if not version.is_included and _is_from_before(state, version):
-        state.is_due = False
+        state.set_due(False)
     elif not version.is_included and version.digest not in (b"", state.handled):
         trial = copy(state)
         _record(trial, version, terms, where)
-        state.is_due = trial.is_due
+        state.set_due(trial.is_due)
     else:
         _record(state, version, terms, where)
 
@@ -99,7 +196,7 @@ def observe(state: KeyState, version: KeyVersion, terms: ReactionTerms, where: W
 def note_removal(state: KeyState, version: KeyVersion) -> None:
     """Remember that a key was deleted or has expired, although it cannot be judged yet."""
     if not (version.digest or version.is_in_doubt) and _is_later(state, version):
-        state.was_removed = True
+        state.maker = Maker.REMOVAL
 
 
 def needs_fresh_copy(state: KeyState, version: KeyVersion) -> bool:
@@ -119,21 +216,24 @@ def goes_back(state: KeyState, version: KeyVersion, terms: ReactionTerms, where:
 
 
 def _record(state: KeyState, version: KeyVersion, terms: ReactionTerms, where: Where) -> None:
-    state.extent, state.was_removed = version.extent, False
+    state.extent = version.extent
+    if state.maker is Maker.REMOVAL:
+        state.maker = Maker.OTHER
     if not version.digest:
         state.below_ms = 0
-        state.is_due = terms.deletes and bool(state.recent and state.recent[-1])
+        state.set_due(terms.deletes and bool(state.recent and state.recent[-1]))
         return
     if version.is_new and not version.is_included and version.digest != state.handled:
         state.below_ms = 0  # What had raised the level may be lost, and a missed alarm is worse.
-    if terms.above is not None and state.has_failed and state.recent[-1:] != (version.digest,):
+    has_failed = state.run is Run.FAILED
+    if terms.above is not None and has_failed and state.recent[-1:] != (version.digest,):
         state.below_ms, state.handled = 0, b""  # No alarm has been raised for this level yet.
     has_only_decayed = version.half_life_ms and state.handled and not version.is_new
     if _stays_above(state, version, terms.above) or has_only_decayed:
         state.handled = version.digest
     elif state.handled != version.digest:
         state.handled = b""
-    state.is_due = not state.handled and _is_selected(version, terms.above, where)
+    state.set_due(not state.handled and _is_selected(version, terms.above, where))
 
 
 def note_cause(state: KeyState, version: KeyVersion, link: Link, was_due: bool) -> None:
@@ -153,11 +253,9 @@ def note_cause(state: KeyState, version: KeyVersion, link: Link, was_due: bool) 
 
 
 def distinct(causes: Iterable[bytes]) -> tuple[bytes, ...]:
-    """Return the first cause of each nest of posted chains, as far as there is room."""
+    """Return the first cause of each nest of posted chains."""
     firsts: dict[tuple[bytes, ...], bytes] = {}
     for cause in causes:
-        if len(firsts) >= MERGED_LIMIT:
-            break
         firsts.setdefault(chains_in(cause), cause)
     return tuple(firsts.values())
 
@@ -165,51 +263,71 @@ def distinct(causes: Iterable[bytes]) -> tuple[bytes, ...]:
 def note_yield(state: KeyState, version: KeyVersion) -> None:
     """Notice a write-back that has lost since, after `observe`. A new entry begins afresh."""
     if not (version.digest or state.is_due):
-        state.has_yielded, state.written_turn = False, 0
+        state.write_back, state.written_turn = WriteBack.STANDS, 0
     elif state.written_turn and version.turns is not None and version.digest not in state.recent:
-        state.has_yielded |= state.written_turn not in version.turns
+        is_lost = state.written_turn not in version.turns
+        if is_lost and state.write_back is WriteBack.STANDS:
+            state.write_back = WriteBack.YIELDED
 
 
 def is_rewritten(state: KeyState, version: KeyVersion) -> bool:
     """Return whether a key's last task has made its present state, before `observe`."""
     if not version.digest and version.extent.expired_ms > state.extent.expired_ms:
         return False
+    was_own = state.maker is Maker.LAST_TASK
     if not (version.digest or version.is_new):
-        return state.is_rewritten and not state.was_removed
+        return was_own
     cause = decode_cause(version.cause)
     if cause is None or cause.run != state.task:
         return False
     # A fork writes with the same cause, but without a turn. A restore drops turns and the clock.
-    return version.has_turn or (state.is_rewritten and not (version.is_new and state.extent.clock))
+    return version.has_turn or (was_own and not (version.is_new and state.extent.clock))
 
 
 def take_back(state: KeyState) -> None:
     """Undo `start` for a task whose handler has not begun. The task still holds the key."""
     state.handled, state.recent, state.below_ms = b"", state.recent[:-1], 0
+    state.kept = tuple([replace(each, has_task=False) for each in state.kept])
 
 
 def start(state: KeyState, version: KeyVersion, terms: ReactionTerms, task: str) -> None:
-    """Record that a version has got its task."""
-    if not state.is_running:
-        state.carried = ()  # These chains have failed with the last task.
-    if state.merged or state.carried or (version.merges and chains_in(state.cause)):
-        carried = distinct((state.cause, *state.merged, *state.carried))
-        state.merged, state.carried = (), carried if version.merges else ()
-    state.handled, state.task, state.is_running, state.is_due = version.digest, task, True, False
-    state.extent, state.has_failed, state.was_removed = version.extent, False, False
+    """Record that the present version has got its task."""
+    carried = state.carried if state.is_running else ()  # Others have failed with the last task.
+    give_task(state, version.digest, task)
+    if version.merges and (state.merged or carried or chains_in(state.cause)):
+        state.carried = distinct((state.cause, *state.merged, *carried))
+    if state.overflow is not None:
+        state.overflow = replace(state.overflow, batch=state.overflow.batch + 1)
+    state.handled, state.need, state.merged, state.cause = version.digest, Need.NOTHING, (), b""
+    state.extent, state.below_ms = version.extent, _below_ms(version, terms.above)
     if terms.above is not None:
         state.extent = replace(state.extent, alarm_clock=version.alarm_clock)
-    state.recent = (*state.recent, version.digest)[-RECENT_LIMIT:]
-    state.below_ms, state.cause = _below_ms(version, terms.above), b""
-    state.has_yielded, state.written_turn, state.is_rewritten = False, 0, False
-    state.own_states, state.is_unfinished = (), False
+        state.level = version.level
+
+
+def give_task(state: KeyState, digest: bytes, task: str) -> None:
+    """Let a task hold a key, for the present version or for a kept one."""
+    state.task, state.run, state.maker = task, Run.RUNNING, Maker.OTHER
+    state.recent = (*state.recent, digest)[-RECENT_LIMIT:]
+    state.write_back, state.written_turn, state.lost_to = WriteBack.STANDS, 0, ""
+    state.own_states = state.carried = ()
+    if state.kept:
+        waiting = [each for each in state.kept if not each.has_task]
+        state.kept = tuple([replace(each, has_task=each.digest == digest) for each in waiting])
+
+
+def is_worked_off(state: KeyState, above: float | None) -> bool:
+    """Return whether the last task has subtracted enough to arm its alarm again."""
+    if above is None or state.level is None or state.is_running:
+        return False
+    return state.level <= above
 
 
 def _is_from_before(state: KeyState, version: KeyVersion) -> bool:
     """Return whether a key is only missing, or back at a version that has had its task."""
     if _is_later(state, version):
         return False
-    return version.digest in state.recent if version.digest else not state.was_removed
+    return version.digest in state.recent if version.digest else state.maker is not Maker.REMOVAL
 
 
 def _is_later(state: KeyState, version: KeyVersion) -> bool:

@@ -4,6 +4,7 @@ The leader compares the two at the gate and when it sends an attempt. The worker
 it has a free slot, and gives the job back (`worker/replaced_entries.py`).
 
     the entry is unchanged, or cannot be judged     the task goes on
+    its state is kept (`kept_states`)               the same
     it is gone, or no longer selected               the task ends as superseded
     its value does not fit, or is a hop too many    the same, and a new task is the dead letter
     a bid, limit or budget rests on the old state   the same, and a new task gets its own
@@ -42,7 +43,15 @@ from protocols.tasks.lifecycle.quoted_tasks import QuotedTasks
 from protocols.tasks.messages import REPLACED
 from protocols.tasks.options import Envelope
 from protocols.tasks.placement.versions import Versions
-from protocols.tasks.reactions.key_state import KeyState, is_rewritten, start, take_back
+from protocols.tasks.reactions.kept_states import earlier_state, version_of
+from protocols.tasks.reactions.key_state import (
+    KeyState,
+    Maker,
+    WriteBack,
+    is_rewritten,
+    start,
+    take_back,
+)
 from protocols.tasks.reactions.share import Share
 from protocols.tasks.skill_specs import KnownSkill, fault_of
 from protocols.tasks.skills.declarations import strangers_among
@@ -96,10 +105,8 @@ class LateReads:
         self._versions = versions
         self._attempts = attempts
 
-    def admits(self, share: Share, task: Task, key: str, now: Now) -> bool:
-        """Bring a task at the gate up to date, or else end it."""
-        if self.is_up_to_date(task, now):
-            return True
+    def supersede(self, share: Share, task: Task, key: str, now: Now) -> None:
+        """End a task at the gate that cannot be brought up to date."""
         if is_as_if_unbegun(task):
             state = share.get(key) or KeyState()
             take_back(state)
@@ -111,7 +118,6 @@ class LateReads:
             "run; the present state gets a task of its own if the reaction selects it"
         )
         self._attempts.stop(task, CANCELLED, SUPERSEDED, text, now)
-        return False
 
     def is_up_to_date(self, task: Task, now: Now) -> bool:
         """Give a task that is in no queue the present state. Return False if it cannot start."""
@@ -133,6 +139,8 @@ class LateReads:
             version = board.version(change.key, state.extent, wall_ms)
             if not version.digest and is_rewritten(state, version):
                 return True
+            if self._is_kept(share, change.key, state, version):
+                return True
             clock, own = basis.clock if basis else change.needs, signature_of(task.envelope.cause)
             seen = SeenVersion(change.key, change.version, clock, signature=own)
             return not board.has_changed(seen, wall_ms)
@@ -149,15 +157,38 @@ class LateReads:
             return not (may_be_excluded and share.excludes(change.key, version))
         if self._keys.is_behind(share, state, version, now.monotonic_ns):
             return True
-        if not (version.is_included or version.is_new or state.was_removed):
+        if not (version.is_included or version.is_new or state.maker is Maker.REMOVAL):
             # The writes were given up as lost, which is no withdrawal.
             self._versions.move(task, _with_change(task, change.unchecked()), now)
             return True
+        if self._is_kept(share, change.key, state, version):
+            self._go_on_from(share, task, change, version, now)
+            return True
         take_back(state)
-        state.has_yielded = change.follows_yield
+        state.write_back = WriteBack.REVIEWED if change.follows_yield else WriteBack.STANDS
         self._keys.judge(share, change.key, state, version)
-        is_wanted = state.is_due and not share.withholds(change.key, version)
+        is_next = state.is_due and earlier_state(state, version) is None
+        is_wanted = is_next and not share.withholds(change.key, version)
         return is_wanted and self._take(share, task, change.key, state, version, now)
+
+    def _is_kept(self, share: Share, key: str, state: KeyState, version: KeyVersion) -> bool:
+        """Return whether the state of a key's task outlasts all changes up to a version."""
+        if not state.is_task_kept:
+            return False
+        self._keys.judge(share, key, trial := replace(state), version)
+        return trial.is_task_kept and not share.withholds(key, version_of(trial.kept[0]))
+
+    def _go_on_from(
+        self, share: Share, task: Task, change: BoardChange, version: KeyVersion, now: Now
+    ) -> None:
+        """Have a worker give a kept state back only for a change that is not known here yet."""
+        if change.present == (present := (version.digest.hex(), version.extent.clock)):
+            return
+        if _has_lost_place(task):
+            share.note_miss(change.key)
+        if share.misses.get(change.key, 0) >= MISSES_LIMIT:
+            change = change.unchecked()
+        self._versions.move(task, _with_change(task, replace(change, present=present)), now)
 
     def awaited_agent(self, task: Task, now: Now) -> str:
         """Return what a begun run waits for while an agent that does not select it could get it."""
@@ -200,6 +231,14 @@ class LateReads:
         before = self.seen_before(task)
         if (seen := extended(before, joined(writes))) != before:
             self.note_seen(task, seen)
+
+    def note_subtraction(self, task: Task, amount: int) -> None:
+        """Note what a run that has succeeded has subtracted from the level that it was given."""
+        event = task.bounds.event
+        share = event and event.change and self._keys.share_of(task, event)
+        if event and share and (state := share.get(event.key)) and state.level is not None:
+            self._partitions.change(task.partition)
+            share.put(event.key, replace(state, level=state.level - amount))
 
     def _take(
         self, share: Share, task: Task, key: str, state: KeyState, version: KeyVersion, now: Now

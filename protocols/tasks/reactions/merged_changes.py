@@ -3,14 +3,14 @@
 The task belongs to the chain of the newest change, which pays for it. The others wait until it has
 ended, and fail with it. If that chain is cancelled, the key becomes due again in one of the others,
 so that their changes are not dropped. A put or a delete replaces the earlier changes, and their
-chains go on.
+chains go on. `overflow` stores the chains for which the key's row has no room.
 """
 
 from collections.abc import Callable
 
 from protocols.board_view import KeyVersion
 from protocols.tasks.causes import chains_in
-from protocols.tasks.reactions.key_state import KeyState, distinct, take_back
+from protocols.tasks.reactions.key_state import KeyState, Need, distinct, take_back
 
 
 def note_merged(state: KeyState, version: KeyVersion, was_due: tuple[bytes, ...]) -> None:
@@ -33,15 +33,16 @@ def hand_on(state: KeyState, is_superseded: bool, is_cancelled: Callable[[bytes]
     if left := [cause for cause in state.carried if not is_cancelled(cause)]:
         if not (state.is_due or is_superseded):
             take_back(state)
-            state.is_due, state.cause = True, left[0]
+            state.need, state.cause = Need.DUE, left[0]
         first = (state.cause,) if state.is_due else ()
         state.merged = distinct((*first, *state.merged, *left))[len(first) :]
 
 
 def waiting_chains(state: KeyState) -> tuple[bytes, ...]:
     """Return the posted chains that have a change at a key which still needs its task."""
-    if not (state.cause or state.merged or state.carried):
+    if not (state.cause or state.merged or state.carried or state.kept):
         return ()
     carried = state.carried[1:] if state.is_running else ()
-    causes = (state.cause if state.is_due else b"", *state.merged, *carried)
+    kept = [each.cause for each in state.kept if not each.has_task]
+    causes = (state.cause if state.is_due else b"", *state.merged, *carried, *kept)
     return tuple(dict.fromkeys(chain for cause in causes for chain in chains_in(cause)))

@@ -10,6 +10,7 @@ Invariants:
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from copy import copy
+from functools import partial
 
 import msgspec
 from msgspec.structs import replace
@@ -17,12 +18,17 @@ from msgspec.structs import replace
 from mesh.topic_format import BOARD_TOPIC, PAUSED, BoardChange, TopicEvent
 from protocols.board_view import BoardView, Extent, KeyVersion
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
-from protocols.tasks.bounds import REACTION_HISTORY, REACTIONS_FORMAT, UNBOUND, ReactionTerms
-from protocols.tasks.causes import ENTRY, Link, caused, chains_in, decode_cause
+from protocols.tasks.bounds import (
+    KEPT_STATES,
+    REACTION_HISTORY,
+    REACTIONS_FORMAT,
+    UNBOUND,
+    ReactionTerms,
+)
+from protocols.tasks.causes import ENTRY, TOPIC, Link, caused, chains_in, decode_cause
 from protocols.tasks.chain_messages import CHAINS
 from protocols.tasks.commands import HostSkills
 from protocols.tasks.context import LeaderContext
-from protocols.tasks.events import EntryMissed
 from protocols.tasks.ids import hint_for
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.feeder import Feeder, Stranded
@@ -34,12 +40,27 @@ from protocols.tasks.pause_table import Pause
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.versions import Versions
+from protocols.tasks.reactions.dropped_work import DroppedWork, note_trouble
 from protocols.tasks.reactions.failures import is_failed
 from protocols.tasks.reactions.interim_states import UNSEEN, is_stranded, note_state
+from protocols.tasks.reactions.kept_states import (
+    EXPIRY,
+    earlier_state,
+    keep,
+    mover_of,
+    size_of,
+    version_of,
+)
 from protocols.tasks.reactions.key_state import (
     KeyState,
+    Maker,
+    Need,
+    Run,
+    WriteBack,
+    give_task,
     goes_back,
     is_rewritten,
+    is_worked_off,
     needs_fresh_copy,
     note_cause,
     note_removal,
@@ -54,10 +75,10 @@ from protocols.tasks.reactions.late_reads import (
     is_as_if_unbegun,
 )
 from protocols.tasks.reactions.merged_changes import hand_on, note_merged, note_unjudged
-from protocols.tasks.reactions.missed_entries import missed
 from protocols.tasks.reactions.names import match_names
 from protocols.tasks.reactions.share import REACTIONS, ReactionProgress, Share, partition_of_key
 from protocols.tasks.reactions.start import ALWAYS, Start, start_at
+from protocols.tasks.rows.chain_rows import failure_of
 from protocols.tasks.rows.index import BY_STATE
 from protocols.tasks.rows.kinds import Kind
 from protocols.tasks.skill_specs import reactions_in
@@ -124,6 +145,7 @@ class Reactions(Feeder[Share]):
     ) -> None:
         super().__init__(context, pools, gate, versions, attempts, submissions)
         self.late_reads = LateReads(context, self, board, versions, attempts, quoted)
+        self._dropped = DroppedWork(context)
         self._view = board
         self.shares: dict[str, dict[int, Share]] = {}
         self.refusals: dict[int, dict[str, str]] = {}
@@ -144,7 +166,9 @@ class Reactions(Feeder[Share]):
         led = self._partitions.by_number[partition]
         for _, value in led.rows.all_before_step(REACTIONS):
             progress = msgspec.msgpack.decode(value, type=ReactionProgress)
-            share = Share(partition, led.rows, led.chains, progress, now.monotonic_ns)
+            share = Share(
+                partition, led.rows, led.chains, progress, now.monotonic_ns, self._store.version
+            )
             self.shares.setdefault(share.origin, {})[partition] = share
             self._must_declare, self.due = True, 0
         self.hosts_changed(now)
@@ -211,6 +235,8 @@ class Reactions(Feeder[Share]):
         usable = [terms for terms in declared if terms.name not in early]
         if not self.has_history:
             usable = [replace(terms, decimals=()) for terms in usable]
+        if not self._store.version.allows(KEPT_STATES):
+            usable = [replace(terms, keep_state=False) for terms in usable]
         agents = self._catalogue.reacting_agents
         chosen, refusals = match_names(usable, self.of_partition(partition), agents)
         for origin, terms in chosen.items():
@@ -239,8 +265,9 @@ class Reactions(Feeder[Share]):
             if share is None:
                 progress = ReactionProgress(led.actors.new_memory(), skill)
                 share = Share(
-                    partition, led.rows, led.chains, progress, now.monotonic_ns, terms, origin
-                )
+                    partition, led.rows, led.chains, progress, now.monotonic_ns,
+                    self._store.version, terms, origin,
+                )  # fmt: skip
                 share.history.start = self._starts.get(terms.name)
                 shares[partition] = share
             if is_new_filter and self.has_history:
@@ -391,7 +418,8 @@ class Reactions(Feeder[Share]):
         """Bring a key's row up to date. With a template, return its task if one is due."""
         stored, group = share.get(key), None
         state = KeyState() if stored is None else copy(stored)
-        is_large = share.terms.above is None and self._board.outline(key).is_large
+        may_skip = share.terms.above is None and not share.terms.keep_state
+        is_large = may_skip and self._board.outline(key).is_large
         if is_large and self._can_wait(share, key, state, template is not None, now.monotonic_ns):
             self._events -= 1
             share.behind.pop(key, None)
@@ -409,60 +437,99 @@ class Reactions(Feeder[Share]):
             note_removal(state, version)
             note_unjudged(state, version)
         else:
-            self.judge(share, key, state, version)
-            if stored is not None and stored.is_due and version.is_new and not state.is_due:
-                hop = before.hops + 1 if (before := decode_cause(stored.cause)) else 1
-                self._report(share, state, missed(share, key, version, hop), now)
-            if (
-                state.is_running
-                and not state.is_due
-                and (task := self._store.tasks.get(state.task))
-            ):
-                self._gate.recheck((task,))  # If it waits there, its entry may have been withdrawn.
-        is_ready = state.is_due and not (state.is_running or is_behind)
-        is_ready = is_ready and not share.withholds(key, version)
+            self._review(share, key, state, version, now)
+        is_ready = state.needs_task and not (state.is_running or is_behind)
+        is_waiting = state.is_due or state.is_running or is_behind
+        if state.overflow and (closed := share.overflow.close_some(key, state, is_waiting)):
+            self._partitions.change(share.partition)
+            self._events, is_ready = self._events - closed, False
+            share.note_changed(key)
+        kept = earlier_state(state, version) if state.kept else None
+        is_ready = is_ready and not share.withholds(key, version_of(kept) if kept else version)
         if is_ready and template is not None:
-            share.progress.turn = max(share.progress.turn + 1, now.wall_ns // MICROSECOND_NS)
-            new = self._submissions.ids.next(hint_for(share.partition))
-            envelope, data = self.describe(share, template.envelope, new, key, state, version)
-            group = Group(envelope, template.known, [Planned(new, TaskSpec("", data))])
-            start(state, version, share.terms, new)
-            share.progress.started += 1
+            group = self._start(share, template, key, state, version, now)
         if not must_wait:
             share.set_queued(key, state, is_ready and group is None)
         is_collected = not version.live_ops and version.is_included and not is_behind
         has_failed = is_failed(share, key, state, version) or self._strands(
             share, key, state, version
         )
-        may_be_listed = stored is not None and (stored.has_failed or stored.own_states)
+        may_be_listed = stored is not None and (stored.run is Run.FAILED or stored.own_states)
         is_listable = may_be_listed and self.has_history
         if is_listable and not is_behind and share.set_failed(key, has_failed):
             self._partitions.change(share.partition)
-        if is_collected and state.has_failed:
+        if is_collected and state.run is Run.FAILED:
             is_collected = not (has_failed or self._partitions.has(state.task, share.partition))
-        is_open = state.is_due or state.is_running or state.merged
-        is_needed = is_open or (stored is not None and not is_collected)
-        if (row := state if is_needed else None) != stored:
+        is_open = state.needs_task or state.is_running or state.merged or state.overflow
+        has_past = stored is not None or state.need is Need.MISSED
+        if (row := state if is_open or (has_past and not is_collected) else None) != stored:
             self._partitions.change(share.partition)
             share.put(key, row)
         return group
+
+    def _start(
+        self, share: Share, template: Group, key: str, state: KeyState, version: KeyVersion,
+        now: Now,
+    ) -> Group:  # fmt: skip
+        """Return the task for a key's next state."""
+        share.progress.turn = max(share.progress.turn + 1, now.wall_ns // MICROSECOND_NS)
+        share.progress.started += 1
+        new = self._submissions.ids.next(hint_for(share.partition))
+        envelope, data = self.describe(share, template.envelope, new, key, state, version)
+        if state.kept and (kept := earlier_state(state, version)):
+            give_task(state, kept.digest, new)
+        else:
+            start(state, version, share.terms, new)
+        return Group(envelope, template.known, [Planned(new, TaskSpec("", data))])
+
+    def _review(
+        self, share: Share, key: str, state: KeyState, version: KeyVersion, now: Now
+    ) -> None:
+        """Judge a version, and report the work that it drops."""
+        if is_worked_off(state, share.terms.above):
+            self._arm_again(share, key, state, now.monotonic_ns)
+        before = copy(state)
+        if version.has_expired and version.is_new:
+            ago_ms = version.read_ms - version.extent.expired_ms + 1
+            wall_ms = now.own_wall_ns // MILLISECOND_NS - ago_ms
+            self.judge(share, key, before, self._board.version(key, state.extent, wall_ms))
+            state.kept, state.judged = before.kept, before.judged
+        self.judge(share, key, state, version)
+        self._bytes -= size_of(state.kept) if state.kept else 0
+        if before.is_due and not state.is_due and (version.is_new or version.has_expired):
+            was_kept = before.kept and before.kept[-1].digest == before.judged
+            if not (was_kept or (version.digest and share.selects(key, version))):
+                mover, causes = mover_of(key, version, share.names), (before.cause, *before.merged)
+                self._dropped.note_lost(share, key, state, mover, causes, now)
+        if state.is_running:
+            if not state.is_due and (task := self._store.tasks.get(state.task)):
+                self._gate.recheck((task,))  # If it waits there, its entry may have been withdrawn.
+        elif state.write_back is WriteBack.YIELDED and version.digest != state.handled:
+            state.write_back = WriteBack.REVIEWED
+            goes_on = state.is_due or state.maker is Maker.LAST_TASK
+            if not (goes_on or self._is_awaited(share, key, version)):
+                self._dropped.note_yielded(share, key, state, now)
+        if not (state.is_due or state.is_running or state.write_back is WriteBack.YIELDED):
+            state.yields = 0
+        note_trouble(share, key, state, version)
+
+    def _arm_again(self, share: Share, key: str, state: KeyState, now: int) -> None:
+        """Arm an alarm once its subtraction is here. Until then, it would get the old level."""
+        if self._board.includes(state.seen):
+            state.level, state.below_ms, state.handled = None, 0, b""
+        elif share.behind_since is None or now - share.behind_since < LOST_NS:
+            self._retry_later(share, key, now)
 
     def _strands(self, share: Share, key: str, state: KeyState, version: KeyVersion) -> bool:
         """Return whether a key is left in an interim state that no other filter waits for."""
         if not (is_stranded(state, version, share.where) and key.startswith(share.terms.prefix)):
             return False
-        others = self.of_partition(share.partition)
-        return not any(it.is_declared and it.where and it.selects(key, version) for it in others)
+        return not self._is_awaited(share, key, version)
 
-    def _report(self, share: Share, state: KeyState, miss: EntryMissed | None, now: Now) -> None:
-        """Log and count a missed entry once. The caller stores its row."""
-        if miss is None or state.is_missed:
-            return
-        state.is_missed = True
-        self._outbox.emit(miss)
-        if self.has_history:
-            self._partitions.change(share.partition)
-            share.count_missed(miss.key, miss.rival, now.wall_ns // MILLISECOND_NS)
+    def _is_awaited(self, share: Share, key: str, version: KeyVersion) -> bool:
+        """Return whether the filter of any reaction selects a state."""
+        others = self.of_partition(share.partition)
+        return any(it.is_declared and it.where and it.selects(key, version) for it in others)
 
     def _can_wait(self, share: Share, key: str, state: KeyState, may_start: bool, now: int) -> bool:
         """Return whether a large key is read later anyway: after its task, its queue or a pause."""
@@ -474,16 +541,27 @@ class Reactions(Feeder[Share]):
 
     def judge(self, share: Share, key: str, state: KeyState, version: KeyVersion) -> None:
         """Record a version in a key's row, and decide whether it is due."""
-        was_due, state.is_rewritten = state.is_due, is_rewritten(state, version)
+        was_due, is_own = state.is_due, is_rewritten(state, version)
         observe(state, version, share.terms, share.where)
-        state.is_due = state.is_due and share.covers(self._board, key, state, version)
+        if state.maker is not Maker.REMOVAL:
+            state.maker = Maker.LAST_TASK if is_own else Maker.OTHER
+        state.set_due(state.is_due and share.covers(self._board, key, state, version))
         earlier = (state.cause,) if was_due else ()
         note_cause(state, version, Link(ENTRY, key, share.terms.name), was_due)
         note_merged(state, version, earlier)
         note_yield(state, version)
         if share.where and share.terms.above is None and self.has_history:
             note_state(state, version, share.where)
-        state.is_missed = state.is_missed and not state.is_due
+        if share.terms.keep_state:
+            keep(state, version, mover_of(key, version, share.names), partial(share.selects, key))
+        else:
+            state.kept, state.judged = (), b""
+        if state.is_running and not (is_own or state.is_task_kept):
+            is_same = state.recent[-1:] == (version.digest,)
+            if is_same or (version.digest and share.selects(key, version)):
+                state.lost_to = ""
+            else:
+                state.lost_to = state.lost_to or mover_of(key, version, share.names)
 
     def is_behind(self, share: Share, state: KeyState, version: KeyVersion, now: int) -> bool:
         """Return whether this copy may show an older state than recorded, or a false expiry."""
@@ -529,15 +607,19 @@ class Reactions(Feeder[Share]):
         self, share: Share, envelope: Envelope, task: str, key: str, state: KeyState,
         version: KeyVersion,
     ) -> tuple[Envelope, msgspec.Raw]:  # fmt: skip
-        """Return the envelope and the data of a task for one version of a key."""
-        name, basis = share.terms.name, None
+        """Return the envelope and the data of a task for a key's next state."""
+        name, basis, cause, present = share.terms.name, None, state.cause, None
+        if state.kept and (kept := earlier_state(state, version)):
+            present = version.digest.hex(), version.extent.clock
+            version, cause = version_of(kept), kept.cause
         if self._store.version.allows(LATE_READS):
             known = self._catalogue.hosted_or_remembered(envelope.skill, envelope.version)
             outline, misses = self._board.outline(key), share.misses.get(key, 0)
             basis = basis_of(version, outline, share.terms, known, misses)
         change = BoardChange(
             name, key, version.digest.hex(), not version.digest, len(version.value),
-            version.needs, share.progress.turn, state.has_yielded, basis,
+            version.needs, share.progress.turn, state.write_back is not WriteBack.STANDS, basis,
+            present,
         )  # fmt: skip
         event = TopicEvent(
             BOARD_TOPIC,
@@ -554,7 +636,7 @@ class Reactions(Feeder[Share]):
         )  # fmt: skip
         link, identity = Link(ENTRY, key, name), version.digest or version.extent.clock
         terms, most = share.terms.chain, self._submissions.chain_tasks
-        envelope = caused(envelope, task, link, identity, state.cause, terms, most)
+        envelope = caused(envelope, task, link, identity, cause, terms, most)
         return envelope, _data(key, version)
 
     # At the gate.
@@ -580,15 +662,26 @@ class Reactions(Feeder[Share]):
             self._gate.backlog.set_aside(task)
             return False
         share.held_runs.pop(task.id, None)
-        key, unbegun = change.key, task.envelope.cause if is_as_if_unbegun(task) else b""
-        if self.late_reads.admits(share, task, key, now):
+        if self.late_reads.is_up_to_date(task, now):
             return True
-        if (own := decode_cause(unbegun)) and (state := share.get(key)):
-            version = self._board.version(key, state.extent, now.own_wall_ns // MILLISECOND_NS)
-            if version.digest.hex() != change.version:
-                self._report(share, state, missed(share, key, version, own.hops, own.chain), now)
-                share.put(key, state)
+        if is_as_if_unbegun(task) and (state := share.get(change.key)):
+            self._report_if_missed(share, task, change.key, state, now)
+        self.late_reads.supersede(share, task, change.key, now)
         return False
+
+    def _report_if_missed(
+        self, share: Share, task: Task, key: str, state: KeyState, now: Now
+    ) -> None:
+        """Report a task that will never begin, unless an edit has withdrawn its state."""
+        version = self._board.version(key, state.extent, now.own_wall_ns // MILLISECOND_NS)
+        self.judge(share, key, judged := copy(state), version)
+        own, present = decode_cause(task.envelope.cause), decode_cause(version.cause)
+        if own and present and own.chain != present.chain and judged.lost_to != EXPIRY:
+            return  # Somebody has edited the entry in between.
+        causes = (task.envelope.cause, *state.carried)
+        self._dropped.note_lost(share, key, state, judged.lost_to, causes, now)
+        self._partitions.change(share.partition)
+        share.put(key, state)
 
     def _lower_needs(
         self, share: Share | None, task: Task, event: TopicEvent, change: BoardChange, now: Now
@@ -614,7 +707,7 @@ class Reactions(Feeder[Share]):
             )
             self._attempts.stop(task, CANCELLED, SUPERSEDED, text, now)
         else:
-            state.is_running, state.has_failed = True, False
+            state.run = Run.RUNNING
             share.note_failure(state, task)
             share.set_failed(change.key, is_failed=False)
             share.set_queued(change.key, state, is_queued=False)
@@ -644,48 +737,67 @@ class Reactions(Feeder[Share]):
             return
         self._partitions.change(task.partition)
         state = share.get(event.key) or KeyState()
-        state.is_running, state.has_failed = False, task.state == DEAD
+        state.run = {DONE: Run.DONE, DEAD: Run.FAILED}.get(task.state, Run.UNFINISHED)
+        state.lost_to = ""
+        if state.is_task_kept and task.state != DEAD:
+            state.kept = state.kept[1:]
         share.held_runs.pop(task.id, None)
         may_have_changed = self._note_end(share, task, event, state)
-        is_superseded, cause = task.error_kind == SUPERSEDED, task.envelope.cause
-        if is_superseded and not chains_in(cause) and self._store.version.allows(CHAINS):
-            # A chain may have added to this change, which must outlast that chain's cancellation.
-            state.carried = state.carried or (cause,)
-        if state.carried:
-            is_cancelled = self._partitions.by_number[task.partition].chains.cancelled
-            if is_superseded or (task.state == CANCELLED and is_cancelled(cause)):
-                hand_on(state, is_superseded, is_cancelled)
-                state.carried = ()
-            elif task.state == DONE:
-                state.carried = ()
-            share.note_failure(state, task)
+        self._release_chains(share, task, event.key, state)
         share.put(event.key, state)
-        if may_have_changed:
-            share.note_changed(event.key)
         share.progress.started -= 1
         share.progress.done += task.state == DONE
         share.progress.failed += task.state == DEAD
         share.save()
         # A failed key is to be listed, and the row of a collected key can go now.
-        if state.is_due or state.has_failed or not state.extent.ops:
+        has_news = may_have_changed or state.run is not Run.DONE or not state.extent.ops
+        has_work = state.needs_task or state.overflow or is_worked_off(state, share.terms.above)
+        if has_news or has_work or event.key in share.troubles:
             share.note_changed(event.key)
         self._ended(share)
 
+    def _release_chains(self, share: Share, task: Task, key: str, state: KeyState) -> None:
+        """Tell the chains whose changes a task had of its end, or hand those on to the next."""
+        is_superseded, cause = task.error_kind == SUPERSEDED, task.envelope.cause
+        if is_superseded and not chains_in(cause) and self._store.version.allows(CHAINS):
+            # A chain may have added to this change, which must outlast that chain's cancellation.
+            state.carried = state.carried or (cause,)
+        if not (state.carried or state.overflow):
+            return
+        is_cancelled = self._partitions.by_number[task.partition].chains.cancelled
+        if is_superseded or (task.state == CANCELLED and is_cancelled(cause)):
+            state.carried += share.overflow.heir(key, is_cancelled) if state.overflow else ()
+            hand_on(state, is_superseded, is_cancelled)
+            state.carried = ()
+            return
+        if state.overflow is not None:
+            failure = None if task.state == DONE else (task.id, failure_of(task))
+            state.overflow = replace(state.overflow, ended=state.overflow.batch, failure=failure)
+        if task.state == DONE:
+            state.carried = ()
+        share.note_failure(state, task)
+
     def _note_end(self, share: Share, task: Task, event: TopicEvent, state: KeyState) -> bool:
-        """Note what became of a task's write-back, and return whether its key needs a look."""
-        key, change, written = event.key, event.change, task.account.written
-        is_superseded, outline = task.error_kind == SUPERSEDED, self._board.outline(key)
-        if not is_superseded:
+        """Note what became of a task's write-back, and return whether its key may have changed."""
+        key, change = event.key, event.change
+        outline = self._board.outline(key)
+        if task.error_kind != SUPERSEDED:
             share.misses.pop(key, None)
         if change is None or change.basis is None:
-            return is_superseded or outline.is_large
-        is_untold = change.follows_yield and task.state != DONE
-        state.has_yielded = is_untold or ("yielded", key) in written
-        state.written_turn = change.turn if (ENTRY, key) in written else 0
-        state.is_unfinished = task.state != DONE or ("yielded", key) in written
-        if share.where and state.written_turn and ("yielded", key) in written:
-            state.own_states = state.own_states or (UNSEEN,)
-        return is_superseded or outline.mark != change.basis.mark
+            return outline.is_large
+        fates = [kind for kind, name in task.account.written if name == key and kind != TOPIC]
+        state.written_turn = change.turn if ENTRY in fates else 0
+        if fates[-1:] == ["yielded"]:
+            state.write_back, state.yields = WriteBack.YIELDED, state.yields + 1
+        else:
+            is_untold = "yielded" in fates or (change.follows_yield and task.state != DONE)
+            state.write_back = WriteBack.REVIEWED if is_untold else WriteBack.STANDS
+            state.yields = 0 if task.state == DONE else state.yields
+        if "yielded" in fates:
+            state.run = Run.UNFINISHED if state.run is Run.DONE else state.run
+            if share.where and state.written_turn:
+                state.own_states = state.own_states or (UNSEEN,)
+        return change.present is not None or outline.mark != change.basis.mark
 
     def check(self) -> None:
         """Check the invariant in the module docstring, for the tasks in memory."""

@@ -10,6 +10,7 @@ from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.tasks.actors.cleaning import Cleaning
 from protocols.tasks.context import LeaderContext
+from protocols.tasks.reactions.dropped_work import trouble_of
 from protocols.tasks.reactions.failures import handle_again, why_not_retried
 from protocols.tasks.reactions.reactions import Reactions
 from protocols.tasks.reactions.share import ReactionProgress, Share, ShareHistory
@@ -138,7 +139,7 @@ class ReactionRequests:
         for share in self._reactions.of_partition(partition.number):
             for key in (each for each in request.keys if each.startswith(share.terms.prefix)):
                 state = share.get(key)
-                if (state and state.is_due) or key in share.changed or key in share.behind:
+                if (state and state.needs_task) or key in share.changed or key in share.behind:
                     why = self._reactions.why_stalled(share, stranded) or "it waits for its turn"
                     entries.append((key, share.terms.name, why))
         return DueList(tuple(entries))
@@ -193,6 +194,6 @@ class ReactionRequests:
         return ShareView(
             share.terms.name, share.terms.prefix, progress,
             len({*share.changed, *share.behind, *share.withheld, *share.large.postponed}),
-            share.is_scanning, stalled,
+            share.is_scanning, stalled or trouble_of(share),
             replace(share.history, start=None) if self._reactions.has_history else None,
         )  # fmt: skip

@@ -5,31 +5,39 @@ r"""One partition's share of a reaction: the keys that hash to that partition.
     V/NUMBER h          its `ShareHistory`, if it has one
     V/NUMBER fKEY       a key whose latest state has failed
     V/NUMBER kKEY       a `KeyState`
+    V/NUMBER mKEY...    a further chain that waits for a key (`overflow`)
     V/NUMBER qTICKET    a key that is due, and waits for room or for a host
 
 Memory only says where to look. If that is lost or overflows, a scan compares all rows and keys.
 """
 
 from collections import OrderedDict
+from collections.abc import Iterable
+from typing import Literal
 
 import msgspec
+from msgspec.structs import replace
 
 from mesh.selection import EntryRule
 from mesh.where import parse, with_decimals
 from protocols.board_view import BoardView, Extent, KeyVersion
-from protocols.tasks.bounds import ReactionTerms
+from protocols.tasks.bounds import KEPT_STATES, ReactionTerms
 from protocols.tasks.causes import without_seen
+from protocols.tasks.chain_messages import ChainFailure
 from protocols.tasks.ids import partition_of_name
+from protocols.tasks.reactions.key_rows import decode_state, encode_state
 from protocols.tasks.reactions.key_state import KeyState
 from protocols.tasks.reactions.large_keys import LargeKeys
 from protocols.tasks.reactions.merged_changes import waiting_chains
+from protocols.tasks.reactions.overflow import MERGED_LIMIT, OverflowRows
 from protocols.tasks.reactions.start import ALWAYS, Start
-from protocols.tasks.rows.chain_rows import KEY, ChainRows
+from protocols.tasks.rows.chain_rows import KEY, ChainRows, failure_of
 from protocols.tasks.rows.index import NUMBER_LENGTH, number_key
 from protocols.tasks.rows.rows import PartitionRows
 from protocols.tasks.rows.tables import end_of
 from protocols.tasks.skills.declarations import NO_CLASH, Clash
-from protocols.tasks.state.task import Task
+from protocols.tasks.state.task import FINISHED, Task
+from protocols.versions import ActiveVersion
 from protocols.wire import encode
 
 REACTIONS, SHARES = b"U/", b"V/"
@@ -37,7 +45,7 @@ NOTED_LIMIT = 8192
 """The most keys that are remembered as changed, as behind, and as withheld."""
 SCAN_KEYS = 512
 
-_state = msgspec.msgpack.Decoder(KeyState)
+DropKind = Literal["expired", "yielded"]
 
 
 class ReactionProgress(msgspec.Struct, array_like=True):
@@ -73,6 +81,7 @@ class ShareHistory(msgspec.Struct, array_like=True):
         missed: How many entries it has lost to the write-backs of other reactions.
         last_missed: The time in milliseconds, the key and the other reaction of the latest one.
         filter_since: When its filter got the meaning of mesh version 10, if it has yet.
+        dropped: For the other kinds of `dropped_work`, the count and the latest time and key.
     """
 
     names: tuple[str, ...] = ()
@@ -81,6 +90,7 @@ class ShareHistory(msgspec.Struct, array_like=True):
     missed: int = 0
     last_missed: tuple[int, str, str] | None = None
     filter_since: Start | None = None
+    dropped: dict[DropKind, tuple[int, int, str]] = {}
 
 
 _history = msgspec.msgpack.Decoder(ShareHistory)
@@ -104,6 +114,7 @@ class Share:
         wanted: Those of them that a wave waits for.
         behind: The keys that this peer's copy or clock cannot judge yet, since `behind_since`.
         misses: How often in a row each key has lost its place (`late_reads`).
+        troubles: Why some keys get nowhere (`dropped_work`).
     """
 
     def __init__(
@@ -113,6 +124,7 @@ class Share:
         chains: ChainRows,
         progress: ReactionProgress,
         now: int,
+        version: ActiveVersion,
         terms: ReactionTerms | None = None,
         origin: str = "",
     ) -> None:
@@ -122,6 +134,7 @@ class Share:
         self.prefix = SHARES + number_key(progress.number)
         self._rows = rows
         self._chains = chains
+        self._version = version
         self.terms = terms or msgspec.msgpack.decode(
             rows.value(self.prefix + b"t"), type=ReactionTerms
         )
@@ -145,7 +158,9 @@ class Share:
         self.behind: dict[str, None] = {}
         self.behind_since: int | None = None
         self.misses: dict[str, int] = {}
+        self.troubles: dict[str, str] = {}
         self.large = LargeKeys()
+        self.overflow = OverflowRows(rows, chains, self.prefix + b"m", progress.number, self.origin)
         self._scanned: list[str] = []
         self._scan_after: str | None = None
         self._must_scan = True
@@ -239,6 +254,19 @@ class Share:
         self.history.last_missed = wall_ms, key, rival
         self._save_history()
 
+    def count_dropped(self, kind: DropKind, key: str, wall_ms: int) -> None:
+        """Count an entry that has expired before its turn, or a result that was dropped."""
+        if self._version.allows(KEPT_STATES):
+            count, _, _ = self.history.dropped.get(kind, (0, 0, ""))
+            self.history.dropped[kind] = count + 1, wall_ms, key
+            self._save_history()
+
+    def tell_chains_of_miss(self, key: str, mover: str, causes: Iterable[bytes]) -> None:
+        """List an entry as missed in the posted chains that had waited for it."""
+        if self._version.allows(KEPT_STATES) and not self.terms.principal:
+            for cause in causes:
+                self._chains.note_missed(cause, ChainFailure("", self.terms.name, key, mover))
+
     def failed_after(self, key: str, most: int) -> list[str]:
         """Return the next keys that are listed as failed, and none only at the end."""
         table = self.prefix + b"f"
@@ -256,10 +284,15 @@ class Share:
     def get(self, key: str) -> KeyState | None:
         """Return the row of a key."""
         value = self._rows.get(self._row(key))
-        return None if value is None else _state.decode(value)
+        return None if value is None else decode_state(value)
 
     def put(self, key: str, state: KeyState | None) -> None:
         """Store or delete the row of a key, and count it as open in the chains that wait for it."""
+        may_extend = self._version.allows(KEPT_STATES)
+        if state and (len(state.merged) > MERGED_LIMIT or len(state.carried) > MERGED_LIMIT):
+            if may_extend and not self.terms.principal:
+                self.overflow.add(key, state)
+            state.merged, state.carried = state.merged[:MERGED_LIMIT], state.carried[:MERGED_LIMIT]
         before = (state or self.get(key) or KeyState()).counted
         if (after := () if state is None else self.waiting_chains(state)) != before:
             name = number_key(self.progress.number) + key.encode()
@@ -270,7 +303,8 @@ class Share:
                     self._chains.close(chain, KEY, name)
             if state is not None:
                 state.counted = after
-        self._rows.changes[self._row(key)] = None if state is None else encode(state)
+        row = None if state is None else encode_state(state, may_extend)
+        self._rows.changes[self._row(key)] = row
 
     def waiting_chains(self, state: KeyState) -> tuple[bytes, ...]:
         """Return the posted chains that wait for a key. None waits for a reaction of the house."""
@@ -278,8 +312,9 @@ class Share:
 
     def note_failure(self, state: KeyState, task: Task) -> None:
         """Tell the other chains whose changes a task has that it has failed, or is redriven."""
+        failure = failure_of(task) if task.state in FINISHED else None
         for cause in () if self.terms.principal else state.carried[1:]:
-            self._chains.share_failure(cause, task)
+            self._chains.share_failure(cause, task.id, failure)
 
     def set_queued(self, key: str, state: KeyState, is_queued: bool) -> None:
         """Add a key to the end of the queue unless it is there, or remove it."""
@@ -423,9 +458,10 @@ def restored_row(key: bytes, value: bytes, ops: bytes) -> bytes:
     """
     if not (key.startswith(SHARES) and key.startswith(b"k", len(SHARES) + NUMBER_LENGTH)):
         return value
-    state = _state.decode(value)
+    state = decode_state(value)
     state.extent = Extent(ops, b"", state.extent.expired_ms)
     state.written_turn, state.seen, state.cause = 0, b"", without_seen(state.cause)
     state.merged = tuple(map(without_seen, state.merged))
     state.carried = tuple(map(without_seen, state.carried))
-    return encode(state)
+    state.kept = tuple([replace(it, cause=without_seen(it.cause), needs=b"") for it in state.kept])
+    return encode_state(state, may_extend=True)

@@ -4,6 +4,7 @@
     C/rID oKNAME  something of the kind K that is open
     C/rID tTASK   a task of the chain, with what it has spent
     C/rID fTASK   a `ChainFailure`
+    C/rID nNAME   a `ChainFailure` that does not fail the chain: a missed entry, or a child's
     C/rID wKNAME  an entry or a topic that was written
     C/rID p       what its poster has been charged for it
     C/kKEY        at the home partition, the id of a key's chain
@@ -45,6 +46,7 @@ from protocols.wire import encode
 TALLIES, DETAILS, KEYS, MARKS, EXPIRIES = b"C/c", b"C/r", b"C/k", b"C/m", b"C/x"
 ORPHANS, CHARGED = b"C/s", b"p"
 OPEN, TASKS, FAILURES, WRITTEN = b"o", b"t", b"f", b"w"
+NOTICES, MISSED, CHILD = b"n", b"m", b"t"
 TASK: Final = "a"
 STOPPING: Final = "b"
 """A task that has ended, whose handler may still be running or whose message is on its way."""
@@ -322,7 +324,7 @@ class ChainRows:
             if is_new or (is_open and (before is None or not before.is_open)):
                 self.open(chain, TASK, name)
             if task.redriven_wall and (is_open or task.error_kind == SUPERSEDED):
-                self._set_failure(chain, task.id, None)
+                self.set_failure(chain, task.id, None)
         if not is_open and (before is None or before.is_open):
             self._end(task, chains, has_caller)
 
@@ -364,27 +366,42 @@ class ChainRows:
             elif any(each.status in TOLD_TO_STOP for each in task.history):
                 self.open(chain, STOPPING, name)
             if has_failed:
-                self._set_failure(chain, task.id, _failure_of(task))
+                self.set_failure(chain, task.id, failure_of(task))
             self.change(chain).is_cut_short |= is_inside
             is_inside = is_inside or (cancelled is not None and cancelled[0] == chain)
 
-    def share_failure(self, cause: bytes, task: Task) -> None:
-        """List a task as failed in the chains of a merged change, until it is redriven."""
-        has_failed = task.state in FINISHED and not self.cancelled(cause)
+    def share_failure(self, cause: bytes, task: str, failure: ChainFailure | None) -> None:
+        """List a task as failed in the chains of a merged change, or end that."""
         for chain in chains_in(cause):
-            self._set_failure(chain, task.id, _failure_of(task) if has_failed else None)
+            self.set_failure(chain, task, None if self.cancelled(cause) else failure)
+
+    def note_missed(self, cause: bytes, miss: ChainFailure) -> None:
+        """List an entry that a reaction has missed, in the chains of its write."""
+        name = NOTICES + MISSED + f"{miss.skill} {miss.source}".encode()
+        for chain in chains_in(cause):
+            self._rows.changes[_key(DETAILS, chain) + name] = encode(miss)
+            self.change(chain).changes += 1
+
+    def note_child(self, child: Task) -> None:
+        """List a child that has failed, whatever its caller makes of that, until it is redriven."""
+        has_failed = child.state in FINISHED and child.state not in (DONE, CANCELLED)
+        for chain in chains_in(child.envelope.cause) if has_failed or child.redriven_wall else ():
+            if self.get(chain) is not None:
+                row = _key(DETAILS, chain) + NOTICES + CHILD + child.id.encode()
+                self._rows.changes[row] = encode(failure_of(child)) if has_failed else None
 
     def clear_failure(self, stand_in: Task) -> None:
         """Stop listing a stand-in as failed, because a redrive has completed its turn."""
         for chain in chains_in(stand_in.envelope.cause):
-            self._set_failure(chain, stand_in.id, None)
+            self.set_failure(chain, stand_in.id, None)
 
     def await_delivery(self, turn: Task, stand_in: str, ticket: int) -> None:
         """Keep a turn's chains open until a message to its stand-in has left the channel."""
         for chain in chains_in(turn.envelope.cause):
             self.open(chain, STOPPING, f"{stand_in}/{ticket}".encode(), encode((stand_in, ticket)))
 
-    def _set_failure(self, chain: bytes, task: str, failure: ChainFailure | None) -> None:
+    def set_failure(self, chain: bytes, task: str, failure: ChainFailure | None) -> None:
+        """List a task as failed in one chain, or end that."""
         row = _key(DETAILS, chain) + FAILURES + task.encode()
         if step := (failure is not None) - (self._rows.get(row) is not None):
             self.change(chain).failed += step
@@ -410,7 +427,8 @@ def source_of(task: Task) -> str:
     return "" if event is None else event.topic if event.change is None else event.key
 
 
-def _failure_of(task: Task) -> ChainFailure:
+def failure_of(task: Task) -> ChainFailure:
+    """Return how a chain's report names a task that has failed."""
     # A stand-in cannot be redriven, so its turn is named once that is known to exist.
     named = task.envelope.stands_for if task.turn.has_turn else ""
     return ChainFailure(named or task.id, task.envelope.skill, source_of(task), task.error_kind)

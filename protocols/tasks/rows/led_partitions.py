@@ -4,6 +4,7 @@ from collections.abc import Callable, Sequence
 
 from mesh.limits import LISTED_WRITES_LIMIT
 from protocols.machine import Now
+from protocols.tasks.bounds import KEPT_STATES
 from protocols.tasks.causes import chains_in
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import ANY_PARTITION, NOT_HERE, PENDING, UNKNOWN
@@ -215,6 +216,8 @@ class LedPartitions(Part):
                     caller = store.tasks.get(task.envelope.parent)
                     has_caller = caller is not None and caller.state not in FINISHED
                     led.chains.note_task(task, task_id not in led.in_memory, has_caller)
+                    if task.envelope.parent and store.version.allows(KEPT_STATES):
+                        led.chains.note_child(task)
                 led.write_task(task, kept, self._questions.told_at(task))
                 written.append(task)
         for task_id, number in stepped.items():

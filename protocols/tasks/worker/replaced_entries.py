@@ -32,6 +32,8 @@ def is_replaced(change: BoardChange, board: BoardView, wall_ms: int) -> bool:
     outline = board.outline(key)
     if basis is None or outline.mark == basis.mark:
         return False
+    if change.present is not None:
+        return board.has_changed(SeenVersion(key, *change.present), wall_ms)
     if basis.check == "version":
         return board.has_changed(SeenVersion(key, change.version, basis.clock), wall_ms)
     if change.is_deleted or (outline.is_large and not basis.where):

@@ -118,6 +118,7 @@ TEXT_LIMIT = 4096
 UNHEEDED_NS = 5 * SECOND_NS
 """A draining peer waits this long for a leader to take the result of a replicated task."""
 Jobs = dict[tuple[str, int], HeldJob]
+SUBTRACTED = "protocols.tasks.messages.Outcome:subtracted"
 HAS_WRITTEN = "protocols.tasks.messages.Outcome:has_written"
 WORKER_DIED = ("crashed", "lost")
 
@@ -649,6 +650,8 @@ class Worker(Part):
                 outcome = msgspec.structs.replace(outcome, more_written=())
             if outcome.has_written and not self._version.allows(HAS_WRITTEN):
                 outcome = msgspec.structs.replace(outcome, has_written=False)
+            if outcome.subtracted and not self._version.allows(SUBTRACTED):
+                outcome = msgspec.structs.replace(outcome, subtracted=0)
             # An attempt that was cancelled, or ended with its worker, shows no duration.
             if outcome.status == "ok" or (outcome.elapsed_us and outcome.status != "cancelled"):
                 entry = sums.setdefault(job.hosted, [0, 0])

@@ -11,7 +11,6 @@ from protocols.board_view import LARGE_OPS, Extent
 from protocols.tasks.causes import decode_cause
 from protocols.tasks.chains import answers, open_work, waits
 from protocols.tasks.commands import AwaitChain
-from protocols.tasks.reactions import key_state
 from tests.behaviour.chains.swarm import agent, began, pending, repaired
 from tests.support.local_mesh.token_mesh import TokenMesh
 
@@ -318,14 +317,6 @@ def test_a_chain_waits_for_its_item_in_a_large_log_that_has_a_task(mesh, board):
     mesh.run_until(lambda: began["log/large"])
     assert board.post({"add/large": "log/large"}).wait().state == "done"
     assert board.get("out/log/large") == LARGE_OPS + 2
-
-
-def test_chains_beyond_the_limit_of_merged_changes_are_told_so(mesh, board, monkeypatch):
-    monkeypatch.setattr(key_state, "MERGED_LIMIT", 2)
-    reports = [each.wait(1) for each in merged(mesh, "log/many", 3)]
-    assert [each.state for each in reports] == ["done", "running", "running"]
-    assert reports[0].superseded == ["log/many"]
-    mesh.run(10)
 
 
 def test_a_chain_whose_entry_is_replaced_is_done_and_says_so(mesh, board):

@@ -5,19 +5,21 @@ from protocols.blackboard.log.ops import Op
 from protocols.blackboard.values.crdts import Entry
 from protocols.board_view import Extent
 from protocols.tasks.bounds import ReactionTerms
-from protocols.tasks.reactions.key_state import KeyState
+from protocols.tasks.reactions.key_state import KeyState, Need
 from protocols.tasks.reactions.share import ReactionProgress, Share, partition_of_key
 from protocols.tasks.reactions.start import Start
 from protocols.tasks.rows.rows import PartitionRows
+from protocols.versions import ActiveVersion
 
 
 def test_a_reaction_has_its_frozen_rows():
     rows, terms = PartitionRows(0, None, None), ReactionTerms("r", "a/")
     share = Share(
-        0, rows, None, ReactionProgress(1, "s", ticket=5, started=2, done=3, failed=4), 0, terms
-    )
+        0, rows, None, ReactionProgress(1, "s", ticket=5, started=2, done=3, failed=4), 0,
+        ActiveVersion(11), terms,
+    )  # fmt: skip
     extent = Extent(b"o", b"c", 7, b"a")
-    state = KeyState(extent, handled=b"h", recent=(b"r",), task="t", is_due=True)
+    state = KeyState(extent, handled=b"h", recent=(b"r",), task="t", need=Need.DUE)
     share.set_queued("a/k", state, is_queued=True)
     share.put("a/k", state)
     share.save()
@@ -39,10 +41,10 @@ def test_a_key_has_its_frozen_partition_and_digest():
 
 def test_names_a_start_and_failed_entries_have_their_frozen_rows():
     rows, terms = PartitionRows(0, None, None), ReactionTerms("n", "a/", renamed_from="r")
-    share = Share(0, rows, None, ReactionProgress(1, "s"), 0, terms, origin="r")
+    share = Share(0, rows, None, ReactionProgress(1, "s"), 0, ActiveVersion(11), terms, origin="r")
     share.history.start = Start(7, b"v")
     share.declare("s", terms)
     share.set_failed("a/k", is_failed=True)
     assert b"U/r" in rows.changes
     assert rows.changes[b"V/0000000000000001fa/k"] == b"\x01"
-    assert rows.changes[b"V/0000000000000001h"].hex() == "9692a172a16e9207c401760100c0c0"
+    assert rows.changes[b"V/0000000000000001h"].hex() == "9792a172a16e9207c401760100c0c080"

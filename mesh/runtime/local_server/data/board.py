@@ -443,9 +443,11 @@ class BoardService:
         self._board.rehearse(WriteBoard(0, edits, cause=wanted.cause), wall_ms)
         return tuple(dict.fromkeys(full_key(edit.key) for edit in edits))
 
-    def latest_cause(self, key: str) -> bytes:
-        """Returns the cause of the newest write or delete of a key that is still known."""
-        return self._board.key_versions.version(self._spelled(key), Extent(), self._wall_ms()).cause
+    def is_superseded(self, key: str, chain: bytes, posted_ms: int) -> bool:
+        """Returns whether somebody else has replaced or deleted what a chain wrote to a key."""
+        return self._board.key_versions.is_superseded(
+            self._spelled(key), lambda cause: chain in chains_in(cause), posted_ms, self._wall_ms()
+        )
 
     def _submit(self, command: WriteBoard) -> None:
         """Each op repeats the cause and the turn. A write leaves out what it does not fit with."""

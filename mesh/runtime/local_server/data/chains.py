@@ -32,6 +32,7 @@ from mesh.runtime.local_server.refusals import RETRY_NS
 from mesh.runtime.local_server.sessions import SESSION
 from mesh.runtime.local_server.vector_waits import WAIT_S
 from mesh.runtime.local_server.waits import Waits
+from mesh.topic_format import EXPIRED_ADVICE, missed_advice
 from protocols.blackboard.keys import full_key
 from protocols.blackboard.log.ops import Turn
 from protocols.blackboard.writes.local_writes import EDITS_LIMIT
@@ -58,6 +59,7 @@ from protocols.tasks.chain_messages import (
 from protocols.tasks.commands import AwaitChain, ListTasks
 from protocols.tasks.events import ChainReported, TasksListed
 from protocols.tasks.messages import Selection
+from protocols.tasks.reactions.kept_states import EXPIRY
 from protocols.wire import NameField, encode
 
 SLICE_MS = 30_000
@@ -250,7 +252,7 @@ class ChainService:
                     continue
             SESSION.get().add(view.vector)
             report = await self._report(asked.chain, view, is_here)
-            return msgspec.structs.asdict(report) | {"seen": view.vector}
+            return {**msgspec.to_builtins(report), "seen": view.vector}
 
     async def catch_up(self, arguments: Any) -> dict[str, Any]:
         """Answer ``chain.catch-up``, by which older workers and runs wait for reported writes."""
@@ -357,7 +359,7 @@ class ChainService:
         written = sorted({full_prefix(key) for kind, key in view.written if kind == ENTRY})
         superseded = []
         for number, key in enumerate(written if is_here else (), 1):
-            if bytes.fromhex(chain) not in chains_in(self._board.latest_cause(key)):
+            if self._board.is_superseded(key, view.chain, view.posted_ms):
                 superseded.append(key)
             if not number % TURN_KEYS:
                 await self._waits.sleep(0)
@@ -367,7 +369,17 @@ class ChainService:
             written=written, superseded=superseded, failed=list(map(_failed, view.failed)),
             pending=list(map(_pending, view.pending)), is_cut=view.is_cut,
             is_cancelling=view.is_cancelling,
+            _missed=[_missed(each) for each in view.notices if not each.task] or msgspec.UNSET,
+            _children=[_failed(each) for each in view.notices if each.task] or msgspec.UNSET,
         )  # fmt: skip
+
+
+def _missed(miss: ChainFailure) -> FailedWork:
+    if miss.error_kind == EXPIRY:
+        why = f"it expired first; {EXPIRED_ADVICE}"
+    else:
+        why = f"{miss.error_kind} wrote it back first; {missed_advice(miss.skill, miss.error_kind)}"
+    return FailedWork(kind="EntryMissed", why=why, name=miss.skill, key=miss.source)
 
 
 def _failed(failure: ChainFailure) -> FailedWork:

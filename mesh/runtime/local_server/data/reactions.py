@@ -24,6 +24,7 @@ from protocols.tasks.reactions.requests import (
     ShareList,
     ShareView,
 )
+from protocols.tasks.reactions.share import DropKind, ShareHistory
 
 
 class _Remove(msgspec.Struct, forbid_unknown_fields=True):
@@ -173,4 +174,15 @@ def _row(shares: Collection[ShareView]) -> dict[str, Any]:
         "former_names": [name for name in first.names if name != first.name],
         "missed": sum(each.missed for each in histories),
         "last_missed": last and {"time": last[0] / 1000, "key": last[1], "rival": last[2]},
+        **_dropped(histories, "expired"),
+        **_dropped(histories, "yielded"),
+    }
+
+
+def _dropped(histories: list[ShareHistory], kind: DropKind) -> dict[str, Any]:
+    counts = [each.dropped[kind] for each in histories if kind in each.dropped]
+    last = max((each[1:] for each in counts), default=None)
+    return {
+        kind: sum(each[0] for each in counts),
+        f"last_{kind}": last and {"time": last[0] / 1000, "key": last[1]},
     }

@@ -1,0 +1,98 @@
+"""Counts and names the work that a reaction has dropped although nothing has failed.
+
+missed      another reaction wrote an entry back before this one began
+expired     the entry expired before this one began
+yielded     a run's last write-back yielded to a state that no reaction selects
+yielding    the write-backs of several runs in a row have yielded for one key
+unwatched   a number was stored with put, so `above=` does not see it as a level
+
+The first three are counted in rows, and logged. The others last until the key changes, and a new
+leader finds them again in its scan.
+"""
+
+from collections.abc import Iterable
+
+from mesh.selection import EntryRule
+from mesh.topic_format import EXPIRED_ADVICE, YIELDED_ADVICE, missed_advice
+from protocols.board_view import KeyVersion
+from protocols.machine import MILLISECOND_NS, Now
+from protocols.tasks.bounds import REACTION_HISTORY
+from protocols.tasks.context import LeaderContext
+from protocols.tasks.events import EntryDropped, EntryMissed
+from protocols.tasks.reactions.kept_states import EDIT, EXPIRY
+from protocols.tasks.reactions.key_state import KeyState, Need
+from protocols.tasks.reactions.share import NOTED_LIMIT, DropKind, Share
+
+YIELDS_LIMIT = 3
+"""After this many runs in a row whose write-backs have yielded, their key is named."""
+YIELDING = (
+    "changes faster than its runs can write it back, so their results are dropped; "
+    f"{YIELDED_ADVICE}, or store the result under another key"
+)
+UNWATCHED = (
+    "is above the level but is not watched, because it was stored with put; above= sees counters "
+    'and pheromones, so select a plain number with where={"$gt": LEVEL}'
+)
+
+
+class DroppedWork:
+    """Reports for the shares of one leader."""
+
+    def __init__(self, context: LeaderContext) -> None:
+        self._outbox = context.outbox
+        self._partitions = context.partitions
+        self._version = context.version
+
+    def note_lost(
+        self, share: Share, key: str, state: KeyState, mover: str, causes: Iterable[bytes], now: Now
+    ) -> None:
+        """Report a selected state that was gone before its turn. The caller stores the row."""
+        if mover in ("", EDIT):
+            return
+        self._partitions.change(share.partition)
+        share.tell_chains_of_miss(key, mover, causes)
+        if state.need is Need.MISSED:
+            return
+        if not state.is_due:
+            state.need = Need.MISSED
+        name = share.terms.name
+        if mover == EXPIRY:
+            text = f"{key} expired before {name} began; {EXPIRED_ADVICE}"
+            self._count(share, key, "expired", text, now)
+            return
+        text = f"{name} has missed {key}, because {mover} wrote it back first; "
+        self._outbox.emit(EntryMissed(name, key, mover, text + missed_advice(name, mover)))
+        if self._version.allows(REACTION_HISTORY):
+            share.count_missed(key, mover, now.wall_ns // MILLISECOND_NS)
+
+    def note_yielded(self, share: Share, key: str, state: KeyState, now: Now) -> None:
+        """Report a run whose result nobody will make again."""
+        text = (
+            f"the write-back of {share.terms.name} (task {state.task}) was dropped, because {key} "
+            f"had changed to a state that no reaction selects; {YIELDED_ADVICE}"
+        )
+        self._count(share, key, "yielded", text, now)
+
+    def _count(self, share: Share, key: str, kind: DropKind, text: str, now: Now) -> None:
+        self._outbox.emit(EntryDropped(share.terms.name, key, kind, text))
+        self._partitions.change(share.partition)
+        share.count_dropped(kind, key, now.wall_ns // MILLISECOND_NS)
+
+
+def note_trouble(share: Share, key: str, state: KeyState, version: KeyVersion) -> None:
+    """Remember whether a key keeps yielding or is not watched."""
+    trouble, terms = "", share.terms
+    if state.yields >= YIELDS_LIMIT:
+        trouble = YIELDING
+    elif terms.above is not None and version.digest and version.level is None:
+        rule = EntryRule(terms.prefix, share.where, above=terms.above)
+        trouble = UNWATCHED if rule.selects(key, False, version.value) else ""
+    if not trouble:
+        share.troubles.pop(key, None)
+    elif len(share.troubles) < NOTED_LIMIT:
+        share.troubles[key] = trouble
+
+
+def trouble_of(share: Share) -> str:
+    """Name the first such key, or return ""."""
+    return next((f"{key} {trouble}" for key, trouble in share.troubles.items()), "")
