@@ -45,6 +45,9 @@ COLUMNS = {
     "number": "BIGINT",
     "steps": TEXT,
     "steps_cut": "BOOLEAN",
+    "owner": TEXT,
+    "own_tokens": "BIGINT",
+    "own_usd": "DOUBLE",
 }
 """The names and types of the columns. They are a stored format: new ones go at the end."""
 _NOTHING_MARKED = StepMasks(())
@@ -58,6 +61,9 @@ def row_of(run: dict[str, Any]) -> dict[str, Any]:
     row["skill"], _, row["version"] = run["skill"].partition("@")
     row["trace"] = run["trace"] and run["trace"][3:35]
     row |= {f"spent_{unit}": amount for unit, amount in run["spent"].items()}
+    line = run.get("ledger", {})
+    row["owner"], row["parent"] = line.get("owner"), row["parent"] or line.get("caller")
+    row["own_tokens"], row["own_usd"] = line.get("tokens", 0), line.get("usd", 0.0)
     for name in ("input", "result"):
         row[name] = _json_of(masks.value(msgspec.Raw(run[name]))) if row[name] else None
     if error := run["error"]:

@@ -52,15 +52,6 @@ def by_unit(amounts: Sequence[int]) -> dict[str, Any]:
     }
 
 
-def balance_of(kept: Any) -> dict[str, Any]:
-    """A principal's key as people read it; nonsense counts as nothing, as it does for peers."""
-    try:
-        spent, held, raised = by_unit(kept["spent"]), by_unit(kept["held"]), kept["raised"]
-    except (KeyError, TypeError, ValueError):
-        spent, held, raised = by_unit(amounts_of({})), by_unit(amounts_of({})), 0
-    return {"spent": spent, "reserved": held, "raised": raised}
-
-
 def budget_of(given: Mapping[str, Any]) -> tuple[tuple[int, ...], bool]:
     """The limits of a budget, and whether people are asked at its end.
 

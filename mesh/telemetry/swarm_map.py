@@ -13,6 +13,7 @@ import msgspec
 
 from mesh.limits import VOTER_PRINCIPAL, WRITTEN_LIMIT
 from mesh.local.requests.board_requests import full_prefix
+from mesh.local.requests.chain_trace import spent_by_hop
 
 Row = dict[str, Any]
 Kind = Literal["prefix", "agent", "topic"]
@@ -197,17 +198,6 @@ def _agent_at(task: Row | None, moment: float) -> str:
     return str(earlier[-1]["agent"]) if earlier else ""
 
 
-def _cost_of_run(run: Row, voters: list[Row], unit: str) -> float:
-    """Return a run's cost with its voters, which only a budget adds to its account.
-
-    The chains that it has posted are left out, because their runs count for their own prefixes.
-    """
-    spent, charged, posted = (
-        run.get(name, {}).get(unit, 0) for name in ("spent", "voters_spent", "posts_spent")
-    )
-    return float(spent - posted + max(0, sum(each[unit] for each in voters) - charged))
-
-
 class _Builder:
     """Adds up the evidence for one map."""
 
@@ -333,20 +323,15 @@ class _Builder:
 
     def _add_spending(self) -> None:
         """Charge every amount to one agent, and to at most one prefix or topic."""
-        voters: dict[str, list[Row]] = {}
         for task in self._counted.values():
-            if "cause" in task and task["principal"] == VOTER_PRINCIPAL and not _is_called(task):
-                voters.setdefault(task["cause"]["run"], []).append(task["spent"])
             for part in task.get("by_agent", ()):
                 name = part["agent"]
                 agent = self._agent(name, skill_of(task)) if name else self._nobody
                 agent.usd += part["usd"]
                 agent.tokens += part["tokens"]
-        for task in self._counted.values():
             if source := self._source_of(task):
-                own = voters.get(task["cause"]["run"], [])
-                source.usd += _cost_of_run(task, own, "usd")
-                source.tokens += int(_cost_of_run(task, own, "tokens"))
+                source.usd += spent_by_hop(task, "usd")
+                source.tokens += int(spent_by_hop(task, "tokens"))
 
     # What has happened.
 

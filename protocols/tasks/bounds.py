@@ -214,7 +214,11 @@ Written = Annotated[
 CHAIN_ACCOUNTS = "mesh.chain/"
 """The budget of a chain is that of a principal whose name begins with this."""
 VOTE_ACCOUNTS = CHAIN_ACCOUNTS + "votes/"
-"""Voters draw from a run's budget through an account of this kind (`limits/voters.py`)."""
+"""The mirrors and meters of `limits/legacy.py`."""
+RUN_ACCOUNTS = CHAIN_ACCOUNTS + "runs/"
+"""A run's shared budget (`limits/shared_budgets.py`), followed by ``PARTITION/TASK/TIME``."""
+LEDGER = "tasks.spending-report"
+"""The ledger's entry in `protocols/versions.py`."""
 
 
 class ChainTerms(msgspec.Struct, frozen=True):
@@ -387,16 +391,29 @@ class Budget(msgspec.Struct, frozen=True, array_like=True):
     """The task does the work of an undo step, and so may use the allowance too."""
     asks_for_calls: bool = False
     """People are asked when its calls are used up, even if it does not ask for other units."""
+    spared: CountField = 0
+    """One bit for each unit whose exhaustion stops the task only if it wants to spend in it."""
 
     @property
     def is_of_chain(self) -> bool:
         """Whether it covers a chain of reactions and deliveries."""
         return self.principal.startswith(CHAIN_ACCOUNTS)
 
+    @property
+    def is_of_principal(self) -> bool:
+        """Whether it is that of a token, or of a principal that a caller has named."""
+        return bool(self.principal) and not self.is_of_chain
+
+    @property
+    def run(self) -> str:
+        """The task whose shared budget it is, or ""."""
+        return self.principal.split("/")[-2] if self.principal.startswith(RUN_ACCOUNTS) else ""
+
     def limit(self, unit: int, raised: int) -> int:
         """Return a limit after answers or redrives have added its amount `raised` times."""
         amount = self.limits[unit] + (self.allowance(unit) if self.is_undoing else 0)
-        return amount * (1 + raised if self.asks_for(unit) or not self.principal else 1)
+        is_raised = self.asks_for(unit) or not self.principal or self.run
+        return amount * (1 + raised if is_raised else 1)
 
     @property
     def only_counts(self) -> bool:
@@ -436,6 +453,7 @@ class Bounds(msgspec.Struct, frozen=True, array_like=True):
         event: The event of a topic, or the change of the blackboard, that it delivers.
         inside: The actor of the nearest turn above it. Only a principal's tasks record that.
         chain_fault: Why this hop of a chain does not run unless it is redriven (`causes.py`).
+        asker: For a voter and all that it calls, the task that holds the vote.
     """
 
     skill: SkillTerms = NO_SKILL_TERMS
@@ -449,12 +467,16 @@ class Bounds(msgspec.Struct, frozen=True, array_like=True):
     event: TopicEvent | None = None
     inside: Address | None = None
     chain_fault: str = ""
+    asker: Annotated[str, msgspec.Meta(max_length=64)] = ""
 
     def below(self, task: str) -> "Bounds":
         """What the children of a task with these bounds inherit."""
         budgets = [msgspec.structs.replace(each, payer=each.payer or task) for each in self.budgets]
         run = (self.run or task) if self.repeats else ""
-        return Bounds(budgets=tuple(budgets), repeats=self.repeats, run=run, deepest=self.deepest)
+        return Bounds(
+            budgets=tuple(budgets), repeats=self.repeats, run=run, deepest=self.deepest,
+            asker=self.asker,
+        )  # fmt: skip
 
     def for_undo(self) -> "Bounds":
         """Return the bounds of a task's undo steps, which no limit of its caller may block."""
@@ -485,7 +507,8 @@ class Tab(msgspec.Struct, frozen=True, array_like=True):
         floor: what its skill reserves for each attempt; it spends and reserves out of that first.
         reported: the number of its newest `Report`.
         holds: its reservations, by number. Those of the quotes for it have negative numbers.
-        voted: what its voters have spent.
+        voted: what its voters have spent, according to `limits/legacy.py`.
+        unbilled: the part of `spent` that only limits count.
     """
 
     attempt: CountField
@@ -494,6 +517,7 @@ class Tab(msgspec.Struct, frozen=True, array_like=True):
     spent: Amounts = NOTHING
     holds: dict[int, Amounts] = {}
     voted: Amounts = NOTHING
+    unbilled: Amounts = NOTHING
 
     @property
     def held(self) -> Amounts:
@@ -629,6 +653,11 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
         lost_tab: What the last attempt whose end was not reported has been charged, in case it is
             heard of again. `spent` includes the `holds`, which were open then.
         by_agent: What each agent has spent on it and written for it.
+        own: What the ledger has recorded for it alone. Its partition's totals include `booked`.
+        polled: What the voters of its own votes have spent.
+        unbilled: What limits count for it and its descendants beyond `spent`, because of estimates.
+        reported: The `spent` and `unbilled` that the run which pays for it has acknowledged.
+        has_register: Its budget has been shared with voters or a posted chain.
     """
 
     spent_by: tuple[tuple[str, Amounts], ...] = ()
@@ -663,14 +692,50 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
     cached_from: str = ""
     lost_tab: Tab | None = None
     by_agent: tuple[Contribution, ...] = ()
+    own: Amounts = NOTHING
+    booked: Amounts = NOTHING
+    polled: Amounts = NOTHING
+    unbilled: Amounts = NOTHING
+    reported: tuple[Amounts, Amounts] | None = None
+    has_register: bool = False
 
     @property
     def spent(self) -> Amounts:
         """The total spending across all skills."""
         return total([spent for _, spent in self.spent_by])
 
+    @property
+    def used(self) -> Amounts:
+        """What its budget counts. The tasks of voters are not among a run's calls."""
+        voters = only(CALLS, max(0, self.voted[CALLS] - self.posted[CALLS]))
+        return minus(plus(self.spent, self.unbilled), voters)
+
 
 UNUSED = Account()
+
+
+class Bills(NamedTuple):
+    """The principals and the posted chains on whose bills a task is."""
+
+    principals: Annotated[tuple[NameField, ...], msgspec.Meta(max_length=256)]
+    chains: Annotated[
+        tuple[Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)], ...],
+        msgspec.Meta(max_length=256),
+    ]
+
+
+class LedgerLine(NamedTuple):
+    """A task in the ledger. Each amount is in the line of exactly one task.
+
+    Attributes:
+        owner: The customer that it works for, or "".
+        cost: The tokens and dollars of its own attempts, quotes and voters.
+        caller: For a turn or a voter, the task in another partition that includes its spending.
+    """
+
+    owner: str
+    cost: Amounts
+    caller: str
 
 
 class Report(msgspec.Struct, frozen=True, array_like=True):
@@ -687,6 +752,10 @@ class Report(msgspec.Struct, frozen=True, array_like=True):
     most: Amounts | None = None
     voted: Amounts | None = None
     chain: Annotated[bytes, msgspec.Meta(max_length=16)] = b""
+    unbilled: Amounts = NOTHING
+    """The part of `spent` that stays charged to limits, although an estimate is billed instead."""
+    is_apart: bool = False
+    """The new reservation is inside none of the others, so they do not wait for it."""
 
 
 class TurnWanted(msgspec.Struct, frozen=True, array_like=True):
@@ -700,11 +769,11 @@ class TurnWanted(msgspec.Struct, frozen=True, array_like=True):
 class Shortage(NamedTuple):
     """Why a need does not fit a budget. Unless `is_final`, it may fit once others settle."""
 
-    unit: int
+    unit: Annotated[int, msgspec.Meta(ge=0, lt=len(UNITS))]
     is_final: bool
-    spent: int
-    held: int
-    raised: int
+    spent: Amount
+    held: Amount
+    raised: Amount
 
 
 def shortage_of(
@@ -713,6 +782,8 @@ def shortage_of(
     """Return what a budget lacks for a need. A new task cannot start on a used-up budget."""
     found = None
     for unit in range(len(UNITS)):
+        if budget.spared >> unit & 1 and not need[unit]:
+            continue
         limit = budget.limit(unit, raised)
         if spent[unit] + need[unit] > limit or (is_new and 0 < spent[unit] == limit):
             return Shortage(unit, True, spent[unit], held[unit], raised)

@@ -102,12 +102,14 @@ class Origin(msgspec.Struct, frozen=True, array_like=True):
         budgets: Those of the owner's token, and of the workers' tokens that it has passed through.
         posts: The posted chains that enclose it, outermost first.
         priority: That of the innermost post that states one.
+        payer: Without an owner, the principal whose task has caused it. It only gets the bill.
     """
 
     owner: NameField = ""
     budgets: tuple[Budget, ...] = ()
     posts: Annotated[tuple[Post, ...], msgspec.Meta(max_length=POSTS_LIMIT)] = ()
     priority: Annotated[int, msgspec.Meta(ge=-NUMBER_LIMIT, le=NUMBER_LIMIT)] = 0
+    payer: NameField = ""
 
 
 class Place(NamedTuple):
@@ -259,6 +261,21 @@ def passed_on(
     return encoded if is_same else _fitted(replace(cause, own_entry=b""))
 
 
+def billed_to(encoded: bytes, principal: str) -> bytes:
+    """Return a cause whose work is on a principal's bill, unless it is on somebody's already."""
+    cause = _whole(encoded) or _BEFORE_HOPS
+    above = cause.origin or HOUSE
+    if above.owner or above.payer:
+        return encoded
+    return _fitted(replace(cause, origin=_checked(replace(above, payer=principal))))
+
+
+def without_payer(encoded: bytes) -> bytes:
+    """Return a cause that is not owned without the principal that it would be billed to."""
+    cause = _whole(encoded)
+    return _encoded(replace(cause, origin=None)) if cause and cause.origin else encoded
+
+
 def by_task(encoded: bytes, task: str, attempt: int) -> bytes:
     """Return the cause of an attempt's write or event. Before any hop, its task is the `run`."""
     cause = _whole(encoded) or _BEFORE_HOPS
@@ -342,7 +359,7 @@ def opened(
             "the entries with put(), so that they join the innermost chain",
         )
     priority = above.priority if priority is None else priority
-    origin = _checked(Origin(above.owner or owner, above.budgets, posts, priority))
+    origin = _checked(replace(above, owner=above.owner or owner, posts=posts, priority=priority))
     first = chain if cause.chain == NO_CHAIN else cause.chain
     return _fitted(replace(cause, chain=first, own_entry=b"", origin=origin))
 
@@ -420,8 +437,13 @@ def stamped(
 
 
 def is_dispensable(encoded: bytes) -> bool:
-    """Return whether a write that is too large may go without its cause, as nobody pays by it."""
-    return (cause := _whole(encoded)) is not None and not cause.budgets and cause.origin is None
+    """Return whether a write that is too large may go without its cause, as it escapes no limit."""
+    return (cause := _whole(encoded)) is not None and not cause.budgets and not is_owned(encoded)
+
+
+def is_owned(encoded: bytes) -> bool:
+    """Return whether a token or a post has caused some work."""
+    return replace(origin_in(encoded), payer="") != HOUSE
 
 
 def signature_of(encoded: bytes) -> bytes:

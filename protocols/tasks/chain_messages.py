@@ -55,6 +55,7 @@ class ChainHead(msgspec.Struct, frozen=True, array_like=True):
         claim: The id that its last poster has proposed, at the time `posted_ms`.
         is_written: That poster has reported that the entries are written.
         is_erased: This only keeps a late repetition from posting an erased chain again.
+        has_ledger: It was posted under mesh version 11 or later, so the tallies have its bill.
     """
 
     key: Digest
@@ -64,6 +65,7 @@ class ChainHead(msgspec.Struct, frozen=True, array_like=True):
     posted_ms: CountField
     is_written: bool = False
     is_erased: bool = False
+    has_ledger: bool = False
 
 
 class ChainFailure(msgspec.Struct, frozen=True, array_like=True):
@@ -272,3 +274,4 @@ class ChainView(msgspec.Struct, frozen=True):
     is_cancelling: bool = False
     cancelled_by: str = ""
     notices: tuple[ChainFailure, ...] = ()
+    has_ledger: bool = True

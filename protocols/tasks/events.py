@@ -5,7 +5,16 @@ import msgspec
 from mesh.limits import Tags
 from mesh.topic_format import TopicEvent
 from protocols.quotes import QuoteRequest
-from protocols.tasks.bounds import NOTHING, Amounts, BidLimits, Contribution, Score, Worth, Written
+from protocols.tasks.bounds import (
+    NOTHING,
+    Amounts,
+    BidLimits,
+    Contribution,
+    LedgerLine,
+    Score,
+    Worth,
+    Written,
+)
 from protocols.tasks.chain_messages import ChainView
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import (
@@ -447,6 +456,7 @@ class TaskView(msgspec.Struct, frozen=True):
     """The part of its spending that voters and posted chains have caused."""
     posted: Amounts = NOTHING
     """The part of that which the chains have caused."""
+    line: LedgerLine | None = None
 
 
 class LongChain(msgspec.Struct, frozen=True, tag="tasks.long-chain"):
@@ -554,6 +564,7 @@ class EndedRun(msgspec.Struct, frozen=True, array_like=True):
     input_schema: bytes
     result_schema: bytes
     steps: bytes = b""
+    line: LedgerLine | None = None
 
 
 class LeaderAnswered(msgspec.Struct, frozen=True, tag="tasks.leader-answered"):

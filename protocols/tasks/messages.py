@@ -24,9 +24,11 @@ from mesh.topic_format import TopicEvent
 from protocols.board_vectors import Lapse
 from protocols.signals import LabelsField, PriorityField, VectorField
 from protocols.tasks.bounds import (
+    LEDGER,
     ActorPrefixes,
     Amount,
     Amounts,
+    Bills,
     Budget,
     CauseField,
     Duration,
@@ -1497,6 +1499,10 @@ class SwapWanted(Message, frozen=True, array_like=True, tag="tasks.swap-wanted")
     key: RegisterKey
     expected: RegisterValue | None
     wanted: RegisterValue | None
+    change: Annotated[bytes, msgspec.Meta(max_length=1024 * 1024)] = b""
+    """For a budget, an encoded `limits.balances.Change`, which replaces `wanted`."""
+    is_blind: bool = False
+    """The change is made whatever the register holds."""
 
 
 class SwapAnswer(Message, frozen=True, array_like=True, tag="tasks.swap-answer"):
@@ -1507,6 +1513,34 @@ class SwapAnswer(Message, frozen=True, array_like=True, tag="tasks.swap-answer")
     is_made: bool
     value: RegisterValue | None
     time_ms: Amount
+    verdicts: Annotated[bytes, msgspec.Meta(max_length=1024 * 1024)] = b""
+    """What has become of the draws in a change."""
+
+
+class SpendingReport(Message, frozen=True, array_like=True, tag=LEDGER):
+    """What a voter, or a run in a posted chain, has spent in all (`limits/spending_reports.py`).
+
+    Attributes:
+        spender: Identifies that task.
+        payer: The task whose account is charged.
+        totals: Its `Account.spent` and `Account.unbilled`, of which `known` was acknowledged.
+        bills: For a voter, the principals and the posted chains whose bills the receiver adds to.
+    """
+
+    partition: PartitionField
+    spender: NameField
+    payer: TaskId
+    totals: tuple[Amounts, Amounts]
+    known: tuple[Amounts, Amounts]
+    bills: Bills | None
+
+
+class SpendingAck(Message, frozen=True, array_like=True, tag="tasks.spending-ack"):
+    """These totals are committed. Without any, the payer is stored in another `partition`."""
+
+    partition: PartitionField
+    spender: NameField
+    totals: tuple[Amounts, Amounts] | None
 
 
 class PermitsWanted(Message, frozen=True, array_like=True, tag="tasks.permits-wanted"):
@@ -1621,6 +1655,7 @@ FROM_LEADERS = (
     ClaimKeys,
     ClaimsUnused,
     VerifyClaims,
+    SpendingAck,
     SwapAnswer,
     ChannelBatch,
     ChannelAck,
@@ -1636,7 +1671,7 @@ KINDS = (
     GivenTaken, TasksWanted, TasksTold, RedriveWanted, RedriveTold,
     EndsWanted, EndsTold, LeaderRequest, LeaderAnswer, PausesTold, PausesStored, PriorityWanted,
     CacheWanted, CacheTold, PartsWanted, PartsTold, ExportWanted, MoveWanted, RunAnswer,
-    MoveJobs, JobMoved, SpentLate, FeedbackWanted,
+    MoveJobs, JobMoved, SpentLate, SpendingReport, SpendingAck, FeedbackWanted,
     Adopt, Redirect, SubmitBatch, SubmitAnswer, ImportChunk, ImportProgress, PermitsWanted,
     ClaimKeys, ClaimsAnswer, VerifyClaims, ClaimsUnused, SwapWanted, SwapAnswer, DetailsWanted,
     ForkWanted, EraseWanted, TasksErased, ChannelBatch, ChannelAck, *CHAIN_KINDS,

@@ -36,16 +36,18 @@ NUMBER_LIMIT = DURATION_LIMIT_MS
 
 
 class VoterTerms(msgspec.Struct, frozen=True, array_like=True):
-    """What voters inherit from the task that holds their vote (`limits/voters.py`).
+    """What voters inherit from the task that holds their vote.
 
     Attributes:
         budgets: The accounts that they draw from.
-        meter: The one among them that only counts what the voters of that attempt spend, or "".
+        meter: The one among them that only counts (`limits/legacy.py`), or "".
+        asker: The task to which they report what they spend, or "".
     """
 
     cause: CauseField = b""
     budgets: tuple[Budget, ...] = ()
     meter: NameField = ""
+    asker: Annotated[str, msgspec.Meta(max_length=64)] = ""
 
 
 class TaskSpec(msgspec.Struct, frozen=True):

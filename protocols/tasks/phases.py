@@ -22,6 +22,7 @@ from protocols.tasks.lifecycle.task_timers import TaskTimers
 from protocols.tasks.lifecycle.worker_liveness import WorkerLiveness
 from protocols.tasks.limits.gatekeeper import Gatekeeper
 from protocols.tasks.limits.settlements import UncommittedSettlements
+from protocols.tasks.limits.spending_reports import SpendingReports
 from protocols.tasks.local_store.imports import Imports
 from protocols.tasks.local_store.interrupted import InterruptedCalls
 from protocols.tasks.local_store.promotion import Promotion
@@ -71,6 +72,7 @@ class Phases:
     gate: Gate
     gatekeeper: Gatekeeper
     settlements: UncommittedSettlements
+    reports: SpendingReports
     open_steps: OpenSteps
     replies: StepReplies
     outcomes: Outcomes
@@ -121,6 +123,8 @@ class Phases:
             self.pager.page_in(now)
 
         # 3. Advance the tasks as far as they can go.
+        if any(self.reports.work):
+            self.reports.enter(now)
         self._advance(now)
 
         # 4. Move tasks from the local store into their partitions, which may let them go further.
@@ -137,6 +141,8 @@ class Phases:
             frozen = self.promotion.move(now)
 
         # 5. Send what is meant for other partitions.
+        if any(self.reports.work):
+            self.reports.send(mono)
         if any(self.claims.work) or self.claims.due <= mono:
             self.claims.finish_input(mono)
         if any(self.channels.work) and self.channels.deadline() <= mono:

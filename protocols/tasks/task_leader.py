@@ -45,8 +45,11 @@ from protocols.tasks.lifecycle.workflow_outcomes import WorkflowOutcomes
 from protocols.tasks.limits.budgets import Budgets
 from protocols.tasks.limits.cache import Cache
 from protocols.tasks.limits.gatekeeper import Gatekeeper
+from protocols.tasks.limits.ledger import Ledger
 from protocols.tasks.limits.permits import Permits
 from protocols.tasks.limits.settlements import UncommittedSettlements
+from protocols.tasks.limits.shared_budgets import SharedBudgets
+from protocols.tasks.limits.spending_reports import SpendingReports
 from protocols.tasks.local_store.admission import LocalAdmission
 from protocols.tasks.local_store.interrupted import InterruptedCalls
 from protocols.tasks.local_store.local_tasks import LocalTasks
@@ -230,11 +233,12 @@ class TaskLeader:
             self.reactions,
         )  # fmt: skip
         self.retention = Retention(context, self.topics)
-        self.register_rows = RegisterRows(context, self.retention)
         self.token_expiry = TokenExpiry(context)
+        ledger = Ledger(context, gate, local)
+        self.reports = SpendingReports(context, gate, ledger, self.retention)
         self.budgets = Budgets(
             context, gate, registers, self.settlements, self.attempts, self.submissions,
-            self.actor_calls,
+            self.actor_calls, local, ledger, SharedBudgets(context, gate, self.retention),
         )  # fmt: skip
         permits = Permits(context, local, gate, registers)
         self.gatekeeper = Gatekeeper(
@@ -242,6 +246,7 @@ class TaskLeader:
             firing, cache, self.versions, self.mailboxes, self.actor_calls, self.deliveries,
             permits,
         )  # fmt: skip
+        self.register_rows = RegisterRows(context, self.retention, self.gatekeeper)
         forks = Forks(context, self.submissions, fork_groups)
         self.run_requests = RunRequests(context, self.versions, open_steps, forks, self.deliveries)
         self.shared = SharedChildren(context, outcomes, self.stopping, watches)
@@ -337,7 +342,7 @@ class TaskLeader:
             gate.space, self.pause_replication, chain_cancels,
             self.settlements, self.watchers, replies, self.questions, partitions, self.backlog,
             self.dispatcher, self.claims, self.channels, permits, store.adoptions, outbox,
-            self.shared, self.strays,
+            self.shared, self.strays, self.reports,
         )  # fmt: skip
         """The parts that are notified, in this order."""
 

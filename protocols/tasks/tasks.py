@@ -191,7 +191,7 @@ class Tasks:
             task_timers=leader.task_timers, claims=leader.claims,
             step_requests=leader.step_requests, strays=leader.strays, shared=leader.shared,
             consequences=leader.consequences, deliveries=leader.deliveries,
-            reactions=leader.reactions,
+            reactions=leader.reactions, reports=leader.reports,
             gate=leader.gate, gatekeeper=leader.gatekeeper, settlements=leader.settlements,
             open_steps=leader.open_steps, replies=leader.replies, outcomes=leader.outcomes,
             watchers=leader.watchers, dispatcher=leader.dispatcher,
@@ -844,6 +844,10 @@ class Tasks:
         messages.Rejected: lambda of, link, message, now: of.attempts.rejected(link, message, now),
         messages.MoveJobs: lambda of, link, message, now: of.attempts.move(link, message, now),
         messages.SpentLate: lambda of, link, message, now: of.attempts.spent_late(link, message),
+        messages.SpendingReport: lambda of, link, message, now: of.reports.received(
+            link, message, now
+        ),
+        messages.SpendingAck: lambda of, link, message, now: of.reports.acknowledged(link, message),
         messages.Beat: lambda of, link, message, now: of.liveness.beat(link, message, now),
         messages.Parked: lambda of, link, message, now: of.attempts.parked(link, message, now),
         messages.Progress: lambda of, link, message, now: of.attempts.progress(link, message),

@@ -93,7 +93,7 @@ class VirtualServices:
         self._personal = self._people.verbs() | admin.verbs() | queue.verbs() | market.verbs()
         gate = BoardGate(core.board.freshness, peer.clock, waits)
         board = BoardService(core.board, driver, peer.clock, views, waits)
-        registers = RegisterService(driver, waits)
+        registers = RegisterService(driver, waits, leaders)
         chains = ChainService(core, driver, leaders, board, gate, registers, waits)
         self._origins = Origins(core, driver, registers, attempt_of, chains, waits)
         self.sessions = Sessions(core, driver, board.vectors, attempt_of)

@@ -30,10 +30,15 @@ class ChainTrace(MeshList):
     spent: Mapping[str, float] = MappingProxyType({})
 
 
+def spent_by_hop(run: Row, unit: str) -> float:
+    """Return a run's spending without the chains that it has posted, whose runs are hops too."""
+    spent: float = run["spent"].get(unit, 0) - run.get("posts_spent", {}).get(unit, 0)
+    return spent
+
+
 def spent_by_runs(tasks: Iterable[Row]) -> dict[str, float]:
     """Add up the hops among a chain's tasks. A hop's account includes all that it has called.
 
-    It may also include the chains that it has posted, whose runs are hops of this chain too.
     Calls and seconds are left out unless every hop has a budget, because only that counts them.
     """
     hops: dict[str, Row] = {}
@@ -44,11 +49,8 @@ def spent_by_runs(tasks: Iterable[Row]) -> dict[str, float]:
     units = dict.fromkeys(unit for task in hops.values() for unit in task["spent"])
     is_metered = all(task["budget"] is not None for task in hops.values())
 
-    def own(task: Row, unit: str) -> Any:
-        return task["spent"][unit] - task.get("posts_spent", {}).get(unit, 0)
-
     return {
-        unit: round(sum(own(task, unit) for task in hops.values()), 9)
+        unit: round(sum(spent_by_hop(task, unit) for task in hops.values()), 9)
         for unit in units
         if is_metered or unit in ("tokens", "usd")
     }

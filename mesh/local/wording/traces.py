@@ -72,14 +72,10 @@ def tally_of(vote: Row) -> str:
 
 
 def notes_of(node: Row) -> list[str]:
-    """Say what a node waits for, and what the trace or the bill lacks of it."""
+    """Say what a node waits for, and what the trace lacks of it."""
     waits = node.get("waits_for") and f"it waits for {node['waits_for']}"
     posts = node.get("posts_spent") and INCLUDES_POSTS
-    return [
-        each
-        for each in (waits, posts, _spent_by_rivals(node), _unbilled(node), *node["omitted"])
-        if each
-    ]
+    return [each for each in (waits, posts, _spent_by_rivals(node), *node["omitted"]) if each]
 
 
 def untraced_of(bill: Row) -> str:
@@ -105,16 +101,6 @@ def _spent_by_rivals(run: Row) -> str:
 def _cost(spent: Row) -> str:
     usd = f"{spent['usd']:,.9f}".rstrip("0").rstrip(".")
     return f"{usd} usd" if spent["usd"] else f"{spent['tokens']:,} tokens"
-
-
-def _unbilled(run: Row) -> str:
-    """Say which voters of a run the bill may lack, or return ""."""
-    voters = [each for vote in run.get("votes", ()) for each in vote.get("voters", ())]
-    if voters and not run["has_budget"]:
-        return "its voters are not in the bill, because this run has no budget"
-    if any(each["stance"] == "no answer" for each in voters):
-        return "what a voter spends after its vote has closed can be missing from the bill"
-    return ""
 
 
 def amounts_of(spent: Mapping[str, float]) -> str:

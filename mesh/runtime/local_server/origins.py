@@ -11,6 +11,7 @@ from inspect import isawaitable
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from mesh.core.peer import PeerCore
 from mesh.limits import VOTER_PRINCIPAL
@@ -18,6 +19,7 @@ from mesh.local.amounts import amounts_of
 from mesh.local.messages import Ask
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.connection import Link, LocalConnection
+from mesh.runtime.local_server.data import legacy
 from mesh.runtime.local_server.data.chains import ChainService
 from mesh.runtime.local_server.data.registers import RegisterService
 from mesh.runtime.local_server.pending import PendingRequests
@@ -26,16 +28,26 @@ from mesh.runtime.local_server.token_link import TokenLink
 from mesh.runtime.local_server.waits import TrioWaits, Waits
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS
-from protocols.tasks.bounds import NOTHING, VOTE_ACCOUNTS, Amounts, Budget, Report, plus
+from protocols.tasks.bounds import (
+    CALLS,
+    LEDGER,
+    NOTHING,
+    VOTE_ACCOUNTS,
+    Amounts,
+    Budget,
+    Report,
+)
 from protocols.tasks.causes import (
-    HOUSE,
     ORIGINS,
     Way,
+    billed_to,
     by_task,
+    is_owned,
     is_shared,
     origin_in,
     passed_on,
     without_author,
+    without_payer,
 )
 from protocols.tasks.commands import KeepStep
 from protocols.tasks.events import StepAnswered
@@ -52,10 +64,6 @@ REPORTING = ("chain.wait", "chain.cancel")
 """The verbs that answer with the report of a chain."""
 FIRST_REQUEST = 2**52
 """The task service counts its own requests for steps from 1."""
-SETTLING_S, SETTLING_LOOKS = 0.05, 40
-"""How voters are awaited to settle. What they still hold after that counts as spent."""
-QUIET_LOOKS = 6
-"""The meter must stay the same for longer than a peer rests between two swaps of a register."""
 
 Answerer = Callable[[Any], Any]
 
@@ -106,6 +114,9 @@ class Origins:
             cause, budget = job.cause if job else b"", token.budget if token else None
             owner = token.submitter if token and not job else ""
             cause = passed_on(way, cause, owner=owner, budget=budget)
+            if job and way != "message" and self._core.version.allows(LEDGER):
+                is_named = job.principal not in ("", VOTER_PRINCIPAL)
+                cause = billed_to(cause, job.principal) if is_named else cause
             if job and way in ("write", "event", "post"):
                 cause = by_task(cause, job.task, job.attempt)
         except Refused as refused:
@@ -124,19 +135,19 @@ class Origins:
         """Post a chain that draws from the budgets of its task, as that task's voters would."""
         terms = await self._report(job, NOTHING)
         for budget in terms.budgets:
-            is_mirror = budget.principal.startswith(VOTE_ACCOUNTS)
-            if budget.principal != terms.meter and (is_mirror or not is_shared(budget, cause)):
-                cause = passed_on("post", cause, budget=budget)
+            is_runs = budget.run or budget.principal.startswith(VOTE_ACCOUNTS)
+            if budget.principal != terms.meter and (is_runs or not is_shared(budget, cause)):
+                cause = passed_on("post", cause, budget=replace(budget, spared=0))
         value = answer(_with(arguments, "cause", cause))
         return await value if isawaitable(value) else value
 
     async def _charge_for_chain(
         self, answer: Answerer, link: Link, number: int, arguments: Any
     ) -> Any:
-        """Get a chain's report, and have the run charged if the chain has drawn from its budget."""
+        """Get a chain's report, and have the run charged if the chain is older than the ledger."""
         value = answer(arguments)
         value = await value if isawaitable(value) else value
-        attempt = self._attempt_of(link, number)
+        attempt = self._attempt_of(link, number) if legacy.MARK in value else None
         job = attempt and self._core.tasks.running_job(*attempt)
         if job and job.budget is not None and job.principal != VOTER_PRINCIPAL:
             await self._report(job, amounts_of(value["spent"]), bytes.fromhex(value["chain"]))
@@ -154,12 +165,16 @@ class Origins:
     ) -> Any:
         """Hold a vote whose voters draw from the budgets of its task and of its token."""
         terms = VoterTerms()
-        if job is not None and job.budget is not None:
+        if job is not None and (job.budget is not None or job.principal == VOTER_PRINCIPAL):
             terms = await self._report(job, NOTHING)
-        budgets = terms.budgets
+        elif job is not None and self._core.version.allows(LEDGER):
+            terms = VoterTerms(asker=job.task)
+        # Voters are not among the calls of a run.
+        budgets = tuple(replace(it, spared=1 << CALLS) if it.run else it for it in terms.budgets)
         if token is not None and all(each.principal != token.principal for each in budgets):
             budgets = (token, *budgets)
-        origin = encode(VoterTerms(cause, budgets)) if cause or budgets else b""
+        inherited = VoterTerms(cause, budgets, asker=terms.asker)
+        origin = b"" if inherited == VoterTerms() else encode(inherited)
         try:
             value = answer(_with(arguments, "origin", origin))
             value = await value if isawaitable(value) else value
@@ -172,18 +187,10 @@ class Origins:
         return value
 
     async def _charge(self, job: Job | None, meter: str) -> None:
-        """Charge a run's own budget with its voters. The attempt's next vote makes up for a gap."""
-        if job is None or not meter:
-            return
-        with suppress(Refused):
-            balance, quiet = await self._registers.balance(meter), 0
-            for _ in range(SETTLING_LOOKS):
-                await self._waits.sleep(SETTLING_S)
-                before, balance = balance, await self._registers.balance(meter)
-                quiet = quiet + 1 if balance == before else 0
-                if quiet >= QUIET_LOOKS and balance.held == NOTHING:
-                    break
-            await self._report(job, plus(balance.spent, balance.held))
+        """Charge a run with its voters, if the mesh version still has them counted by a meter."""
+        if job is not None and meter:
+            with suppress(Refused):
+                await self._report(job, await legacy.metered(self._registers, self._waits, meter))
 
     async def _report(self, job: Job, voted: Amounts, chain: bytes = b"") -> VoterTerms:
         """Tell a job's leader what its voters or a chain have spent. Return what voters inherit."""
@@ -210,10 +217,10 @@ def _unless_owned(answer: Answerer, arguments: Any) -> Any:
     """Answer a remote worker that names none of its jobs, unless it says who is to pay."""
     said = arguments if isinstance(arguments, dict) else {}
     cause = said.get("cause")
-    if "origin" in said or (isinstance(cause, bytes) and origin_in(cause) != HOUSE):
+    if "origin" in said or (isinstance(cause, bytes) and is_owned(cause)):
         raise _not_running()
-    if isinstance(cause, bytes):  # Only this peer says which attempt has written something.
-        arguments = _with(arguments, "cause", without_author(cause))
+    if isinstance(cause, bytes):  # Only this peer says which attempt wrote, and who pays.
+        arguments = _with(arguments, "cause", without_payer(without_author(cause)))
     return answer(arguments)
 
 

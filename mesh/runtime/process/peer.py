@@ -514,7 +514,7 @@ class PeerProcess:
         self._leaders = LeaderClient(self._core, self._driver)
         self._market = MarketService(self._core, self._driver, self._clock.now)
         self._queue = QueueService(self._core, self._leaders, self._driver, self._views.name_of)
-        self._registers = RegisterService(self._driver)
+        self._registers = RegisterService(self._driver, leaders=self._leaders)
         self._chains = ChainService(
             self._core, self._driver, self._leaders, self._board, self._board_gate,
             self._registers, TrioWaits(),

@@ -38,6 +38,8 @@ from protocols.tasks.placement.versions import Versions
 from protocols.tasks.routing.result_watches import LOST_TRACK, failure
 from protocols.tasks.rows.tables import UNREADABLE
 from protocols.tasks.rows.tombstones import ERASED_KEY
+from protocols.tasks.state.exemptions import with_exemptions
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.task import DONE, FAILED, FINISHED, UNFINISHED, WAITING, Task
 from protocols.wire import CountField, NameField, TextField
 
@@ -128,6 +130,7 @@ class Ended(_About, frozen=True, tag="ended"):
     end: Settled
     spent: Amounts = NOTHING
     version: NameField = ""
+    unbilled: Amounts = NOTHING
 
 
 class EndedAlone(_About, frozen=True, tag="ended-alone"):
@@ -135,6 +138,7 @@ class EndedAlone(_About, frozen=True, tag="ended-alone"):
 
     spent: Amounts
     is_done: bool
+    unbilled: Amounts = NOTHING
 
 
 _decoder = msgspec.msgpack.Decoder(
@@ -155,13 +159,13 @@ class CallBudgets(Protocol):
     def charge(self, stand_in: Task, total: Amounts) -> str:
         """Charge an ended stand-in with all that its turn may use. Return why not, or ""."""
 
-    def charge_spent(self, stand_in: Task, total: Amounts) -> None:
+    def charge_spent(self, stand_in: Task, total: Amounts, unbilled: Amounts) -> None:
         """Charge an ended stand-in with all that its turn has spent, whether or not that fits."""
 
     def ceiling(self, stand_in: Task) -> Amounts:
         """Return how much a turn can spend in all before its caller's run has no budget left."""
 
-    def settle_call(self, stand_in: Task, total: Amounts) -> None:
+    def settle_call(self, stand_in: Task, total: Amounts, unbilled: Amounts) -> None:
         """Charge a stand-in with what its turn has spent in all, and free the rest."""
 
 
@@ -198,8 +202,8 @@ class ActorCalls:
         turn_id, budgets = task.envelope.stands_for, self.budgets
         if not task.turn.is_forwarded:
             start = Start(
-                turn_id, task.id, _envelope_of_turn(task), task.input, task.key, task.weight_us,
-                task.accepted_by,
+                turn_id, task.id, _envelope_of_turn(task, self._store), task.input, task.key,
+                task.weight_us, task.accepted_by,
             )  # fmt: skip
             ticket = self._post(task.partition, start)
             self._gate.note_turn(
@@ -278,8 +282,9 @@ class ActorCalls:
         left = list(turn.turn.callers)
         # What its descendants have reserved will never be settled with the caller.
         used, payer = self.budgets.used_by(turn), turn.turn.payer
+        unbilled = turn.account.unbilled
         if turn.turn.owes_report and payer not in left:
-            self._report_alone(turn, EndedAlone(payer, turn.id, used, turn.state == DONE))
+            self._report_alone(turn, EndedAlone(payer, turn.id, used, turn.state == DONE, unbilled))
         if turn.state != DONE:
             self._mailboxes.note_failed_with(turn, turn, left)
         elif turn.turn.failed_with:
@@ -290,8 +295,9 @@ class ActorCalls:
             self._partitions.has_loaded_enough or self._outbox.is_full_for(turn.partition)
         ):
             caller = left.pop(0)
-            spent = used if caller == payer else NOTHING
-            ended = Ended(caller, turn.id, told_of(turn), spent, turn.envelope.version)
+            ended = Ended(caller, turn.id, told_of(turn), NOTHING, turn.envelope.version)
+            if caller == payer:
+                ended = replace(ended, spent=used, unbilled=unbilled)
             self._post(turn.partition, ended)
         self._gate.note_turn(
             turn, callers=tuple(left), wanted=NOTHING, granted=NOTHING, denied=None,
@@ -408,7 +414,7 @@ class ActorCalls:
         partition, caller = stand_in.partition, stand_in.envelope.parent
         if not self._partitions.page_in_ancestors(caller, partition, now, can_wait=True):
             return False
-        self.budgets.charge_spent(stand_in, message.spent)
+        self.budgets.charge_spent(stand_in, message.spent, message.unbilled)
         if message.is_done:
             self._partitions.change(partition).chains.clear_failure(stand_in)
         return True
@@ -449,17 +455,17 @@ class ActorCalls:
             if message.end.state != DONE and message.version and chains_in(task.envelope.cause):
                 self._gate.note_turn(task, has_turn=True)  # A refusal has no version.
             if message.end.error_kind != LOST_TRACK:  # Otherwise its reservation counts as spent.
-                self.budgets.settle_call(task, message.spent)
+                self.budgets.settle_call(task, message.spent, message.unbilled)
             if message.version:  # Its schema says which parts of the result are sensitive.
                 self._versions.move(task, replace(task.envelope, version=message.version), now)
             self._outcomes.end_like(task, message.end, now)
             self._pools.touch(task.pool)
 
 
-def _envelope_of_turn(stand_in: Task) -> Envelope:
+def _envelope_of_turn(stand_in: Task, store: ResidentTasks) -> Envelope:
     """Return the envelope of a stand-in's turn, which is the top of a run of its own."""
     bounds, envelope = stand_in.bounds, stand_in.envelope
-    budgets = bounds.budgets
+    budgets = with_exemptions(stand_in, bounds.budgets, store)
     of_runs = tuple([each for each in budgets if not each.principal])
     if any(each.payer for each in of_runs):
         limits = Bounds(budgets=of_runs).limits or NOTHING

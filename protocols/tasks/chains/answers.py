@@ -12,6 +12,7 @@ from protocols.board_view import BoardView
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.actors.cleaning import Cleaning
+from protocols.tasks.bounds import LEDGER
 from protocols.tasks.chain_messages import (
     CHAINS,
     FAILED_LIMIT,
@@ -228,6 +229,7 @@ class ChainAnswers:
             ChainHead(
                 request.key, request.owner, request.fingerprint, request.chain, posted_ms,
                 is_written,
+                has_ledger=self._version.allows(LEDGER) if head is None else head.has_ledger,
             ),
         )  # fmt: skip
         written = [("entry", key) for key in request.keys]

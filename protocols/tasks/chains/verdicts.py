@@ -140,6 +140,7 @@ class Snapshot:
             total(each.spent for each in found), sum(each.tasks for each in found),
             tuple(sorted({target for each in lists for target in each.written})), tuple(failed),
             tuple(pending), any(each.is_cut for each in lists),
+            has_ledger=head is None or head.has_ledger,
             cancelled_by="" if self.mark is None else self.mark.by,
             notices=tuple([notice for each in lists for notice in each.notices]),
         )  # fmt: skip

@@ -52,6 +52,7 @@ from protocols.tasks.reactions.requests import (
     RemoveReaction,
     RetryFailed,
 )
+from protocols.tasks.rows.bill_rows import ReadBill
 from protocols.tasks.rows.partition import Partition
 from protocols.tasks.rows.tables import UNREADABLE
 from protocols.tasks.tokens import requests as tokens
@@ -74,6 +75,7 @@ Request = (
     | pause.PauseRequest
     | PauseTableRequest
     | ConfirmLeader
+    | ReadBill
     | backlog_counts.CountBacklog
     | topics.Publish
     | topics.ListTopics
@@ -179,6 +181,8 @@ class PartitionHandlers:
                 return pause.answer(self._gate, partition, request)
             case ReadPauses() | ChangePause() | SetVersion() | AwaitPauses():
                 return self._pauses.answer(partition, request, now)
+            case ReadBill():
+                return partition.bills.read(request)
             case ConfirmLeader():
                 return ConfirmedLeader(self._me)
             case backlog_counts.CountBacklog():

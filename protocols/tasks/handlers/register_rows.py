@@ -13,12 +13,16 @@ Invariants:
 """
 
 from hashlib import blake2b
+from typing import NamedTuple
 
 from mesh.limits import BUDGETS_PREFIX, PERMITS_PREFIX, RATES_PREFIX, REGISTER_PREFIXES
-from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.bounds import CHAIN_ACCOUNTS, Amount
 from protocols.tasks.context import LeaderContext
+from protocols.tasks.limits.balances import Change, applied, balance_in
+from protocols.tasks.limits.gatekeeper import Gatekeeper
 from protocols.tasks.limits.rates import has_passed
+from protocols.tasks.limits.shared_budgets import CHAIN_NS
 from protocols.tasks.messages import SwapAnswer, SwapWanted
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.parts import TimedPart
@@ -29,10 +33,16 @@ from protocols.wire import encode
 CLOCK, RECEIPTS = "clock", "receipts/"
 NAME_BYTES = 1000
 """A longer key does not fit into a row's key, and is shortened with its digest."""
-CHAINS, CHAIN_NS = BUDGETS_PREFIX + CHAIN_ACCOUNTS, 90 * 86_400 * SECOND_NS
+CHAINS = BUDGETS_PREFIX + CHAIN_ACCOUNTS
 """Every entry may get an account for its chain, so these registers stay on disk, and expire."""
 SWEEP_ROWS = 1024
 """How many rows of a partition one wake looks at."""
+
+
+class _Receipt(NamedTuple):
+    number: int
+    is_made: bool
+    verdicts: bytes = b""
 
 
 class RegisterRows(TimedPart):
@@ -42,7 +52,10 @@ class RegisterRows(TimedPart):
         due: When `wake` should be called next.
     """
 
-    def __init__(self, context: LeaderContext, retention: Retention) -> None:
+    def __init__(
+        self, context: LeaderContext, retention: Retention, gatekeeper: Gatekeeper
+    ) -> None:
+        self._gatekeeper = gatekeeper
         self._retention = retention
         self._leaders = context.leaders
         self._partitions = context.partitions
@@ -63,28 +76,30 @@ class RegisterRows(TimedPart):
         rows = self._rows(partition)
         if rows is None or not message.key.startswith((*REGISTER_PREFIXES, PERMITS_PREFIX)):
             return  # The sender repeats the swap until it has found the leader.
-        name, receipt = _row_name(message.key), f"{RECEIPTS}{message.writer:x}"
-        number, is_made = decoded(rows.get(receipt), tuple[int, bool], (0, False))
-        if message.number < number:
+        name, receipt_row = _row_name(message.key), f"{RECEIPTS}{message.writer:x}"
+        receipt = decoded(rows.get(receipt_row), _Receipt, _Receipt(0, False))
+        if message.number < receipt.number:
             return
-        is_of_chain = name.startswith(CHAINS)
-        stored = self._retention.remembered(partition, name) if is_of_chain else rows.get(name)
-        if message.number > number:
-            is_made = stored == message.expected
-            if message.wanted != message.expected:
-                if is_made and is_of_chain:
-                    self._retention.remember(partition, name, message.wanted, CHAIN_NS, now)
-                elif is_made:
-                    self._set(partition, name, message.wanted)
-                self._set(partition, receipt, encode((message.number, is_made)))
-                self._fresh.add(receipt)
+        is_of_chain, time_ms = name.startswith(CHAINS), self._time_ms(partition, rows, now)
+        value = self._retention.remembered(partition, name) if is_of_chain else rows.get(name)
+        if message.number > receipt.number:
+            receipt, value, is_write = _outcome(message, value, time_ms)
+            if is_write:
+                if receipt.is_made and is_of_chain:
+                    self._retention.remember(partition, name, value, CHAIN_NS, now)
+                    self._gatekeeper.register_changed(name)
+                elif receipt.is_made:
+                    self._set(partition, name, value)
+                self._set(partition, receipt_row, encode(receipt[: 3 if message.change else 2]))
+                self._fresh.add(receipt_row)
                 self.due = min(self.due, now.monotonic_ns + RECEIPT_NS)
-        time_ms = self._time_ms(partition, rows, now)
-        self._set(partition, CLOCK, encode(time_ms))
-        value = message.wanted if is_made else stored
-        self._outbox.send_for(
-            partition, link, SwapAnswer(message.writer, message.number, is_made, value, time_ms)
+        if not message.change:  # No budget depends on the time, so reading one commits nothing.
+            self._set(partition, CLOCK, encode(time_ms))
+            value = message.wanted if receipt.is_made else value
+        answer = SwapAnswer(
+            message.writer, message.number, receipt.is_made, value, time_ms, receipt.verdicts
         )
+        self._outbox.send_for(partition, link, answer)
 
     def leadership_started(self, partition: int, now: Now) -> None:
         """Schedule the cleanup of the rows of a partition that this peer now leads."""
@@ -145,6 +160,23 @@ class RegisterRows(TimedPart):
 
     def _set(self, partition: int, name: str, value: bytes | None) -> None:
         self._partitions.change(partition).set_register(name, value)
+
+
+def _outcome(
+    message: SwapWanted, stored: bytes | None, time_ms: int
+) -> tuple[_Receipt, bytes | None, bool]:
+    """Return a new swap's receipt, the value after it, and whether these have to be stored."""
+    is_made = stored == message.expected
+    if not (message.change and message.key.startswith(BUDGETS_PREFIX)):
+        value = message.wanted if is_made else stored
+        return _Receipt(message.number, is_made), value, message.wanted != message.expected
+    if not (is_made or message.is_blind):
+        return _Receipt(message.number, False), stored, True
+    before, change = balance_in(stored), decoded(message.change, Change, Change())
+    after, verdicts = applied(before, change, time_ms)
+    is_write = after != before or not change.only_reads
+    value = encode(after) if is_write else stored
+    return _Receipt(message.number, True, encode(verdicts)), value, is_write
 
 
 def _row_name(key: str) -> str:

@@ -21,7 +21,7 @@ from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.quotes import PINNED, QUOTED
 from protocols.signals import MISSED_FOR_MS, NAMED_AGENTS, CompletionObserved
 from protocols.tasks.awards import AWARDS_LIMIT, Claim
-from protocols.tasks.bounds import Amounts, Written
+from protocols.tasks.bounds import Amounts, Written, minus
 from protocols.tasks.causes import own_entry_in, without_seen
 from protocols.tasks.commands import LeaseTold
 from protocols.tasks.context import LeaderContext
@@ -534,7 +534,8 @@ class Attempts:
         """Name the agent that has really had an attempt, also for what it has spent so far."""
         parts, tab = task.account.by_agent, task.account.tab
         if parts and tab is not None and tab.attempt == attempt.number:
-            self._gate.note(task, by_agent=with_renamed(parts, attempt.agent, agent, tab.spent))
+            spent = minus(tab.spent, tab.unbilled)
+            self._gate.note(task, by_agent=with_renamed(parts, attempt.agent, agent, spent))
             self._gate.touch(task)
         attempt.agent = agent
 

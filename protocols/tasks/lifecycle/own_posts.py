@@ -1,14 +1,13 @@
-"""Says which of the chains that a task has posted are cancelled with it, and charged to it.
+"""Says which of the chains that a task has posted are cancelled with it.
 
 After a post, the task records a `REST` step that ends at once with the value `OWN`. The chain is
 then the task's own, like a child, except while its last wait for it has ended.
 """
 
-from protocols.tasks.causes import chains_in
 from protocols.tasks.messages import OPEN, OWN, REST
 from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.steps import Steps, is_undo
-from protocols.tasks.state.task import CANCELLED, DEAD, EXPIRED, FAILED, Task, steps_of
+from protocols.tasks.state.task import CANCELLED, DEAD, EXPIRED, FAILED, Task
 
 
 def chains_to_cancel(task: Task, steps: Steps, store: ResidentTasks) -> list[bytes]:
@@ -36,17 +35,6 @@ def own_chains(steps: Steps) -> list[bytes]:
         elif step.label in own:
             own[step.label] = step.state == OPEN
     return [bytes.fromhex(chain) for chain, is_wanted in own.items() if is_wanted]
-
-
-def pays_for(task: Task, chain: bytes, store: ResidentTasks) -> bool:
-    """Return whether a chain is a task's own, and has drawn from the budget of its run."""
-    if all(budget.principal for budget in task.bounds.budgets):
-        return False
-    if chains_in(task.envelope.cause) and any(it.bounds.turn for it in store.lineage(task)):
-        return False  # A turn tells its caller only a total, so an outer chain would count twice.
-    own = (REST, chain.hex(), OWN, False)
-    steps = reversed(steps_of(task).by_place.values())
-    return any((it.kind, it.label, it.value, it.is_inherited) == own for it in steps)
 
 
 def _end_of(task: Task) -> str:

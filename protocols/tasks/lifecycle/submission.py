@@ -769,7 +769,7 @@ class Checks:
         if token is not None and all(each.principal != token.principal for each in above.budgets):
             above = msgspec.structs.replace(above, budgets=(*above.budgets, token))
         if spec.voter is not msgspec.UNSET:
-            above = Bounds(budgets=spec.voter.budgets)
+            above = Bounds(budgets=spec.voter.budgets, asker=spec.voter.asker)
         if spec.terms is None and known.terms == NO_SKILL_TERMS and above == UNBOUND:
             return None
         terms, skill, budgets = spec.terms or NO_TERMS, known.terms, above.budgets
@@ -795,6 +795,7 @@ class Checks:
             _least(above.deepest, terms.depth and spec.depth + terms.depth),
             chain=above.chain,
             inside=above.inside,
+            asker=above.asker,
         )
 
 

@@ -1,11 +1,12 @@
-"""Budgets: what an attempt reserves and spends is charged to its task and to all its ancestors.
+"""Budgets: the limits on what attempts reserve and spend. `ledger.py` keeps the bills.
 
 A run lives in one partition, so its budget is an account that is stored with its tasks. A
 principal's budget is a register, and is drawn from before a reservation is recorded
 (`principals.py`). A reservation that does not fit waits as long as others may still settle for less
 than they reserved. After that it is refused, or people are asked to raise the budget. See
 docs/internals/bounds.md. A chain's budget (`causes.py`) works as a principal's does, so a task may
-draw from several registers, one after the other.
+draw from several registers, one after the other. So does a run's budget for its voters and its
+posted chains (`shared_budgets.py`).
 
 Undo steps may go beyond each budget by its *allowance* (`Budget.allowance`). All undo steps under
 one budget share it, and what they spend is charged like anything else.
@@ -24,6 +25,7 @@ import math
 from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
+from operator import sub
 
 import msgspec
 from msgspec.structs import replace
@@ -35,6 +37,7 @@ from protocols.tasks.actors.calls import OUT_OF_REACH, ActorCalls
 from protocols.tasks.bounds import (
     CALLS,
     HOLDS_LIMIT,
+    LEDGER,
     NOTHING,
     SECONDS,
     VOTE_ACCOUNTS,
@@ -55,26 +58,29 @@ from protocols.tasks.commands import TaskSpec
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.ids import keyed_id
 from protocols.tasks.lifecycle.attempts import Attempts
-from protocols.tasks.lifecycle.own_posts import pays_for
 from protocols.tasks.lifecycle.readoption import may_outlast
 from protocols.tasks.lifecycle.submission import Submissions
-from protocols.tasks.limits.principals import PATIENCE_MS, Balance, Draw, Principal, Settlement
+from protocols.tasks.limits import legacy
+from protocols.tasks.limits.balances import ABANDONED_MS, DEADLOCK_MS, Balance, Change
+from protocols.tasks.limits.ledger import Ledger
+from protocols.tasks.limits.principals import Draw, Principal, Settlement
 from protocols.tasks.limits.settlements import UncommittedSettlements
-from protocols.tasks.limits.voters import terms_for_voters
+from protocols.tasks.limits.shared_budgets import SharedBudgets
 from protocols.tasks.messages import READOPTION
+from protocols.tasks.options import VoterTerms
 from protocols.tasks.parameters import NEVER, REQUESTS_LIMIT
 from protocols.tasks.placement.gate import Gate, Request
 from protocols.tasks.placement.quote_holds import QuoteHold
 from protocols.tasks.routing.registers import Registers
+from protocols.tasks.state.bills import is_voting
 from protocols.tasks.state.chain_growth import HeadStarts
 from protocols.tasks.state.contributions import (
     BY_AGENT,
-    UNKNOWN,
-    cost_in,
     with_quotes,
-    with_spent,
 )
+from protocols.tasks.state.exemptions import with_exemptions
 from protocols.tasks.state.failures import EXCEEDED
+from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.people import PEOPLE, Put
 from protocols.tasks.state.steps import busy
 from protocols.tasks.state.task import (
@@ -91,10 +97,11 @@ from protocols.tasks.state.task import (
 from protocols.wire import encode
 
 ADVICE = "set a larger budget"
+STUCK = (
+    "none of them has been settled for a long time, so they may be waiting for this one, or were "
+    "left by a peer that failed; do not reserve inside a reservation, or set a larger budget"
+)
 NOT_APPROVED = "an increase was asked for, and not approved"
-SKILLS_LIMIT = 64
-"""How many skills an account lists separately. Further ones are counted as `OTHERS`."""
-OTHERS = "…"
 LOOK_NS = 10 * SECOND_NS
 """How often all waiting reservations are tried again, even if nothing has changed here."""
 TICK_LEAST_NS, TICK_MOST_NS = 10 * MILLISECOND_NS, SECOND_NS
@@ -120,6 +127,7 @@ class _Want(msgspec.Struct, eq=False):
     used_ms: int = AMOUNT_LIMIT
     has_asked_people: bool = False
     head_starts: dict[str, bool] = {}
+    is_apart: bool = False
 
 
 class _Spender(msgspec.Struct):
@@ -149,7 +157,14 @@ class Budgets:
         attempts: Attempts,
         submissions: Submissions,
         actor_calls: ActorCalls,
+        local: LocalStore,
+        ledger: Ledger,
+        shared: SharedBudgets,
     ) -> None:
+        self._context = context
+        self._local = local
+        self._ledger = ledger
+        self._shared = shared
         self._version = context.version
         self._store = context.store
         self._gate = gate
@@ -210,12 +225,13 @@ class Budgets:
         """
         task = request.task
         tab = _tab_of(task)
-        if report.voted is not None and report.chain:
-            self._posted(task, report.chain, report.voted)
-            self._voted(request, tab, NOTHING)
-            return
+        self._shared.time_ms = now.wall_ns // MILLISECOND_NS
         if report.voted is not None:
-            self._voted(request, tab, report.voted)
+            legacy.charge(self._context, self._gate, self._ledger, task, tab, report)
+            if report.chain:
+                request.answer(VoterTerms())
+            else:
+                self._share(request, now)
             return
         prepaid = self._prepaid(task, tab, report)
         if report.number > tab.reported:
@@ -227,6 +243,8 @@ class Budgets:
             covered = tuple(map(max, tab.spent, tab.floor))
             is_unreserved = holds == tab.holds and minus(spent, covered) != NOTHING
             tab = replace(tab, reported=report.number, spent=spent, holds=holds)
+            if self._version.allows(LEDGER):
+                tab = replace(tab, unbilled=report.unbilled)
             self._put(task, tab)
             if is_unreserved and self._has_run_away(task, now):
                 return
@@ -238,6 +256,7 @@ class Budgets:
             if is_full or len(self._wants) >= REQUESTS_LIMIT:
                 raise busy("too many budget reservations are open or waiting: try again shortly")
             want = _Want(task, request, report.number, report.most, now.monotonic_ns)
+            want.is_apart = report.is_apart
             self._wants[request.key] = want
             self._try(want, now)
 
@@ -258,34 +277,29 @@ class Budgets:
             self._gate.note(task, lost_tab=replace(lost, holds=holds))
         return holds
 
-    def _posted(self, task: Task, chain: bytes, total: Amounts) -> None:
-        """Charge a run with a chain that it has posted, whose tasks have paid the registers."""
-        partitions = self._submissions.partitions
-        if task.partition not in partitions.by_number or not pays_for(task, chain, self._store):
-            return
-        more = partitions.change(task.partition).chains.charge_poster(chain, total)
-        if more != NOTHING:
-            self._add_up(task, more, NOTHING, NOTHING)
-            for each in self._charged(task):
-                has = each.account
-                self._gate.note(each, voted=plus(has.voted, more), posted=plus(has.posted, more))
-
-    def _voted(self, request: Request, tab: Tab, total: Amounts) -> None:
-        """Charge a run with its voters, who have paid the registers, and say what they inherit."""
-        task = request.task
-        if (more := minus(total, tab.voted)) != NOTHING:
-            self._gate.note(task, tab=replace(tab, voted=plus(tab.voted, more)))
-            self._add_up(task, more, NOTHING, NOTHING)
-            for each in self._charged(task):
-                self._gate.note(each, voted=plus(each.account.voted, more))
-        budgets: list[tuple[Budget, Task]] = []
+    def _share(self, request: Request, now: Now) -> None:
+        """Tell a task's peer which budgets its voters and its posted chains draw from."""
+        task, budgets = request.task, list[tuple[Budget, Task]]()
         for budget in self._budgets_of(task):
             payer = task if budget.principal else self._store.tasks.get(budget.payer or task.id)
             if payer is None:
                 request.refuse(EXCEEDED, _forgotten(budget))
                 return
             budgets.append((_with_ceiling(budget, payer), payer))
-        request.answer(terms_for_voters(task, budgets))
+        if not self._version.allows(LEDGER):
+            request.answer(legacy.terms_for_voters(task, budgets))
+        # A register needs a partition. The peer asks again until it is answered.
+        elif all(each.principal or self._local.replicate(payer) for each, payer in budgets):
+            shared = [
+                replace(each, payer="") if each.principal else self._shared.share(each, payer, now)
+                for each, payer in budgets
+            ]
+            request.answer(VoterTerms(budgets=tuple(shared), asker=task.bounds.asker or task.id))
+
+    def register_changed(self, key: str) -> None:
+        """Try again what waits for a run's budget, if this is its register."""
+        if (run := Budget(NOTHING, False, key.removeprefix(BUDGETS_PREFIX)).run) in self._waiting:
+            self._changed[run] = None
 
     def _has_run_away(self, task: Task, now: Now) -> bool:
         """Stop an attempt that overspends a budget for the second time, and return True if so."""
@@ -334,12 +348,13 @@ class Budgets:
                 if task.envelope.stands_for:
                     continue  # The turn draws from the principal's budget itself.
                 more = minus(need, want.drawn.get(budget.principal, NOTHING))
+                more = self._limited(budget, task, more)
                 if budget.asks_for_calls and is_new and self._has_head_start(want, budget):
                     more = minus(more, call)
                 if budget.only_counts and not more[CALLS]:
                     continue
                 if budget.principal not in want.drawn or more != NOTHING:
-                    self._draw(want, Draw(task, budget, more, is_new), now)
+                    self._draw(want, Draw(task, budget, more, is_new, self._may_block(want)), now)
                     return ""
             elif (obstacle := self._check(want, budget, need, is_new, now)) is not None:
                 return obstacle
@@ -360,9 +375,9 @@ class Budgets:
 
     def _budgets_of(self, task: Task, is_next: bool = False) -> tuple[Budget, ...]:
         """Return the budgets of a task's latest or next attempt."""
-        if is_next or _runs_undo_steps(task):
-            return task.bounds_of_new_work(self._version).budgets
-        return task.bounds.budgets
+        is_new_work = is_next or _runs_undo_steps(task)
+        bounds = task.bounds_of_new_work(self._version) if is_new_work else task.bounds
+        return bounds.budgets and with_exemptions(task, bounds.budgets, self._store)
 
     def _check(
         self, want: _Want, budget: Budget, need: Amounts, is_new: bool, now: Now
@@ -375,11 +390,11 @@ class Budgets:
         if budget.is_callers:
             return self._ask_caller(want, budget, payer, need, now)
         while True:
-            has = payer.account
+            has = self._shared.balance(payer)
             short = shortage_of(budget, has.raised, _counted(budget, has), has.held, need, is_new)
             if short is None:
                 return None
-            if not short.is_final and not self._may_be_stuck(want, payer, now):
+            if not short.is_final and not self._may_be_stuck(want, payer, has, now):
                 want.task.waits_for = f"others to settle {self._name(budget, want.task, short)}"
                 self._gate.backlog.set_aside(want.task)
                 return payer.id
@@ -389,16 +404,19 @@ class Budgets:
             self._gate.note(payer, raised=has.raised + 1)
             self._changed[payer.id] = None
 
-    def _may_be_stuck(self, want: _Want, payer: Task, now: Now) -> bool:
-        """Return whether a reservation may be deadlocked.
-
-        That is assumed if no waiter has made progress for a long time and the task or an ancestor
-        holds a reservation, which may in turn be waiting for this one.
-        """
+    def _may_be_stuck(self, want: _Want, payer: Task, has: Balance, now: Now) -> bool:
+        """Return whether no waiter has made progress for so long that a reservation gives up."""
         since = max(want.since, self._moved_at.get(payer.id, 0))
-        if now.monotonic_ns - since < PATIENCE_MS * MILLISECOND_NS:
-            return False
-        return any(_tab_of(each).held != NOTHING for each in self._charged(want.task))
+        waited_ms = (now.monotonic_ns - since) // MILLISECOND_NS
+        if waited_ms >= ABANDONED_MS and has.held != payer.account.held:
+            return True
+        return waited_ms >= DEADLOCK_MS and self._may_block(want)
+
+    def _may_block(self, want: _Want) -> bool:
+        """Return whether a task or an ancestor holds a reservation that may wait for this one."""
+        own, *above = map(_tab_of, self._ledger.payers(want.task))
+        own = replace(own, holds={}) if want.is_apart else own
+        return any(each.held != NOTHING for each in (own, *above))
 
     def _at_end(
         self, want: _Want, budget: Budget, short: Shortage, need: Amounts, since: int, now: Now
@@ -412,8 +430,8 @@ class Budgets:
         task, unit = want.task, short.unit
         name = self._name(budget, task, short)
         advice = ADVICE if budget.principal else f"{ADVICE}, or `mesh redrive --raise-budget`"
-        if budget.principal.startswith(VOTE_ACCOUNTS):
-            advice = f"{ADVICE} for the run that holds the vote"
+        if budget.run or budget.principal.startswith(VOTE_ACCOUNTS):
+            advice = f"{ADVICE} for the run that holds the vote, or has posted the chain"
         elif budget.is_of_chain and need[unit] > budget.limit(unit, 0):
             advice = (
                 "that is more than the whole budget, so reserve less (a model's max_tokens), or "
@@ -460,7 +478,10 @@ class Budgets:
             task.current.is_too_dear = True
         parts = ((short.spent, "spent"), (short.held, "reserved"), (need[unit], "wanted"))
         told = ", ".join(f"{in_words(unit, amount)} {what}" for amount, what in parts if amount)
-        self._refuse(want, f"{name} is used up ({told}): {advice}", now)
+        if short.is_final:
+            self._refuse(want, f"{name} is used up ({told}): {advice}", now)
+        else:
+            self._refuse(want, f"{name} is held by other reservations ({told}): {STUCK}", now)
         return ""
 
     def _shared_question(self, principal: str, key: str, own: str) -> str:
@@ -487,6 +508,8 @@ class Budgets:
         whose = f"{'the chain' if budget.is_of_chain else 'principal'} {budget.principal!r}"
         if budget.principal.startswith(VOTE_ACCOUNTS):
             whose = f"the voters of task {budget.principal.split('/')[2]}"
+        if budget.run:
+            whose = f"task {budget.run}"
         if not budget.principal:
             payer = self._store.tasks[budget.payer or task.id]
             whose = f"{payer.envelope.skill} (task {payer.id})"
@@ -557,11 +580,11 @@ class Budgets:
 
     def used_by(self, task: Task) -> Amounts:
         """Return what a task and its descendants have spent or reserved."""
-        return plus(task.account.spent, task.account.held)
+        return plus(task.account.used, task.account.held)
 
     def covers(self, stand_in: Task, total: Amounts, now: Now) -> bool:
         """Return whether a turn's total is reserved. If not, the stand-in is touched later."""
-        floor = minus(total, stand_in.account.spent)
+        floor = minus(total, stand_in.account.used)
         if minus(floor, _tab_of(stand_in).floor) == NOTHING:
             return True
         self._reserve(stand_in, floor, now)
@@ -569,23 +592,24 @@ class Budgets:
 
     def charge(self, stand_in: Task, total: Amounts) -> str:
         """Charge an ended stand-in with all that its turn may use. Return why not, or ""."""
-        need = minus(total, stand_in.account.spent)
+        need = minus(total, stand_in.account.used)
         for budget in (each for each in stand_in.bounds.budgets if not each.principal):
             payer = self._store.tasks.get(budget.payer or stand_in.id)
             if payer is None or budget.is_callers:
                 return OUT_OF_REACH
-            has = payer.account
+            has = self._shared.balance(payer)
             if short := shortage_of(
                 budget, has.raised, _counted(budget, has), has.held, need, False
             ):
                 name = self._name(budget, stand_in, short)
                 return f"{name} is used up: {ADVICE}, or `mesh redrive --raise-budget`"
-        self.charge_spent(stand_in, total)
+        self.charge_spent(stand_in, total, NOTHING)
         return ""
 
-    def charge_spent(self, stand_in: Task, total: Amounts) -> None:
+    def charge_spent(self, stand_in: Task, total: Amounts, unbilled: Amounts) -> None:
         """Charge an ended stand-in with all that its turn has spent, whether or not that fits."""
-        self._charge(stand_in, minus(total, stand_in.account.spent))
+        spent = minus(total, stand_in.account.used)
+        self._charge(stand_in, spent, unbilled=_part_of(spent, unbilled, stand_in.account.unbilled))
         self._gate.write()
 
     def ceiling(self, stand_in: Task) -> Amounts:
@@ -595,13 +619,14 @@ class Budgets:
             if not budget.principal:
                 limits = tuple([budget.limit(unit, used.raised) for unit in range(len(least))])
                 least = tuple(map(min, least, minus(limits, _counted(budget, used))))
-        return plus(least, stand_in.account.spent)
+        return plus(least, stand_in.account.used)
 
-    def settle_call(self, stand_in: Task, total: Amounts) -> None:
+    def settle_call(self, stand_in: Task, total: Amounts, unbilled: Amounts) -> None:
         """Charge a stand-in with what its turn has spent in all, and free the rest."""
         if total != NOTHING or stand_in.account.tab is not None:
-            spent = minus(total, stand_in.account.spent)
-            self._put(stand_in, Tab(_tab_of(stand_in).attempt, spent=spent))
+            spent = minus(total, stand_in.account.used)
+            unbilled = minus(unbilled, stand_in.account.unbilled)
+            self._put(stand_in, Tab(_tab_of(stand_in).attempt, spent=spent, unbilled=unbilled))
 
     # Quotes.
 
@@ -654,7 +679,7 @@ class Budgets:
     def _principal(self, name: str) -> Principal:
         """Return a principal's register, and schedule a swap for it."""
         found = self._registers.find(BUDGETS_PREFIX + name, Principal)
-        principal = found or Principal(name, self._answered)
+        principal = found or Principal(name, self._answered, self._version)
         self._registers.want(principal)
         return principal
 
@@ -668,6 +693,9 @@ class Budgets:
         return known.balance
 
     def _draw(self, want: _Want, draw: Draw, now: Now) -> None:
+        name = draw.budget.principal
+        if tasks := self._head_starts.take_deferred(name):
+            self._give_back(Settlement(name, draw.task, only(CALLS, tasks), NOTHING))
         self._drawing[draw] = want
         self._principal(draw.budget.principal).add(draw, now.monotonic_ns)
         want.task.waits_for = f"the budget of {draw.budget.principal!r}"
@@ -710,16 +738,9 @@ class Budgets:
         before = _tab_of(task)
         spent = minus(tab.spent, before.spent)
         self._gate.note(task, tab=tab)
-        self._attribute(task, tab.attempt, spent)
-        self._charge(task, plus(spent, more), before.held, tab.held, drawn)
-
-    def _attribute(self, task: Task, number: int, spent: Amounts) -> None:
-        """Note for which agent an attempt has spent something. A stand-in only mirrors a turn."""
-        is_own = cost_in(spent) != NOTHING and not task.envelope.stands_for
-        if is_own and self._version.allows(BY_AGENT):
-            attempt = task.attempt(number)
-            agent = UNKNOWN if attempt is None else attempt.agent
-            self._gate.note(task, by_agent=with_spent(task.account.by_agent, agent, spent))
+        unbilled = _part_of(spent, tab.unbilled, before.unbilled)
+        self._ledger.attribute(task, tab.attempt, minus(spent, unbilled))
+        self._charge(task, plus(spent, more), before.held, tab.held, drawn, unbilled)
 
     def _charge(
         self,
@@ -728,37 +749,44 @@ class Budgets:
         released: Amounts = NOTHING,
         held: Amounts = NOTHING,
         drawn: dict[str, Amounts] | None = None,
+        unbilled: Amounts = NOTHING,
     ) -> None:
-        is_undo = self._is_undoing(task)
+        """Count spending against a task's limits, and enter all but `unbilled` in the ledger."""
+        is_undo, has_ledger = self._is_undoing(task), self._version.allows(LEDGER)
         for budget in task.bounds.budgets:
-            if name := budget.principal:
-                freed = minus(plus(released, (drawn or {}).get(name, NOTHING)), held)
-                self._settle(Settlement(name, task, spent, freed, is_undo))
-        if spent != NOTHING or released != held:
-            self._add_up(task, spent, released, held)
-
-    def _is_undoing(self, task: Task) -> bool:
-        return any(budget.is_undoing for budget in self._budgets_of(task))
-
-    def _add_up(self, task: Task, spent: Amounts, released: Amounts, held: Amounts) -> None:
-        """Change the accounts of a task and of those that pay for it, but no register."""
-        is_undo = self._is_undoing(task)
-        for each in self._charged(task):
-            by, skill = dict(each.account.spent_by), task.envelope.skill
-            if skill not in by and len(by) >= SKILLS_LIMIT:
-                skill = OTHERS
-            by[skill] = plus(by.get(skill, NOTHING), spent)
-            now_held = plus(minus(each.account.held, released), held)
-            self._gate.note(each, spent_by=tuple(by.items()), held=now_held)
+            if not (name := budget.principal):
+                continue
+            if drawn is not None and name not in drawn and budget.only_counts and has_ledger:
+                self._head_starts.defer(name, spent[CALLS])
+                continue
+            freed = minus(plus(released, (drawn or {}).get(name, NOTHING)), held)
+            amounts = self._limited(budget, task, spent), self._limited(budget, task, freed)
+            is_booked = has_ledger and budget.is_of_principal
+            self._settle(Settlement(name, task, *amounts, is_undo, is_booked))
+        if spent == NOTHING and released == held:
+            return
+        self._ledger.enter(task, tuple(map(sub, spent, unbilled)), unbilled)
+        for each in self._ledger.payers(task):
+            if released != held:
+                self._gate.note(each, held=plus(minus(each.account.held, released), held))
             if is_undo:
                 self._gate.note(each, undo_spent=plus(each.account.undo_spent, spent))
+            if each.account.has_register:
+                change = Change(spent, released, spent if is_undo else NOTHING)
+                self._shared.change(each, change, held)
             if each.id in self._waiting:
                 self._changed[each.id] = None
 
-    def _charged(self, task: Task) -> dict[Task, None]:
-        """Return a task, its ancestors and its payers, even if a task in between is forgotten."""
-        payers = [self._store.tasks.get(budget.payer) for budget in task.bounds.budgets]
-        return dict.fromkeys([*self._store.lineage(task), *filter(None, payers)])
+    def _limited(self, budget: Budget, task: Task, amounts: Amounts) -> Amounts:
+        """Return the part of a task's amounts that a budget's register counts."""
+        if budget.only_counts and self._version.allows(LEDGER):
+            return only(CALLS, amounts[CALLS])
+        if budget.run and is_voting(task.envelope):
+            return (*amounts[:CALLS], 0, *amounts[CALLS + 1 :])
+        return amounts
+
+    def _is_undoing(self, task: Task) -> bool:
+        return any(budget.is_undoing for budget in self._budgets_of(task))
 
     def look(self, task: Task, now: Now) -> None:
         """Update an account after an attempt started, paused or ended, or people answered."""
@@ -770,6 +798,8 @@ class Budgets:
             self._running.pop(task, None)
             self._metered_ms.pop(task, None)
             return
+        if task.account.spent_by:
+            self._ledger.look(task)
         if task.state != ACCEPTED and task.account.tab and (late := task.account.tab.quote_holds):
             self.settle_quotes(task, [], late)  # It has started or ended during a lot.
         self._meter(task, now.monotonic_ns)
@@ -793,7 +823,9 @@ class Budgets:
             said = tab.spent if has_not_run else plus(tab.spent, tab.held)
             if not has_not_run and self._may_go_on(task):
                 holds = tab.holds if lost is None else lost.holds | tab.holds
-                paid = Tab(tab.attempt, spent=said, holds=holds, voted=tab.voted)
+                paid = Tab(
+                    tab.attempt, spent=said, holds=holds, voted=tab.voted, unbilled=tab.unbilled
+                )
                 self._gate.note(task, lost_tab=paid)
         elif lost is not None:
             self._gate.note(task, lost_tab=Tab(tab.attempt, spent=tuple(map(max, tab.spent, said))))
@@ -816,7 +848,7 @@ class Budgets:
         if (more := minus(spent, lost.spent)) != NOTHING and self._may_go_on(task):
             self._gate.note(task, lost_tab=replace(lost, spent=plus(lost.spent, more), holds={}))
             self._gate.touch(task)
-            self._attribute(task, attempt.number, more)
+            self._ledger.attribute(task, attempt.number, more)
             self._charge(task, more)
 
     def reopen(self, task: Task) -> None:
@@ -878,15 +910,15 @@ class Budgets:
                 pause = min(pause, left_ms * MILLISECOND_NS // len(timed))
         self._tick_at = now.monotonic_ns + max(pause, TICK_LEAST_NS) if timed else NEVER
 
-    def _used(self, task: Task) -> Iterator[tuple[Budget, Account | Balance]]:
+    def _used(self, task: Task) -> Iterator[tuple[Budget, Balance]]:
         """Yield each budget that stops attempts instead of asking people, with its usage."""
         for budget in self._budgets_of(task):
-            if budget.asks:
+            if budget.asks or budget.only_counts:
                 continue
             if budget.principal:
                 yield budget, self._balance(budget.principal, self._spenders.get(task))
             elif (payer := self._store.tasks.get(budget.payer or task.id)) is not None:
-                yield _with_ceiling(budget, payer), payer.account
+                yield _with_ceiling(budget, payer), self._shared.balance(payer)
 
     def _stop(self, task: Task, budget: Budget, short: Shortage, now: Now) -> None:
         spent = in_words(short.unit, short.spent)
@@ -900,6 +932,7 @@ class Budgets:
 
     def follow(self, now: Now) -> None:
         """Try again the waiting reservations that may fit now, oldest first."""
+        self._shared.time_ms = now.wall_ns // MILLISECOND_NS
         for settlement in self._uncommitted.ready:
             self._give_back(settlement)
         self._uncommitted.ready.clear()
@@ -942,8 +975,13 @@ def _forgotten(budget: Budget) -> str:
     )
 
 
-def _counted(budget: Budget, used: Account | Balance) -> Amounts:
+def _counted(budget: Budget, used: Balance) -> Amounts:
     return budget.counted(used.raised, used.spent, used.undo_spent)
+
+
+def _part_of(spent: Amounts, unbilled: Amounts, before: Amounts) -> Amounts:
+    """Return how much of some new spending is not billed, given two running totals of that."""
+    return NOTHING if unbilled == before else tuple(map(min, spent, minus(unbilled, before)))
 
 
 def _runs_undo_steps(task: Task) -> bool:

@@ -122,6 +122,11 @@ class Gatekeeper(TimedPart):
         self.due = 0
         self._registers.answered(answer, now.monotonic_ns)
 
+    def register_changed(self, key: str) -> None:
+        """Note that a register has changed in a partition that is led here."""
+        self.due = 0
+        self._budgets.register_changed(key)
+
     def called(self, message: PermitsWanted) -> None:
         """Handle another leader's request to update the register of a concurrency limit."""
         self.due = 0

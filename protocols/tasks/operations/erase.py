@@ -44,6 +44,7 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.paging.pager import Pager
 from protocols.tasks.placement.gate import Gate
+from protocols.tasks.state.bills import owes_report
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.steps import PARTLY_ERASED
 from protocols.tasks.state.task import UNFINISHED, Task, children_apart, steps_of, weight_of
@@ -318,7 +319,7 @@ class Erasure:
         for task in erased.values():
             if task.state in UNFINISHED:
                 raise _not_ended(f"its descendant {task.id}", task)
-            if task.account.tab is not None:
+            if task.account.tab is not None or owes_report(task):
                 raise Refused("Busy", "its spending is still being charged: try again shortly")
 
     # Erasing.

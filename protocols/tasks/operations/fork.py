@@ -216,7 +216,7 @@ def _spec(original: Task, envelope: Envelope, user: str) -> TaskSpec:
     own = [it for it in bounds.budgets if not is_shared(it, original.envelope.cause)]
     bounds = replace(bounds, budgets=tuple(own))
     if user and bounds.budgets and bounds.budgets[0].principal:
-        shared = replace(bounds.budgets[0], payer="", is_undoing=False)
+        shared = replace(bounds.budgets[0], payer="", is_undoing=False, spared=0)
         bounds = replace(bounds, budgets=bounds.budgets[1:])
     terms = Terms(
         budget=bounds.limits,

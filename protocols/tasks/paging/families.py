@@ -12,6 +12,7 @@ from protocols.tasks.lifecycle.attempts import GIVEN_UP
 from protocols.tasks.messages import REST
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.placement.backlog import Overflow
+from protocols.tasks.state.bills import owes_report
 from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.schedule import SCHEDULE
 from protocols.tasks.state.task import DONE, FINISHED, WAITING, Task
@@ -82,6 +83,8 @@ def _is_tied(task: Task, caller: str, store: ResidentTasks) -> bool:
 def _is_idle(task: Task, store: ResidentTasks) -> bool:
     """Return whether nothing but a request, a time or room in its lane can make a task change."""
     if task.account.tab is not None or task in store.dormant or task in store.unwinding:
+        return False
+    if task.account.spent_by and owes_report(task):
         return False
     if task.state in FINISHED:
         if task.account.permit is not None:

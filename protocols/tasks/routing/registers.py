@@ -3,7 +3,8 @@
 A register is a row in the partition of its key (`handlers/register_rows.py`). A peer has at most
 one pending swap for each register, which carries all of its changes. If another peer was first, the
 answer contains the new value, and this peer proposes again. Times come from the partition, so a
-requester's clock does not affect other peers.
+requester's clock does not affect other peers. A budget is sent a *change* instead, which its leader
+applies to whatever the register holds, so peers do not race for it.
 
 A swap is repeated until it is answered, if necessary by the next leader, which knows from the
 receipt whether it succeeded. The outcome is unknown only once the receipt may have been deleted.
@@ -13,12 +14,15 @@ Invariants:
 """
 
 import random
+import re
 from abc import ABC, abstractmethod
 from typing import Any, TypeVar
 
 import msgspec
 
+from mesh.limits import BUDGETS_PREFIX
 from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.tasks.bounds import RUN_ACCOUNTS
 from protocols.tasks.commands import SwapRegister
 from protocols.tasks.events import RegisterSwapped
 from protocols.tasks.ids import partition_of_name
@@ -47,6 +51,7 @@ as at most this long. Otherwise the peer nearest to the leader would always win.
 IDLE_NS = 5 * SECOND_NS
 """An idle register is remembered for this long."""
 SWAPS_PER_INPUT = 128
+_OF_RUN = re.compile(re.escape(BUDGETS_PREFIX + RUN_ACCOUNTS) + "([0-9]{1,3})/")
 
 T = TypeVar("T")
 R = TypeVar("R", bound="Register")
@@ -62,7 +67,11 @@ def decoded(value: bytes | None, kind: Any, empty: T) -> T:
 
 def partition_of_register(key: str, leaders: Leaders) -> int:
     """Return the partition of a register, or `ANY_PARTITION` while no partitions are known."""
-    return partition_of_name(key, leaders.count) if leaders.count else ANY_PARTITION
+    if not leaders.count:
+        return ANY_PARTITION
+    if beside_run := _OF_RUN.match(key):
+        return int(beside_run[1]) % leaders.count
+    return partition_of_name(key, leaders.count)
 
 
 class Register(ABC):
@@ -70,6 +79,7 @@ class Register(ABC):
 
     Attributes:
         value: Its value at the partition's `time_ms`, or None. That answer arrived at `told_at`.
+        verdicts: The answer to its last change.
         due: When the next swap is due. No swap is made before `rests_until`.
         writer: A random id for this object. Its swaps are numbered, and `number` is the last one.
         is_named: A user has chosen its name. Other registers are bounded by the tasks in memory.
@@ -79,12 +89,17 @@ class Register(ABC):
         self.is_named = is_named
         self.key = key
         self.value: bytes | None = None
+        self.verdicts = b""
         self.time_ms = self.told_at = self.rests_until = self.writer = self.number = 0
         self.due = NEVER
 
     def time_at(self, now: int) -> int:
         """Estimate the partition's time from the last answer and the time elapsed since."""
         return self.time_ms + (now - self.told_at) // MILLISECOND_NS
+
+    def change(self) -> bytes:
+        """Return what the leader should apply to the value, or no bytes to `propose` one."""
+        return b""
 
     @abstractmethod
     def propose(self, time_ms: int) -> bytes | None:
@@ -188,9 +203,12 @@ class Registers:
             self._outbox.emit(RegisterSwapped(register, reason, answer.value))
             return
         self.due = 0
-        has_proposed = register.time_ms > 0
+        has_proposed = register.time_ms > 0 or swap.message.change
         register.value, register.time_ms, register.told_at = answer.value, answer.time_ms, now
-        if has_proposed and answer.is_made:
+        if swap.message.change and answer.is_made:
+            register.verdicts = answer.verdicts
+            register.agreed(now)
+        elif has_proposed and answer.is_made:
             took = min(now - swap.asked_at, REST_MOST_NS)
             register.rests_until = now + int(took * self._rng.uniform(1, 3))
             register.agreed(now)
@@ -206,11 +224,14 @@ class Registers:
             register.stalled(self._obstacle(register.key, now))
             register.rests_until = now + PACE.leaderless_ns
             return
-        register.due, wanted = NEVER, register.value
-        if register.time_ms:  # Otherwise the register has to be read first.
+        register.due, wanted, change = NEVER, register.value, register.change()
+        if register.time_ms and not change:  # A proposal needs a value that has been read.
             wanted = register.propose(register.time_at(now))
         register.number += 1
-        message = SwapWanted(register.writer, register.number, register.key, register.value, wanted)
+        message = SwapWanted(
+            register.writer, register.number, register.key, register.value, wanted, change,
+            is_blind=bool(change),
+        )  # fmt: skip
         self._begin(_Swap(message, register, now))
 
     def _begin(self, swap: _Swap) -> None:
@@ -220,6 +241,8 @@ class Registers:
     def _send(self, swap: _Swap, now: int) -> None:
         message = swap.message
         if isinstance(swap.asker, Register):
+            if now - swap.asked_at >= CERTAIN_NS:  # Only the value may show that it was applied.
+                message = msgspec.structs.replace(message, is_blind=False)
             if now > swap.asked_at:
                 swap.asker.stalled(self._obstacle(message.key, now))
         elif swap.outcome.has_failed(now):

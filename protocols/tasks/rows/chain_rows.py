@@ -2,11 +2,10 @@
 
     C/cID         a `Tally`
     C/rID oKNAME  something of the kind K that is open
-    C/rID tTASK   a task of the chain, with what it has spent
+    C/rID tTASK   a task of the chain
     C/rID fTASK   a `ChainFailure`
     C/rID nNAME   a `ChainFailure` that does not fail the chain: a missed entry, or a child's
     C/rID wKNAME  an entry or a topic that was written
-    C/rID p       what its poster has been charged for it
     C/kKEY        at the home partition, the id of a key's chain
     C/mID         the `ChainMark` of a cancelled chain that was not posted
     C/sID         a chain whose poster was stopped here, until its cancellation is complete
@@ -22,15 +21,15 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from mesh.limits import VOTER_PRINCIPAL
 from protocols.board_vectors import joined
 from protocols.machine import MILLISECOND_NS
-from protocols.tasks.bounds import NOTHING, Account, Amounts, minus, plus
+from protocols.tasks.bounds import NOTHING, Amounts
 from protocols.tasks.causes import chains_in, decode_cause
 from protocols.tasks.chain_messages import ChainFailure, ChainHead, ChainMark, ChainStirred
 from protocols.tasks.rows.index import number_key
 from protocols.tasks.rows.rows import PartitionRows
 from protocols.tasks.rows.tables import Row, end_of
+from protocols.tasks.state.bills import is_voting
 from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.task import (
     CANCELLED,
@@ -44,7 +43,7 @@ from protocols.tasks.state.task import (
 from protocols.wire import encode
 
 TALLIES, DETAILS, KEYS, MARKS, EXPIRIES = b"C/c", b"C/r", b"C/k", b"C/m", b"C/x"
-ORPHANS, CHARGED = b"C/s", b"p"
+ORPHANS = b"C/s"
 OPEN, TASKS, FAILURES, WRITTEN = b"o", b"t", b"f", b"w"
 NOTICES, MISSED, CHILD = b"n", b"m", b"t"
 TASK: Final = "a"
@@ -86,7 +85,6 @@ class _Noted(NamedTuple):
 
     task: Task
     state: str
-    account: Account
 
     @property
     def is_open(self) -> bool:
@@ -95,7 +93,6 @@ class _Noted(NamedTuple):
 
 _tally = msgspec.msgpack.Decoder(Tally)
 _mark = msgspec.msgpack.Decoder(ChainMark)
-_amounts: msgspec.msgpack.Decoder[Amounts] = msgspec.msgpack.Decoder(Amounts)
 
 
 class ChainRows:
@@ -220,16 +217,6 @@ class ChainRows:
             self.unposted[chain] = mark
             self._rows.changes[_key(MARKS, chain)] = encode(mark)
 
-    def charge_poster(self, chain: bytes, total: Amounts) -> Amounts:
-        """Return the part of a chain's total that its poster has not paid, and count it as paid."""
-        row = _key(DETAILS, chain) + CHARGED
-        stored = self._rows.get(row)
-        before = NOTHING if stored is None else _amounts.decode(stored)
-        if (more := minus(total, before)) != NOTHING:
-            self._rows.changes[row] = encode(plus(before, more))
-            self.change(chain)  # The row expires with the tally.
-        return more
-
     def add_orphan(self, chain: bytes) -> None:
         """Store that this partition has to cancel a chain."""
         self.orphans[chain], self._rows.changes[_key(ORPHANS, chain)] = None, b""
@@ -308,7 +295,7 @@ class ChainRows:
     def note_task(self, task: Task, is_new: bool, has_caller: bool) -> None:
         """Bring the rows of a task's chains up to date. `has_caller` if its parent is open."""
         before, is_open = self._noted.get(task.id), task.state in UNFINISHED
-        now = _Noted(task, task.state, task.account)
+        now = _Noted(task, task.state)
         if before == now or not (chains := chains_in(task.envelope.cause)):
             return
         self._noted[task.id] = now
@@ -317,10 +304,10 @@ class ChainRows:
             before, is_new = None, True
         if not (is_open or is_new):
             chains = tuple([chain for chain in chains if self.get(chain) is not None])
-        name, account = task.id.encode(), task.account
+        name = task.id.encode()
         for chain in chains:
-            if before is None or before.account.spent_by != account.spent_by:
-                self._note_spent(chain, task)
+            if before is None:
+                self._list_task(chain, task)
             if is_new or (is_open and (before is None or not before.is_open)):
                 self.open(chain, TASK, name)
             if task.redriven_wall and (is_open or task.error_kind == SUPERSEDED):
@@ -334,25 +321,17 @@ class ChainRows:
         if noted is not None and noted.is_open and noted.task.state in FINISHED:
             self._end(noted.task, chains_in(noted.task.envelope.cause), has_caller=True)
 
-    def _note_spent(self, chain: bytes, task: Task) -> None:
-        row = _key(DETAILS, chain) + TASKS + task.id.encode()
-        stored = self._rows.get(row)
-        # The account of a run's first task includes its descendants and the turns that it calls.
-        # The tasks of the chains that it has posted are counted by themselves.
-        account = task.account
-        spent = minus(account.spent, account.posted) if _is_first_of_run(task) else NOTHING
-        before = NOTHING if stored is None else _amounts.decode(stored)
-        if stored is None or spent != before:
-            self._rows.changes[row] = encode(spent)
-            tally = self.change(chain)
+    def _list_task(self, chain: bytes, task: Task) -> None:
+        row = detail_key(chain, TASKS + task.id.encode())
+        if self._rows.get(row) is None:
+            self._rows.changes[row] = encode(NOTHING)
             # A partition hears only of the voters that take long enough to be replicated.
-            tally.tasks += stored is None and not (task.envelope.stands_for or _is_voting(task))
-            tally.spent = minus(plus(tally.spent, spent), before)
+            self.change(chain).tasks += not (task.envelope.stands_for or is_voting(task.envelope))
 
     def _end(self, task: Task, chains: tuple[bytes, ...], has_caller: bool) -> None:
         name, ticket = task.id.encode(), task.turn.ticket
         cancelled = self.cancelled(task.envelope.cause) if task.state == CANCELLED else None
-        if _is_first_of_run(task):
+        if is_first_of_run(task):
             has_failed = task.state != DONE and task.error_kind != SUPERSEDED and not cancelled
         else:
             is_orphan = bool(task.envelope.parent) and not has_caller
@@ -408,15 +387,10 @@ class ChainRows:
             self._rows.changes[row] = None if failure is None else encode(failure)
 
 
-def _is_voting(task: Task) -> bool:
-    """Return whether a task is a voter's, or a call of one."""
-    return task.envelope.principal == VOTER_PRINCIPAL and task.bounds.event is None
-
-
-def _is_first_of_run(task: Task) -> bool:
+def is_first_of_run(task: Task) -> bool:
     """Return whether a task is a hop or a fork, and no child, voter or actor's turn."""
     envelope = task.envelope
-    if _is_voting(task):
+    if is_voting(envelope):
         return False
     return not envelope.parent and (task.bounds.turn is None or bool(envelope.stands_for))
 
@@ -436,6 +410,11 @@ def failure_of(task: Task) -> ChainFailure:
 
 def _key(table: bytes, chain: bytes) -> bytes:
     return table + chain.hex().encode()
+
+
+def detail_key(chain: bytes, name: bytes) -> bytes:
+    """Return the key of a row that expires with a chain."""
+    return _key(DETAILS, chain) + name
 
 
 def expiry_key(wall_ms: int, chain: bytes) -> bytes:

@@ -4,12 +4,13 @@ from collections.abc import Callable, Sequence
 
 from mesh.limits import LISTED_WRITES_LIMIT
 from protocols.machine import Now
-from protocols.tasks.bounds import KEPT_STATES
+from protocols.tasks.bounds import KEPT_STATES, LEDGER
 from protocols.tasks.causes import chains_in
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import ANY_PARTITION, NOT_HERE, PENDING, UNKNOWN
 from protocols.tasks.parts import Part, WorkLists
 from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.rows import legacy
 from protocols.tasks.rows.index import PagedOut
 from protocols.tasks.rows.partition import Partition
 from protocols.tasks.rows.snapshots import snapshot_of
@@ -211,13 +212,18 @@ class LedPartitions(Part):
             if task is None or task.partition != number:
                 self.change(number).delete_task(task_id)
             else:
-                led, kept = self.change(number), snapshot_of(task, store, with_steps=False)
+                led = self.change(number)
                 if task.envelope.cause:
                     caller = store.tasks.get(task.envelope.parent)
                     has_caller = caller is not None and caller.state not in FINISHED
                     led.chains.note_task(task, task_id not in led.in_memory, has_caller)
                     if task.envelope.parent and store.version.allows(KEPT_STATES):
                         led.chains.note_child(task)
+                    if not store.version.allows(LEDGER):
+                        legacy.note_spent(led, task)
+                if task.account.own != task.account.booked:
+                    led.bills.book(task)
+                kept = snapshot_of(task, store, with_steps=False)
                 led.write_task(task, kept, self._questions.told_at(task))
                 written.append(task)
         for task_id, number in stepped.items():

@@ -14,6 +14,7 @@ from protocols.tasks.messages import NIL
 from protocols.tasks.records import TaskSnapshot
 from protocols.tasks.rows import tables
 from protocols.tasks.rows.actor_rows import ActorRows
+from protocols.tasks.rows.bill_rows import BillRows
 from protocols.tasks.rows.chain_rows import ChainRows
 from protocols.tasks.rows.deletion import Deletion
 from protocols.tasks.rows.feeds import Feeds, Mark, mark_of
@@ -72,6 +73,7 @@ class Partition:
         self.feeds = Feeds(self.rows, generation)
         self.actors = ActorRows(self.rows)
         self.chains = ChainRows(number, self.rows, outbox)
+        self.bills = BillRows(self.rows, self.chains)
         self.text = TextRows(self.rows)
         self.tombstones = Tombstones(self.rows)
         self.deletion = Deletion(self.rows, self.index, self.feeds, self.text)

@@ -60,17 +60,28 @@ class ChainGrowth:
 class HeadStarts:
     """Lets the first tasks of a chain start without reserving their place under its limit on tasks.
 
-    They are still charged to the account, so each peer can exceed the limit by a hundredth at most.
+    If the chain has no other limit, its register hears of them only once the head start is used up,
+    so most chains never get one. Each peer can exceed the limit by a hundredth at most.
     """
 
     def __init__(self) -> None:
         self._counts: OrderedDict[str, int] = OrderedDict()
+        self._deferred: dict[str, int] = {}
 
     def allows(self, budget: Budget, encoded: bytes) -> bool:
         """Count a new task with this cause, and return whether it has a head start."""
         name, most = budget.principal, budget.limits[CALLS] // HEAD_START
         count = self._counts[name] = self._counts.pop(name, 0) + 1
         if len(self._counts) > CHAINS_LIMIT:
-            self._counts.popitem(last=False)
+            self._deferred.pop(self._counts.popitem(last=False)[0], None)
         # A slow loop may have been forgotten at each of its hops.
         return count <= most and ((cause := decode_cause(encoded)) is None or cause.hops <= most)
+
+    def defer(self, name: str, tasks: int) -> None:
+        """Remember tasks that a chain's register has not been told of."""
+        if name in self._counts:
+            self._deferred[name] = self._deferred.get(name, 0) + tasks
+
+    def take_deferred(self, name: str) -> int:
+        """Return the number of those tasks, and forget them."""
+        return self._deferred.pop(name, 0)

@@ -63,6 +63,10 @@ class Retention(TimedPart):
             self.watch(partition, now.latest_wall_ns + for_ns, now)
         rows.changes[IDS + hashed] = value
 
+    def revise(self, partition: int, name: str, value: bytes) -> None:
+        """Replace a value that is still remembered."""
+        self._partitions.change(partition).rows.changes[IDS + hash_of(f"\0{name}")] = value
+
     def wake(self, now: Now) -> None:
         """Do one portion in the partition that has waited longest."""
         if self.due > now.monotonic_ns:

@@ -121,15 +121,14 @@ def test_a_score_says_for_whom_it_counts(mesh):
     assert (call["name"], call["feedback"][0]["agent"]) == ("advise", call["agent"])
 
 
-def test_a_chain_without_a_post_has_the_sum_of_its_runs_and_says_what_that_lacks(mesh):
+def test_a_chain_without_a_post_has_the_sum_of_its_runs_and_their_voters(mesh):
     mesh.client.board.put("incidents/4", "the database is slow")
     mesh.client.board.put_many({"slow/1": 1, "lots/2": 1})
     mesh.run(5)
     nodes, bill = traced(mesh, "incidents/4")
     assert (bill["is_posted"], bill["spent"]["tokens"]) == (False, 840)
     nodes, bill = traced(mesh, "lots/2")
-    assert bill["spent"]["tokens"] == 0
-    assert "its voters are not in the bill" in printed(nodes["lottery"])
+    assert bill["spent"]["tokens"] == 28
     nodes, bill = traced(mesh, "slow/1")
     assert bill["state"] == "running"
     assert "it waits for the end of a sleep" in printed(nodes["linger"])

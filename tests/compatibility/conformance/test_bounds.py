@@ -17,7 +17,7 @@ from protocols.tasks.bounds import (
     TurnWanted,
     call_digest,
 )
-from protocols.tasks.limits.principals import Balance
+from protocols.tasks.limits.balances import Balance
 from protocols.tasks.limits.rates import Entries
 from protocols.tasks.messages import CacheTold, CacheWanted, PartsTold, PartsWanted
 from protocols.tasks.options import StatedOptions
@@ -52,15 +52,16 @@ ACCOUNT = Account(
 FROZEN = [
     (
         Envelope("s", "1", "auction", b"", 0, 0, 0, 0, 0, "", "", 0, "", "", bounds=BOUNDS),
-        "dc0022a173a131a761756374696f6ec4000000000000a0a000a0a090a0c0a090c29b84a472617465933ca674"
-        "6f6b656e73cd03e8a863616368655f6d7301a7726573657276659401020304a7726570656174730203919794"
-        "05060708c3a170a174c2c2c204a17205c090c0c0a0c2a09000a000c400c000c400c0c0c400",
+        "dc0022a173a131a761756374696f6ec4000000000000a0a000a0a090a0c0a090c29c84a472617465933ca674"
+        "6f6b656e73cd03e8a863616368655f6d7301a7726573657276659401020304a7726570656174730203919894"
+        "05060708c3a170a174c2c2c20004a17205c090c0c0a0a0c2a09000a000c400c000c400c0c0c400",
     ),
     (
         AccountsRecorded((("t", ACCOUNT),)),
-        "92ae7461736b732e6163636f756e74739192a174dc001f9192a1739401020304940506070801960194010203"
-        "04029405060708810394010203049400000000c3c4106b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b0203c20405c0"
-        "c2a0a0c2de000000a0940000000000009400000000c0909400000000909400000000a0c090",
+        "92ae7461736b732e6163636f756e74739192a174dc00259192a1739401020304940506070801970194010203"
+        "040294050607088103940102030494000000009400000000c3c4106b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b02"
+        "03c20405c0c2a0a0c2de000000a0940000000000009400000000c0909400000000909400000000a0c0909400"
+        "000000940000000094000000009400000000c0c2",
     ),
     (
         ScheduleState(True, b"\x80", (QueuedRun(1, "t"),), 2, "l", ("r",), (3, 4)),
@@ -71,7 +72,10 @@ FROZEN = [
         "86a864656c61795f6d7301a561745f6d7302a66275646765749401020304a361736bc3a77265706561747303"
         "a5646570746804",
     ),
-    (Report(number=9, spent=SOME, open=(8, 9), most=MORE), "960994010203049208099405060708c0c400"),
+    (
+        Report(number=9, spent=SOME, open=(8, 9), most=MORE),
+        "980994010203049208099405060708c0c4009400000000c2",
+    ),
     (TurnWanted(rate=RATE, amount=1, unused_ms=2), "93933ca6746f6b656e73cd03e80102"),
     (
         Balance(spent=SOME, held=MORE, raised=1, since_ms=2, changed_ms=(3, 0, 0, 0)),

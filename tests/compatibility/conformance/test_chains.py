@@ -20,7 +20,7 @@ READING = chains.ChainReading(
     partition=1, changes=2, work="held", copy="fetching", vector=b"v", changed_ms=3, tasks=4,
     failed=5, spent=NOTHING, head=HEAD, mark=MARK, is_cut_short=True, lists=LISTS,
 )  # fmt: skip
-PLAIN_HEAD = [KEY, "o", b"f", ID, 7, True, False]
+PLAIN_HEAD = [KEY, "o", b"f", ID, 7, True, False, False]
 PLAIN_READING = [
     1, 2, "held", "fetching", b"v", 3, 4, 5, [0, 0, 0, 0], PLAIN_HEAD, ["me", False], True,
     [

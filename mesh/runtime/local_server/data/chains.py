@@ -7,7 +7,6 @@ these may be repeated at any peer. See docs/internals/chains.md.
 import math
 import re
 from collections.abc import Callable, Iterable
-from contextlib import suppress
 from functools import partial
 from hashlib import blake2b
 from typing import Annotated, Any
@@ -23,6 +22,7 @@ from mesh.local.requests.board_requests import full_prefix
 from mesh.local.requests.chains import CHAIN_ID, KEY_LIMIT, ChainReport, FailedWork, PendingWork
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
+from mesh.runtime.local_server.data import legacy
 from mesh.runtime.local_server.data.board import BoardService
 from mesh.runtime.local_server.data.board_gate import BoardGate
 from mesh.runtime.local_server.data.registers import RegisterService
@@ -38,7 +38,7 @@ from protocols.blackboard.log.ops import Turn
 from protocols.blackboard.writes.local_writes import EDITS_LIMIT
 from protocols.board_vectors import joined
 from protocols.errors import Refused
-from protocols.tasks.bounds import CHAIN_ACCOUNTS, SECONDS, Amounts
+from protocols.tasks.bounds import Amounts
 from protocols.tasks.causes import ENTRY, chains_in, opened, owner_in
 from protocols.tasks.chain_messages import (
     CHAINS,
@@ -252,7 +252,8 @@ class ChainService:
                     continue
             SESSION.get().add(view.vector)
             report = await self._report(asked.chain, view, is_here)
-            return {**msgspec.to_builtins(report), "seen": view.vector}
+            answer = {**msgspec.to_builtins(report), "seen": view.vector}
+            return answer if view.has_ledger else answer | {legacy.MARK: True}
 
     async def catch_up(self, arguments: Any) -> dict[str, Any]:
         """Answer ``chain.catch-up``, by which older workers and runs wait for reported writes."""
@@ -340,20 +341,6 @@ class ChainService:
         listed = await self._lists.ask(partial(ListTasks, limit=1, only=Selection(chain=chain)))
         return bool(listed.views or listed.unavailable or listed.unsearched_before)
 
-    async def _bill(self, chain: str, view: ChainView) -> Amounts:
-        """Return what a chain has spent.
-
-        The sum over its runs lacks the voters of an attempt that was stopped or lost during its
-        vote. The chain's account has those, but it lags and can be reset, so the larger one counts.
-        Seconds are left alone, because the account gets no refunds for time in a queue.
-        """
-        if view.state != "running":
-            with suppress(Refused):
-                charged = (await self._registers.balance(CHAIN_ACCOUNTS + chain)).spent
-                pairs = enumerate(zip(view.spent, charged, strict=True))
-                return tuple([both[0] if unit == SECONDS else max(both) for unit, both in pairs])
-        return view.spent
-
     async def _report(self, chain: str, view: ChainView, is_here: bool) -> ChainReport:
         assert view.state != "unknown", "`_view` has refused it"
         written = sorted({full_prefix(key) for kind, key in view.written if kind == ENTRY})
@@ -363,7 +350,7 @@ class ChainService:
                 superseded.append(key)
             if not number % TURN_KEYS:
                 await self._waits.sleep(0)
-        spent = await self._bill(chain, view)
+        spent = view.spent if view.has_ledger else await legacy.bill(self._registers, view)
         return ChainReport(
             chain=chain, state=view.state, tasks=view.tasks, spent=by_unit(spent),
             written=written, superseded=superseded, failed=list(map(_failed, view.failed)),

@@ -4,6 +4,7 @@ Earlier releases kept registers on the strong board, and their clients still loo
 So a ``strong`` transaction that names one register and nothing else is answered here too.
 """
 
+import re
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Annotated, Any
@@ -11,21 +12,26 @@ from typing import Annotated, Any
 import msgspec
 
 from mesh.limits import BUDGETS_PREFIX, REGISTER_PREFIXES, SCHEDULES_PREFIX
-from mesh.local.amounts import balance_of
+from mesh.local.amounts import by_unit
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.data.strong import transaction_in
+from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.pending import PendingRequests
 from mesh.runtime.local_server.waits import Waits
 from protocols.errors import Refused
+from protocols.tasks.bounds import CALLS, CHAIN_ACCOUNTS, LEDGER, NOTHING, Amounts, minus, plus
 from protocols.tasks.commands import SwapRegister
 from protocols.tasks.events import RegisterSwapped
-from protocols.tasks.limits.principals import Balance
-from protocols.tasks.routing.registers import decoded
+from protocols.tasks.limits.balances import Balance, balance_in
+from protocols.tasks.rows.bill_rows import Billed, ReadBill
 from protocols.voting.ledger import Transact
+from protocols.wire import encode
 
 TRIES_LIMIT = 256
 """How often a write is tried while others keep changing the register."""
+BILL_MS = 10_000
+"""How long a bill waits for the last partition."""
 
 Name = Annotated[str, msgspec.Meta(max_length=256)]
 
@@ -51,8 +57,11 @@ class RegisterService:
     as ``OutcomeUnknown`` if a change was sent and got no answer.
     """
 
-    def __init__(self, driver: CommandSink, waits: Waits | None = None) -> None:
-        """Takes the way to the core, and how to wait."""
+    def __init__(
+        self, driver: CommandSink, waits: Waits | None = None, leaders: LeaderClient | None = None
+    ) -> None:
+        """Takes the way to the core, how to wait, and the way to the ledger's totals."""
+        self._leaders = leaders
         self._requests = PendingRequests[RegisterSwapped](driver, waits)
 
     def verbs(self, others: dict[str, Callable[[Any], Any]]) -> dict[str, Callable[[Any], Any]]:
@@ -68,15 +77,42 @@ class RegisterService:
             self._requests.answer(event.request, event)
 
     async def budget(self, arguments: Any) -> dict[str, Any]:
-        """Returns what a principal has spent and reserved, before it is reset."""
+        """Returns a principal's bill, and what its limit counts, before they are reset."""
         asked = checked(arguments, _Budget)
-        key = BUDGETS_PREFIX + asked.principal
-        value = await (self._write(key, None) if asked.reset else self._read(key))
-        return {"principal": asked.principal, **balance_of(_decoded(value))}
+        value, ledger = await self._account(asked.principal, is_reset=asked.reset)
+        has = balance_in(value)
+        return {
+            "principal": asked.principal,
+            "spent": by_unit(_bill(asked.principal, value, ledger)),
+            "reserved": by_unit(has.held),
+            "raised": has.raised,
+            "counted": by_unit(has.spent),
+        }
+
+    async def _account(self, principal: str, *, is_reset: bool) -> tuple[bytes | None, Amounts]:
+        """Returns a budget's register and the ledger's sum, which a reset makes the baseline."""
+        key, ledger = BUDGETS_PREFIX + principal, await self._sum_of_ledger(principal)
+        if is_reset:
+            return await self._write(key, partial(_after_reset, ledger)), ledger
+        return await self._read(key), ledger
+
+    async def _sum_of_ledger(self, principal: str) -> Amounts:
+        if self._leaders is None or not self._leaders.understand(LEDGER):
+            return NOTHING
+        chain = re.fullmatch(f"{re.escape(CHAIN_ACCOUNTS)}([0-9a-f]{{32}})", principal)
+        asked = ReadBill(principal, bytes.fromhex(chain[1]) if chain else None)
+        found, silent = await self._leaders.ask_each(asked, Billed, wait_ms=BILL_MS)
+        if silent:
+            raise Refused(
+                "NoQuorum",
+                f"the bill would be incomplete, because partition {silent[0]} has not answered, "
+                "and nothing has changed; `mesh partitions` shows the leaders",
+            )
+        return plus(*[each.spent for each in found.values()])
 
     async def balance(self, principal: str) -> Balance:
-        """Returns the same for another service."""
-        return decoded(await self._read(BUDGETS_PREFIX + principal), Balance, Balance())
+        """Returns what a budget's register holds."""
+        return balance_in(await self._read(BUDGETS_PREFIX + principal))
 
     async def schedule_owner(self, arguments: Any) -> dict[str, Any]:
         """Returns which task has the name of a schedule, before the name is freed."""
@@ -101,19 +137,23 @@ class RegisterService:
             swapped = await self._swap(key, checks[key], writes.get(key, checks[key]))
             reason = swapped.reason
             value = swapped.value if reason else checks[key]
+        elif key.startswith(BUDGETS_PREFIX) and writes == {key: None}:
+            value, _ = await self._account(key.removeprefix(BUDGETS_PREFIX), is_reset=True)
         else:
-            value = await (self._write(key, writes[key]) if writes else self._read(key))
+            value = await (self._write(key, lambda _: writes[key]) if writes else self._read(key))
         values = [[key, _decoded(value), 0]] if reason or action.reads else []
         return [{"done": not reason, "reason": reason, "version": 0, "values": values}]
 
     async def _read(self, key: str) -> bytes | None:
         return (await self._swap(key, None, None)).value
 
-    async def _write(self, key: str, wanted: bytes | None) -> bytes | None:
-        """Sets a register whatever it holds, and returns what that was."""
+    async def _write(
+        self, key: str, wanted: Callable[[bytes | None], bytes | None]
+    ) -> bytes | None:
+        """Sets a register to a function of what it holds, and returns what that was."""
         value = await self._read(key)
         for _ in range(TRIES_LIMIT):
-            swapped = await self._swap(key, value, wanted)
+            swapped = await self._swap(key, value, wanted(value))
             if not swapped.reason:
                 return value
             value = swapped.value
@@ -134,6 +174,22 @@ class RegisterService:
             text = f"{answer.text}, and the change may still be made: read it back; {advice}"
             raise Refused("OutcomeUnknown", text)
         return answer
+
+
+def _bill(principal: str, value: bytes | None, ledger: Amounts) -> Amounts:
+    """Returns what was spent since the last reset, given a register and the ledger's sum."""
+    has = balance_in(value)
+    recent = minus(ledger, has.baseline or NOTHING)
+    if principal.startswith(CHAIN_ACCOUNTS):
+        return recent if value is None else has.spent
+    opening = minus(has.spent, has.booked or NOTHING)
+    return plus(opening, recent)[:CALLS] + has.spent[CALLS:]  # Only budgets count the other units.
+
+
+def _after_reset(ledger: Amounts, value: bytes | None) -> bytes | None:
+    """Returns an empty balance. A reset at another peer may have seen a later sum."""
+    baseline = tuple(map(max, ledger, balance_in(value).baseline or NOTHING))
+    return None if baseline == NOTHING else encode(Balance(baseline=baseline))
 
 
 def _register_in(action: Transact) -> str | None:

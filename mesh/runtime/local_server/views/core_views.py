@@ -27,7 +27,7 @@ from protocols.errors import Malformed
 from protocols.gossip.messages import MemberRecord
 from protocols.identity import peer_of_text, text_id
 from protocols.machine import SECOND_NS
-from protocols.tasks.bounds import NOTHING, BidLimits, minus, plus, total
+from protocols.tasks.bounds import NOTHING, BidLimits, LedgerLine, minus, plus, total
 from protocols.tasks.causes import decode_cause
 from protocols.tasks.events import AttemptView, BreakerView, ClaimsDecided, StepView, TaskView
 from protocols.tasks.ids import LOCAL
@@ -395,6 +395,7 @@ class Views:
             "called_by": view.called_by or None,
             **_place_in_chain(view),
             **_charged_for_others(view),
+            **ledger_line(view.line),
             **({"inherits_sensitive": True} if view.sensitive else {}),
         }
 
@@ -597,6 +598,14 @@ def _charged_for_others(view: TaskView) -> dict[str, Any]:
         return {}
     parts = {"voters_spent": minus(view.voted, view.posted), "posts_spent": view.posted}
     return {name: by_unit(spent) for name, spent in parts.items() if spent != NOTHING}
+
+
+def ledger_line(line: LedgerLine | None) -> dict[str, Any]:
+    """Return a task's line in the ledger, if it has one."""
+    if line is None:
+        return {}
+    cost = {unit: by_unit(line.cost).get(unit) for unit in ("tokens", "usd")}
+    return {"ledger": {"owner": line.owner or None, "caller": line.caller or None, **cost}}
 
 
 def contributions(view: TaskView) -> dict[str, Any]:

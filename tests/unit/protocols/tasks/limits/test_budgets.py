@@ -4,7 +4,7 @@ import pytest
 
 from mesh import Agent, BudgetExceeded, Context, TaskFailed
 from mesh.testing import LocalMesh
-from protocols.tasks.limits import principals
+from protocols.tasks.limits import balances, principals
 
 agent = Agent("spenders")
 paid = []
@@ -316,11 +316,15 @@ def test_the_end_keeps_its_kind_in_a_group_of_errors(mesh):
     assert (task["error"]["kind"], task["attempts"]) == ("BudgetExceeded", 1)
 
 
-def test_calls_that_go_on_keep_nobody_waiting_for_tokens_that_are_never_settled(mesh):
+@pytest.mark.parametrize("is_abandoned", [False, True])
+def test_a_request_waits_for_a_long_reservation_but_not_for_ever(mesh, monkeypatch, is_abandoned):
+    if is_abandoned:
+        monkeypatch.setattr(balances, "ABANDONED_MS", 70_000)
     client = mesh.client.options(budget={"tokens": 100}, principal="acme")
     client.submit(think, most=80, used=1, takes=100)
     mesh.run(1)
     waiting = client.submit(think, most=80, used=1)
-    for _ in range(4):
+    for _ in range(4):  # Calls that settle in another unit are no progress.
         client.call(think, most=0, used=0, takes=20)
-    assert waiting.state == "failed"
+    error = waiting.outcome().error
+    assert "is held by other reservations" in error.message if is_abandoned else error is None

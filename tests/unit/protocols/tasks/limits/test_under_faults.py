@@ -3,7 +3,7 @@
 import pytest
 
 from protocols.tasks import bounds
-from protocols.tasks.limits import budgets, principals, rates
+from protocols.tasks.limits import balances, budgets, rates
 from protocols.tasks.placement.gate import Gate
 from tests.unit.protocols.tasks.limits.under_faults import play
 
@@ -22,7 +22,7 @@ def blind_to_reservations(budget, raised, spent, held, need, is_new):
     "mutant",
     [
         (budgets, "shortage_of", blind_to_reservations),
-        (principals, "shortage_of", blind_to_reservations),
+        (balances, "shortage_of", blind_to_reservations),
         (rates, "span_of", lambda rate: rate.window_ms // 2),
         (Gate, "write", lambda gate: None),
     ],

@@ -1,0 +1,83 @@
+"""Records what tasks spend, whether or not a budget limits it. See docs/internals/ledger.md.
+
+An amount is entered once, in the account of the task that has spent it, and is added to the sums of
+that task's ancestors. It reaches the totals of principals and chains when the task's rows are
+written (`rows/bill_rows.py`), or in a report (`spending_reports.py`).
+"""
+
+from protocols.tasks.bounds import LEDGER, NOTHING, Amounts, plus
+from protocols.tasks.context import LeaderContext
+from protocols.tasks.placement.gate import Gate
+from protocols.tasks.state.bills import bills_of, is_voting, owes_report
+from protocols.tasks.state.contributions import BY_AGENT, UNKNOWN, cost_in, with_spent
+from protocols.tasks.state.local_store import LocalStore
+from protocols.tasks.state.task import FINISHED, Task
+
+SKILLS_LIMIT = 64
+"""How many skills an account lists separately. Further ones are counted as `OTHERS`."""
+OTHERS = "…"
+
+
+class Ledger:
+    """The spending of one leader's tasks.
+
+    Attributes:
+        owing: The tasks that have something new to report. The consumer clears this.
+    """
+
+    def __init__(self, context: LeaderContext, gate: Gate, local: LocalStore) -> None:
+        self._version = context.version
+        self._store = context.store
+        self._partitions = context.partitions
+        self._gate = gate
+        self._local = local
+        self.owing: dict[Task, None] = {}
+
+    def payers(self, task: Task) -> dict[Task, None]:
+        """Return a task, its ancestors and its payers, even if a task in between is forgotten."""
+        payers = [self._store.tasks.get(budget.payer) for budget in task.bounds.budgets]
+        return dict.fromkeys([*self._store.lineage(task), *filter(None, payers)])
+
+    def enter(self, task: Task, spent: Amounts, unbilled: Amounts) -> None:
+        """Record a task's spending. That of a stand-in only mirrors its turn's."""
+        if not (task.envelope.stands_for or task.bounds.asker) and self._version.allows(LEDGER):
+            self._gate.note(task, own=plus(task.account.own, spent))
+        self._add_up(task, spent, unbilled)
+
+    def enter_report(self, task: Task, spent: Amounts, unbilled: Amounts, is_voter: bool) -> None:
+        """Add to a run what one of its voters, or a run in one of its chains, has spent."""
+        self._add_up(task, spent, unbilled)
+        for each in self.payers(task):
+            has = each.account
+            posted = has.posted if is_voter else plus(has.posted, spent)
+            self._gate.note(each, voted=plus(has.voted, spent), posted=posted)
+
+    def attribute(self, task: Task, number: int, spent: Amounts) -> None:
+        """Note for which agent an attempt has spent something."""
+        is_own = cost_in(spent) != NOTHING and not task.envelope.stands_for
+        if is_own and self._version.allows(BY_AGENT):
+            attempt = task.attempt(number)
+            agent = UNKNOWN if attempt is None else attempt.agent
+            self._gate.note(task, by_agent=with_spent(task.account.by_agent, agent, spent))
+
+    def look(self, task: Task) -> None:
+        """See to it that what a task has spent reaches a partition, and the run that pays."""
+        if owes_report(task):
+            self.owing[task] = None
+        if task.partition in self._partitions.by_number:
+            return
+        # Nobody else can answer for a voter, so it waits for no partition until it has ended.
+        may_move = task.state in FINISHED or not is_voting(task.envelope)
+        if may_move and cost_in(task.account.own) != NOTHING and any(bills_of(task)):
+            self._local.replicate(task)
+
+    def _add_up(self, task: Task, spent: Amounts, unbilled: Amounts) -> None:
+        for each in self.payers(task):
+            by, skill = dict(each.account.spent_by), task.envelope.skill
+            if skill not in by and len(by) >= SKILLS_LIMIT:
+                skill = OTHERS
+            by[skill] = plus(by.get(skill, NOTHING), spent)
+            self._gate.note(each, spent_by=tuple(by.items()))
+            if unbilled != NOTHING:
+                self._gate.note(each, unbilled=plus(each.account.unbilled, unbilled))
+            self.look(each)

@@ -1,0 +1,176 @@
+"""Takes what voters and posted chains spend to the run that pays for them.
+
+A report has running totals, and is repeated until it is acknowledged. Its sender stays in memory
+until then, and its account says what is still owed, so a restart or a failover loses nothing. The
+payer's partition commits the last totals of each sender together with the charge, and so counts a
+repetition once. While the payer is running, a report waits briefly to share its next commit.
+"""
+
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.tasks.bounds import NOTHING, Amounts, minus, plus
+from protocols.tasks.context import LeaderContext
+from protocols.tasks.limits.ledger import Ledger
+from protocols.tasks.messages import ANY_PARTITION, SpendingAck, SpendingReport
+from protocols.tasks.parameters import NEVER, REQUESTS_LIMIT
+from protocols.tasks.parts import Part, WorkLists
+from protocols.tasks.placement.gate import Gate
+from protocols.tasks.routing.registers import decoded
+from protocols.tasks.routing.resender import Pace, Request, Resender
+from protocols.tasks.state.bills import bills_of, owes_report, payer_of
+from protocols.tasks.state.contributions import cost_in
+from protocols.tasks.state.task import FINISHED, LEFT, WAITING, Task
+from protocols.tasks.topics.retention import Retention
+from protocols.wire import encode
+
+PACE = Pace(500 * MILLISECOND_NS, 4 * SECOND_NS)
+HELD_NS = 250 * MILLISECOND_NS
+"""How long a report waits for a commit that it can share."""
+RECEIPT_LEAST_NS = 3600 * SECOND_NS
+"""A sender's last totals are kept as long as runs are, but at least for this long."""
+
+Totals = tuple[Amounts, Amounts]
+NO_TOTALS: Totals = (NOTHING, NOTHING)
+
+
+class _Owed(Request):
+    """A task whose totals have not been acknowledged."""
+
+    def __init__(self, task: Task) -> None:
+        super().__init__(ANY_PARTITION, PACE)
+        self.task = task
+
+
+class SpendingReports(Part):
+    """The reports from and to one leader."""
+
+    def __init__(
+        self, context: LeaderContext, gate: Gate, ledger: Ledger, retention: Retention
+    ) -> None:
+        self._receipt_ns = max(RECEIPT_LEAST_NS, context.parameters.runs_age_ns)
+        self._leaders = context.leaders
+        self._store = context.store
+        self._partitions = context.partitions
+        self._outbox = context.outbox
+        self._gate = gate
+        self._ledger = ledger
+        self._retention = retention
+        self._resender: Resender[_Owed] = Resender(context.leaders, context.outbox)
+        self._owed: dict[str, _Owed] = {}
+        self._held: dict[int, tuple[int, list[tuple[bytes, SpendingReport]]]] = {}
+        """By partition, when its reports are due, and those reports with their senders."""
+
+    def work_lists(self) -> WorkLists:
+        """Return the reports to send, to repeat and to enter."""
+        return self._ledger.owing, self._resender.times, self._held
+
+    def deadline(self) -> int:
+        """Return when `enter` or `send` has something to do."""
+        held = min([due for due, _ in self._held.values()], default=NEVER)
+        return 0 if self._ledger.owing else min(held, self._resender.due)
+
+    # The sender.
+
+    def leaders_changed(self, peer: bytes, partition: int, now: Now) -> None:
+        """Repeat the reports whose partition has another leader."""
+        self._resender.leaders_changed(now.monotonic_ns, partition)
+
+    def send(self, now: int) -> None:
+        """Send the reports that are due. Each leaves once its totals are stored."""
+        for task in self._ledger.owing:
+            if _is_due(task):
+                owed = self._owed.setdefault(_name_of(task), _Owed(task))
+                owed.task = task
+                self._resender.schedule(owed)
+        self._ledger.owing.clear()
+        for owed in self._resender.due_requests(now):
+            task = owed.task
+            if not _is_due(task):
+                self._resender.finish(self._owed.pop(_name_of(task)))
+                continue
+            if owed.partition == ANY_PARTITION and self._leaders.count:
+                owed.partition = self._leaders.partition_of(payer_of(task))
+            if leader := self._resender.try_leader(owed, now):
+                report = SpendingReport(
+                    owed.partition, _name_of(task), payer_of(task), _totals_of(task),
+                    task.account.reported or NO_TOTALS,
+                    bills_of(task) if task.bounds.asker else None,
+                )  # fmt: skip
+                self._outbox.send_about(task, leader, report)
+
+    def acknowledged(self, link: bytes, message: SpendingAck) -> None:
+        """Take the answer to a report."""
+        owed = self._owed.get(message.spender)
+        if owed is None or link != owed.leader or owed.task.state == LEFT:
+            return
+        if message.totals is None:
+            owed.partition = message.partition
+            self._resender.hurry(owed)
+        elif message.totals == _totals_of(owed.task):
+            self._resender.finish(self._owed.pop(message.spender))
+            if self._store.tasks.get(owed.task.id) is owed.task:
+                self._gate.note(owed.task, reported=message.totals)
+                self._gate.write()
+
+    # The payer's leader.
+
+    def received(self, link: bytes, report: SpendingReport, now: Now) -> None:
+        """Take a report. One that is not answered comes again."""
+        number = report.partition
+        if (led := self._partitions.by_number.get(number)) is None:
+            return
+        if (forward := led.forward(report.payer)) is not None:
+            self._outbox.send(link, SpendingAck(forward.partition, report.spender, None))
+            return
+        due, held = self._held.get(number, (now.monotonic_ns + HELD_NS, []))
+        held.append((link, report))
+        payer = self._store.tasks.get(report.payer)
+        will_commit = payer is not None and payer.current is not None and payer.partition == number
+        self._held[number] = due if will_commit and len(held) < REQUESTS_LIMIT else 0, held
+
+    def enter(self, now: Now) -> None:
+        """Enter the reports that are due, or whose partitions this step changes anyway."""
+        changed = {*self._outbox.changed.values(), *self._outbox.stepped.values()}
+        for number, (due, held) in tuple(self._held.items()):
+            if number in changed or due <= now.monotonic_ns:
+                del self._held[number]
+                if number in self._partitions.by_number and not self._outbox.is_full_for(number):
+                    for link, report in held:
+                        self._enter(link, report, now)
+                    self._gate.write()
+
+    def _enter(self, link: bytes, report: SpendingReport, now: Now) -> None:
+        number, name = report.partition, f"spent by {report.spender}"
+        if not self._partitions.page_in_ancestors(report.payer, number, now, can_wait=True):
+            return
+        stored = decoded(self._retention.remembered(number, name), Totals, NO_TOTALS)
+        before = _larger(stored, report.known)
+        if (after := _larger(before, report.totals)) != before:
+            self._retention.remember(number, name, encode(after), self._receipt_ns, now)
+            spent, unbilled = map(minus, after, before)
+            if report.bills is not None:
+                self._partitions.change(number).bills.add(report.bills, spent)
+            if (payer := self._store.tasks.get(report.payer)) is not None:
+                self._ledger.enter_report(payer, spent, unbilled, report.bills is not None)
+                if report.bills is not None:
+                    self._gate.note(payer, polled=plus(payer.account.polled, spent))
+        self._outbox.send_for(number, link, SpendingAck(number, report.spender, report.totals))
+
+
+def _is_due(task: Task) -> bool:
+    """Return whether to report now. Calls and seconds can wait while an attempt is running."""
+    if task.state == LEFT or not owes_report(task):
+        return False
+    known = (task.account.reported or NO_TOTALS)[0]
+    return task.state in (WAITING, *FINISHED) or cost_in(known) != cost_in(task.account.spent)
+
+
+def _totals_of(task: Task) -> Totals:
+    return task.account.spent, task.account.unbilled
+
+
+def _larger(one: Totals, other: Totals) -> Totals:
+    return tuple(map(max, one[0], other[0])), tuple(map(max, one[1], other[1]))
+
+
+def _name_of(task: Task) -> str:
+    return f"{task.id}/{task.accepted_wall}"

@@ -1,0 +1,74 @@
+"""One partition's totals of the ledger, which are committed with the spending that they count.
+
+    B/DIGEST    the tokens and dollars that a principal's tasks have ever spent here
+
+The total of a posted chain is in its tally (`chain_rows.py`), and expires with that.
+"""
+
+from hashlib import blake2b
+from operator import sub
+
+import msgspec
+
+from protocols.tasks.bounds import NOTHING, Amounts, Bills, plus
+from protocols.tasks.chain_messages import Digest
+from protocols.tasks.routing.registers import decoded
+from protocols.tasks.rows.chain_rows import ChainRows
+from protocols.tasks.rows.rows import PartitionRows
+from protocols.tasks.state.bills import bills_of
+from protocols.tasks.state.contributions import cost_in
+from protocols.tasks.state.task import Task
+from protocols.wire import NameField, encode
+
+BILLS = b"B/"
+
+
+class ReadBill(msgspec.Struct, frozen=True, array_like=True, tag="bills.read"):
+    """Asks a partition for the total of a principal, or else of a posted chain."""
+
+    principal: NameField
+    chain: Digest | None = None
+
+
+class Billed(msgspec.Struct, frozen=True):
+    """The answer to `ReadBill`."""
+
+    spent: Amounts
+
+
+class BillRows:
+    """The totals of one partition during one leadership."""
+
+    def __init__(self, rows: PartitionRows, chains: ChainRows) -> None:
+        self._rows = rows
+        self._chains = chains
+
+    def read(self, request: ReadBill) -> Billed:
+        """Answer a `ReadBill`."""
+        if request.chain is None:
+            return Billed(self._total(_key(request.principal)))
+        tally = self._chains.get(request.chain)
+        return Billed(NOTHING if tally is None else tally.spent)
+
+    def book(self, task: Task) -> None:
+        """Add what the totals lack of a task, whose rows are about to be written."""
+        account = task.account
+        self.add(bills_of(task), tuple(map(sub, account.own, account.booked)))
+        task.account = msgspec.structs.replace(account, booked=account.own)
+
+    def add(self, bills: Bills, more: Amounts) -> None:
+        """Add to some totals. The seconds are negative if time in a queue is refunded."""
+        if (cost := cost_in(plus(more))) != NOTHING:
+            for key in map(_key, bills.principals):
+                self._rows.changes[key] = encode(plus(self._total(key), cost))
+        for chain in bills.chains:
+            if self._chains.get(chain) is not None:  # Otherwise it has expired, or was erased.
+                tally = self._chains.change(chain)
+                tally.spent = plus(tally.spent, more)
+
+    def _total(self, key: bytes) -> Amounts:
+        return decoded(self._rows.get(key), Amounts, NOTHING)
+
+
+def _key(principal: str) -> bytes:
+    return BILLS + blake2b(principal.encode(), digest_size=16).hexdigest().encode()

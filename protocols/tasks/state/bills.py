@@ -1,0 +1,52 @@
+"""Who pays for a task, and what its own line in the ledger is. See docs/internals/ledger.md."""
+
+from mesh.limits import VOTER_PRINCIPAL
+from protocols.tasks.bounds import NOTHING, UNBOUND, Account, Bills, LedgerLine, plus
+from protocols.tasks.causes import origin_in
+from protocols.tasks.options import Envelope
+from protocols.tasks.state.contributions import cost_in
+from protocols.tasks.state.task import Task
+
+
+def is_voting(envelope: Envelope) -> bool:
+    """Return whether a task is a voter's, or a call of one."""
+    return envelope.principal == VOTER_PRINCIPAL and (envelope.bounds or UNBOUND).event is None
+
+
+def owner_of(envelope: Envelope) -> str:
+    """Return the customer that a task works for, or ""."""
+    origin = origin_in(envelope.cause)
+    return origin.owner or origin.payer or ("" if is_voting(envelope) else envelope.principal)
+
+
+def bills_of(task: Task) -> Bills:
+    """Return a task's bills. A restricted worker's token has one for what its budget covers."""
+    limited = [budget.principal for budget in task.bounds.budgets if budget.is_of_principal]
+    principals = dict.fromkeys(filter(None, (owner_of(task.envelope), *limited)))
+    chains = [post.chain for post in origin_in(task.envelope.cause).posts]
+    return Bills(tuple(principals), tuple(chains))
+
+
+def line_of(envelope: Envelope, account: Account) -> LedgerLine | None:
+    """Return a task's line, unless it is empty. Voters count for the task that has asked them."""
+    asker = (envelope.bounds or UNBOUND).asker
+    parts = [plus(each.spent, each.quoted) for each in account.by_agent]
+    cost = NOTHING if asker else cost_in(plus(account.polled, *parts))
+    caller = account.turn.payer if envelope.depth else asker
+    owner = owner_of(envelope)
+    return LedgerLine(owner, cost, caller) if owner or caller or cost != NOTHING else None
+
+
+def payer_of(task: Task) -> str:
+    """Return the task of another run to which this one reports all that it spends, or ""."""
+    bounds = task.envelope.bounds
+    if bounds is None or task.envelope.parent or task.turn.payer:
+        return ""
+    return bounds.asker or next((each.run for each in reversed(bounds.budgets) if each.run), "")
+
+
+def owes_report(task: Task) -> bool:
+    """Return whether a task's payer has yet to acknowledge some of its spending."""
+    if not (task.account.spent_by and payer_of(task)):
+        return False
+    return task.account.reported != (task.account.spent, task.account.unbilled)
