@@ -507,6 +507,8 @@ class LocalJob(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """Below a reaction, the encoded `SeenEntry` of the calling task."""
     caused_by: str = ""
     """The owner: the principal of the token or the post that has led to it."""
+    left: Amounts | None = None
+    """How much its budgets had left when it was sent, if they stop it beyond that."""
 
 
 class Run(LocalMessage, frozen=True, tag="run"):
@@ -544,6 +546,10 @@ class JobEnd(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """A plain handler has failed after it asked for a write or an event."""
     subtracted: int = 0
     """How much a reaction has taken from its own counter, less what it has added."""
+    unbilled: Amounts | None = None
+    """The part of `spent` that only limits count, because estimates are billed instead."""
+    is_personal: bool = False
+    """The handler has read its principal, so its result may be for that principal alone."""
 
 
 class Ended(LocalMessage, frozen=True, tag="ended"):

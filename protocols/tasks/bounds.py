@@ -656,8 +656,9 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
         own: What the ledger has recorded for it alone. Its partition's totals include `booked`.
         polled: What the voters of its own votes have spent.
         unbilled: What limits count for it and its descendants beyond `spent`, because of estimates.
-        reported: The `spent` and `unbilled` that the run which pays for it has acknowledged.
+        reported: The totals that the run which pays for it has acknowledged.
         has_register: Its budget has been shared with voters or a posted chain.
+        is_personal: Its skill is cached, and its result depends on its principal.
     """
 
     spent_by: tuple[tuple[str, Amounts], ...] = ()
@@ -698,6 +699,7 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
     unbilled: Amounts = NOTHING
     reported: tuple[Amounts, Amounts] | None = None
     has_register: bool = False
+    is_personal: bool = False
 
     @property
     def spent(self) -> Amounts:
@@ -712,6 +714,23 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
 
 
 UNUSED = Account()
+
+
+RAISED_LIMIT = 4096
+TokenLimits = Annotated[
+    tuple[tuple[NameField, Amounts], ...], msgspec.Meta(max_length=RAISED_LIMIT)
+]
+"""The largest limits among the live tokens of each principal."""
+
+
+def with_limits(budgets: tuple[Budget, ...], limits: dict[str, Amounts]) -> tuple[Budget, ...]:
+    """Return budgets of which those of these principals are at least so large."""
+    return tuple(
+        msgspec.structs.replace(it, limits=tuple(map(max, it.limits, limits[it.principal])))
+        if it.is_of_principal and it.principal in limits
+        else it
+        for it in budgets
+    )
 
 
 class Bills(NamedTuple):

@@ -28,6 +28,7 @@ from protocols.tasks.bounds import (
     Amounts,
     Budget,
     ChainTerms,
+    with_limits,
 )
 from protocols.tasks.options import NUMBER_LIMIT, Envelope
 from protocols.wire import CountField, NameField, encode
@@ -274,6 +275,17 @@ def without_payer(encoded: bytes) -> bytes:
     """Return a cause that is not owned without the principal that it would be billed to."""
     cause = _whole(encoded)
     return _encoded(replace(cause, origin=None)) if cause and cause.origin else encoded
+
+
+def with_raised_limits(envelope: Envelope, limits: dict[str, Amounts]) -> Envelope:
+    """Return an envelope in which, and in whose cause, the budgets of tokens have these limits."""
+    cause, bounds = _whole(envelope.cause), envelope.bounds
+    if cause is None or cause.origin is None or bounds is None:
+        return envelope
+    own = {it.principal: limits.get(it.principal, it.limits) for it in cause.origin.budgets}
+    origin = replace(cause.origin, budgets=with_limits(cause.origin.budgets, own))
+    bounds = replace(bounds, budgets=with_limits(bounds.budgets, own))
+    return replace(envelope, cause=_fitted(replace(cause, origin=origin)), bounds=bounds)
 
 
 def by_task(encoded: bytes, task: str, attempt: int) -> bytes:

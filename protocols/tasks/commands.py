@@ -5,7 +5,7 @@ import msgspec
 from protocols.board_vectors import Lapse
 from protocols.identity import PEER_ID_BYTES
 from protocols.quotes import Answer
-from protocols.tasks.bounds import ActorPrefixes, Amounts
+from protocols.tasks.bounds import ActorPrefixes, Amounts, TokenLimits
 from protocols.tasks.messages import (
     QUESTIONS_LIMIT,
     AboutRun,
@@ -161,6 +161,7 @@ class RedriveTasks(msgspec.Struct, frozen=True):
     """The name of the system user who asks."""
     nonce: str = ""
     """Identifies the redrive, if its client may repeat it."""
+    limits: TokenLimits = ()
 
 
 class AttachTasks(msgspec.Struct, frozen=True):

@@ -818,6 +818,8 @@ class RunJob(msgspec.Struct, frozen=True):
     """The remote worker whose price was accepted, or "" if any of the group may run it."""
     cause: bytes = b""
     is_board_stale: bool = False
+    left: Amounts | None = None
+    """How much its budgets had left when it was sent, if they stop it beyond that."""
 
 
 class RunQuote(msgspec.Struct, frozen=True, tag="tasks.run-quote"):

@@ -32,6 +32,7 @@ from protocols.tasks.bounds import (
     Budget,
     CauseField,
     Duration,
+    TokenLimits,
     Written,
 )
 from protocols.tasks.chain_messages import KINDS as CHAIN_KINDS
@@ -225,6 +226,8 @@ class Job(msgspec.Struct, frozen=True, array_like=True):
     """What the last holder of its exclusive or reaction's key had seen. Without it, it is stale."""
     vector: VectorField = b""
     """Its task's vector, for which the first read or write of the blackboard waits."""
+    left: Amounts | None = None
+    """How much its budgets had left when it was sent, if they stop it beyond that."""
 
 
 class Assign(Message, frozen=True, array_like=True, tag="tasks.assign"):
@@ -346,6 +349,10 @@ class Outcome(msgspec.Struct, frozen=True, array_like=True):
     lapse: Lapse = ""
     subtracted: CountField = 0
     """How much a reaction has taken from its own counter, less what it has added."""
+    unbilled: Amounts | None = None
+    """The part of `spent` that only limits count, because estimates are billed instead."""
+    is_personal: bool = False
+    """The handler has read its principal, so its result may be for that principal alone."""
 
     @property
     def size(self) -> int:
@@ -1040,6 +1047,7 @@ class RedriveWanted(Message, frozen=True, array_like=True, tag="tasks.redrive"):
     begun_ns: CountField = 0
     user: NameField = ""
     nonce: NameField = ""
+    limits: TokenLimits = ()
 
 
 class RedriveTold(Message, frozen=True, array_like=True, tag="tasks.redriven"):
@@ -1419,6 +1427,7 @@ class KeyClaim(msgspec.Struct, frozen=True, array_like=True):
     task: TaskId
     fingerprint: FingerprintField
     stand_in: TaskId
+    principal: NameField = ""
 
 
 class ClaimKeys(Message, frozen=True, array_like=True, tag="tasks.claim-keys"):
@@ -1523,7 +1532,7 @@ class SpendingReport(Message, frozen=True, array_like=True, tag=LEDGER):
     Attributes:
         spender: Identifies that task.
         payer: The task whose account is charged.
-        totals: Its `Account.spent` and `Account.unbilled`, of which `known` was acknowledged.
+        totals: What limits count for it, and the unbilled part. `known` was acknowledged before.
         bills: For a voter, the principals and the posted chains whose bills the receiver adds to.
     """
 

@@ -250,7 +250,7 @@ class TaskLeader:
         forks = Forks(context, self.submissions, fork_groups)
         self.run_requests = RunRequests(context, self.versions, open_steps, forks, self.deliveries)
         self.shared = SharedChildren(context, outcomes, self.stopping, watches)
-        self.claims = KeyClaims(context, ids, self.shared, rng)
+        self.claims = KeyClaims(context, ids, outcomes, self.shared, rng)
         self.admission = LocalAdmission(
             context, self.submissions, local, promotion, may_submit, standby_has
         )
@@ -326,6 +326,7 @@ class TaskLeader:
         self.mailboxes.report_wait = self.actor_calls.report_wait
         self.actor_calls.budgets = self.quoted.budgets = self.budgets
         readoption.reopen_tab = self.budgets.reopen
+        self.attempts.allowance = self.budgets.allowance
         self.attempts.charge_late = self.budgets.ended_late
         self.unloading.forget_idle = self.pager.forget
         workflow_outcomes.take_outage = outages.take

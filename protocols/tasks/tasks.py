@@ -843,7 +843,9 @@ class Tasks:
         messages.Results: lambda of, link, message, now: of.attempts.results(link, message, now),
         messages.Rejected: lambda of, link, message, now: of.attempts.rejected(link, message, now),
         messages.MoveJobs: lambda of, link, message, now: of.attempts.move(link, message, now),
-        messages.SpentLate: lambda of, link, message, now: of.attempts.spent_late(link, message),
+        messages.SpentLate: lambda of, link, message, now: of.attempts.spent_late(
+            link, message, now
+        ),
         messages.SpendingReport: lambda of, link, message, now: of.reports.received(
             link, message, now
         ),

@@ -5,6 +5,7 @@ It uses the production service, which turns requests into commands and events in
 
 import random
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -30,6 +31,7 @@ from mesh.runtime.access.requests import Access
 from mesh.runtime.local_server.connection import Link
 from mesh.runtime.local_server.sessions import AttemptOf
 from mesh.runtime.local_server.tasks.tasks import TaskService
+from mesh.runtime.local_server.tasks.token_limits import raises_budget
 from mesh.runtime.local_server.views.core_views import Views
 from protocols.identity import text_id
 from protocols.tasks.commands import AwaitChain, CancelTasks, RedriveTasks, SubmitTasks
@@ -205,6 +207,8 @@ class SimulatedLocalServer:
             self._tasks.list_tasks(
                 link, ask.request, arguments, self._views.listed, self._views.why
             )
+        elif ask.verb == "redrive" and raises_budget(arguments):
+            self.questions.with_limits(partial(self._tasks.redrive, link, ask.request, arguments))
         elif ask.verb == "redrive":
             self._tasks.redrive(link, ask.request, arguments)
         elif self.questions.knows(ask.verb):

@@ -34,12 +34,14 @@ from mesh.runtime.local_server.tasks.outcomes import OutcomeService
 from mesh.runtime.local_server.tasks.questions import QuestionService
 from mesh.runtime.local_server.tasks.queue import QueueService
 from mesh.runtime.local_server.tasks.runs import RunService
+from mesh.runtime.local_server.tasks.token_limits import token_limits
 from mesh.runtime.local_server.token_link import TokenLink
 from mesh.runtime.local_server.views.core_views import Views
 from mesh.runtime.membership.token_admin import TokenAdmin
 from protocols.credentials import decode_chain
 from protocols.errors import Refused as RefusedCommand
 from protocols.machine import MILLISECOND_NS
+from protocols.tasks.bounds import TokenLimits
 from protocols.tasks.messages import OPEN
 from protocols.voting.commands import AskVoter
 from simulations.executor.blobs import VirtualBlobs
@@ -194,6 +196,14 @@ class VirtualServices:
             return await answer if hasattr(answer, "__await__") else answer
 
         self.run(ask(), lambda ended: link.send(_reply(asked.request, ended)))
+
+    def with_limits(self, then: Callable[[TokenLimits], None]) -> None:
+        """Calls `then` with the limits of the live tokens."""
+
+        async def ask() -> None:
+            then(await token_limits(self._personal["token-list"]))
+
+        self.run(ask(), _raise_error)
 
     def run(self, work: Coroutine[Any, Any, Any], then: Callable[[DrivenCoroutine], None]) -> None:
         """Runs a service's coroutine in virtual time, and calls `then` when it has ended."""

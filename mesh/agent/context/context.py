@@ -253,7 +253,8 @@ class Context(Reviewing):
         self._own_entry = OwnEntry.of(job)
         self._stale_reads = set()
         self._awaited_writes = {}
-        self._meter = Meter()
+        self._meter = Meter(job.left)
+        self._has_read_principal = False
         self.missing: list[str] = []
         self._is_rated = [False]  # It is shared with the copies that `options` makes.
         confidence.begin_attempt()
@@ -277,6 +278,7 @@ class Context(Reviewing):
 
         If the caller used an access token, this is the token's principal.
         """
+        self._has_read_principal = True
         return self._job.principal
 
     @property

@@ -96,7 +96,7 @@ class _Requests(Children):
     ) -> KeptStep:
         if kind != SPEND:
             raise _not_in_quote("wait for a rate limit" if kind == LIMIT else "record a step")
-        number, spent, still_open, most = msgspec.msgpack.decode(body)
+        number, spent, still_open, most, *_ = msgspec.msgpack.decode(body)
         holds = self._holds | {number: most}
         self._holds = {each: holds[each] for each in still_open if each in holds}
         units = zip(spent, *self._holds.values(), strict=True)

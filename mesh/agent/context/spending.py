@@ -9,7 +9,7 @@ import threading
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Sequence
 from contextvars import ContextVar
 from functools import partial
-from operator import sub
+from operator import gt, sub
 from typing import TYPE_CHECKING, Any, TypedDict, Unpack
 
 import msgspec
@@ -43,6 +43,8 @@ PARK_S = 0.1
 """A handler gives its slot back once it has waited so long."""
 FRESH_S = 0.25
 """A turn is given back where the slot to use it took longer to come."""
+SILENCE_S = 1.0
+"""How long an attempt that has overspent leaves it to its leader to stop it."""
 OPEN_LIMIT = 1024
 """Reservations that an attempt has or asks for: the custodian's `HOLDS_LIMIT`."""
 NOTHING = (0,) * len(UNITS)
@@ -73,7 +75,10 @@ class Meter:
         open: The reservations that are not settled yet, by their number.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, allowed: Amounts | None = None) -> None:
+        """`allowed` is how much the budgets had left when the attempt was sent."""
+        self._allowed = allowed
+        self._overdrawn_at: float | None = None
         self.spent: Amounts | None = None
         self.unbilled: Amounts = NOTHING
         self.is_estimate = False
@@ -104,7 +109,20 @@ class Meter:
                 if any(wanted.most):
                     self.open[self._number] = wanted
             most = None if wanted is None else wanted.most
-            return encode_value((self._number, self.spent or NOTHING, list(self.open), most))
+            totals = (self._number, self.spent or NOTHING, list(self.open), most)
+            is_apart = wanted is not None and wanted.is_apart
+            return encode_value((*totals, None, b"", self.unbilled, is_apart))
+
+    def answered(self, step: KeptStep) -> None:
+        """Takes the leader's answer to a report, which says how much may be spent in all."""
+        self._allowed, self._overdrawn_at = decode_value(step.value), None
+
+    def has_run_away(self, now_s: float) -> bool:
+        """Returns whether more is spent than was allowed, and no leader has answered since."""
+        if not (self._allowed and self.spent and any(map(gt, self.spent, self._allowed))):
+            return False
+        since_s = self._overdrawn_at = self._overdrawn_at or now_s
+        return now_s - since_s >= SILENCE_S
 
     def total(self) -> Amounts | None:
         """Returns the attempt's final cost, in which open reservations count as fully spent."""
@@ -123,6 +141,7 @@ class Reservation:
     def __init__(self, context: "Spending", most: Amounts) -> None:
         self._context = context
         self._outer: Reservation | None = None
+        self.is_apart = not ((within := _RESERVED.get()) and within.is_open)
         self.most = most
         self.spent: Amounts | None = None
         self.number = 0
@@ -219,7 +238,7 @@ class Spending(StreamingSteps):
 
         Raises:
             BudgetExceeded: The call is outside a reservation, and a budget is now exceeded. An
-                async handler gets this error only if it awaits the result.
+                async handler gets this error only if it awaits the result, or is cut off.
         """
         spent, within = amounts_of(amounts), _RESERVED.get()
         if within is not None and within.is_open:
@@ -227,9 +246,11 @@ class Spending(StreamingSteps):
                 excess = within.take(spent)
                 if any(excess):
                     self._settle(excess)
+                    self._check_contact()
             return _Optional()
         if not self._is_catching_up:
             self._settle(spent)
+            self._check_contact()
         if self._job.budget is None:
             return _Optional()
         check = self._reserving(Reservation(self, NOTHING))
@@ -273,12 +294,23 @@ class Spending(StreamingSteps):
     ) -> None:
         """Reports a cost to the peer that manages this task, without awaiting a reply."""
         job, report = self._job, self._meter.report(spent, closed=reservation, estimate=estimate)
+        number = UNAWAITED
+        if job.left is not None:
+            number -= job.job
+            self._port.children.listeners[number] = self._meter
         self._port.send(
             Keep(
-                request=UNAWAITED, task=job.task, attempt=job.attempt, place=NOWHERE, kind=SPEND,
+                request=number, task=job.task, attempt=job.attempt, place=NOWHERE, kind=SPEND,
                 label=SPEND, body=report,
             )
         )  # fmt: skip
+
+    def _check_contact(self) -> None:
+        if self._job.left is not None and self._meter.has_run_away(self._clock()):
+            raise BudgetExceeded(
+                "this attempt has spent more than its budget had left at its last contact with the "
+                "mesh, which does not answer now: reserve before you spend, or set a larger budget"
+            )
 
     async def _on_loop(self, wait: Waiting) -> None:
         """Runs `wait` on the worker's event loop, even if called from another loop."""
@@ -308,7 +340,9 @@ class Spending(StreamingSteps):
                 "TooLarge", f"{text}: make fewer at once, or split the work into several tasks"
             )
         try:
-            await self._granted(SPEND, SPEND, self._meter.report(wanted=reservation))
+            step, _ = await self._granted(SPEND, SPEND, self._meter.report(wanted=reservation))
+            if self._job.left is not None:
+                self._meter.answered(step)
         except BaseException:
             self._settle(None, reservation.number)
             raise

@@ -6,6 +6,7 @@ Confined to one event loop: the connection hands its messages over to it.
 from collections import deque
 from collections.abc import Awaitable, Callable, Container
 from typing import Any, Protocol
+from weakref import WeakValueDictionary
 
 import anyio
 import msgspec
@@ -142,6 +143,13 @@ class _Request:
         self.answer: list[Child] | RefusedMessage | Answer | Kept | None = None
 
 
+class Listener(Protocol):
+    """Takes the answers to requests that nobody awaits."""
+
+    def answered(self, step: KeptStep) -> None:
+        """Takes one answer. Any thread may call this."""
+
+
 class Children:
     """Matches the peer's answers to what handlers of this process submitted.
 
@@ -163,6 +171,8 @@ class Children:
         self._number = 0
         self.settled_writes: deque[str] = deque(maxlen=SETTLED_WRITES_LIMIT)
         """The blackboard writes whose receipts later ones may replace (`board_writes`)."""
+        self.listeners = WeakValueDictionary[int, Listener]()
+        """By the negative number that all such requests of one job have."""
         self._requests: dict[int, _Request] = {}
         self._tasks: dict[tuple[str, str], list[Child]] = {}
         """Those that have not ended, by the opaque name that the peer gives with them, and id."""
@@ -364,6 +374,12 @@ class Children:
         request = self._requests.get(message.request)
         if request is not None and request.on_read is not None:
             request.on_read()
+        elif request is None:
+            self._tell_listener(message)
+
+    def _tell_listener(self, message: Kept) -> None:
+        if (listener := self.listeners.get(message.request)) is not None:
+            listener.answered(message.steps[0])
 
     def receive(self, message: Accepted | RefusedMessage | Settled | Answer | Kept) -> None:
         """Takes a message of the peer about children, or an answer."""
@@ -373,6 +389,8 @@ class Children:
                     child.settle(outcome)
             return
         request = self._requests.get(message.request)
+        if request is None and isinstance(message, Kept):
+            self._tell_listener(message)
         if isinstance(message, Accepted):
             skill = "" if request is None else request.skill
             children = [Child(task, skill, self._make_event()) for task in message.tasks]

@@ -215,14 +215,18 @@ def metered(end: JobEnd, context: Context | None) -> JobEnd:
     if context is None:
         return end
     # The leader settles for a stopped attempt by itself, but knows nothing of a quote, or of what
-    # a plain attempt that it has cancelled has spent while it was cut off.
+    # an attempt that it has cancelled has spent since its last report.
     is_stopped = end.status in ("cancelled", "timeout", "crashed") and end.job >= 0
     listed, written = context._listed_writes, context._written_to  # noqa: SLF001
     if more := [it for it in listed if is_stopped or it not in written]:
         end = msgspec.structs.replace(end, more_written=tuple(more))
     spent = context._meter.total()  # noqa: SLF001
+    if context._has_read_principal:  # noqa: SLF001
+        end = msgspec.structs.replace(end, is_personal=True)
+    if end.job >= 0 and any(unbilled := context._meter.unbilled):  # noqa: SLF001
+        end = msgspec.structs.replace(end, spent=spent, unbilled=unbilled)
     if is_stopped:
-        is_told = spent is not None and end.status == "cancelled" and end.workflow is None
+        is_told = spent is not None and end.status == "cancelled"
         return msgspec.structs.replace(end, spent=spent) if is_told else end
     may_have_changed = context._changes_asked  # noqa: SLF001
     if may_have_changed and end.status in ("failed", "rejected") and end.workflow is None:

@@ -70,6 +70,7 @@ from mesh.runtime.local_server.tasks.outcomes import OutcomeService
 from mesh.runtime.local_server.tasks.replays import ReplayService
 from mesh.runtime.local_server.tasks.runs import RunService
 from mesh.runtime.local_server.tasks.tasks import TaskService, refusal_message
+from mesh.runtime.local_server.tasks.token_limits import raises_budget, token_limits
 from mesh.runtime.local_server.token_link import TokenLink
 from mesh.runtime.local_server.unix_socket import (
     CONNECTIONS_LIMIT,
@@ -536,6 +537,8 @@ class LocalServer:
             )
         elif ask.verb == PARTS:
             self._tasks.parts(connection, ask.request, arguments)
+        elif ask.verb == "redrive" and raises_budget(arguments) and self._nursery is not None:
+            self._nursery.start_soon(self._redrive_with_limits, connection, ask.request, arguments)
         elif ask.verb == "redrive":
             self._tasks.redrive(connection, ask.request, arguments)
         elif lookup is not None:
@@ -547,6 +550,11 @@ class LocalServer:
         else:
             text = f"this peer does not support the request {ask.verb!r}"
             connection.send(Refused(request=ask.request, kind="UnknownVerb", message=text))
+
+    async def _redrive_with_limits(self, link: Link, request: int, arguments: Any) -> None:
+        limits = await token_limits(self._people["token-list"])
+        self._tasks.redrive(link, request, arguments, limits)
+        self._driver.flush()
 
     def _answer_of_person(self, link: LocalConnection | TokenLink, verb: str) -> Answerer | None:
         answer = self._people.get(verb)

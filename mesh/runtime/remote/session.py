@@ -46,6 +46,7 @@ class _Job(msgspec.Struct):
     deadline_ms: int = 0
     workflow: msgspec.Raw = ABSENT
     event: msgspec.Raw = ABSENT
+    spent: tuple[int, ...] | None = None
 
 
 class _Child(msgspec.Struct):
@@ -137,6 +138,7 @@ class Session:
         """The repeated requests whose answers the handlers have had already."""
         self._bytes = 0
         self._has_given_up = False
+        self._costs = b""
         self.to_peer = bytearray()
 
     @property
@@ -234,7 +236,7 @@ class Session:
     def _stop(self, jobs: set[int]) -> bytes:
         self.given_up |= jobs
         for job in [job for job in jobs if self.attempts[job].ended_s < math.inf]:
-            self._end(job)
+            self._abandon(job)
         jobs = jobs & self.attempts.keys()
         self.stopping |= jobs
         for job in jobs:
@@ -278,10 +280,23 @@ class Session:
     def held(self, header: Header, now_s: float) -> None:
         """Take note of a message that has to wait for a peer. `sent` follows later."""
         for each in header.ends:
-            if each.job in self.stopping:
-                self._end(each.job)
-            elif (attempt := self.attempts.get(each.job)) is not None:
-                attempt.ended_s = now_s
+            if (attempt := self.attempts.get(each.job)) is not None:
+                attempt.ended_s, attempt.job.spent = now_s, each.spent
+                if each.job in self.stopping:
+                    self._abandon(each.job)
+
+    def take_costs(self) -> bytes:
+        """Return what tells a peer the costs of the attempts that were stopped without one."""
+        costs, self._costs = self._costs, b""
+        return costs
+
+    def _abandon(self, number: int) -> None:
+        """Forget an ended attempt. A peer charges a job that ends while it is being brought."""
+        if (job := self.attempts[number].job).spent is not None:
+            bring = local.Bring(number, job.task, job.attempt, job.skill, job.version, 0, job.agent)
+            end = local.JobEnd(job=number, status="cancelled", spent=job.spent)
+            self._costs += pack(bring) + pack(local.Ended([end]))
+        self._end(number)
 
     def refusal(self, header: Header) -> bytes:
         """Return the answer to a write that must not be passed on, or else no bytes."""
@@ -325,7 +340,7 @@ class Session:
                 attempt.parts.append(frame)
                 self._bytes += len(frame)
         elif header.request < 0:
-            # All unawaited requests share one number. A warning comes again with the attempt's end.
+            # Unawaited requests share their numbers. A warning comes again with the attempt's end.
             if header.kind == "spend":
                 attempt.spending = frame
         elif self._bytes + len(frame) > KEPT_BYTES or len(attempt.requests) >= KEPT_LIMIT:

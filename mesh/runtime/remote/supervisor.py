@@ -315,7 +315,7 @@ class Supervisor:
         if self._handlers is not None and not self._must_hold:
             data = self._handlers.release()
             if self._active is not None:
-                self._active.outgoing += data
+                self._active.outgoing += data + self._handlers.session.take_costs()
 
     @property
     def _is_searching(self) -> bool:

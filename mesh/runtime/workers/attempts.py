@@ -198,6 +198,7 @@ def local_job(number: int, run: RunJob) -> LocalJob:
         steps=run.steps,
         state=run.state,
         budget=run.budget,
+        left=run.left,
         workflow=None
         if run.workflow is None
         else WorkflowProgress(*msgspec.structs.astuple(run.workflow)),
@@ -248,6 +249,8 @@ def outcome_of(job: RunningJob, end: JobEnd) -> Outcome:
         written=_listed(end.written, Written) if end.written else (),
         more_written=_listed(end.more_written, MoreWritten) if end.more_written else (),
         has_written=end.has_written,
+        unbilled=end.unbilled,
+        is_personal=end.is_personal,
         subtracted=min(max(0, end.subtracted), 2**62) if end.subtracted else 0,
     )
 

@@ -21,7 +21,7 @@ from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.quotes import PINNED, QUOTED
 from protocols.signals import MISSED_FOR_MS, NAMED_AGENTS, CompletionObserved
 from protocols.tasks.awards import AWARDS_LIMIT, Claim
-from protocols.tasks.bounds import Amounts, Written, minus
+from protocols.tasks.bounds import NOTHING, Amounts, Written, minus
 from protocols.tasks.causes import own_entry_in, without_seen
 from protocols.tasks.commands import LeaseTold
 from protocols.tasks.context import LeaderContext
@@ -157,7 +157,9 @@ class Attempts:
     """An upcall: actors in turn stop attempts."""
     entries: Entries
     """An upcall too."""
-    charge_late: Callable[[Task, Attempt, Amounts], None]
+    allowance: Callable[[Task], Amounts | None]
+    """An upcall to the budgets: how much a task's current attempt may spend."""
+    charge_late: Callable[[Task, Attempt, Amounts, Amounts], None]
     """An upcall to the budgets, with all that an attempt has spent that is no longer current."""
 
     def __init__(
@@ -290,6 +292,8 @@ class Attempts:
         self, task: Task, attempt: Attempt, wall: int, is_ordered: bool, memory: bytes = b""
     ) -> Job:
         job = job_of(task, attempt, wall, self._term_of(task), is_ordered, memory)
+        if job.budget is not None and (left := self.allowance(task)):
+            job = msgspec.structs.replace(job, left=left)
         if job.event is not None and not job.inherits and (seen := self.entries.seen_before(task)):
             return msgspec.structs.replace(job, inherits=seen)
         return job
@@ -477,7 +481,9 @@ class Attempts:
                 attempt.is_over = True
                 self._exclusion.heard_end(task, attempt.number, outcome.seen)
             if outcome.spent is not None and attempt is not task.current:
-                self.charge_late(task, attempt, outcome.spent)
+                self.charge_late(task, attempt, outcome.spent, outcome.unbilled or NOTHING)
+            if outcome.is_personal:
+                self._gate.note_personal(task)
             if task.state in FINISHED:
                 self._take_last_report(task, attempt, outcome, now)
                 self._stopped(task, attempt if has_stopped else None)
@@ -494,7 +500,7 @@ class Attempts:
                     self.entries.note_subtraction(task, outcome.subtracted)
                 # A cancel may have interrupted a request, so its whole reservation is charged.
                 if outcome.spent is not None and outcome.status != "cancelled":
-                    attempt.spent = outcome.spent
+                    attempt.spent, attempt.unbilled = outcome.spent, outcome.unbilled or NOTHING
                     self._gate.touched[task] = None
                 if attempt.token and outcome.status == OK:
                     self._exclusion.confirm(task, Pending(outcome, link, message.batch), now)
@@ -906,15 +912,16 @@ class Attempts:
                 job = msgspec.structs.replace(job, input=NIL, state=NIL, sensitive=b"")
                 self._outbox.send_about(task, link, JobMoved(key, job))
 
-    def spent_late(self, link: bytes, message: SpentLate) -> None:
+    def spent_late(self, link: bytes, message: SpentLate, now: Now) -> None:
         """Charge an attempt that could not move. Only who might have taken it over is believed."""
+        self._partitions.page_in_ancestors(message.job.task, ANY_PARTITION, now)
         job, task = message.job, self._store.tasks.get(message.job.task)
         if task is None or link in self._catalogue.limits:
             return
         attempt, pool = task.attempt(job.attempt), task.pool
         fits = job.skill == pool.skill and {*pool.requires} <= {*job.labels}
         if fits and attempt is not None and attempt is not task.current:
-            self.charge_late(task, attempt, message.spent)
+            self.charge_late(task, attempt, message.spent, NOTHING)
 
     def _move(self, task: Task, attempt: Attempt, peer: bytes, now: int) -> None:
         if attempt.is_parked:

@@ -320,6 +320,7 @@ class Submissions:
                         spec.fingerprint,
                     )  # fmt: skip
                 else:
+                    self._outcomes.joined(there, spec.principal, now)
                     task, entry = there, self._joined(there, spec)
                 ids.append(task.id)
                 entries.append((task, entry))

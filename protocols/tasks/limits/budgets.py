@@ -25,7 +25,7 @@ import math
 from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
-from operator import sub
+from operator import neg, sub
 
 import msgspec
 from msgspec.structs import replace
@@ -40,6 +40,7 @@ from protocols.tasks.bounds import (
     LEDGER,
     NOTHING,
     SECONDS,
+    UNLIMITED,
     VOTE_ACCOUNTS,
     Account,
     Amounts,
@@ -57,7 +58,7 @@ from protocols.tasks.bounds import (
 from protocols.tasks.commands import TaskSpec
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.ids import keyed_id
-from protocols.tasks.lifecycle.attempts import Attempts
+from protocols.tasks.lifecycle.attempts import GIVEN_UP, Attempts
 from protocols.tasks.lifecycle.readoption import may_outlast
 from protocols.tasks.lifecycle.submission import Submissions
 from protocols.tasks.limits import legacy
@@ -85,6 +86,7 @@ from protocols.tasks.state.people import PEOPLE, Put
 from protocols.tasks.state.steps import busy
 from protocols.tasks.state.task import (
     ACCEPTED,
+    CANCELLED,
     DONE,
     FAILED,
     LEFT,
@@ -249,7 +251,7 @@ class Budgets:
             if is_unreserved and self._has_run_away(task, now):
                 return
         if report.most is None or report.number in tab.holds or report.number in prepaid:
-            request.answer()
+            request.answer(self.allowance(task))
         elif request.key not in self._wants:
             # A request for nothing only asks whether anything is left, and adds no hold.
             is_full = report.most != NOTHING and len(tab.holds) >= HOLDS_LIMIT
@@ -259,6 +261,22 @@ class Budgets:
             want.is_apart = report.is_apart
             self._wants[request.key] = want
             self._try(want, now)
+
+    def allowance(self, task: Task) -> Amounts | None:
+        """Return the tokens and dollars that a task's attempt may spend in all, as far as known."""
+        own, least = _tab_of(task).spent, list(UNLIMITED)
+        for budget in self._budgets_of(task) if task.ending is None else ():
+            if budget.asks or budget.limits[:CALLS] == UNLIMITED[:CALLS]:
+                continue
+            if budget.principal:
+                found = self._registers.find(BUDGETS_PREFIX + budget.principal, Principal)
+                limit, used = budget, Balance() if found is None else found.balance
+            else:
+                payer = self._store.tasks.get(budget.payer, task)
+                limit, used = _with_ceiling(budget, payer), self._shared.balance(payer)
+            for unit, others in enumerate(minus(_counted(limit, used), own)[:CALLS]):
+                least[unit] = max(0, min(least[unit], limit.limit(unit, used.raised) - others))
+        return tuple(least) if tuple(least) != UNLIMITED and self._version.allows(LEDGER) else None
 
     def _prepaid(self, task: Task, tab: Tab, report: Report) -> dict[int, Amounts]:
         """Return the reservations that were charged when the attempt was lost, and are still open.
@@ -364,6 +382,8 @@ class Budgets:
         if want.request is None:
             self._gate.note(task, is_charged=True)
             self._gate.touch(task)
+        elif isinstance(want.request, Request):
+            want.request.answer(self.allowance(task))
         else:
             want.request.answer()
         return ""
@@ -804,9 +824,9 @@ class Budgets:
             self.settle_quotes(task, [], late)  # It has started or ended during a lot.
         self._meter(task, now.monotonic_ns)
         last = task.history[-1] if task.history else None
-        said = None
+        said, unbilled = None, NOTHING
         if last is not None and last is not task.current:
-            said, last.spent = last.spent, None
+            said, unbilled, last.spent = last.spent, last.unbilled, None
             if last.missed_ns and task.state == DONE:
                 self._meter_outage(task, last, now)
         tab = task.account.tab
@@ -827,29 +847,44 @@ class Budgets:
                     tab.attempt, spent=said, holds=holds, voted=tab.voted, unbilled=tab.unbilled
                 )
                 self._gate.note(task, lost_tab=paid)
-        elif lost is not None:
-            self._gate.note(task, lost_tab=Tab(tab.attempt, spent=tuple(map(max, tab.spent, said))))
-        self._put(task, Tab(tab.attempt, spent=said))
+        elif lost is not None or (last and last.status in GIVEN_UP and self._may_go_on(task)):
+            paid = Tab(tab.attempt, spent=tuple(map(max, tab.spent, said)), unbilled=unbilled)
+            self._gate.note(task, lost_tab=paid)
+        self._put(task, Tab(tab.attempt, spent=said, unbilled=unbilled))
         self._gate.note(task, tab=None)
 
     def _may_go_on(self, task: Task) -> bool:
-        """Return whether a task's attempts can spend on while they are cut off."""
-        is_own = not task.envelope.stands_for and task.state != LEFT
-        return is_own and may_outlast(task) and self._version.allows(READOPTION)
+        """Return whether an attempt that was closed without its totals may still report them."""
+        if task.envelope.stands_for or task.state == LEFT:
+            return False
+        if self._version.allows(LEDGER) and any(it.status in GIVEN_UP for it in task.history):
+            return True
+        return may_outlast(task) and self._version.allows(READOPTION)
 
-    def ended_late(self, task: Task, attempt: Attempt, spent: Amounts) -> None:
-        """Charge what an attempt has spent since it was given up. This may be repeated."""
+    def ended_late(self, task: Task, attempt: Attempt, spent: Amounts, unbilled: Amounts) -> None:
+        """Take the totals of an attempt that was given up or stopped. This may be repeated.
+
+        Further spending is charged. An estimate replaces its reservation on the bill.
+        """
         lost, tab = task.account.lost_tab, task.account.tab
-        if lost is None and attempt.status == LOST and not task.bounds.budgets:
+        is_stopped = attempt.status == CANCELLED and self._version.allows(LEDGER)
+        is_newer = lost is None or (is_stopped and lost.attempt < attempt.number)
+        if is_newer and (is_stopped or (attempt.status == LOST and not task.bounds.budgets)):
             lost = Tab(attempt.number)  # It has never had a tab.
         is_closed = tab is None or tab.attempt != attempt.number
         if lost is None or lost.attempt != attempt.number or not is_closed:
             return
         if (more := minus(spent, lost.spent)) != NOTHING and self._may_go_on(task):
-            self._gate.note(task, lost_tab=replace(lost, spent=plus(lost.spent, more), holds={}))
+            lost = replace(lost, spent=plus(lost.spent, more), holds={})
+            self._gate.note(task, lost_tab=lost)
             self._gate.touch(task)
             self._ledger.attribute(task, attempt.number, more)
             self._charge(task, more)
+        if (less := _part_of(minus(lost.spent, lost.unbilled), unbilled, lost.unbilled)) != NOTHING:
+            self._gate.note(task, lost_tab=replace(lost, unbilled=plus(lost.unbilled, less)))
+            self._gate.touch(task)
+            self._ledger.attribute(task, attempt.number, tuple(map(neg, less)))
+            self._ledger.enter(task, tuple(map(neg, less)), less)
 
     def reopen(self, task: Task) -> None:
         """Go on with the tab of a lost attempt, and give back what is reserved for the next."""

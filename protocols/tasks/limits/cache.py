@@ -14,6 +14,7 @@ Invariants:
 """
 
 from collections import OrderedDict
+from hashlib import blake2b
 from typing import NamedTuple
 
 import msgspec
@@ -38,6 +39,8 @@ TRIES = 4
 LOOK_NS = 2 * SECOND_NS
 """How often a waiting peer asks whether the other peer is still computing the result."""
 ASKING, WAITING, LEADING = "asking", "waiting", "leading"
+PERSONAL = "*"
+"""As the `source` of an entry without a value, says that each principal has its own result."""
 
 
 class Cached(NamedTuple):
@@ -47,6 +50,14 @@ class Cached(NamedTuple):
     confidence: int
     until: int
     source: str = ""
+
+
+def key_of(task: Task) -> bytes:
+    """Return the key of a task's result, or no bytes if it has none yet."""
+    digest = task.account.digest
+    if not (digest and task.account.is_personal):
+        return digest
+    return blake2b(digest + task.envelope.principal.encode(), digest_size=16).digest()
 
 
 class _Flight:
@@ -151,7 +162,7 @@ class Cache(TimedPart):
         task = next(iter(flight.tasks))
         if not self._catalogue.may_host(link, task.pool.skill):
             return
-        if message.left_ms and self._fits(task, message.value):
+        if message.left_ms and (message.source == PERSONAL or self._fits(task, message.value)):
             left_ns = min(message.left_ms, task.bounds.skill.cache_ms) * MILLISECOND_NS
             cached = Cached(message.value.copy(), message.confidence, now + left_ns, message.source)
             self.put(message.key, cached, now)

@@ -21,12 +21,12 @@ from protocols.tasks.commands import SwapRegister
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.limits.budgets import Budgets
-from protocols.tasks.limits.cache import Cache, Cached
+from protocols.tasks.limits.cache import PERSONAL, Cache, Cached, key_of
 from protocols.tasks.limits.permits import Permits
 from protocols.tasks.limits.rates import Rates, needs_turn
 from protocols.tasks.limits.scopes import terms_now
 from protocols.tasks.limits.settlements import UncommittedSettlements
-from protocols.tasks.messages import DONE, PermitsWanted, SwapAnswer
+from protocols.tasks.messages import DONE, NIL, PermitsWanted, SwapAnswer
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
 from protocols.tasks.parts import TimedPart, WorkLists
 from protocols.tasks.pause_table import SKILL
@@ -164,7 +164,7 @@ class Gatekeeper(TimedPart):
         pool, is_cached = task.pool, task.bounds.skill.cache_ms
         self._versions.follow_host(task, now)
         if is_cached and task.pool is not pool:
-            self._cache.leave(task.account.digest, task, now.monotonic_ns)
+            self._cache.leave(key_of(task), task, now.monotonic_ns)
             self._gate.note(task, digest=b"")
             self._gate.touch(task)
         else:
@@ -347,7 +347,7 @@ class Gatekeeper(TimedPart):
         task.waits_for = ""  # A lookup names the cause, which may end while this is on disk.
         self._pools.touch(task.pool)  # It may have left a slot unused.
         self._rates.withdraw(task)
-        self._cache.leave(task.account.digest, task, now.monotonic_ns)
+        self._cache.leave(key_of(task), task, now.monotonic_ns)
 
     def _waits_for_resume(self, task: Task) -> bool:
         if is_paused := self._gate.is_paused(task):
@@ -403,11 +403,16 @@ class Gatekeeper(TimedPart):
 
     def _cached(self, task: Task, now: Now) -> Cached | None:
         """Return the result that a task can take from the cache. A task that has run takes none."""
-        may_take = task.bounds.skill.cache_ms and not task.attempts
-        return self._cache.get(task.account.digest, now.monotonic_ns) if may_take else None
+        if not task.bounds.skill.cache_ms or task.attempts:
+            return None
+        found = self._cache.get(key_of(task), now.monotonic_ns)
+        if found is not None and found.source == PERSONAL:
+            self._gate.note_personal(task)
+            found = self._cache.get(key_of(task), now.monotonic_ns)
+        return None if found is None or found.source == PERSONAL else found
 
     def _is_to_compute(self, task: Task, now: Now) -> bool:
-        key, mono = task.account.digest, now.monotonic_ns
+        key, mono = key_of(task), now.monotonic_ns
         if (found := self._cached(task, now)) is not None:
             self._gate.note(task, is_cached=True, cached_from=found.source)
             self._outcomes.cached(task, found.value, found.confidence, now)
@@ -425,7 +430,10 @@ class Gatekeeper(TimedPart):
         return False
 
     def _share(self, task: Task, now: Now) -> None:
-        key, mono = task.account.digest, now.monotonic_ns
+        key, mono = key_of(task), now.monotonic_ns
+        if task.account.is_personal:
+            until = mono + task.bounds.skill.cache_ms * MILLISECOND_NS
+            self._cache.put(task.account.digest, Cached(NIL, -1, until, PERSONAL), mono)
         age = abs(now.latest_wall_ns - task.settled_wall)
         left = task.bounds.skill.cache_ms * MILLISECOND_NS - age
         is_fit = not (task.incomplete or any(score.is_bad for score in task.account.feedback))

@@ -6,6 +6,8 @@ payer's partition commits the last totals of each sender together with the charg
 repetition once. While the payer is running, a report waits briefly to share its next commit.
 """
 
+from operator import sub
+
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.bounds import NOTHING, Amounts, minus, plus
 from protocols.tasks.context import LeaderContext
@@ -16,7 +18,7 @@ from protocols.tasks.parts import Part, WorkLists
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.routing.registers import decoded
 from protocols.tasks.routing.resender import Pace, Request, Resender
-from protocols.tasks.state.bills import bills_of, owes_report, payer_of
+from protocols.tasks.state.bills import bills_of, owes_report, payer_of, totals_of
 from protocols.tasks.state.contributions import cost_in
 from protocols.tasks.state.task import FINISHED, LEFT, WAITING, Task
 from protocols.tasks.topics.retention import Retention
@@ -91,7 +93,7 @@ class SpendingReports(Part):
                 owed.partition = self._leaders.partition_of(payer_of(task))
             if leader := self._resender.try_leader(owed, now):
                 report = SpendingReport(
-                    owed.partition, _name_of(task), payer_of(task), _totals_of(task),
+                    owed.partition, _name_of(task), payer_of(task), totals_of(task),
                     task.account.reported or NO_TOTALS,
                     bills_of(task) if task.bounds.asker else None,
                 )  # fmt: skip
@@ -105,7 +107,7 @@ class SpendingReports(Part):
         if message.totals is None:
             owed.partition = message.partition
             self._resender.hurry(owed)
-        elif message.totals == _totals_of(owed.task):
+        elif message.totals == totals_of(owed.task):
             self._resender.finish(self._owed.pop(message.spender))
             if self._store.tasks.get(owed.task.id) is owed.task:
                 self._gate.note(owed.task, reported=message.totals)
@@ -146,7 +148,8 @@ class SpendingReports(Part):
         before = _larger(stored, report.known)
         if (after := _larger(before, report.totals)) != before:
             self._retention.remember(number, name, encode(after), self._receipt_ns, now)
-            spent, unbilled = map(minus, after, before)
+            counted, unbilled = map(minus, after, before)
+            spent = tuple(map(sub, counted, unbilled))
             if report.bills is not None:
                 self._partitions.change(number).bills.add(report.bills, spent)
             if (payer := self._store.tasks.get(report.payer)) is not None:
@@ -161,11 +164,7 @@ def _is_due(task: Task) -> bool:
     if task.state == LEFT or not owes_report(task):
         return False
     known = (task.account.reported or NO_TOTALS)[0]
-    return task.state in (WAITING, *FINISHED) or cost_in(known) != cost_in(task.account.spent)
-
-
-def _totals_of(task: Task) -> Totals:
-    return task.account.spent, task.account.unbilled
+    return task.state in (WAITING, *FINISHED) or cost_in(known) != cost_in(totals_of(task)[0])
 
 
 def _larger(one: Totals, other: Totals) -> Totals:

@@ -31,6 +31,7 @@ from protocols.majority_clock import DOUBT_NS
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.ids import LOCAL, drawn_hint
 from protocols.tasks.lifecycle.outcomes import Outcomes
+from protocols.tasks.limits.cache import key_of
 from protocols.tasks.messages import (
     BATCH_LIMIT,
     CALL,
@@ -367,7 +368,7 @@ class Erasure:
         members = dict.fromkeys((self._me, *self._catalogue.members))
         for at in range(0, len(tasks), BATCH_LIMIT):
             batch = tasks[at : at + BATCH_LIMIT]
-            cached = [t.account.digest for t in batch if t.bounds.skill.cache_ms]
+            cached = [key_of(t) for t in batch if t.bounds.skill.cache_ms]
             message = TasksErased(tuple([t.id for t in batch]), tuple(filter(None, cached)))
             for member in members:
                 self._outbox.send(member, message)

@@ -18,6 +18,7 @@ from protocols.tasks.causes import decode_cause
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.events import ScoreCommitted
 from protocols.tasks.lifecycle.blame import claim_in
+from protocols.tasks.limits.cache import key_of
 from protocols.tasks.messages import (
     CALL,
     NIL,
@@ -123,7 +124,7 @@ class Feedback:
     def _drop_from_cache(self, task: Task) -> None:
         if task.bounds.skill.cache_ms and task.account.digest:
             for member in dict.fromkeys((self._me, *self._catalogue.members)):
-                self._outbox.send(member, TasksErased((), (task.account.digest,)))
+                self._outbox.send(member, TasksErased((), (key_of(task),)))
 
     def _first(self, task: Task, wanted: FeedbackWanted, claim: Claim, now: Now) -> Score:
         score = Score(wanted.by, wanted.principal, wanted.value)

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from protocols.errors import Refused
 from protocols.identity import text_id
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
-from protocols.tasks.causes import chains_in
+from protocols.tasks.causes import chains_in, with_raised_limits
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.events import TasksResumed
 from protocols.tasks.ids import LOCAL
@@ -321,9 +321,12 @@ class Redrives(Part):
         for task in entries:
             # The queues of keys drop ended tasks lazily, so an old entry may still be there.
             self._exclusion.purge(task)
+        limits = dict(request.limits)
         for task, entry in entries.items():
             _tie_again(self._store, task)
             self._store.reopen(task, entry, now)
+            if limits:
+                task.envelope = with_raised_limits(task.envelope, limits)
             self._fork_groups.redriven(task)
             if task.steps is not None:
                 self._outcomes.changed.append(Change(task, REDRIVEN, task.steps))

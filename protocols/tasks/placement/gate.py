@@ -270,6 +270,13 @@ class Gate:
         task.account = msgspec.structs.replace(task.account, turn=turn)
         self._outbox.touch(task)
 
+    def note_personal(self, task: Task) -> None:
+        """Keep the cached results that rest on this task's from other principals."""
+        for each in self._store.lineage(task):
+            if each.bounds.skill.cache_ms and not each.account.is_personal:
+                self.note(each, is_personal=True)
+                self.touch(each)
+
     def note_limited(self, task: Task, waited_ms: int) -> None:
         """Record that a task has just finished waiting this long for a rate limit."""
         self.note(task, limited_ms=task.account.limited_ms + waited_ms)

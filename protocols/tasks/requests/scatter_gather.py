@@ -18,6 +18,7 @@ from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.signals import MemberDown
 from protocols.tasks import messages
+from protocols.tasks.bounds import LEDGER
 from protocols.tasks.commands import AnswerQuestion, ListQuestions, ListTasks, RedriveTasks
 from protocols.tasks.context import ClientContext
 from protocols.tasks.events import (
@@ -163,6 +164,8 @@ class Surveys(Part):
         if isinstance(command, RedriveTasks) and self._version.allows("tasks.redrive:nonce"):
             nonce = command.nonce or f"{self._me[:8].hex()}/{survey.message.request}"
             survey.message = replace(survey.message, nonce=nonce)
+            if self._version.allows(LEDGER):
+                survey.message = replace(survey.message, limits=command.limits)
         if _may_match(command):
             self._look_at(survey, now.monotonic_ns)
         else:

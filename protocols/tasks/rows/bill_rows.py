@@ -57,8 +57,8 @@ class BillRows:
         task.account = msgspec.structs.replace(account, booked=account.own)
 
     def add(self, bills: Bills, more: Amounts) -> None:
-        """Add to some totals. The seconds are negative if time in a queue is refunded."""
-        if (cost := cost_in(plus(more))) != NOTHING:
+        """Add to some totals. A refund is negative."""
+        if (cost := cost_in(more)) != NOTHING:
             for key in map(_key, bills.principals):
                 self._rows.changes[key] = encode(plus(self._total(key), cost))
         for chain in bills.chains:

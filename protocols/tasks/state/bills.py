@@ -1,7 +1,7 @@
 """Who pays for a task, and what its own line in the ledger is. See docs/internals/ledger.md."""
 
 from mesh.limits import VOTER_PRINCIPAL
-from protocols.tasks.bounds import NOTHING, UNBOUND, Account, Bills, LedgerLine, plus
+from protocols.tasks.bounds import NOTHING, UNBOUND, Account, Amounts, Bills, LedgerLine, plus
 from protocols.tasks.causes import origin_in
 from protocols.tasks.options import Envelope
 from protocols.tasks.state.contributions import cost_in
@@ -49,4 +49,9 @@ def owes_report(task: Task) -> bool:
     """Return whether a task's payer has yet to acknowledge some of its spending."""
     if not (task.account.spent_by and payer_of(task)):
         return False
-    return task.account.reported != (task.account.spent, task.account.unbilled)
+    return task.account.reported != totals_of(task)
+
+
+def totals_of(task: Task) -> tuple[Amounts, Amounts]:
+    """Return what limits count for a run, and the part that is not billed. Both only grow."""
+    return plus(task.account.spent, task.account.unbilled), task.account.unbilled

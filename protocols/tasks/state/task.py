@@ -17,7 +17,7 @@ import msgspec
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.awards import Claim
-from protocols.tasks.bounds import UNBOUND, UNUSED, Amounts, BidLimits, Bounds, TurnState
+from protocols.tasks.bounds import NOTHING, UNBOUND, UNUSED, Amounts, BidLimits, Bounds, TurnState
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import ANEW, CALL, NIL, SPENT, Outcome
 from protocols.tasks.parameters import LEASE_MARGIN_NS, LEASE_TTL_MS
@@ -146,6 +146,7 @@ class Attempt:
         "status",
         "ticket",
         "token",
+        "unbilled",
         "wind_down_by",
     )
 
@@ -208,6 +209,7 @@ class Attempt:
         """This leader has refused it more dollars than a whole budget has."""
         self.spent: Amounts | None = None
         """The spending that its outcome reported, until that is charged."""
+        self.unbilled = NOTHING
         self.rate_turn: UsedTurn | None = None
         """The turn with which it was sent. Its task gets that back if it never begins."""
         self.reclaimed_at = 0

@@ -31,6 +31,7 @@ from protocols.signals import (
     VectorAwaited,
 )
 from protocols.tasks import commands
+from protocols.tasks.bounds import LEDGER
 from protocols.tasks.causes import awaited_by, chains_in
 from protocols.tasks.events import (
     AttemptsRan,
@@ -648,6 +649,8 @@ class Worker(Part):
                 outcome = msgspec.structs.replace(outcome, writes=self._board.own_writes())
             elif outcome.more_written:
                 outcome = msgspec.structs.replace(outcome, more_written=())
+            if (outcome.unbilled or outcome.is_personal) and not self._version.allows(LEDGER):
+                outcome = msgspec.structs.replace(outcome, unbilled=None, is_personal=False)
             if outcome.has_written and not self._version.allows(HAS_WRITTEN):
                 outcome = msgspec.structs.replace(outcome, has_written=False)
             if outcome.subtracted and not self._version.allows(SUBTRACTED):
@@ -927,6 +930,7 @@ def run_of(held: HeldJob, now: int) -> RunJob:
         job.timeout_ms, deadline_ms, job.depth, job.traceparent, job.parent, job.space,
         job.principal, job.fencing_token, job.tracestate, job.steps, job.state, job.budget,
         job.workflow, job.scheduled_ms, job.event, job.keyed_ms, held.hosted.group, job.sensitive,
+        left=job.left,
         seller=held.seller, is_board_stale=held.is_board_stale, cause=job.cause,
     )  # fmt: skip
 

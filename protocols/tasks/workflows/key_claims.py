@@ -20,9 +20,11 @@ from typing import TypeVar
 import msgspec
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.tasks.bounds import LEDGER
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.fingerprints import fingerprint
 from protocols.tasks.ids import LOCAL, Ids, hint_for
+from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.messages import (
     BATCH_LIMIT,
     CONFLICT,
@@ -88,12 +90,18 @@ class KeyClaims(TimedPart):
     """
 
     def __init__(
-        self, context: LeaderContext, ids: Ids, shared: SharedChildren, rng: random.Random
+        self,
+        context: LeaderContext,
+        ids: Ids,
+        outcomes: Outcomes,
+        shared: SharedChildren,
+        rng: random.Random,
     ) -> None:
         self._leaders = context.leaders
         self._ids = ids
         self._store = context.store
         self._partitions = context.partitions
+        self._outcomes = outcomes
         self._shared = shared
         self._rng = rng
         self._outbox = context.outbox
@@ -108,7 +116,9 @@ class KeyClaims(TimedPart):
 
     # The caller's partition.
 
-    def claim(self, partition: int, task: str, call: Call, moment: Now) -> Claim | None:
+    def claim(
+        self, partition: int, task: str, call: Call, moment: Now, principal: str
+    ) -> Claim | None:
         """Return None if a partition may accept an id as it is, and otherwise its claim on it."""
         now = moment.monotonic_ns
         claim = self._claims.get((partition, task))
@@ -132,7 +142,9 @@ class KeyClaims(TimedPart):
             return None
         # The id of the stand-in is drawn now, so that the key's task can name it as an asker.
         stand_in = self._ids.next(hint_for(partition))
-        claim = Claim(partition, KeyClaim(task, fingerprint(call.skill, call.input), stand_in), own)
+        principal = principal if self._store.version.allows(LEDGER) else ""
+        wanted = KeyClaim(task, fingerprint(call.skill, call.input), stand_in, principal)
+        claim = Claim(partition, wanted, own)
         if len(self._claims) < CLAIMS_LIMIT:
             self._claims[partition, task] = claim
             self._store.reserved[stand_in] = None
@@ -211,7 +223,9 @@ class KeyClaims(TimedPart):
             return NOT_HERE
         found = self._partitions.locate(claim.task, partition, moment)
         if isinstance(found, Task):
-            return self._share(found, claim, claimant, now)
+            if (verdict := self._share(found, claim, claimant, now)) == SHARED:
+                self._outcomes.joined(found, claim.principal, moment)
+            return verdict
         if found >= 0 and found != claimant:
             self.verify(partition, claim.task)
             return found

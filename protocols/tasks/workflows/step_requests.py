@@ -505,7 +505,7 @@ class StepRequests(Part):
         if not self._local.replicate(task):
             raise _KeysUndecided(UNREPLICATED)
         child = keyed_id(task.envelope.space, call.key)
-        claim = self._claims.claim(task.partition, child, call, now)
+        claim = self._claims.claim(task.partition, child, call, now, task.envelope.principal)
         if claim is not None and claim.verdict == CONFLICT:
             self._claims.used(task.partition, child)
             raise key_conflict(index, call.key)

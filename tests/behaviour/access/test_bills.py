@@ -185,3 +185,89 @@ def test_a_reaction_to_a_delete_has_the_allowance_of_an_undo_step(mesh):
     board.delete("notes/1")
     mesh.run(3)
     assert (mesh.client.board.get("index/1"), bill(mesh)) == ([None, "yes"], 2)
+
+
+def test_a_redrive_that_raises_the_budget_adopts_the_limit_of_a_newer_token(mesh):
+    run = as_ada(mesh, "trial", budget={"usd": 1}).submit("order", skill="ask")
+    mesh.client.send(run.id, "approved", True)
+    as_ada(mesh, "revoked", budget={"usd": 50})
+    mesh.client.tokens.revoke("revoked")
+    as_ada(mesh, "plan", budget={"usd": 5})
+    for is_raised in (False, True):
+        mesh.run(15)
+        assert "is used up" in mesh.client.task(run.id)["error"]["message"]
+        mesh.client.redrive(run.id, raise_budget=is_raised)
+    assert mesh.client.handle(run.id).result() == "yes"
+    assert mesh.client.task(run.id)["budget"] == {"usd": 5}
+
+
+@agent.skill(timeout=600)
+async def side_by_side(ctx: Context) -> None:
+    async def request() -> None:
+        async with ctx.reserve(usd=3):
+            await ctx.sleep(70)
+            ctx.spend(usd=0.5)
+
+    await asyncio.gather(request(), request())
+
+
+@pytest.mark.parametrize("principal", [None, "ada"])
+def test_a_request_waits_for_a_slow_one_of_its_own_task(principal):
+    with LocalMesh(peers=1, agents=agent) as mesh:
+        mesh.client.options(principal=principal, budget={"usd": 5}).call(side_by_side)
+
+
+@agent.skill(timeout=600)
+async def careless(ctx: Context) -> None:
+    for _ in range(40):
+        await ctx.sleep(1)
+        paid.append(1)
+        ctx.spend(usd=1)
+
+
+def test_a_cut_off_attempt_stops_near_its_limit_and_is_billed_when_it_returns(mesh):
+    client = mesh.client.options(principal="ada", budget={"usd": 10})
+    client.call(ask, usd=4)
+    run = client.options(to="peer-4").submit(careless)
+    mesh.run_until(lambda: len(paid) == 2)
+    mesh.partition(["peer-4"], ["peer-1", "peer-2", "peer-3"])
+    mesh.run(20)
+    assert 10 < sum(paid) <= 13
+    run.cancel()
+    mesh.heal()
+    mesh.run(20)
+    assert bill(mesh) == sum(paid)
+
+
+def test_a_connected_attempt_goes_on_after_a_reset(mesh):
+    run = as_ada(mesh, budget={"usd": 30}).submit("careless")
+    mesh.run(20)
+    before = bill(mesh, reset=True)
+    run.result()
+    assert before + bill(mesh) == 40
+
+
+@agent.skill
+async def stream(ctx: Context, seconds: float = 0) -> str:
+    """End a request without its usage, as the meter of model requests does."""
+    reservation = ctx.reserve(usd=5)
+    async with reservation:
+        try:
+            await ctx.sleep(seconds)
+        finally:
+            reservation.is_estimate = True
+            ctx.spend(usd=1)
+    return "yes"
+
+
+@pytest.mark.parametrize("budget", [None, {"usd": 100}])
+def test_the_bill_gets_an_estimate_while_the_limit_keeps_the_reservation(mesh, budget):
+    ada = as_ada(mesh, budget=budget)
+    runs = [ada.submit(name, skill="stream") for name in ("order", "poll")]
+    runs.append(ada.submit("stream", seconds=20))
+    mesh.client.send(runs[0].id, "approved", True)
+    mesh.run(3)
+    runs[2].cancel()
+    mesh.run(3)
+    assert [mesh.client.task(run.id)["spent"]["usd"] for run in runs] == [2, 4, 1]
+    assert (bill(mesh), mesh.client.budget("ada")["counted"]["usd"]) == (7, 35 if budget else 0)

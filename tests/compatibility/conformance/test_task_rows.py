@@ -142,7 +142,7 @@ FROZEN = [
     ),
     (
         messages.ClaimKeys(partition=1, claimant=2, claims=(messages.KeyClaim("t", b"f", "s"),)),
-        "94b07461736b732e636c61696d2d6b65797301029193a174c40166a173",
+        "94b07461736b732e636c61696d2d6b65797301029194a174c40166a173a0",
     ),
     (
         messages.ClaimsAnswer(claimant=1, verdicts=(("t", "s", messages.SHARED),)),

@@ -50,7 +50,7 @@ from protocols.identity import PEER_ID_BYTES, text_id
 from protocols.machine import MILLISECOND_NS
 from protocols.partitions.events import Committed
 from protocols.tasks import events
-from protocols.tasks.bounds import Terms
+from protocols.tasks.bounds import RAISED_LIMIT, Terms, TokenLimits
 from protocols.tasks.commands import (
     NOBODY,
     AddPart,
@@ -389,7 +389,9 @@ class TaskService:
         )  # fmt: skip
         self._command(connection, request, number, command)
 
-    def redrive(self, connection: Link, request: int, arguments: Any) -> None:
+    def redrive(
+        self, connection: Link, request: int, arguments: Any, limits: TokenLimits = ()
+    ) -> None:
         """Answers ``redrive``: runs dead letters again; tells which, and why others are not."""
         try:
             wanted = checked(arguments or {}, _Redrive)
@@ -407,6 +409,8 @@ class TaskService:
             ]
             value = {"redriven": list(event.tasks), "refused": refused, "more": event.has_more}
             told = self._with_missing(value, event)
+            if len(limits) > RAISED_LIMIT:
+                told["limits_left_out"] = len(limits) - RAISED_LIMIT
             connection.send(Answer(request=request, value=encode_value(told)))
 
         number = self._question(answered)
@@ -417,6 +421,7 @@ class TaskService:
             with_failed=wanted.failed,
             raise_budget=wanted.raise_budget,
             nonce=wanted.nonce,
+            limits=limits[:RAISED_LIMIT],
             user=self._user_of(connection),
         )
         self._command(connection, request, number, command)

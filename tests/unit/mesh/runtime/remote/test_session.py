@@ -139,3 +139,15 @@ def test_attempts_report_their_spending_under_the_same_number(is_answered):
     assert (session.to_peer, session.is_arriving) == (pack(spend("t", 2)), False)
     tell(session.sent, local.Ended([local.JobEnd(job=job, status="ok") for job in (8, 7)]))
     assert not session.attempts
+
+
+@pytest.mark.parametrize("ends_first", [False, True])
+def test_the_next_peer_is_told_the_cost_of_an_attempt_that_was_stopped_in_an_outage(ends_first):
+    session = running()
+    ended = local.Ended([local.JobEnd(job=7, status="cancelled", spent=(9, 0, 0, 0))])
+    if not ends_first:
+        session.stop_all_but(set())
+    tell(lambda header, _, now_s: session.held(header, now_s), ended)
+    session.stop_all_but(set())
+    assert session.take_costs() == pack(local.Bring(7, "t", 1, "s", "1", 0, "")) + pack(ended)
+    assert (session.take_costs(), session.attempts) == (b"", {})

@@ -8,7 +8,7 @@ from mesh import Agent, Context, TaskFailed
 from mesh.agent.context import spending
 from mesh.testing import LocalMesh
 from protocols.tasks import bounds
-from protocols.tasks.limits import budgets, gatekeeper, rates
+from protocols.tasks.limits import budgets, gatekeeper, ledger, rates
 from protocols.tasks.worker import streams
 
 agent = Agent("crowds")
@@ -103,11 +103,11 @@ def test_an_attempt_that_holds_all_its_reservations_can_still_spend(mesh, monkey
 
 
 def test_skills_that_an_account_has_no_room_for_are_added_up(mesh, monkeypatch):
-    monkeypatch.setattr(budgets, "SKILLS_LIMIT", 1)
+    monkeypatch.setattr(ledger, "SKILLS_LIMIT", 1)
     handle = mesh.client.options(budget={"calls": 9}).submit(calls, numbers=[1, 2])
     handle.result()
     by = mesh.client.task(handle.id)["spent_by"]
-    assert {skill: by[skill]["calls"] for skill in by} == {"calls": 1, budgets.OTHERS: 2}
+    assert {skill: by[skill]["calls"] for skill in by} == {"calls": 1, ledger.OTHERS: 2}
 
 
 def test_a_new_name_waits_until_another_is_idle(mesh, monkeypatch):
