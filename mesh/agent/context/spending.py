@@ -141,11 +141,11 @@ class Reservation:
     def __init__(self, context: "Spending", most: Amounts) -> None:
         self._context = context
         self._outer: Reservation | None = None
-        self.is_apart = not ((within := _RESERVED.get()) and within.is_open)
         self.most = most
         self.spent: Amounts | None = None
         self.number = 0
         self.is_open = self.is_estimate = False
+        self.is_apart = not ((within := _RESERVED.get()) and within.is_open)
 
     async def __aenter__(self) -> None:
         if self._context.budget:

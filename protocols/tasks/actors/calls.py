@@ -34,6 +34,7 @@ from protocols.tasks.options import Envelope, TaskSpec
 from protocols.tasks.parameters import CLOCK_LOOK_NS
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
+from protocols.tasks.placement.scheduler import pool_of
 from protocols.tasks.placement.versions import Versions
 from protocols.tasks.routing.result_watches import LOST_TRACK, failure
 from protocols.tasks.rows.tables import UNREADABLE
@@ -459,7 +460,7 @@ class ActorCalls:
             if message.version:  # Its schema says which parts of the result are sensitive.
                 self._versions.move(task, replace(task.envelope, version=message.version), now)
             self._outcomes.end_like(task, message.end, now)
-            self._pools.touch(task.pool)
+            self._pools.touch(pool_of(task))
 
 
 def _envelope_of_turn(stand_in: Task, store: ResidentTasks) -> Envelope:

@@ -412,7 +412,7 @@ class Mailboxes(Part):
         reader = self._load(call.turn.joined, call, now)
         if reader is not None and reader.state == DONE:
             self._outcomes.end_like(call, told_of(reader), now)
-            self._pools.touch(call.pool)
+            self._pools.touch(pool_of(call))
 
     def _end_joined(self, task: Task, now: Now) -> bool:
         """End the calls that a turn has read as the turn has. Return whether all have ended."""
@@ -429,7 +429,7 @@ class Mailboxes(Part):
                 size += call.size + len(end.value)
                 self.note_failed_with(task, call, call.turn.callers)
                 self._outcomes.end_like(call, end, now)
-                self._pools.touch(call.pool)
+                self._pools.touch(pool_of(call))
         self._gate.note_turn(task, steered=tuple(left))
         return not left
 

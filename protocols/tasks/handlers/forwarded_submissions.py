@@ -21,6 +21,7 @@ from protocols.tasks.messages import (
     SubmitAnswer,
     SubmitBatch,
 )
+from protocols.tasks.placement.scheduler import pool_of
 from protocols.tasks.rows.tombstones import ERASED_KEY
 from protocols.tasks.state.task import Task
 from protocols.tasks.workflows.key_claims import KeyClaims
@@ -159,7 +160,7 @@ class ForwardedSubmissions:
 
     def _is_short(self, task_id: str) -> bool:
         task = self._store.tasks.get(task_id)
-        return task is not None and 0 < task.pool.estimate_us() < task.pool.target_us
+        return task is not None and 0 < pool_of(task).estimate_us() < pool_of(task).target_us
 
     def _refuse_erased(self, partition: int, specs: tuple[TaskSpec, ...]) -> None:
         led = self._partitions.by_number.get(partition)

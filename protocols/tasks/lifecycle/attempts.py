@@ -84,7 +84,7 @@ from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.offers import NAMELESS
 from protocols.tasks.placement.pools import Pools
-from protocols.tasks.placement.scheduler import Pool, Slots
+from protocols.tasks.placement.scheduler import Pool, Slots, pool_of, slots_of
 from protocols.tasks.placement.versions import needed_version
 from protocols.tasks.records import End, TaskSnapshot
 from protocols.tasks.service_order import ONE_ORDER
@@ -221,10 +221,10 @@ class Attempts:
 
     def send_to(self, task: Task, peer: bytes, claim: Claim, award: bytes, now: Now) -> Attempt:
         """Send an attempt to the agent whose quote has won. It holds no slot of a lot."""
-        slots = task.pool.hold(claim.seller, peer, 1, 0)
+        slots = pool_of(task).hold(claim.seller, peer, 1, 0)
         slots.award, slots.claim = award, claim
-        self._bind(task.pool, slots, [task], 2, now)
-        task.pool.drop(slots, 1)
+        self._bind(pool_of(task), slots, [task], 2, now)
+        pool_of(task).drop(slots, 1)
         return task.history[-1]
 
     def _bind(self, pool: Pool, slots: Slots, tasks: list[Task], patience: int, now: Now) -> None:
@@ -372,7 +372,7 @@ class Attempts:
 
     def touch(self, task: Task) -> None:
         """Mark a task's pool for scheduling, because the task waits for a slot again."""
-        self._dirty[task.pool] = None
+        self._dirty[pool_of(task)] = None
 
     def await_claims(self, task: Task, now: Now) -> None:
         """Start the time in which an attempt can ask for the children of earlier attempts."""
@@ -417,13 +417,13 @@ class Attempts:
         learn_of_stop(self._records, task, state == EXPIRED, now)
         attempt = None if must_compensate(task) else self._call_off(task, now)
         self._outcomes.end(task, state, kind, message, now, attempt, is_unasked, by, signature)
-        self._dirty[task.pool] = None
+        self._dirty[pool_of(task)] = None
 
     def skip_undo(self, task: Task, now: Now, why: str = "by a forced cancel") -> None:
         """A workflow whose undo steps are due ends at once, without them."""
         trouble = f"its undo steps were skipped {why}"
         self._outcomes.compensated(task, trouble, now, self._call_off(task, now))
-        self._dirty[task.pool] = None
+        self._dirty[pool_of(task)] = None
 
     def _call_off(self, task: Task, now: Now) -> Attempt | None:
         attempt = task.current
@@ -505,7 +505,7 @@ class Attempts:
                 if attempt.token and outcome.status == OK:
                     self._exclusion.confirm(task, Pending(outcome, link, message.batch), now)
                     continue
-                slots = attempt.slots
+                slots = slots_of(attempt)
                 if slots is not None:
                     slots.heard_at = now.monotonic_ns
                 if slots is not None and outcome.status == OK:
@@ -587,7 +587,7 @@ class Attempts:
             if task is None or attempt is None:
                 continue
             if attempt.number == key.attempt and attempt.peer == link:
-                self._dirty[task.pool] = None
+                self._dirty[pool_of(task)] = None
                 if message.reason == NOT_HELD:
                     attempt.is_disowned = True
                     if not self._awaits_worker(task, RECONNECT_NS, now):
@@ -595,7 +595,7 @@ class Attempts:
                         self._outcomes.lost(task, "its peer does not have the attempt", now)
                     continue
                 if message.lot and not message.keeps_slot:
-                    self._pools.give_up(task.pool, message.lot, link)
+                    self._pools.give_up(pool_of(task), message.lot, link)
                 self._outcomes.refused(task, message.reason, now)
 
     # Leases.
@@ -635,7 +635,7 @@ class Attempts:
     def _lease_over(self, task: Task, now: Now) -> None:
         attempt = task.current
         assert attempt is not None, "one-attempt-out: nothing is out"
-        self._dirty[task.pool] = None
+        self._dirty[pool_of(task)] = None
         if not attempt.is_over:
             self._cancel(task, attempt)
         why = "its lease ended, as when the electors are out of reach or their clocks are off"
@@ -657,7 +657,7 @@ class Attempts:
         return fault_of(known.check_output if known is not None else None, outcome.value)
 
     def _decide(self, task: Task, attempt: Attempt, outcome: Outcome, now: Now) -> None:
-        pool = task.pool
+        pool = pool_of(task)
         self._dirty[pool] = None
         if outcome.status == LOST:
             is_moving = outcome.error_kind == MOVING
@@ -707,7 +707,7 @@ class Attempts:
 
     def _late(self, task: Task, attempt: Attempt, outcome: Outcome, now: Now) -> None:
         """Accept the result of an attempt that was given up, if it is valid."""
-        pool = task.pool
+        pool = pool_of(task)
         if outcome.workflow is not None and outcome.workflow.deferred:
             return  # Only the current attempt may change an actor's memory.
         if any(it.status == COMPENSATED and it.number > attempt.number for it in task.history):
@@ -838,7 +838,7 @@ class Attempts:
                 self._set_parked(task, attempt, message.waiting, now.monotonic_ns)
 
     def _set_parked(self, task: Task, attempt: Attempt, waiting: bool, now: int) -> None:
-        pool = task.pool
+        pool = pool_of(task)
         self._dirty[pool] = None
         attempt.is_parked = waiting
         # It has started, so the attempts ahead of it no longer put off its timeout.
@@ -846,7 +846,7 @@ class Attempts:
             attempt.queued_at = now  # Heartbeats may have left out that it was queued.
         attempt.patience = 1
         self._gate.touch(task)
-        slots = attempt.slots
+        slots = slots_of(attempt)
         if slots is not None and pool.slots.get((slots.lot, slots.peer)) is not slots:
             slots = attempt.slots = None
         if waiting:
@@ -891,7 +891,7 @@ class Attempts:
                 else:  # If it is queued on disk, the next request finds it.
                     self._partitions.page_in(key.task, ANY_PARTITION, now, can_wait=True)
                 continue
-            attempt, pool = task.current, task.pool
+            attempt, pool = task.current, pool_of(task)
             fits = (asked.skill, asked.version) == (pool.skill, pool.version)
             fits = fits and {*pool.requires} <= {*asked.labels} and pool.to in (b"", link)
             if fits and (lost := self.readoption.candidate(task, key.attempt)) is not None:
@@ -918,7 +918,7 @@ class Attempts:
         job, task = message.job, self._store.tasks.get(message.job.task)
         if task is None or link in self._catalogue.limits:
             return
-        attempt, pool = task.attempt(job.attempt), task.pool
+        attempt, pool = task.attempt(job.attempt), pool_of(task)
         fits = job.skill == pool.skill and {*pool.requires} <= {*job.labels}
         if fits and attempt is not None and attempt is not task.current:
             self.charge_late(task, attempt, message.spent, NOTHING)
@@ -926,8 +926,8 @@ class Attempts:
     def _move(self, task: Task, attempt: Attempt, peer: bytes, now: int) -> None:
         if attempt.is_parked:
             self._set_parked(task, attempt, False, now)  # Its worker says so again if it is.
-        if attempt.slots is not None:
-            attempt.slots.pool.unseat(attempt.slots, task)
+        if (slots := slots_of(attempt)) is not None:
+            slots.pool.unseat(slots, task)
         self._store.land(attempt.peer, task)
         self._store.take_off(peer, task)
         attempt.peer, attempt.slots, attempt.seen, attempt.adrift_until = peer, None, now, 0
@@ -936,7 +936,7 @@ class Attempts:
         self.readoption.confirm(task, attempt)
         if attempt.lot.startswith(QUOTED):
             self._gate.touch(task)
-        self._dirty[task.pool] = None
+        self._dirty[pool_of(task)] = None
         self._outbox.touch(task)
 
     # Losses.
@@ -973,7 +973,7 @@ class Attempts:
             if not (has_result(task) or self._awaits_worker(task, wait_ns, now))
         )
         for task in tasks:
-            self._dirty[task.pool] = None
+            self._dirty[pool_of(task)] = None
         self._outcomes.peer_lost(tasks, peer, why, has_ended, now)
 
     def sweep(self, now: Now) -> None:
@@ -1018,13 +1018,13 @@ class Attempts:
                     attempt.seen = now.monotonic_ns
                     is_ordered = self._store.version.allows(ONE_ORDER)
                     job = self._job(task, attempt, now.wall_ns, is_ordered)
-                    again.setdefault((task.pool, attempt.lot), []).append(job)
+                    again.setdefault((pool_of(task), attempt.lot), []).append(job)
             elif task.envelope.timeout_ms:
                 # The worker's timeout starts with the job, which may be queued behind others.
                 patience = _timeout_ms(task) * MILLISECOND_NS * attempt.patience
                 began = max(attempt.started, attempt.queued_at)
                 if now.monotonic_ns - began >= patience + self._parameters.grace_ns + lag_ns:
-                    self._dirty[task.pool] = None
+                    self._dirty[pool_of(task)] = None
                     self._cancel(task, attempt)
                     self._lingering.add(task, attempt, now)
                     message = (
@@ -1040,7 +1040,7 @@ class Attempts:
 
     def _give_up_silent(self, task: Task, now: Now) -> None:
         if not self._awaits_worker(task, SILENT_RECONNECT_NS, now):
-            self._dirty[task.pool] = None
+            self._dirty[pool_of(task)] = None
             self._outcomes.silent(task, now)
 
     def _limit_wind_down(self, task: Task, attempt: Attempt, now: int) -> None:

@@ -26,7 +26,7 @@ from protocols.tasks.lifecycle.outcomes import had_usual_time
 from protocols.tasks.messages import ANEW, AWAY, CALL, COMPENSATED, NOTE, Outcome
 from protocols.tasks.placement.agent_records import AgentRecords
 from protocols.tasks.placement.offers import caller_of
-from protocols.tasks.placement.scheduler import Pool
+from protocols.tasks.placement.scheduler import Pool, pool_of
 from protocols.tasks.state.failures import FAILED_STATUSES, is_providers_fault, is_rejection
 from protocols.tasks.state.task import DEAD, DONE, FAILED, FINISHED, LOST, REFUSED, Attempt, Task
 
@@ -44,7 +44,7 @@ def learn(records: AgentRecords, ends: list[tuple[Task, Attempt, Outcome]], now:
     for task, attempt, outcome in ends:
         is_plain = task.state == DONE and task.attempts == 1 and not task.account.spent_by
         if is_plain and outcome.spent is None and attempt.claim is not None:
-            key = (task.pool, attempt.claim, caller_of(task))
+            key = (pool_of(task), attempt.claim, caller_of(task))
             alike.setdefault(key, []).append(outcome.elapsed_us)
         else:
             _learn_one(records, task, attempt, outcome, now)

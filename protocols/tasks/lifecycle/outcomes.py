@@ -68,6 +68,7 @@ from protocols.tasks.parameters import CROWD_LOSSES, HISTORY_LIMIT, INPUT_KEPT_B
 from protocols.tasks.placement.breakers import Breakers
 from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.gate import Gate
+from protocols.tasks.placement.scheduler import pool_of, slots_of
 from protocols.tasks.records import (
     AttemptsEnded,
     End,
@@ -289,7 +290,7 @@ class Outcomes:
         if self._gate.pauses.of(task) is None:
             self.end(task, DEAD, NO_BIDDER, text, now, None)
         else:
-            task.pool.queue.remove(task)
+            pool_of(task).queue.remove(task)
             self._gate.take_back(task)
 
     def _compensate(self, task: Task, end: End, attempt: Attempt | None, now: Now) -> None:
@@ -480,7 +481,7 @@ class Outcomes:
         self._gate.touch(task)
         if task.state == ACCEPTED:
             if not self._exclusion.leave(task):
-                task.pool.queue.remove(task)
+                pool_of(task).queue.remove(task)
         elif task.state == WAITING:
             task.pool.delayed -= 1
             self._exclusion.leave(task)
@@ -489,13 +490,13 @@ class Outcomes:
         """Release a task's current attempt, and free its slot."""
         attempt = task.current
         assert attempt is not None, "one-attempt-out: nothing is out"
-        pool = task.pool
+        pool = pool_of(task)
         if attempt.is_parked:
             pool.parked -= 1
             pool.queue.note_unparked(task)
         else:
             pool.running -= 1
-            slots = attempt.slots
+            slots = slots_of(attempt)
             if slots is not None:
                 slots.pool.unseat(slots, task)
         attempt.slots = None
@@ -525,7 +526,7 @@ class Outcomes:
         attempt.paused_until = (
             after_ms and now.wall_ns + min(after_ms, DURATION_LIMIT_MS) * MILLISECOND_NS
         )
-        breaker = task.pool.breaker_of(attempt.peer)
+        breaker = pool_of(task).breaker_of(attempt.peer)
         is_input = attempt.claim is not None and is_rejection(status, kind)
         is_input = is_input and not is_providers_fault(message)
         if status == SPENT:
@@ -691,7 +692,7 @@ class Outcomes:
         """Suspend a workflow for some time. `reason` continues the words "waits for"."""
         attempt = self._ended(task, AWAY, reason, now)
         attempt.is_over = True
-        self._breakers.inconclusive(task.pool.breaker_of(attempt.peer))
+        self._breakers.inconclusive(pool_of(task).breaker_of(attempt.peer))
         task.attempts_before += 1
         self._tell_failed(task, attempt, True)
         self._wait(task, pause, now)
@@ -717,7 +718,7 @@ class Outcomes:
     def _paused(self, task: Task, status: str, awaited: tuple[str, ...], now: Now) -> Attempt:
         attempt = self._ended(task, status, "", now)
         attempt.is_over = True
-        self._breakers.succeeded(task.pool.breaker_of(attempt.peer), 1, now.monotonic_ns)
+        self._breakers.succeeded(pool_of(task).breaker_of(attempt.peer), 1, now.monotonic_ns)
         ending = Ending(task.id, attempt.number, status, "", False, 0, awaited, attempt.agent)
         self._ended_as(task).endings.append(ending)
         self.release(task)
@@ -831,7 +832,7 @@ class Outcomes:
         self._tell_failed(task, attempt, False)
         for peer in task.suspicions:
             if peer != attempt.peer:
-                self._breakers.excused(task.pool.breaker_of(peer), now.monotonic_ns)
+                self._breakers.excused(pool_of(task).breaker_of(peer), now.monotonic_ns)
         where = " and ".join(map(self._catalogue.name_of, task.suspicions))
         text = f"the process that ran the task died each time, at {where}; the last time: {message}"
         self.end(task, DEAD, POISON, text, now, attempt)

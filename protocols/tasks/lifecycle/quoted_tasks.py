@@ -48,7 +48,7 @@ from protocols.tasks.placement.invitees import FILLED_LIMIT, Invitees
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.quote_holds import QuoteHold, hold_number
 from protocols.tasks.placement.quote_ranking import Answers, Bidder, Bidders, Ranking
-from protocols.tasks.placement.scheduler import Pace, Pool
+from protocols.tasks.placement.scheduler import Pace, Pool, pool_of
 from protocols.tasks.state.task import ACCEPTED, DEAD, OK, Attempt, Task
 
 LOTS_LIMIT, LOTS_BYTES = 32, 4 * 1024 * 1024
@@ -453,7 +453,7 @@ class QuotedTasks(TimedPart):
         self._drop(bidding, is_in_line=False)
         _take_from_aside(task)
         if bidder.peer not in bidding.window.hosts:
-            task.pool.queue.push_front(task)
+            pool_of(task).queue.push_front(task)
         elif self._attempts.readoption.precedes(task, bidder.peer, now):
             return
         elif self._gate.may_run(task, now):
@@ -484,8 +484,8 @@ class QuotedTasks(TimedPart):
     def _requeue(self, bidding: _Bidding) -> None:
         self._drop(bidding)
         _take_from_aside(bidding.task)
-        bidding.task.pool.queue.push_front(bidding.task)
-        self._pools.touch(bidding.task.pool)
+        pool_of(bidding.task).queue.push_front(bidding.task)
+        self._pools.touch(pool_of(bidding.task))
 
     def follow(self) -> None:
         """Catch up with the tasks that have ended, left, changed, or parked their attempts."""
@@ -497,7 +497,7 @@ class QuotedTasks(TimedPart):
                 continue
             elif (task.state, task.redriven_wall) != (ACCEPTED, bidding.redriven_wall):
                 self._drop(bidding)
-            elif (task.pool, task.envelope.priority) != (bidding.window.pool, bidding.priority):
+            elif (pool_of(task), task.envelope.priority) != (bidding.window.pool, bidding.priority):
                 self._requeue(bidding)
 
     def _follow_attempt(self, task: Task) -> None:
@@ -513,14 +513,14 @@ class QuotedTasks(TimedPart):
         if task.current is not attempt:
             del self._started[task], self._gate.followed[task]
         if attempt.status == OK:
-            task.pool.paces.setdefault(bidder.peer, Pace()).observe(1, task.elapsed_us)
+            pool_of(task).paces.setdefault(bidder.peer, Pace()).observe(1, task.elapsed_us)
 
     def _vacate(self, bidder: Bidder, task: Task) -> None:
         bidder.running.pop(task, None)
         bidder.load = replace(bidder.load, full_us=0)
         if (first := bidder.line.first()) is not None:
             self._ready[bidder] = None
-            self._pools.touch(first.pool)
+            self._pools.touch(pool_of(first))
 
     def hosts_changed(self, now: Now) -> None:
         """Have new hosts quote for the waiting tasks, and requeue those that nobody quotes for."""

@@ -22,6 +22,7 @@ from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.messages import READOPTION, Adopt, JobKey
 from protocols.tasks.parameters import TERM
 from protocols.tasks.placement.pools import Pools
+from protocols.tasks.placement.scheduler import pool_of
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.task import (
     ACCEPTED,
@@ -137,7 +138,7 @@ class Readoption:
         attempt.losses += 1
         self._store.take_off(attempt.peer, task)
         self._store.adoptions.expect(task, self._leaders.partition_of(task.id))
-        self._pools.touch(task.pool)
+        self._pools.touch(pool_of(task))
         self._outbox.touch(task)
         self.reopen_tab(task)
 

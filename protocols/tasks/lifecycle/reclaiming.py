@@ -15,7 +15,7 @@ from protocols.machine import MICROSECOND_NS, Now
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.messages import BATCH_LIMIT, Beat, JobKey, ReclaimJobs
 from protocols.tasks.placement.exclusive import relies_on_key
-from protocols.tasks.placement.scheduler import RECLAIMED_NS, Pool
+from protocols.tasks.placement.scheduler import RECLAIMED_NS, Pool, pool_of
 from protocols.tasks.state.pauses import Pauses
 from protocols.tasks.state.task import REFUSED, Attempt, Task
 
@@ -62,7 +62,7 @@ class Reclaiming:
         They may all be busy too. So the wait doubles with each move, and a task that has nowhere
         better to go keeps its place in a worker's queue in the end.
         """
-        pool = task.pool
+        pool = pool_of(task)
         able = self._catalogue.able(pool.skill, pool.version, pool.requires)
         if able and attempt.peer not in able and not pool.to:
             return True  # Its host has stopped offering the skill.

@@ -65,6 +65,7 @@ from protocols.tasks.options import (
 )
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
+from protocols.tasks.placement.scheduler import pool_of
 from protocols.tasks.records import (
     Accepted,
     Envelope,
@@ -371,7 +372,7 @@ class Submissions:
         self._timers.queue_age(task, now)
         if task.expires_wall:
             self._set_deadline(task, now)
-        self._pools.touch(task.pool)
+        self._pools.touch(pool_of(task))
 
 
 _target_of = attrgetter("skill", "version", "is_version_implied", "strategy", "to", "requires")

@@ -11,6 +11,7 @@ from protocols.tasks.parameters import LATE_NS
 from protocols.tasks.parts import Part, WorkLists
 from protocols.tasks.placement.exclusive import waits_for
 from protocols.tasks.placement.pools import Pools
+from protocols.tasks.placement.scheduler import pool_of
 from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.pauses import Pauses
 from protocols.tasks.state.task import DEAD, EXPIRED, RUNNING, WAITING, Task
@@ -62,7 +63,7 @@ class TaskTimers(Part):
         is_late = mono - self._timers.next() > LATE_NS
         for what, task in islice(self._timers.due(mono), self.left):
             self.left -= 1
-            self._pools.touch(task.pool)
+            self._pools.touch(pool_of(task))
             if what == RETRY:
                 self._outcomes.due(task)
             elif what == CLAIM and is_late:

@@ -33,6 +33,7 @@ from protocols.tasks.pause_table import SKILL
 from protocols.tasks.placement.gate import Gate, Request
 from protocols.tasks.placement.pause import WAITS_FOR
 from protocols.tasks.placement.pools import Pools
+from protocols.tasks.placement.scheduler import pool_of
 from protocols.tasks.placement.versions import Versions
 from protocols.tasks.routing.registers import Registers
 from protocols.tasks.routing.space import awaited_space
@@ -161,7 +162,7 @@ class Gatekeeper(TimedPart):
 
     def _let_through(self, task: Task, now: Now) -> None:
         """Queue a task, in another version if its own has been replaced."""
-        pool, is_cached = task.pool, task.bounds.skill.cache_ms
+        pool, is_cached = pool_of(task), task.bounds.skill.cache_ms
         self._versions.follow_host(task, now)
         if is_cached and task.pool is not pool:
             self._cache.leave(key_of(task), task, now.monotonic_ns)
@@ -272,7 +273,7 @@ class Gatekeeper(TimedPart):
             return False
         if bounds.chain_fault and not task.redriven_wall:
             self._outcomes.end(task, DEAD, TOO_MANY_HOPS, bounds.chain_fault, now, None)
-            self._pools.touch(task.pool)
+            self._pools.touch(pool_of(task))
             return False
         if bounds.turn is not None and not self._mailboxes.admits(task, now):
             return False
@@ -345,7 +346,7 @@ class Gatekeeper(TimedPart):
     def _stand_back(self, task: Task, now: Now) -> None:
         """Have a task that may be held for long give up what others could use."""
         task.waits_for = ""  # A lookup names the cause, which may end while this is on disk.
-        self._pools.touch(task.pool)  # It may have left a slot unused.
+        self._pools.touch(pool_of(task))  # It may have left a slot unused.
         self._rates.withdraw(task)
         self._cache.leave(key_of(task), task, now.monotonic_ns)
 
@@ -390,7 +391,7 @@ class Gatekeeper(TimedPart):
             "repeats="
         )
         self._outcomes.end(task, FAILED, LOOP, text, now, None)
-        self._pools.touch(task.pool)
+        self._pools.touch(pool_of(task))
         return False
 
     def _count(self, task: Task, nth: int) -> None:
@@ -416,7 +417,7 @@ class Gatekeeper(TimedPart):
         if (found := self._cached(task, now)) is not None:
             self._gate.note(task, is_cached=True, cached_from=found.source)
             self._outcomes.cached(task, found.value, found.confidence, now)
-            self._pools.touch(task.pool)
+            self._pools.touch(pool_of(task))
             return False
         if self._cache.get(key, mono) is not None:
             return True

@@ -48,6 +48,7 @@ from protocols.tasks.messages import PermitsWanted
 from protocols.tasks.parts import Part
 from protocols.tasks.placement.backlog import ASIDE
 from protocols.tasks.placement.gate import Gate
+from protocols.tasks.placement.scheduler import pool_of
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.routing.registers import Register, Registers
 from protocols.tasks.rows.tables import PERMITS, end_of
@@ -436,7 +437,7 @@ class Permits(Part):
                 self._gate.touch(task)
 
     def _is_stuck(self, task: Task) -> bool:
-        lease, ranking = task.lease, task.pool.ranking
+        lease, ranking = task.lease, pool_of(task).ranking
         if task.envelope.exclusive is not None and (lease is None or lease.why):
             return True
         if task in self._gate.followed:

@@ -99,7 +99,7 @@ class Principal(Register):
     def propose(self, time_ms: int) -> bytes:
         """Apply the change to the last known balance instead."""
         after, verdicts = applied(self.balance, self._pending(), time_ms)
-        self.verdicts = encode(verdicts)
+        self.answer = encode(verdicts)
         return encode(after)
 
     def _pending(self) -> Change:
@@ -134,7 +134,7 @@ class Principal(Register):
             self.balance.asking == self.refusal or self.balance.raised != self.refusal.raised
         ):
             self.refusal = None
-        verdicts = decoded(self.verdicts, list[Verdict], list[Verdict]())
+        verdicts = decoded(self.answer, list[Verdict], list[Verdict]())
         for draws, (granted, shortage) in zip(self._asked, verdicts, strict=False):
             for number, draw in enumerate(draws):
                 if number < granted or shortage:

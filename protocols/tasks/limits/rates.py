@@ -29,6 +29,7 @@ from protocols.tasks.limits.scopes import scope_in_words, scope_of
 from protocols.tasks.messages import AWAY
 from protocols.tasks.parameters import NEVER, REQUESTS_LIMIT
 from protocols.tasks.placement.gate import Gate, Request
+from protocols.tasks.placement.scheduler import pool_of
 from protocols.tasks.routing.registers import Register, Registers, decoded
 from protocols.tasks.state.steps import busy
 from protocols.tasks.state.task import REFUSED, Task, UsedTurn
@@ -173,7 +174,7 @@ class _Turn(msgspec.Struct, eq=False):
     def lane(self) -> Hashable:
         """The turn's lane. Its turns keep their order, and children do not share their callers'."""
         envelope = self.task.envelope
-        slots = (self.task.pool, envelope.exclusive is None)
+        slots = (pool_of(self.task), envelope.exclusive is None)
         return envelope.submitter, envelope.priority, envelope.depth, slots
 
     @property

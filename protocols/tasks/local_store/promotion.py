@@ -29,6 +29,7 @@ from protocols.tasks.context import LeaderContext
 from protocols.tasks.ids import HINT_LENGTH, LOCAL, was_drawn_for_local_store
 from protocols.tasks.parameters import LATE_NS, NEVER
 from protocols.tasks.parts import TimedPart, WorkLists
+from protocols.tasks.placement.scheduler import slots_of
 from protocols.tasks.records import Frozen, TasksFrozen
 from protocols.tasks.rows.rows import StandbyHas
 from protocols.tasks.rows.snapshots import kept_bytes, snapshot_of
@@ -250,7 +251,7 @@ class Promotion(TimedPart):
         attempt = task.current
         if attempt is None or task.partition != LOCAL or now - attempt.started < LONG_NS:
             return  # A later attempt is looked at in its turn.
-        pace = attempt.slots.pace if attempt.slots is not None else None
+        pace = None if (slots := slots_of(attempt)) is None else slots.pace
         is_short = pace is not None and 0 < pace.mean_us < LONG_NS / 10_000
         if is_short and now - attempt.started < SLOW_NS:
             self._slow.append((now + SLOW_NS - LONG_NS, task))

@@ -13,6 +13,7 @@ from protocols.machine import Now
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.messages import PENDING, PriorityWanted, Redirect, RunAnswer
 from protocols.tasks.placement.gate import Gate
+from protocols.tasks.placement.scheduler import pool_of
 from protocols.tasks.placement.versions import Versions
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.schedule import is_schedule
@@ -104,7 +105,7 @@ class Priorities:
     def _set(self, tasks: list[Task], priority: int, now: Now) -> None:
         for task in [task for task in tasks if task.envelope.priority != priority]:
             if is_queued := task.state == ACCEPTED and not task.is_aside:
-                task.pool.queue.purge((task,))
+                pool_of(task).queue.purge((task,))
             self._versions.move(task, replace(task.envelope, priority=priority), now)
             task.leave_window()  # Its lane depends on its priority.
             if is_queued:

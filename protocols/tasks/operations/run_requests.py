@@ -28,6 +28,7 @@ from protocols.tasks.messages import (
 from protocols.tasks.operations.export import check_history, check_workflow, page_of, revision_of
 from protocols.tasks.operations.fork import Forks
 from protocols.tasks.operations.step_details import details_of
+from protocols.tasks.placement.scheduler import pool_of
 from protocols.tasks.placement.versions import LATEST, Versions
 from protocols.tasks.records import Envelope
 from protocols.tasks.state.task import ACCEPTED, RUNNING, UNFINISHED, WAITING, Task, steps_of
@@ -123,11 +124,11 @@ class RunRequests:
             return
         is_queued = task.state == ACCEPTED and not task.is_aside
         if is_queued:
-            task.pool.queue.purge((task,))
+            pool_of(task).queue.purge((task,))
         self._deliveries.set_input(task, inputs)
         self._versions.move(task, envelope, now)
         if is_queued:
-            task.pool.queue.push(task)
+            pool_of(task).queue.push(task)
         elif task.state == WAITING and task.steps is not None and task.steps.awaited:
             self._open_steps.go_on(task)  # The new code may have undo steps to announce.
 

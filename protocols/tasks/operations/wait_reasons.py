@@ -14,7 +14,7 @@ from protocols.tasks.parameters import CALLS_CHECKED
 from protocols.tasks.placement import exclusive
 from protocols.tasks.placement.breakers import CLOSED, Breakers
 from protocols.tasks.placement.gate import Gate
-from protocols.tasks.placement.scheduler import avoids, runs_in_group
+from protocols.tasks.placement.scheduler import avoids, pool_of, runs_in_group
 from protocols.tasks.routing.space import awaited_space
 from protocols.tasks.rows.index import QUEUED, PagedOut
 from protocols.tasks.state.task import ACCEPTED, REFUSED, UNFINISHED, Attempt, Task
@@ -164,7 +164,7 @@ def _of_retry(task: Task, now: Now) -> str:
 
 def _of_queued(task: Task, now: Now) -> str:
     """Return why a queued task may be passed over although a slot is free."""
-    pool = task.pool
+    pool = pool_of(task)
     if pool.is_saturated and pool.queue.holds(task):
         return f"some of the {pool.parked} tasks of its skill that are waiting for their own calls"
     if any(avoids(task, peer, now.monotonic_ns) for peer in task.avoid):

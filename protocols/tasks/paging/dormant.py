@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from protocols.tasks.messages import ASK, DONE, NIL, OPEN
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.placement.pools import Pools
-from protocols.tasks.placement.scheduler import Pool
+from protocols.tasks.placement.scheduler import Pool, pool_of
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.rows.partition import Partition
 from protocols.tasks.rows.snapshots import task_of
@@ -78,7 +78,7 @@ class DormantTasks:
             store.settle(task, 0)
         else:
             task.state = WAITING
-            self._by_pool.setdefault(task.pool, []).append(task)
+            self._by_pool.setdefault(pool_of(task), []).append(task)
         self._partition.restored(task, stored.head)
         heapq.heappush(self._by_age, (task.accepted_wall, stored.head.rank, task.id, task))
         return True
@@ -125,14 +125,14 @@ class DormantTasks:
         """Hand the tasks to the leader, except those that another of its partitions has."""
         for twin in map(self.store.tasks.__getitem__, self.twins()):
             if twin.state == WAITING:
-                self._by_pool[twin.pool].remove(twin)
+                self._by_pool[pool_of(twin)].remove(twin)
             self.store.leave(twin)
             self._asking.pop(twin, None)
             self._partitions.change(self._partition.number).delete_task(twin.id)
         for tasks in filter(None, self._by_pool.values()):
             pool = self._pools.of(tasks[0].envelope)
             pool.delayed += len(tasks)
-            for task in () if pool is tasks[0].pool else tasks:
+            for task in () if pool is pool_of(tasks[0]) else tasks:
                 task.pool = pool  # The first was forgotten, because it seemed to be empty.
         self._resident.absorb(self.store)
         self._questions.restore([each for told in self._asking.values() for each in told])

@@ -8,6 +8,7 @@ from protocols.tasks.messages import ASK
 from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
+from protocols.tasks.placement.scheduler import pool_of
 from protocols.tasks.state.questions import Questions
 from protocols.tasks.state.task import UNFINISHED, Task
 
@@ -48,7 +49,7 @@ class Unloading:
                     for step in map(task.steps.by_place.__getitem__, task.steps.open):
                         if step.kind == ASK:
                             self._questions.closed(task, step)
-                self._pools.touch(task.pool)
+                self._pools.touch(pool_of(task))
             self._store.leave(task)
             if task.envelope.bounds is None and not task.attempts:
                 self._gate.forget(task)  # The gatekeeper has nothing to release.

@@ -26,6 +26,7 @@ from protocols.tasks.context import LeaderContext
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.options import ROLLBACKS
 from protocols.tasks.parts import Part
+from protocols.tasks.placement.scheduler import pool_of
 from protocols.tasks.rows.index import NUMBER_LIMIT, QUEUED, entry_key
 from protocols.tasks.service_order import ONE_ORDER
 from protocols.tasks.state.people import PEOPLE
@@ -134,10 +135,15 @@ class Backlog(Part):
         submitter = envelope.submitter
         if envelope.depth and envelope.bounds is None and not self._store.version.allows(ONE_ORDER):
             submitter = ""
-        said: tuple[object, ...] = (task.pool.key, envelope.priority, submitter, task.is_resuming)
+        said: tuple[object, ...] = (
+            pool_of(task).key,
+            envelope.priority,
+            submitter,
+            task.is_resuming,
+        )
         if envelope.parent:
             caller = self._store.tasks.get(envelope.parent) if envelope.to else None
-            said += (envelope.depth, envelope.is_version_open, caller and caller.pool.key[:2])
+            said += (envelope.depth, envelope.is_version_open, caller and pool_of(caller).key[:2])
         elif envelope.is_version_open and (task.bounds.turn or task.bounds.event) is None:
             said += (True,)
         if envelope.is_version_implied:

@@ -44,7 +44,7 @@ from protocols.tasks.parameters import (
 )
 from protocols.tasks.parts import TimedPart, WorkLists
 from protocols.tasks.placement.lease_lanes import RESERVE, LeaseLanes
-from protocols.tasks.placement.scheduler import Pool
+from protocols.tasks.placement.scheduler import Pool, pool_of
 from protocols.tasks.state.task import (
     ACCEPTED,
     ACQUIRE,
@@ -146,9 +146,9 @@ class Exclusion(TimedPart):
             (queue.appendleft if is_first else queue.append)(task)
             self._wanting[name] = None
         elif is_first:
-            task.pool.queue.push_front(task)
+            pool_of(task).queue.push_front(task)
         else:
-            task.pool.queue.push(task)
+            pool_of(task).queue.push(task)
 
     def _lend(self, name: str, task: Task) -> None:
         """Make a workflow give up its key while it is suspended, if a descendant needs the key."""
@@ -564,8 +564,8 @@ class Exclusion(TimedPart):
             return
         task.is_aside = False
         task.pool.aside -= 1
-        task.pool.queue.push(task)
-        self._dirty[task.pool] = self.admitted[task.pool] = None
+        pool_of(task).queue.push(task)
+        self._dirty[pool_of(task)] = self.admitted[pool_of(task)] = None
 
     # Timers.
 

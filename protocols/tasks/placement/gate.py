@@ -24,7 +24,7 @@ from protocols.tasks.parameters import NEVER
 from protocols.tasks.placement.backlog import Backlog
 from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.lingering import Lingering
-from protocols.tasks.placement.scheduler import Pool
+from protocols.tasks.placement.scheduler import Pool, pool_of
 from protocols.tasks.placement.space_hold import SpaceHold
 from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.local_store import LocalStore
@@ -171,7 +171,7 @@ class Gate:
         self._let_go(task)
         task.waits_for = ""
         self._exclusion.enter(task, task.is_resuming)
-        self._dirty[task.pool] = None
+        self._dirty[pool_of(task)] = None
 
     def put_off(self, task: Task) -> None:
         """Make a task wait for a later time, as a task does between retries."""
@@ -191,29 +191,29 @@ class Gate:
             self._exclusion.leave(task)
             self._hold(task)
             self.doomed.append(task)
-            self._dirty[task.pool] = None
+            self._dirty[pool_of(task)] = None
             return False
         if self.pauses.by_target and self.pauses.of(task) is not None:
             self.take_back(task)
             return False
         if self.lingering.attempts and not task.lease and self.lingering.delays_undo_steps(task):
             self._hold(task)  # It was queued before its undo steps were due.
-            self._dirty[task.pool] = None
+            self._dirty[pool_of(task)] = None
             return False
         bounds = task.envelope.bounds
         if bounds is not None and bounds.event is not None and not self.is_up_to_date(task, now):
             self.take_back(task)
-            self._dirty[task.pool] = None
+            self._dirty[pool_of(task)] = None
             return False
         if (bounds is not None and bounds.skill.concurrency and task.account.permit is None) or (
             self._catalogue.limited and self.added_limits(task)
         ):
             self.take_back(task)
-            self.sent_back[task] = self._dirty[task.pool] = None
+            self.sent_back[task] = self._dirty[pool_of(task)] = None
             return False
         if self.space.exhausted and not self.space.may_start(task, now):
             self.take_back(task)
-            self._dirty[task.pool] = None
+            self._dirty[pool_of(task)] = None
             return False
         # The start of an actor's turn concerns the gatekeeper only if it is metered.
         if bounds is not None and (bounds.turn is None or bounds.budgets or bounds.skill.rate):

@@ -8,6 +8,7 @@ the rest to others. Even at the limit, each lane can have a few leases out of a 
 from collections import OrderedDict
 from collections.abc import Hashable
 
+from protocols.tasks.placement.scheduler import pool_of
 from protocols.tasks.state.task import Task
 
 LANE_LEAST = 8
@@ -48,7 +49,12 @@ class LeaseLanes:
         """Put a key into the lane of its next task, or into none."""
         before, lane = self._waiting.pop(name, None), None
         if task is not None:
-            key = (task.pool, task.envelope.priority, task.envelope.submitter, task.envelope.depth)
+            key = (
+                pool_of(task),
+                task.envelope.priority,
+                task.envelope.submitter,
+                task.envelope.depth,
+            )
             lane = self._waiting[name] = self._lanes[key] = self._lanes.get(key) or _Lane(key)
             lane.names[name] = self.ready[lane] = None
         if before is not None and before is not lane:

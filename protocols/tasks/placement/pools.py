@@ -48,6 +48,7 @@ from protocols.tasks.placement.scheduler import (
     Pool,
     Slots,
     avoids,
+    pool_of,
     runs_in_group,
 )
 from protocols.tasks.placement.tiers import Tiers, band_of
@@ -135,7 +136,7 @@ class Pools(Part):
 
     def like(self, task: Task) -> Pool:
         """Return the current pool for a task whose own pool may have been evicted."""
-        return self.get(*task.pool.key)
+        return self.get(*pool_of(task).key)
 
     def forget_peer(self, peer: bytes) -> None:
         """Drop the empty ``direct`` pools of peers that are not members."""
@@ -416,7 +417,7 @@ class Pools(Part):
         for task in tasks:
             if task.state in FINISHED:
                 continue
-            pool = task.pool
+            pool = pool_of(task)
             assert pool in delayed, "one-place: at a pool that is forgotten"
             if task.current is not None:
                 (parked if task.current.is_parked else running)[pool] += 1

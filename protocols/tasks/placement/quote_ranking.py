@@ -21,7 +21,7 @@ from protocols.tasks.placement.bound_runs import (
 from protocols.tasks.placement.offers import agent_behind, caller_of, terms_of
 from protocols.tasks.placement.queue import Queue
 from protocols.tasks.placement.ranking import Offer, Terms, cost_of, rank
-from protocols.tasks.placement.scheduler import OVERTAKING_LIMIT
+from protocols.tasks.placement.scheduler import OVERTAKING_LIMIT, pool_of
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.failures import failures_by_agent
 from protocols.tasks.state.task import Task
@@ -167,7 +167,7 @@ class Bidders:
                     outcome = quote.answer if quote.answer == "abstained" else why
                     others.append(ScoredBid(name, quote.agent, outcome, units=0))
         limits = None if is_bound(task) else task.bid_limits
-        terms = terms_of(self._catalogue, task.pool, limits, task.envelope.worth)
+        terms = terms_of(self._catalogue, pool_of(task), limits, task.envelope.worth)
         if task.expires_wall or task.bounds.budgets:
             terms = _bounded(terms, task, now)
         made = [self._offer(task, *offer) for offer in offers]
@@ -191,10 +191,10 @@ class Bidders:
 
     def absent_for(self, task: Task, now: int) -> list[bytes]:
         """Return the peers that may soon have further agents for a task."""
-        absent = self._absent.of(task.pool.key[:2], task.pool.requires, now)
+        absent = self._absent.of(pool_of(task).key[:2], task.pool.requires, now)
         if not task.pool.to:
             absent += self._catalogue.remote.expected_from(
-                *task.pool.key[:2], task.pool.requires, now
+                *pool_of(task).key[:2], task.pool.requires, now
             )
         return [peer for peer in dict.fromkeys(absent) if task.pool.to in (b"", peer)]
 
@@ -202,7 +202,7 @@ class Bidders:
         load, peer, ahead = bidder.load, bidder.peer, bidder.ahead_of(task.envelope.priority)
         return Offer(
             peer, quote.bidder, self._catalogue.name_of(peer), quote.agent,
-            quote.agent or agent_behind(self._catalogue, task.pool, peer, ""), quote, 1,
+            quote.agent or agent_behind(self._catalogue, pool_of(task), peer, ""), quote, 1,
             load.mean_us, max(0, ahead - load.slots + 1) / load.slots, load.full_us,
             ahead / load.slots, _failures(task, peer, quote),
             doubt="" if quote.answer == "bid" else "made no bid",

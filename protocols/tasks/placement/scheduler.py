@@ -8,9 +8,10 @@ Invariants:
     slots-add-up: every attempt that occupies a slot is counted at that slot, and at no other.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from heapq import heapreplace
 from itertools import chain, islice
+from operator import attrgetter
 
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS
 from protocols.signals import LotResult, Shortlist
@@ -21,7 +22,7 @@ from protocols.tasks.placement.breakers import CLOSED, HALF_OPEN, Breaker, Break
 from protocols.tasks.placement.queue import Queue
 from protocols.tasks.placement.tiers import Tiers, needs_of
 from protocols.tasks.skill_specs import KnownSkill
-from protocols.tasks.state.task import LOST, Task
+from protocols.tasks.state.task import LOST, Attempt, Task
 
 Key = tuple[str, str, bytes, tuple[str, ...], str, *tuple[int, ...]]
 """The skill, its version, the peer for ``direct`` (otherwise empty), the required labels, and the
@@ -681,6 +682,11 @@ class Pool:
         assert self.seated == sum(len(each.running) for each in held), "slots-add-up: seated"
         crowded = {each for each in held if len(each.running) > each.count}
         assert self.crowded.keys() == crowded, "slots-add-up: crowded slots"
+
+
+pool_of: Callable[[Task], Pool] = attrgetter("pool")
+slots_of: Callable[[Attempt], Slots | None] = attrgetter("slots")
+"""The whole types of what a task and an attempt hold for the scheduler, without a Python call."""
 
 
 def _by_score(free: list[Slots], ranking: Tiers) -> list[Slots]:

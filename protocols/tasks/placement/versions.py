@@ -27,7 +27,7 @@ from protocols.tasks.options import (
 from protocols.tasks.parts import Part
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
-from protocols.tasks.placement.scheduler import Pool
+from protocols.tasks.placement.scheduler import Pool, pool_of
 from protocols.tasks.records import Envelope, StepsRecorded
 from protocols.tasks.skill_specs import KnownSkill, fault_of
 from protocols.tasks.skills.catalogue import Catalogue
@@ -132,7 +132,7 @@ class Versions(Part):
 
     def assign(self, task: Task, envelope: Envelope) -> None:
         """Give a task that is in no queue a new envelope, and move it to the matching pool."""
-        old, new = task.pool, self._pools.of(envelope)
+        old, new = pool_of(task), self._pools.of(envelope)
         task.envelope, task.pool = envelope, new
         for pool, change in ((old, -1), (new, 1)):
             pool.running += change * (task.current is not None)
@@ -172,7 +172,7 @@ class Versions(Part):
                 continue
             self.move(task, envelope, now)
             if task.bounds.event is None:
-                task.pool.queue.push(task)
+                pool_of(task).queue.push(task)
             else:
                 self._gate.enter(task)
 
@@ -180,7 +180,7 @@ class Versions(Part):
         """Do the same for a call that is about to pass the gate, and is in no queue yet."""
         if self._catalogue.renamed and (skill := renamed_skill(task, self._catalogue)):
             self.move(task, replace(task.envelope, skill=skill), now)
-        is_stranded = task.envelope.may_change_version and self._is_replaced(task.pool)
+        is_stranded = task.envelope.may_change_version and self._is_replaced(pool_of(task))
         if is_stranded and (envelope := self._latest_or_aside(task)):
             self.move(task, envelope, now)
 

@@ -42,6 +42,7 @@ from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.quoted_tasks import QuotedTasks
 from protocols.tasks.messages import REPLACED
 from protocols.tasks.options import Envelope
+from protocols.tasks.placement.scheduler import pool_of
 from protocols.tasks.placement.versions import Versions
 from protocols.tasks.reactions.kept_states import earlier_state, version_of
 from protocols.tasks.reactions.key_state import (
@@ -257,7 +258,7 @@ class LateReads:
             if not may_miss and (event := task.bounds.event) and event.change:
                 self._versions.move(task, _with_change(task, event.change.unchecked()), now)
             return not may_miss
-        is_placed_by_value = self._quoted.serves(task.pool) or bounds.skill.per == "value"
+        is_placed_by_value = self._quoted.serves(pool_of(task)) or bounds.skill.per == "value"
         has_other_budgets = bounds.budgets != task.bounds.budgets
         if may_miss and (has_other_budgets or (is_placed_by_value and inputs != task.input)):
             return False

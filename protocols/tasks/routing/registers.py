@@ -79,7 +79,7 @@ class Register(ABC):
 
     Attributes:
         value: Its value at the partition's `time_ms`, or None. That answer arrived at `told_at`.
-        verdicts: The answer to its last change.
+        answer: The verdicts on its last change.
         due: When the next swap is due. No swap is made before `rests_until`.
         writer: A random id for this object. Its swaps are numbered, and `number` is the last one.
         is_named: A user has chosen its name. Other registers are bounded by the tasks in memory.
@@ -89,7 +89,7 @@ class Register(ABC):
         self.is_named = is_named
         self.key = key
         self.value: bytes | None = None
-        self.verdicts = b""
+        self.answer = b""
         self.time_ms = self.told_at = self.rests_until = self.writer = self.number = 0
         self.due = NEVER
 
@@ -206,7 +206,7 @@ class Registers:
         has_proposed = register.time_ms > 0 or swap.message.change
         register.value, register.time_ms, register.told_at = answer.value, answer.time_ms, now
         if swap.message.change and answer.is_made:
-            register.verdicts = answer.verdicts
+            register.answer = answer.verdicts
             register.agreed(now)
         elif has_proposed and answer.is_made:
             took = min(now - swap.asked_at, REST_MOST_NS)

@@ -10,8 +10,8 @@ Invariants:
         its state changes only along the table of transitions.
 """
 
-from collections.abc import Iterable
-from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias
+from collections.abc import Iterable, Sized
+from typing import NamedTuple, Protocol
 
 import msgspec
 
@@ -22,16 +22,9 @@ from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import ANEW, CALL, NIL, SPENT, Outcome
 from protocols.tasks.parameters import LEASE_MARGIN_NS, LEASE_TTL_MS
 from protocols.tasks.records import End, Envelope, StepSnapshot, TaskSnapshot
+from protocols.tasks.skill_specs import KnownSkill
 from protocols.tasks.state.steps import Steps
 from protocols.versions import INTRODUCED, ActiveVersion
-
-if TYPE_CHECKING:
-    # A task and its pool refer to each other. This is the only import that points upwards.
-    from protocols.tasks.placement.scheduler import Pool, Slots
-
-PoolOfTask: TypeAlias = "Pool"
-"""The type of `Task.pool`, for the modules below `placement/` that only pass it on."""
-
 
 ACCEPTED = "accepted"
 RUNNING = "running"
@@ -151,7 +144,7 @@ class Attempt:
     )
 
     def __init__(
-        self, number: int, lot: str, peer: bytes, slots: "Slots | None", now: int, wall: int
+        self, number: int, lot: str, peer: bytes, slots: object, now: int, wall: int
     ) -> None:
         self.number = number
         self.lot = lot
@@ -214,6 +207,31 @@ class Attempt:
         """The turn with which it was sent. Its task gets that back if it never begins."""
         self.reclaimed_at = 0
         """When its worker was asked to return it, so that it can run elsewhere."""
+
+
+class QueueOfTask(Sized, Protocol):
+    """The queue of a pool, as far as the store checks it."""
+
+    def upcoming(self) -> Iterable["Task"]:
+        """Return its tasks."""
+
+
+class PoolOfTask(Protocol):
+    """What all parts know of a task's pool. `placement.scheduler.pool_of` gives the rest."""
+
+    skill: str
+    version: str
+    to: bytes
+    requires: tuple[str, ...]
+    placing: str
+    known: KnownSkill | None
+    running: int
+    delayed: int
+    aside: int
+
+    @property
+    def queue(self) -> QueueOfTask:
+        """The tasks that wait for its slots."""
 
 
 class LaneSection(Protocol):
@@ -294,7 +312,7 @@ class Task:
         self,
         task_id: str,
         envelope: Envelope,
-        pool: "Pool",
+        pool: PoolOfTask,
         task_input: msgspec.Raw,
         key: str,
         weight_us: int,
