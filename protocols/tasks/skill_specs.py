@@ -38,6 +38,7 @@ FIRST_FIELDS = 7
 REQUIRES_LIMIT = 16
 """The maximum number of labels that a skill or a call may require."""
 LABEL_LIMIT = 64
+USUAL_RETRIES = 2
 
 
 class SkillSpec(msgspec.Struct, frozen=True, array_like=True):
@@ -52,7 +53,7 @@ class SkillSpec(msgspec.Struct, frozen=True, array_like=True):
     """The JSON Schema, as JSON text, of the object that holds the keyword inputs."""
     output_schema: bytes
     timeout_ms: int = 0
-    retries: int = 2
+    retries: int = USUAL_RETRIES
     description: str = ""
     requires: tuple[str, ...] = ()
     """The labels that a peer must have to run the skill, at most `REQUIRES_LIMIT`."""

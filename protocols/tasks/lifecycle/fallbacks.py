@@ -1,6 +1,6 @@
 """Decides whether a failed attempt leaves its task to the next bidder. `outcomes.py` does the rest.
 
-    the error is final, or there is no rival or retry     the failure takes its usual course
+    the error is final, or no rival may still be tried    the failure takes its usual course
     a plain task that was refused after calls or writes   the same
     a task that asks for a pause after an effect          the same
     any other plain task                                  it goes to the rival
@@ -12,7 +12,8 @@ docs/internals/runs.md, "Falling back".
 
 Invariants:
     few-fallbacks: a task falls back only with a retry, or for the first failure of an agent's
-        provider or its first pause, and has at most `FALLBACKS_LIMIT` failures before that.
+        provider or its first pause, or to a bidder that has not had it. It has at most
+        `FALLBACKS_LIMIT` failures before that.
 """
 
 from collections.abc import Iterator
@@ -25,6 +26,7 @@ from protocols.tasks.awards import BEGUN_ELSEWHERE, RULED_OUT, decoded_award
 from protocols.tasks.messages import ASK, BEGIN, CALL, DONE, NIL, NOTE, OPEN, RECEIVE, SPENT, UNDO
 from protocols.tasks.placement.ranking import TOO_DEAR, cost_of
 from protocols.tasks.records import StepSnapshot
+from protocols.tasks.skill_specs import USUAL_RETRIES
 from protocols.tasks.state.effects import is_harmless
 from protocols.tasks.state.failures import (
     EXCEEDED,
@@ -96,7 +98,10 @@ def fallback_for(
     earlier = [each for each in failed_attempts(task) if each is not attempt]
     is_first = winner_of(attempt) not in map(winner_of, earlier)
     is_free = is_first and (is_providers_fault(failure.message) or failure.retry_after_ms > 0)
-    if len(earlier) >= FALLBACKS_LIMIT or not (is_free or task.failures < task.envelope.retries):
+    has_retry = task.failures < task.envelope.retries
+    if is_first and not (has_retry or _has_limited_tries(task)):
+        is_free |= not {*bidders_at(task, attempt)} <= {*map(winner_of, (attempt, *earlier))}
+    if len(earlier) >= FALLBACKS_LIMIT or not (is_free or has_retry):
         return None
     if not _has_rival(task, attempt, failure):
         return None
@@ -108,6 +113,15 @@ def fallback_for(
         # Without a rival this failure would be final, so nothing would repeat its effects.
         return None if has_effects and failure.status == "rejected" else Fallback(is_free=is_free)
     return Fallback(_obstacle(store, task, attempt, effects), is_free, bool(effects))
+
+
+def _has_limited_tries(task: Task) -> bool:
+    """Return whether its caller has stated its retries, or its skill has fewer than usual.
+
+    Any other task is tried at each bidder, so that broken ones cannot keep it from a healthy one.
+    """
+    envelope = task.envelope
+    return envelope.retries < USUAL_RETRIES or bool(envelope.stated and envelope.stated.retries)
 
 
 def _may_have_advanced(task: Task, attempt: Attempt) -> bool:
@@ -126,9 +140,9 @@ def _is_final(task: Task, failure: Failure) -> bool:
     if status == "rejected":
         return not (kind == "InvalidOutput" or _is_rejected_input(kind, message))
     if not task.envelope.is_workflow:
-        # A retry goes to the next bidder anyway.
-        steps = steps_of(task).by_place.values()
-        return status in RETRIED_STATUSES or any(map(_has_ended_for_good, steps))
+        if status in RETRIED_STATUSES:
+            return task.failures < task.envelope.retries  # A retry goes to the next bidder anyway.
+        return any(map(_has_ended_for_good, steps_of(task).by_place.values()))
     if status not in ("failed", "timeout", SPENT):
         return True
     if kind in CANNOT_REPLAY or kind.endswith(GUARDRAILS):

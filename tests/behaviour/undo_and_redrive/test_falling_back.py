@@ -9,6 +9,7 @@ import pytest
 from mesh import Agent, Bid, Context, Model, NoRetry, Restart, RetryAfter
 from mesh.agent import current_context
 from mesh.agent.failures.outages import with_provider
+from mesh.testing import LocalMesh
 from protocols.tasks.lifecycle.fallbacks import FALLBACKS, FALLBACKS_LIMIT
 from protocols.tasks.state.failures import is_providers_fault
 from protocols.versions import INTRODUCED
@@ -736,3 +737,29 @@ def test_an_error_that_quotes_its_input_blames_no_provider(what):
     text = f"unknown city: Paris\nThe provider x {what}."
     assert is_providers_fault(text)
     assert not is_providers_fault(with_provider(text, ValueError(text)))
+
+
+@pytest.mark.parametrize("kind", ["skill", "workflow"])
+@pytest.mark.parametrize(("retries", "healthy", "tries"), [(2, 4, 5), (2, None, 5), (0, 4, 1)])
+def test_each_bidder_gets_a_try_unless_there_are_no_retries(kind, retries, healthy, tries):
+    tried = []
+
+    def estimator(number):
+        agent = Agent(f"estimator{number}")
+
+        @getattr(agent, kind)(retries=retries)
+        async def estimate(ctx: Context) -> None:
+            tried.append(number)
+            if number != healthy:
+                raise ConnectionError("the pricing service is down")
+
+        agent.quote("estimate")(lambda: Bid(usd=0.01 * 4**number))
+        return agent
+
+    with LocalMesh(
+        peers=1, agents=list(map(estimator, range(5))), dead_letters=["estimate"]
+    ) as mesh:
+        run = mesh.client.submit("estimate")
+        mesh.run(60)
+        assert (mesh.client.task(run.id)["state"] == "done") == (healthy in tried)
+    assert tried == list(range(tries))
