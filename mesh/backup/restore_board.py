@@ -30,7 +30,6 @@ from protocols.blackboard.log.ops import (
     CausedOp,
     Op,
     OrderedOp,
-    WriteBackOp,
     decode_ops,
 )
 from protocols.blackboard.log.segments import (
@@ -223,9 +222,9 @@ def _for_new_mesh(op: Op) -> Op:
     """Drop what names old writers, and turns, since a restored reaction may count from lower."""
     if isinstance(op, CausedOp):
         op = replace(op, cause=without_seen(op.cause))
-    if isinstance(op, WriteBackOp):  # The edit that it derives from has no dot in the new mesh.
-        op = OrderedOp(*astuple(op)[:-1])
-    return replace(op, turn=None, earlier=()) if isinstance(op, OrderedOp) else op
+    if isinstance(op, OrderedOp):  # A write-back's edit has no dot in the new mesh either.
+        return OrderedOp(*astuple(op)[: len(CausedOp.__struct_fields__)])
+    return op
 
 
 def _signed(keyring: Keyring, generation: int, ops: Iterable[Op]) -> Iterator[SegmentKept]:

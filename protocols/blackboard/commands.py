@@ -4,7 +4,7 @@ from typing import Annotated
 
 import msgspec
 
-from protocols.blackboard.log.ops import Turn
+from protocols.blackboard.log.ops import Attempt, Turn
 from protocols.board_view import SeenVersion
 from protocols.wire import CountField
 
@@ -74,6 +74,9 @@ class WriteBoard(msgspec.Struct, frozen=True, gc=False):
     """What a reaction has seen of its own key. The refusal is Yielded if that was replaced."""
     step: bytes = b""
     """Names the workflow's step, of which this may be a further try."""
+    attempt: Attempt | None = None
+    lacks_claim: bool = False
+    """The refusal is Unclaimed if it would put or delete a new version over `replaces`."""
 
 
 class WriteRows(msgspec.Struct, frozen=True, tag="board.write-rows", gc=False):

@@ -318,6 +318,8 @@ class ExtendVector(msgspec.Struct, frozen=True):
     attempt: int
     vector: bytes
     lapse: Lapse = ""
+    is_put: bool = False
+    """It has asked to replace a value."""
 
 
 class AddPart(msgspec.Struct, frozen=True):

@@ -449,6 +449,7 @@ class TaskView(msgspec.Struct, frozen=True):
     is_paused: bool = False
     cause: bytes = b""
     written: Written = ()
+    vector: bytes = b""
     feedback: tuple[Score, ...] = ()
     worth: Worth | None = None
     by_agent: tuple[Contribution, ...] = ()

@@ -228,6 +228,8 @@ class Job(msgspec.Struct, frozen=True, array_like=True):
     """Its task's vector, for which the first read or write of the blackboard waits."""
     left: Amounts | None = None
     """How much its budgets had left when it was sent, if they stop it beyond that."""
+    began_ms: CountField = 0
+    """When its leader began it. Its puts carry that (`blackboard/values/attempts.py`)."""
 
 
 class Assign(Message, frozen=True, array_like=True, tag="tasks.assign"):
@@ -343,7 +345,7 @@ class Outcome(msgspec.Struct, frozen=True, array_like=True):
     more_written: MoreWritten = ()
     """In a posted chain, what `written` leaves out."""
     has_written: bool = False
-    """A plain handler has failed after it asked for a write or an event."""
+    """A plain handler has failed after a write or an event, or any has succeeded after a put."""
     vector: VectorField = b""
     """The attempt's vector."""
     lapse: Lapse = ""
@@ -418,6 +420,15 @@ class Extended(Message, frozen=True, array_like=True, tag="tasks.extended"):
 
 class CancelJobs(Message, frozen=True, array_like=True, tag="tasks.cancel"):
     """The leader wants these attempts stopped."""
+
+    jobs: Annotated[tuple[JobKey, ...], msgspec.Meta(max_length=BATCH_LIMIT)]
+
+
+REPLACEMENTS = "tasks.replaced"
+
+
+class AttemptsReplaced(Message, frozen=True, array_like=True, tag=REPLACEMENTS):
+    """Other attempts have taken over from these, so their peer refuses their further puts."""
 
     jobs: Annotated[tuple[JobKey, ...], msgspec.Meta(max_length=BATCH_LIMIT)]
 
@@ -1673,7 +1684,7 @@ FROM_LEADERS = (
 
 KINDS = (
     Assign, Rejected, Results, ResultsAck, Beat, Parked, CancelJobs, Progress,
-    ReserveForQuote, QuoteReserved,
+    ReserveForQuote, QuoteReserved, AttemptsReplaced,
     DescribeSkill, SkillDescribed, FindTask, TaskFound, CancelTask, Extended, ReclaimJobs,
     StepsWanted, HistoryWanted, StepsTold, FollowTasks, TasksEnded, ListWorkers, WorkersListed,
     QuestionsWanted, QuestionsFound, KeeperWanted, KeeperFound, AnswerGiven, MessageGiven,

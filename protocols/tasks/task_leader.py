@@ -314,8 +314,9 @@ class TaskLeader:
             context, self.cleaning, self.reactions, self.open_work, chain_cancels, board
         )
         self.partition_handlers = PartitionHandlers(
-            context, gate, self.cleaning, topic_requests, ReactionRequests(context, self.cleaning,
-            self.reactions), token_registration, self.pause_replication, self.chains,
+            context, gate, self.cleaning, self.retention, topic_requests,
+            ReactionRequests(context, self.cleaning, self.reactions), token_registration,
+            self.pause_replication, self.chains,
         )  # fmt: skip
 
         # The upcalls: these parts call one that is built on top of them.

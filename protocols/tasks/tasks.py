@@ -483,6 +483,16 @@ class Tasks:
         """The names of the reactions that hosted skills are known to declare."""
         return tuple(self._catalogue.reactions)
 
+    def has_several_reactions(self, key: str) -> bool:
+        """Return whether several reactions cover a key, counting those whose hosts are away."""
+        catalogue, stored = self._catalogue, self._leader.reactions.shares
+        known = [terms for _, terms in catalogue.reactions.values()]
+        known += [next(iter(each.values())).terms for each in stored.values() if each]
+        for skill in () if stored else catalogue.subscribers:  # It leads no partition.
+            if last := catalogue.remembered(skill, catalogue.last_version(skill) or ""):
+                known += last.reactions
+        return len({terms.name for terms in known if key.startswith(terms.prefix)}) > 1
+
     def excess_of_reactions(self, command: commands.HostSkills) -> str:
         """Return why the mesh has no room for the reactions of some skills, or ""."""
         return self._leader.reactions.excess_with(command)
@@ -519,6 +529,10 @@ class Tasks:
     def held_job(self, task: str, attempt: int) -> HeldJob | None:
         """Return an attempt that runs at this peer. The caller only reads it."""
         return self._worker.running(task, attempt)
+
+    def stopped_job_began_ms(self, task: str, attempt: int) -> int:
+        """Return the `Job.began_ms` of an attempt that was recently stopped here, or 0."""
+        return self._step_client.began_ms_if_over(task, attempt)
 
     def running_job(self, task: str, attempt: int) -> messages.Job | None:
         """Return the job of an attempt that runs at this peer."""
@@ -910,6 +924,9 @@ class Tasks:
             link, message, now
         ),
         messages.CancelJobs: lambda self, link, message, now: self._worker.cancel(link, message),
+        messages.AttemptsReplaced: lambda self, link, message, now: self._worker.replaced(
+            link, message
+        ),
         messages.Adopt: lambda self, link, message, now: self._worker.adopt(link, message, now),
         messages.ReclaimJobs: lambda self, link, message, now: self._worker.reclaimed(
             link, message

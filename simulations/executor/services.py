@@ -22,6 +22,7 @@ from mesh.runtime.local_server.data.ballots import BallotService
 from mesh.runtime.local_server.data.board import BoardService
 from mesh.runtime.local_server.data.board_gate import BoardGate, answer_of
 from mesh.runtime.local_server.data.chains import ChainService
+from mesh.runtime.local_server.data.claims import Claims
 from mesh.runtime.local_server.data.elector_wait import ElectorWait
 from mesh.runtime.local_server.data.reactions import ReactionService
 from mesh.runtime.local_server.data.registers import RegisterService
@@ -94,8 +95,9 @@ class VirtualServices:
         market = MarketService(core, driver, peer.clock, waits)
         self._personal = self._people.verbs() | admin.verbs() | queue.verbs() | market.verbs()
         gate = BoardGate(core.board.freshness, peer.clock, waits)
-        board = BoardService(core.board, driver, peer.clock, views, waits)
         registers = RegisterService(driver, waits, leaders)
+        claims = Claims(core, driver, leaders, waits)
+        board = BoardService(core.board, driver, peer.clock, views, waits, claims)
         chains = ChainService(core, driver, leaders, board, gate, registers, waits)
         self._origins = Origins(core, driver, registers, attempt_of, chains, waits)
         self.sessions = Sessions(core, driver, board.vectors, attempt_of)

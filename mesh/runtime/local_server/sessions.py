@@ -14,11 +14,13 @@ from typing import Any
 from mesh.core.peer import PeerCore
 from mesh.limits import BOARD_READS
 from mesh.local.messages import Ask
+from mesh.local.requests.board_requests import source_of
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.connection import Link
 from mesh.runtime.local_server.data.board_gate import Answerer, FromStaleCopy
 from mesh.runtime.local_server.vector_waits import VectorWaits
 from protocols.blackboard.events import BoardWritten
+from protocols.blackboard.log.ops import Attempt
 from protocols.board_vectors import (
     TASK_VECTORS,
     Dependency,
@@ -47,6 +49,19 @@ class Session:
     """A session that depends on nothing, for the requests that a peer makes itself."""
 
     @property
+    def has_ended(self) -> bool:
+        """Whether its attempt has ended since the request came."""
+        return False
+
+    def admit_put(self) -> Attempt | None:
+        """Return the attempt that a put has to carry.
+
+        Raises:
+            Refused: Superseded, if that is known to have been replaced.
+        """
+        return None
+
+    @property
     def vector(self) -> bytes:
         """What its own reads and writes wait for."""
         return b""
@@ -59,7 +74,7 @@ class Session:
         """Return what a write has to name, beside the earlier ones of its own peer."""
         return b""
 
-    def add_write(self, written: BoardWritten) -> None:
+    def add_write(self, written: BoardWritten, is_put: bool) -> None:
         """Depend on a write of its own."""
 
     def add(self, vector: bytes) -> None:
@@ -82,10 +97,20 @@ class _ClientsSession(Session):
         self._last = {chain: it for chain, it in self._last.items() if not it.has_expired(wall_ms)}
         return extended(b"", vector_with(self._last.values()))
 
-    def add_write(self, written: BoardWritten) -> None:
+    def add_write(self, written: BoardWritten, is_put: bool) -> None:
         new, chain = _dependency_on(written, self._core), (written.writer, written.generation)
         if self._last.get(chain, new).prefix <= new.prefix:
             self._last[chain] = new
+
+
+class _StoppedSession(Session):
+    """That of a thread which has outlasted its attempt."""
+
+    def __init__(self, attempt: Attempt) -> None:
+        self._attempt = attempt
+
+    def admit_put(self) -> Attempt | None:
+        return self._attempt
 
 
 class _AttemptSession(Session):
@@ -95,6 +120,16 @@ class _AttemptSession(Session):
         self._driver = driver
         self._held = held
         self.job = held.job
+
+    @property
+    def has_ended(self) -> bool:
+        return self._held.job is None
+
+    def admit_put(self) -> Attempt | None:
+        if self._held.is_replaced:
+            self.extend(b"", is_put=True)  # Its result must not count even if it goes on.
+            raise superseded()
+        return _attempt(*self._held.key, self.job.began_ms) if self.job.began_ms else None
 
     @property
     def vector(self) -> bytes:
@@ -111,15 +146,28 @@ class _AttemptSession(Session):
         me = self._core.peer
         return vector_with([it for it in dependencies_in(self.vector) if it.writer != me])
 
-    def add_write(self, written: BoardWritten) -> None:
-        self.extend(vector_with((_dependency_on(written, self._core),)))
+    def add_write(self, written: BoardWritten, is_put: bool) -> None:
+        self.extend(vector_with((_dependency_on(written, self._core),)), is_put=is_put)
 
     def add(self, vector: bytes) -> None:
         if vector:
             self.extend(dated(vector, self._core.board.catch_up.wall_ms))
 
-    def extend(self, vector: bytes, lapse: Lapse = "") -> None:
-        self._driver.submit(ExtendVector(*self._held.key, vector, lapse))
+    def extend(self, vector: bytes, lapse: Lapse = "", is_put: bool = False) -> None:
+        self._driver.submit(ExtendVector(*self._held.key, vector, lapse, is_put))
+
+
+def superseded() -> Refused:
+    """Return the refusal of a write whose attempt no longer counts."""
+    return Refused(
+        "Superseded",
+        "nothing was written, because this attempt has ended or another has taken over its task; "
+        "let the handler end",
+    )
+
+
+def _attempt(task: str, number: int, began_ms: int) -> Attempt:
+    return Attempt(source_of("task", task), number, began_ms)
 
 
 def _dependency_on(written: BoardWritten, core: PeerCore) -> Dependency:
@@ -149,6 +197,8 @@ class Sessions:
         except Refused as refused:
             return partial(refuse, refused)
         if not (held := attempt and self._core.tasks.held_job(*attempt)):
+            if attempt and (began_ms := self._core.tasks.stopped_job_began_ms(*attempt)):
+                return partial(_within, _StoppedSession(_attempt(*attempt, began_ms)), answer)
             return partial(_within, self.of_clients, answer)
         session = _AttemptSession(self._core, self._driver, held)
         return partial(self._after_wait if ask.verb in WAITING else _within, session, answer)

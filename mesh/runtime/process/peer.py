@@ -85,6 +85,7 @@ from mesh.runtime.local_server.data.blobs import BlobService
 from mesh.runtime.local_server.data.board import BoardService
 from mesh.runtime.local_server.data.board_gate import BoardGate
 from mesh.runtime.local_server.data.chains import ChainService
+from mesh.runtime.local_server.data.claims import Claims
 from mesh.runtime.local_server.data.elector_wait import ElectorWait
 from mesh.runtime.local_server.data.reactions import ReactionService
 from mesh.runtime.local_server.data.registers import RegisterService
@@ -489,7 +490,11 @@ class PeerProcess:
         self._membership.watch_hosting_limit(self._workers.limit_to)
         self._add_agents()
         self._board_gate = BoardGate(self._core.board.freshness, self._clock.now, TrioWaits())
-        self._board = BoardService(self._core.board, self._driver, self._clock.now, self._views)
+        self._leaders = LeaderClient(self._core, self._driver)
+        claims = Claims(self._core, self._driver, self._leaders, TrioWaits())
+        self._board = BoardService(
+            self._core.board, self._driver, self._clock.now, self._views, claims=claims
+        )
         strong = self._board.verbs()["strong"]
         self._elector_wait = ElectorWait(self._core, strong, self._clock.now, TrioWaits())
         self._ballots = BallotService(self._core, self._driver, self._views, self._elector_wait)
@@ -511,7 +516,6 @@ class PeerProcess:
         )  # fmt: skip
         self._reports = PartitionService(self._core, self._driver, self._views)
         self._ended_runs = EndedRunService(self._core, self._driver, self._views)
-        self._leaders = LeaderClient(self._core, self._driver)
         self._market = MarketService(self._core, self._driver, self._clock.now)
         self._queue = QueueService(self._core, self._leaders, self._driver, self._views.name_of)
         self._registers = RegisterService(self._driver, leaders=self._leaders)

@@ -115,6 +115,8 @@ class WorkerLink:
         self.mesh_version = 0
         self.abandons = False
         """It can free the slot of a job that does not stop."""
+        self.abandoned: dict[int, tuple[str, int]] = {}
+        """The tasks and attempts of the ended jobs whose handlers run on until it retires."""
         self.overdue: dict[int, RunningJob] = {}
         """The jobs that it has not stopped in time, including those that have ended here."""
         self.wants_to_retire = False
@@ -439,6 +441,7 @@ class Attempts:
             self._driver.submit(JobParked(*job.id, True))
             return
         del worker.jobs[job.number]
+        worker.abandoned[job.number] = job.id[1:]
         why = f"its handler did not stop ({job.stopped}), and runs on until its worker has retired"
         status = stop_status(job.stopped)
         end = JobEnd(job=job.number, status=status, error_kind=NOT_STOPPED, error_message=why)

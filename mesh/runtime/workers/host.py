@@ -549,7 +549,8 @@ class WorkerHost:
         if (job := self._attempts.running.get(number)) is None:
             if self._arrivals.has(number):
                 raise errors.Refused("Busy", "its attempt is moving here", 100 * MILLISECOND_NS)
-            return None
+            worker = self._links.get(link) if isinstance(link, LocalConnection) else None
+            return None if worker is None else worker.abandoned.get(number)
         is_own = not isinstance(link, LocalConnection) or job.link is self._links.get(link, link)
         return job.id[1:] if is_own else None
 

@@ -13,7 +13,7 @@ import struct
 from bisect import bisect_left
 from collections.abc import Collection, Iterable
 from contextlib import suppress
-from typing import Annotated
+from typing import Annotated, NamedTuple
 
 import msgspec
 
@@ -38,6 +38,8 @@ EARLIER_TURNS_LIMIT = 4
 """How many other sources an op remembers (`turns`)."""
 STEP_MARKS_LIMIT = 3
 """How many workflows' steps it remembers beside them."""
+RETRIES_LIMIT = 4
+"""How many other tasks' retries it remembers (`attempts`)."""
 
 PUT, DELETE = "put", "delete"
 
@@ -159,6 +161,31 @@ class WriteBackOp(OrderedOp, frozen=True, array_like=True, gc=False):
     ancestry: Ancestry = Ancestry()
 
 
+class Attempt(NamedTuple):
+    """An attempt at a task: a digest of the task's id, its number, and when its leader sent it."""
+
+    task: Annotated[bytes, msgspec.Meta(max_length=SOURCE_BYTES)]
+    number: CountField
+    began_ms: CountField
+
+
+Retries = Annotated[tuple[Attempt, ...], msgspec.Meta(max_length=RETRIES_LIMIT)]
+
+
+class AttemptOp(OrderedOp, frozen=True, array_like=True, gc=False):
+    """An op that an attempt has made, or that has superseded those of `retries` (`attempts`)."""
+
+    attempt: Attempt | None = None
+    retries: Retries = ()
+
+
+class AttemptWriteBackOp(WriteBackOp, frozen=True, array_like=True, gc=False):
+    """The same for a write-back."""
+
+    attempt: Attempt | None = None
+    retries: Retries = ()
+
+
 def cause_of(op: Op) -> bytes:
     """Return the cause of an op (`protocols/tasks/causes.py`), or b"" if it has none."""
     return op.cause if isinstance(op, CausedOp) else b""
@@ -169,10 +196,19 @@ EncodedOp = tuple[Op, bytes]
 
 _decoder = msgspec.msgpack.Decoder(Op)
 _LONGER_DECODERS: dict[int, msgspec.msgpack.Decoder[Op]] = {
-    msgspec.msgpack.encode(kind.__struct_fields__)[0]: msgspec.msgpack.Decoder(kind)
-    for kind in (CausedOp, OrderedOp, WriteBackOp)
+    len(kind.__struct_fields__): msgspec.msgpack.Decoder(kind)
+    for kind in (CausedOp, OrderedOp, WriteBackOp, AttemptOp, AttemptWriteBackOp)
 }
-"""By the first byte of a MessagePack array that has the length of such an op."""
+"""By the number of their fields."""
+_ARRAY_16, _FIXED_ARRAY = 0xDC, 0x90
+
+
+def _longer_decoder(encoded: bytes | memoryview) -> msgspec.msgpack.Decoder[Op] | None:
+    if encoded[0] != _ARRAY_16:
+        return _LONGER_DECODERS.get(encoded[0] - _FIXED_ARRAY)
+    # Like older releases, this takes any other such array for a write-back.
+    count, least = encoded[1] << 8 | encoded[2], len(WriteBackOp.__struct_fields__)
+    return _LONGER_DECODERS.get(max(count, least), _LONGER_DECODERS[least])
 
 
 def decode_op(encoded: bytes | msgspec.Raw) -> Op:
@@ -184,7 +220,7 @@ def decode_op(encoded: bytes | msgspec.Raw) -> Op:
     if len(encoded) > OP_BYTES_LIMIT:
         raise Malformed("a blackboard operation is too long")
     op = decode_as(_decoder, encoded, "an op")
-    if longer := _LONGER_DECODERS.get(memoryview(encoded)[0]):
+    if longer := _longer_decoder(memoryview(encoded)):
         with suppress(Malformed):  # Older releases accept an op whatever follows its fields.
             op = decode_as(longer, encoded, "an op")
     if not is_key(op.key):
@@ -200,7 +236,7 @@ def decode_op(encoded: bytes | msgspec.Raw) -> Op:
 
 def decode_stored(encoded: bytes) -> Op:
     """Return the op that `decode_op` has returned for these bytes, without checking it again."""
-    if longer := _LONGER_DECODERS.get(encoded[0]):
+    if longer := _longer_decoder(encoded):
         try:
             return decode_as(longer, encoded, "an op")
         except Malformed:

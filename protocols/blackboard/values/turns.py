@@ -19,6 +19,7 @@ Invariants:
 from collections.abc import Iterable
 
 from protocols.blackboard.log.ops import EARLIER_TURNS_LIMIT, STEP_MARKS_LIMIT, Op, OrderedOp, Turn
+from protocols.blackboard.values.attempts import attempt_of, shows_successor
 from protocols.blackboard.values.write_backs import without_yielded
 
 TURNS = "board.turns"
@@ -70,6 +71,8 @@ def _is_late(op: Op, cell: list[Op]) -> bool:
 
 
 def _is_after(one: Op, other: Op) -> bool:
+    if (attempt := attempt_of(other)) is not None and shows_successor(one, attempt):
+        return True
     return isinstance(other, OrderedOp) and other.turn is not None and overtakes(one, other.turn)
 
 

@@ -12,6 +12,8 @@ WRITE_BACKS = "board.write-backs"
 """The entry in `protocols.versions.INTRODUCED`."""
 YIELDED = "Yielded"
 """The kind of the refusal."""
+UNCLAIMED = "Unclaimed"
+"""The kind of the refusal of a write-back that lacks nothing but its claim."""
 
 
 def ancestry_of(op: Op | None) -> Ancestry:

@@ -29,6 +29,7 @@ from protocols.blackboard.log.ops import (
     DELETE,
     NAMED_LIMIT,
     PUT,
+    Attempt,
     CausedOp,
     EncodedOp,
     Op,
@@ -43,6 +44,7 @@ from protocols.blackboard.log.ops import (
     parted,
 )
 from protocols.blackboard.storage.rows import FEW_ROWS
+from protocols.blackboard.values.attempts import ORDERED_TYPES, shows_successor, with_attempts
 from protocols.blackboard.values.crdts import (
     COUNT_LIMIT,
     count_in,
@@ -123,7 +125,9 @@ class OpBuilder:
         turn: Turn | None = None,
         replaces: SeenVersion | None = None,
         mark: Turn | None = None,
+        attempt: Attempt | None = None,
     ) -> None:
+        self._attempt = attempt
         self._turn = turn
         self._mark = mark
         self._replaces = replaces
@@ -545,6 +549,11 @@ class OpBuilder:
                     return
         if edit is not None and edit.is_beside and type_ == MULTIVALUE:
             sources = []
+        if (attempt := self._attempt) is not None:
+            for op in sources:
+                if shows_successor(op, attempt) and self._is_shown(op):
+                    self.later.append(op)
+                    return
         is_few = len(sources) == 1 and len(sources[0].context) < NAMED_LIMIT
         if not is_few and len(context_of(sources)) > NAMED_LIMIT:
             is_shown = self._replica.mask(key, self._wall_ms)
@@ -613,6 +622,8 @@ class OpBuilder:
         is_whole_or_ordered = type_ in WHOLE_VALUES or isinstance(op, OrderedOp)
         if self._replaces is not None and self._replaces.key == key and is_whole_or_ordered:
             op = self._written_back(op, sources, self._replaces)
+        if (self._attempt or sources) and type_ in ORDERED_TYPES and not (edit and edit.is_beside):
+            op = with_attempts(op, self._attempt, filter(self._is_shown, sources))
         encoded = encode(op)
         _check_readable(encoded)
         if self._rule is not None and self._rule.policy.quota_bytes:
@@ -794,6 +805,7 @@ def make_ops(
     later: list[Op] | None = None,
     replaces: SeenVersion | None = None,
     mark: Turn | None = None,
+    attempt: Attempt | None = None,
 ) -> list[EncodedOp]:
     """The ops of a local request, numbered from `first`. There are none if all of it is late.
 
@@ -804,7 +816,7 @@ def make_ops(
     """
     builder = OpBuilder(
         replica, writer, generation, first, wall_ms, policies, once is not None, cause, has_resets,
-        turn, replaces, mark,
+        turn, replaces, mark, attempt,
     )  # fmt: skip
     if len(edits) > FEW_ROWS:
         replica.read_ahead(full_key(edit.key) for edit in edits)

@@ -50,7 +50,7 @@ from protocols.blackboard.values.receipts import (
 )
 from protocols.blackboard.values.resets import RESETS, SUMS
 from protocols.blackboard.values.turns import STEP_MARKS, TURNS, has_turn, mark_of, number_in
-from protocols.blackboard.values.write_backs import WRITE_BACKS, YIELDED
+from protocols.blackboard.values.write_backs import UNCLAIMED, WRITE_BACKS, YIELDED
 from protocols.blackboard.writes.edits import OpBuilder, make_ops
 from protocols.blackboard.writes.quota import Quota
 from protocols.board_view import SeenVersion
@@ -265,7 +265,7 @@ class LocalWrites:
             has_resets=self._version.allows(RESETS),
             turn=command.turn if self._version.allows(TURNS) else None, later=later,
             replaces=replaces,
-            mark=mark,
+            mark=mark, attempt=command.attempt,
         )  # fmt: skip
         turn = command.turn
         overtaken_by = max(number_in(op, turn.source) for op in later) if later and turn else 0
@@ -273,8 +273,22 @@ class LocalWrites:
             self._confirm_again(command, later[0], now, overtaken_by)
             return
         self._admit(ops)
+        if command.lacks_claim and replaces and self._replaces_version(command, replaces.key, ops):
+            raise Refused(UNCLAIMED, f"this version of {replaces.key} has to be claimed first")
         header, part = self._sign(generation, ops, sync=command.durability == "disk")
         self._replicate(command.request, header, part, now, overtaken_by)
+
+    def _replaces_version(self, command: WriteBoard, key: str, ops: list[EncodedOp]) -> bool:
+        """Returns whether ops put or delete a key. An equal value keeps the stamp that is there."""
+        actions = {edit.action for edit in command.edits if full_key(edit.key) == key}
+        own = [op for op, _ in ops if op.key == key and op.type not in SUMS]
+        return not actions.isdisjoint(("put", "delete")) and not all(
+            any(
+                (it.stamp, it.value) == (op.stamp, op.value)
+                for it, _ in self._store.replica.beside(op)
+            )
+            for op in own
+        )
 
     def rehearse(self, command: WriteBoard, wall_ms: int) -> None:
         """Raises `Refused` if the edits of a request could not be made now. It changes nothing."""

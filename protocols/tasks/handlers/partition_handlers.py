@@ -24,7 +24,7 @@ from protocols.tasks.chain_messages import (
 )
 from protocols.tasks.chains.answers import ChainAnswers
 from protocols.tasks.context import LeaderContext
-from protocols.tasks.handlers import backlog_counts, blob_readers
+from protocols.tasks.handlers import backlog_counts, blob_readers, version_claims
 from protocols.tasks.handlers.leader_check import ConfirmedLeader, ConfirmLeader
 from protocols.tasks.messages import (
     BODY_BYTES,
@@ -59,6 +59,7 @@ from protocols.tasks.tokens import requests as tokens
 from protocols.tasks.tokens.requests import TokenRegistration
 from protocols.tasks.topics import requests as topics
 from protocols.tasks.topics.requests import TopicRequests
+from protocols.tasks.topics.retention import Retention
 from protocols.wire import TEXT_LIMIT, encode
 
 Request = (
@@ -76,6 +77,7 @@ Request = (
     | PauseTableRequest
     | ConfirmLeader
     | ReadBill
+    | version_claims.ClaimVersion
     | backlog_counts.CountBacklog
     | topics.Publish
     | topics.ListTopics
@@ -104,6 +106,7 @@ class PartitionHandlers:
         context: LeaderContext,
         gate: Gate,
         cleaning: Cleaning,
+        retention: Retention,
         topic_requests: TopicRequests,
         reaction_requests: ReactionRequests,
         token_registration: TokenRegistration,
@@ -118,6 +121,7 @@ class PartitionHandlers:
         self._pauses = pauses
         self._chains = chains
         self._cleaning = cleaning
+        self._retention = retention
         self._topic_requests = topic_requests
         self._reaction_requests = reaction_requests
         self._token_registration = token_registration
@@ -183,6 +187,8 @@ class PartitionHandlers:
                 return self._pauses.answer(partition, request, now)
             case ReadBill():
                 return partition.bills.read(request)
+            case version_claims.ClaimVersion():
+                return version_claims.claim(self._retention, partition.number, request, now)
             case ConfirmLeader():
                 return ConfirmedLeader(self._me)
             case backlog_counts.CountBacklog():

@@ -51,9 +51,11 @@ from protocols.tasks.messages import (
     NO_TIME_MS,
     NOT_HELD,
     NOT_STOPPED,
+    REPLACEMENTS,
     UNDO,
     Adopt,
     Assign,
+    AttemptsReplaced,
     Beat,
     CancelJobs,
     Job,
@@ -104,6 +106,7 @@ from protocols.tasks.state.task import (
     LOST,
     OK,
     OUTCOME_STATUSES,
+    REFUSED,
     RUNNING,
     TOLD_TO_STOP,
     Attempt,
@@ -114,7 +117,7 @@ from protocols.tasks.state.task import (
 from protocols.tasks.state.timers import Timers
 from protocols.wire import encode
 
-JOB_BYTES = 268
+JOB_BYTES = 280
 """An upper bound on the size of a job, apart from its input and tracestate."""
 OBSERVED_NS = 100 * MILLISECOND_NS
 GIVEN_UP = (*TOLD_TO_STOP, LOST)
@@ -294,6 +297,8 @@ class Attempts:
         job = job_of(task, attempt, wall, self._term_of(task), is_ordered, memory)
         if job.budget is not None and (left := self.allowance(task)):
             job = msgspec.structs.replace(job, left=left)
+        if self._store.version.allows(REPLACEMENTS):
+            job = msgspec.structs.replace(job, began_ms=attempt.started_wall // MILLISECOND_NS)
         if job.event is not None and not job.inherits and (seen := self.entries.seen_before(task)):
             return msgspec.structs.replace(job, inherits=seen)
         return job
@@ -712,11 +717,14 @@ class Attempts:
             return  # Only the current attempt may change an actor's memory.
         if any(it.status == COMPENSATED and it.number > attempt.number for it in task.history):
             return  # Its work was undone before the run fell back.
+        if outcome.has_written and _has_successor(task, attempt):
+            return  # On the blackboard its successor's puts prevail, so that result has to count.
         if self._fault(pool, outcome) is not None:
             return
         self._dirty[pool] = None
         current = task.current
         if current is not None:
+            self._tell_replaced(task, current)
             self._cancel(task, current)
             current.status, current.ended_wall = "cancelled", now.wall_ns
         steps = task.steps
@@ -795,6 +803,8 @@ class Attempts:
                 if task.losses:
                     self.readoption.reported(link, key.task, key.attempt, now)
                 attempt = task.current
+                if attempt is None or attempt.number != key.attempt:
+                    self.tell_if_replaced(task, key.attempt, link)
                 if attempt is None:
                     if task.state in FINISHED:
                         unwanted.setdefault(task.partition, []).append(key)
@@ -811,6 +821,17 @@ class Attempts:
             for at in range(0, len(jobs), BATCH_LIMIT):
                 cancel = CancelJobs(tuple(jobs[at : at + BATCH_LIMIT]))
                 self._outbox.send_for(partition, link, cancel)
+
+    def tell_if_replaced(self, task: Task, number: int, peer: bytes) -> None:
+        """Tell a peer if an attempt that it still runs was given up, and has a successor."""
+        attempt = task.attempt(number, peer)
+        if attempt is not None and attempt.status in GIVEN_UP and _has_successor(task, attempt):
+            self._tell_replaced(task, attempt)
+
+    def _tell_replaced(self, task: Task, attempt: Attempt) -> None:
+        if self._store.version.allows(REPLACEMENTS):
+            replaced = AttemptsReplaced((JobKey(task.id, attempt.number),))
+            self._outbox.send_about(task, attempt.peer, replaced)
 
     def progress(self, link: bytes, message: Progress) -> None:
         """Handle a progress report from a running handler."""
@@ -1056,6 +1077,11 @@ class Attempts:
         """Return when to sweep next, or `NEVER` if no attempt is in flight or lingers."""
         is_needed = self._store.flights or self._lingering.attempts
         return now + min(self._parameters.beat_ns, SECOND_NS) if is_needed else NEVER
+
+
+def _has_successor(task: Task, attempt: Attempt) -> bool:
+    """Return whether a later attempt may have begun."""
+    return any(each.number > attempt.number and each.status != REFUSED for each in task.history)
 
 
 def _assigned_lot(pool: Pool, lot: str) -> str:

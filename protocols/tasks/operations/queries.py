@@ -223,6 +223,7 @@ def view_of(task: Task, me: bytes, partitions: LedPartitions, with_value: bool =
         actor=actor_of(task),
         submitted_by=envelope.submitted_by,
         cause=envelope.cause,
+        vector=envelope.vector,
         written=task.account.written,
         by_agent=task.account.by_agent,
         voted=task.account.voted,

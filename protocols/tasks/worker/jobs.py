@@ -58,11 +58,13 @@ class HeldJob:
         "deadline",
         "due",
         "handed_at",
+        "has_put",
         "hosted",
         "is_begun",
         "is_board_stale",
         "is_delayed",
         "is_direct",
+        "is_replaced",
         "is_stalled",
         "is_stopped",
         "is_suspect",
@@ -134,6 +136,7 @@ class HeldJob:
         self.vector = self.told_vector = job.vector
         """The blackboard's writes that it has to see, and what its leader last said of them."""
         self.lapse: Lapse = ""
+        self.has_put = self.is_replaced = False
         self.taken_ms = at.wall_ns // MILLISECOND_NS
 
     def depend(self, vector: bytes) -> None:

@@ -194,7 +194,7 @@ class StepClient(Part):
         # Numbers keep growing over restarts, so that a late answer matches no new request.
         self._counter = boot << 32
         self._attempts: dict[tuple[bytes, str, int], _Attempt] = {}
-        self._over: OrderedDict[tuple[str, int], None] = OrderedDict()
+        self._over: OrderedDict[tuple[str, int], int] = OrderedDict()
         self._count = 0
         self._bytes = 0
         self._due = NEVER
@@ -447,7 +447,7 @@ class StepClient(Part):
         If the handler returned normally, code that it left running may still await its children.
         """
         if status not in FINISHED:
-            self._over[job.key] = None
+            self._over[job.key] = 0 if job.job is None else job.job.began_ms
             if len(self._over) > OVER_LIMIT:
                 self._over.popitem(last=False)
         attempt = self._attempts.pop((job.custodian, *job.key), None) if self._attempts else None
@@ -473,6 +473,10 @@ class StepClient(Part):
     def is_over(self, task: str, attempt: int) -> bool:
         """Return whether an attempt at this peer was recently stopped or has recently failed."""
         return (task, attempt) in self._over
+
+    def began_ms_if_over(self, task: str, attempt: int) -> int:
+        """Return the `Job.began_ms` of such an attempt, whose threads may still write, or 0."""
+        return self._over.get((task, attempt), 0)
 
     def _forget(self, request: _Request) -> None:
         self._count -= 1

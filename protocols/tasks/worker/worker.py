@@ -60,6 +60,7 @@ from protocols.tasks.messages import (
     TOO_LATE,
     Adopt,
     Assign,
+    AttemptsReplaced,
     Beat,
     CancelJobs,
     Extended,
@@ -455,7 +456,7 @@ class Worker(Part):
                     self._answers.setdefault(link, []).append(recent)
             elif job.term <= message.term and (job.custodian == link or (is_leader and room > 0)):
                 room -= job.custodian != link
-                job.term = message.term
+                job.term, job.is_replaced = message.term, False
                 moved.setdefault(job.custodian, {})[key] = job
         while len(self._fences) > JOBS_PER_CUSTODIAN_LIMIT:
             self._fences.popitem(last=False)
@@ -558,6 +559,12 @@ class Worker(Part):
                 stopped.append(job)
         self._stop(stopped, "cancelled")
 
+    def replaced(self, link: bytes, message: AttemptsReplaced) -> None:
+        """Note that jobs have successors. They run on, because their results may still count."""
+        for key in message.jobs:
+            if (job := self._jobs.get(link, {}).get((key.task, key.attempt))) is not None:
+                job.is_replaced = True
+
     def reclaimed(self, link: bytes, message: ReclaimJobs) -> None:
         """Give back those of the jobs that have not started, because another slot is free."""
         held = self._jobs.get(link, {})
@@ -634,11 +641,13 @@ class Worker(Part):
             if is_crowd and outcome.status in WORKER_DIED:
                 message = outcome.error_message + IN_CROWD
                 outcome = msgspec.structs.replace(outcome, error_message=message)
-            if outcome.status in RAISED and self._step_client.is_disowned(job):
+            if outcome.status in RAISED and (job.is_replaced or self._step_client.is_disowned(job)):
                 outcome = msgspec.structs.replace(outcome, error_kind=DISOWNED)
             outcome = fit_to_send(outcome)
             if (job.vector or job.lapse) and self._version.allows(TASK_VECTORS):
                 outcome = msgspec.structs.replace(outcome, vector=job.vector, lapse=job.lapse)
+            if job.has_put and outcome.status == "ok":
+                outcome = msgspec.structs.replace(outcome, has_written=True)
             is_passed_on = job.lease_until < NEVER or passes_writes_on(job.job, outcome)
             if is_passed_on and self._copy is not None and job.job is not None:
                 seen = self._copy.seen(job.job.inherits)
@@ -743,6 +752,7 @@ class Worker(Part):
         """Extend the vector of an attempt. Its next request or its outcome tells its leader."""
         if (job := self.running(command.task, command.attempt)) is not None:
             job.depend(command.vector)
+            job.has_put |= command.is_put
             job.lapse = job.lapse if job.lapse == "missed" else command.lapse or job.lapse
 
     def progress(self, command: commands.JobProgress) -> None:

@@ -228,6 +228,8 @@ class StepRequests(Part):
         task = self._store.tasks.get(message.task)
         if task is None and self._store.may_lack(message.task, now.monotonic_ns):
             return  # its new leader is about to adopt the attempt
+        if task is not None:
+            self._attempts.tell_if_replaced(task, message.attempt, link)
         text = "another attempt has taken over, or the task has ended"
         self._refuse(task, link, message, Refused("Superseded", text), -1)
 

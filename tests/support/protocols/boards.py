@@ -11,7 +11,7 @@ from mesh.core.board_rows import write_of
 from mesh.core.schemas import compile_schema
 from protocols.blackboard.blackboard import Blackboard
 from protocols.blackboard.commands import Edit, Once, RowsWritten, WriteBoard, WriteRows
-from protocols.blackboard.log.ops import Turn
+from protocols.blackboard.log.ops import Attempt, Turn
 from protocols.blackboard.log.segments import op_hash
 from protocols.blackboard.messages import AskDelta, BoardDigest, Push
 from protocols.blackboard.parameters import BoardParameters
@@ -192,10 +192,13 @@ class Boards:
         once: Once | None = None,
         turn: Turn | None = None,
         step: bytes = b"",
+        attempt: Attempt | None = None,
     ) -> int:
         """A request at a peer; its number."""
         self._requests += 1
-        command = WriteBoard(self._requests, edits, once=once, turn=turn, step=step)
+        command = WriteBoard(
+            self._requests, edits, once=once, turn=turn, step=step, attempt=attempt
+        )
         self.carry(peer, peer.board.submit(command, self.clock(peer)))
         return self._requests
 

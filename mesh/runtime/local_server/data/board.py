@@ -9,6 +9,7 @@ import base64
 import binascii
 import unicodedata
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from itertools import islice
 from typing import Annotated, Any, Literal, Protocol
 
@@ -20,8 +21,9 @@ from mesh.local.requests.embedding import packed
 from mesh.local.store_keys import is_listed
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
+from mesh.runtime.local_server.data.claims import Claims
 from mesh.runtime.local_server.data.strong import StrongService
-from mesh.runtime.local_server.sessions import SESSION
+from mesh.runtime.local_server.sessions import SESSION, superseded
 from mesh.runtime.local_server.vector_waits import VectorWaits
 from mesh.runtime.local_server.waits import Happening, TrioWaits, Waits
 from mesh.where import InvalidWhere, Where, conditions_in, matches, missed_text, parse
@@ -31,9 +33,10 @@ from protocols.blackboard.events import BoardWritten, EntriesChanged
 from protocols.blackboard.key_versions import KeyVersions
 from protocols.blackboard.keys import DEFAULT_SPACE, LOG, MULTIVALUE, PHEROMONE, SET, full_key
 from protocols.blackboard.log.ops import Turn
+from protocols.blackboard.values.attempts import REPLACING
 from protocols.blackboard.values.crdts import Entry
 from protocols.blackboard.values.replica import MESH_PREFIX, Replica
-from protocols.blackboard.values.write_backs import YIELDED
+from protocols.blackboard.values.write_backs import UNCLAIMED, YIELDED
 from protocols.blackboard.writes.edits import make_ops
 from protocols.blackboard.writes.local_writes import EDITS_LIMIT
 from protocols.board_view import Extent, SeenVersion
@@ -51,6 +54,7 @@ from protocols.tasks.causes import (
     without_author,
     without_seen,
 )
+from protocols.tasks.events import TaskLookedUp
 from protocols.wire import encode
 
 ENTRIES_LIMIT = 10_000
@@ -207,7 +211,7 @@ class _Waiting:
 class BoardService:
     """Answers what clients and handlers ask of the blackboard."""
 
-    hears = (BoardWritten, EntriesChanged, VectorAwaited, *StrongService.hears)
+    hears = (BoardWritten, EntriesChanged, VectorAwaited, TaskLookedUp, *StrongService.hears)
 
     def __init__(
         self,
@@ -216,10 +220,12 @@ class BoardService:
         now: Callable[[], Now],
         names: Names,
         waits: Waits | None = None,
+        claims: Claims | None = None,
     ) -> None:
         """Takes the blackboard, the way to write, a clock, who knows names, and how to wait."""
         self._waits = waits or TrioWaits()
         self._board = board
+        self._claims = claims
         self._driver = driver
         self._now = now
         self._name_of = names.name_of
@@ -254,6 +260,8 @@ class BoardService:
         else:
             self.vectors.notify(event)
             self._strong.notify(event)
+            if self._claims is not None:
+                self._claims.notify(event)
 
     def get(self, arguments: Any) -> dict[str, Any] | None:
         """Answers ``board.get``."""
@@ -367,11 +375,33 @@ class BoardService:
     async def write(self, arguments: Any) -> dict[str, Any]:
         """Answers ``board.write``, when it is stored."""
         wanted = checked(arguments, _Write)
-        if any(edit.if_selected for edit in wanted.edits):
-            return await self._write_selected(wanted)
-        return await self._write(wanted)
+        write = self._write_selected if any(it.if_selected for it in wanted.edits) else self._write
+        seen, claims = wanted.replaces, self._claims
+        while seen and claims and (claimant := claims.claimant(seen.key, wanted.cause)):
+            try:
+                return await write(wanted, True)
+            except Refused as refused:
+                if refused.kind != UNCLAIMED:
+                    raise
+            version = partial(self._version, seen)
+            verdict = await claims.take(seen.key, version, claimant, self.vectors)
+            if SESSION.get().has_ended:  # A rival may have taken the claim over.
+                raise superseded()
+            if verdict == "lost":
+                return await self._yield(wanted, seen.key)
+            if verdict == "claimed":
+                break
+        return await write(wanted, False)
 
-    async def _write_selected(self, wanted: _Write) -> dict[str, Any]:
+    async def _yield(self, wanted: _Write, key: str) -> dict[str, Any]:
+        """Leaves an entry to a rival. A delete by a filter still takes the other entries."""
+        if not any(edit.if_selected for edit in wanted.edits):
+            return {"replicated": None}
+        others = [it for it in wanted.edits if full_key(self._spelled(it.key)) != key]
+        answer = await self._write_selected(msgspec.structs.replace(wanted, edits=others), False)
+        return answer | {"kept": answer["kept"] + 1}
+
+    async def _write_selected(self, wanted: _Write, lacks_claim: bool) -> dict[str, Any]:
         """Makes the edits whose entries are still selected. Nothing can change them in between."""
         if len(wanted.edits) > EDITS_LIMIT:
             raise Refused("TooLarge", f"one request must make 1 to {EDITS_LIMIT} changes")
@@ -396,10 +426,11 @@ class BoardService:
                     edits.append(edit)
         if not edits:
             return {"replicated": False, "kept": kept}
-        return await self._write(msgspec.structs.replace(wanted, edits=edits)) | {"kept": kept}
+        selected = msgspec.structs.replace(wanted, edits=edits)
+        return await self._write(selected, lacks_claim) | {"kept": kept}
 
-    async def _write(self, wanted: _Write) -> dict[str, Any]:
-        if (written := await self._store(wanted)) is None:
+    async def _write(self, wanted: _Write, lacks_claim: bool) -> dict[str, Any]:
+        if (written := await self._store(wanted, lacks_claim)) is None:
             return {"replicated": None}
         if written.overtaken_by and wanted.turn is not None and wanted.turn.is_one_write:
             return {"replicated": written.replicated, "overtaken_by": written.overtaken_by}
@@ -411,7 +442,7 @@ class BoardService:
         assert written is not None, "only a write-back yields"
         return written
 
-    async def _store(self, wanted: _Write) -> BoardWritten | None:
+    async def _store(self, wanted: _Write, lacks_claim: bool = False) -> BoardWritten | None:
         self._number += 1
         number = self._number
         wall_ms = self._wall_ms()
@@ -420,9 +451,11 @@ class BoardService:
         cause = stamped(wanted.cause, seen, session.vector, session.for_write())
         if (replaces := wanted.replaces) is not None:
             replaces = msgspec.structs.replace(replaces, signature=signature_of(cause))
+        is_put = any(edit.action in REPLACING for edit in edits)
         command = WriteBoard(
-            number, edits, wanted.durability, wanted.once, cause, wanted.turn, replaces, wanted.step
-        )
+            number, edits, wanted.durability, wanted.once, cause, wanted.turn, replaces,
+            wanted.step, session.admit_put() if is_put else None, lacks_claim,
+        )  # fmt: skip
         waiting = self._waiting[number] = _Waiting(self._waits.event())
         try:
             self._submit(command)
@@ -433,8 +466,13 @@ class BoardService:
         finally:
             del self._waiting[number]
         if waiting.written is not None:
-            session.add_write(waiting.written)
+            session.add_write(waiting.written, is_put=command.attempt is not None)
         return waiting.written
+
+    def _version(self, seen: SeenVersion) -> bytes:
+        """Identifies what a key holds now, or the delete or expiry after which it is absent."""
+        version = self._board.key_versions.version(seen.key, Extent(), self._wall_ms())
+        return version.digest or (version.extent.clock if version.live_ops else seen.clock)
 
     def check(self, arguments: Any) -> tuple[str, ...]:
         """Returns the full keys of a ``board.write``, or raises its refusal. It writes nothing."""
@@ -458,6 +496,8 @@ class BoardService:
                 self._submit(msgspec.structs.replace(command, cause=without_seen(command.cause)))
             elif refused.kind == "TooLarge" and author_in(command.cause):
                 self._submit(msgspec.structs.replace(command, cause=without_author(command.cause)))
+            elif refused.kind == "TooLarge" and command.attempt:
+                self._submit(msgspec.structs.replace(command, attempt=None))
             elif refused.kind == "TooLarge" and command.step:
                 self._submit(msgspec.structs.replace(command, step=b""))
             elif refused.kind == "TooLarge" and is_dispensable(command.cause):

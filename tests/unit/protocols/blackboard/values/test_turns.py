@@ -4,7 +4,14 @@ import pytest
 
 from protocols.blackboard.commands import Edit
 from protocols.blackboard.events import BoardWritten
-from protocols.blackboard.log.ops import EARLIER_TURNS_LIMIT, STEP_MARKS_LIMIT, Op, Turn
+from protocols.blackboard.log.ops import (
+    EARLIER_TURNS_LIMIT,
+    RETRIES_LIMIT,
+    STEP_MARKS_LIMIT,
+    Attempt,
+    Op,
+    Turn,
+)
 from protocols.blackboard.messages import Delta, Push
 from protocols.board_view import Extent
 from protocols.versions import ActiveVersion
@@ -147,3 +154,24 @@ def test_writes_that_overtook_each_other_count_whatever_is_beside_them():
     boards.loses = lambda *_: False
     boards.wait(20)
     assert [boards.value(peer, "k") for peer in boards.peers] == ["new"] * 3
+
+
+@pytest.mark.parametrize("is_cut_off", [False, True])
+@pytest.mark.parametrize(
+    ("began_ms", "retries", "wanted"),
+    [(10, 0, "new"), (10, RETRIES_LIMIT, "new"), (10, RETRIES_LIMIT + 1, "old"), (30, 0, "old")],
+)
+def test_a_put_loses_to_a_later_attempt_that_is_remembered(began_ms, retries, wanted, is_cut_off):
+    boards = Boards(2)
+    replaced, other = boards.peers
+    boards.loses = lambda *_: is_cut_off
+    boards.write(other, NEW, attempt=Attempt(b"task", 2, 20))
+    for number in range(retries):
+        boards.write(other, NEW, attempt=Attempt(b"first%d" % number, 1, 40))
+        boards.write(other, NEW, attempt=Attempt(b"retry%d" % number, 2, 40))
+    boards.wait(1)
+    boards.write(replaced, OLD, attempt=Attempt(b"task", 1, began_ms))
+    boards.loses = lambda *_: False
+    boards.wait(30)
+    replaced.restart(boards.now)
+    assert [boards.value(peer, "k") for peer in boards.peers] == [wanted] * 2

@@ -1,0 +1,50 @@
+"""The registers in which rival reactions claim a version of an entry before they write it back.
+
+A register is a row on disk, in the partition that its name hashes to, and expires. A claim is one
+commit. Nobody releases one: a rival replaces it once it has found that the holder has ended without
+the write (`mesh/runtime/local_server/data/claims.py`).
+"""
+
+from typing import Annotated
+
+import msgspec
+
+from protocols.machine import SECOND_NS, Now
+from protocols.tasks.messages import TaskId
+from protocols.tasks.routing.registers import decoded
+from protocols.tasks.topics.retention import Retention
+from protocols.wire import CountField, encode
+
+CLAIMS = "claims.claim"
+"""The entry in `protocols/versions.py`."""
+CLAIM_NS = 3600 * SECOND_NS
+"""How long a claim is kept. A rival that comes later has the write itself, and yields to that."""
+
+
+class Claimant(msgspec.Struct, frozen=True):
+    """A reaction's run, and the attempt of that run or of a task below it that is to write."""
+
+    run: TaskId
+    task: TaskId
+    attempt: CountField
+
+
+class ClaimVersion(msgspec.Struct, frozen=True, array_like=True, tag=CLAIMS):
+    """Take a register if it is empty, is the same run's, or still holds `replaces`."""
+
+    name: Annotated[str, msgspec.Meta(max_length=64)]
+    by: Claimant
+    replaces: Claimant | None = None
+
+
+def claim(retention: Retention, partition: int, request: ClaimVersion, now: Now) -> Claimant:
+    """Carry out a claim, and return who holds the register now."""
+    name, by = f"claims/{request.name}", request.by
+    holder: Claimant | None = decoded(retention.remembered(partition, name), Claimant, None)
+    if holder is not None and holder != request.replaces:
+        # A later attempt is stored, so that who saw the run ended before a redrive cannot take it.
+        is_repeat = holder.task == by.task and holder.attempt >= by.attempt
+        if holder.run != by.run or is_repeat:
+            return holder
+    retention.remember(partition, name, encode(by), CLAIM_NS, now)
+    return by
