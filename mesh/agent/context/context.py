@@ -313,9 +313,9 @@ class Context(Reviewing):
     def is_board_stale(self) -> bool:
         """Whether the blackboard may lack writes that this attempt should see.
 
-        Those are the writes of the last holder of its exclusive key, the entries that led to it in
-        a chain, and the writes of a reaction's earlier tasks for the same key. The attempt waits up
-        to five seconds for them to reach its peer, and then runs without them.
+        Those are the writes that led to it, such as those of its caller, its children and the last
+        holder of its key. The attempt waits up to five seconds for them, at the latest when it
+        reads or writes, and then goes on without them. So check this after a read.
 
         Without an exclusive key, it is also true if the peer's copy was stale when the attempt
         began or at one of its reads, because the peer was cut off or could not catch up.
