@@ -113,7 +113,8 @@ LISTED_WRITES_LIMIT = 1024
 OUTAGE_S = 300
 """For how long a plain task goes on by default while its worker is cut off."""
 WRITTEN_LIMIT = 32
-"""How many of the entries and topics that a task of a chain has written to are recorded."""
+"""How many of the entries and topics that a task of a chain has written to are recorded. The
+engine needs only a reaction's own key, which is always kept. Traces and the map show a cut."""
 TAGS_LIMIT, TAG_NAME_LIMIT, TAG_VALUE_LIMIT = 16, 64, 256
 """The most tags that one task can have, and the most characters in a tag's name and value."""
 Tags = tuple[tuple[str, str], ...]

@@ -124,7 +124,8 @@ NEVER_RESENT = ("actors.delete", "erase", "redrive")
 DELIVERIES = 3
 """How often a message is sent to a task whose leader does not answer."""
 UNCONFIRMED_LIMIT = 256
-"""Messages with an unknown outcome whose keys a client remembers; the oldest makes room."""
+"""Messages with an unknown outcome whose keys a client remembers. The error for a further one
+says that only its key makes a repeat safe."""
 
 
 class AsyncHandle(Generic[T]):
@@ -1455,7 +1456,7 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
         """Lists the open questions that tasks have asked people with ``ctx.ask``, oldest first.
 
         The list covers the whole mesh, and has at most 1000 questions. Its attribute `unanswered`
-        names the peers and partitions whose questions are missing.
+        names the peers and partitions whose questions are missing, and `left` counts the rest.
 
         Args:
             id: Returns only this question, in full, even if it has already been answered.
@@ -1464,7 +1465,7 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
             Refused: With `id`: ``UnknownQuestion``, or ``Unavailable`` if a partition is silent.
         """
         told = await self.ask("questions", {"id": id})
-        return MeshList(told["questions"], unheard(told))
+        return MeshList(told["questions"], unheard(told), told.get("left", 0))
 
     async def answer(self, id: str, value: Any) -> dict[str, Any]:
         """Answers a question that a task has asked with ``ctx.ask``, given the question's id.
@@ -1531,13 +1532,13 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
             else:
                 return
         assert last is not None, "every try was refused"
-        if not self._options.key:
+        is_kept = bool(self._options.key or earlier) or len(unconfirmed) < UNCONFIRMED_LIMIT
+        if is_kept and not self._options.key:
             unconfirmed[content] = key
-            if len(unconfirmed) > UNCONFIRMED_LIMIT:
-                del unconfirmed[next(iter(unconfirmed))]
+        how = "with this client, or" if is_kept else "only"
         text = (
             f"the outcome is unknown, because no leader has confirmed the message to task {task}; "
-            f"sending it again is safe with this client, or with the key {key!r}"
+            f"sending it again is safe {how} with the key {key!r}"
         )
         if last.kind != UNREACHABLE:
             text += f" ({last.message})"

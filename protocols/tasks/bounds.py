@@ -27,7 +27,8 @@ HOLDS_LIMIT = 1024
 SCHEDULE_QUEUE_LIMIT = 100
 """Runs of one schedule that wait for the previous run to end."""
 SCHEDULE_REQUESTS_LIMIT = 128
-"""Requests to one schedule that are remembered, so that a repeated one changes nothing."""
+"""Requests to one schedule that are remembered, so that a repeated one changes nothing. A client
+repeats one only until its call returns, but a key of the user's counts anew after this many."""
 CALLS, SECONDS = 2, 3
 """The indexes of these units in `Amounts`."""
 

@@ -47,7 +47,7 @@ MAIL_BYTES = 64 * 1024 * 1024
 """The size of a task's unread messages."""
 MAIL_LIMIT = 10_000
 """The maximum number of messages that are waiting for a task. The ids of as many received messages
-are remembered."""
+are remembered, and a task that reaches that number gets a warning."""
 CHILDREN_LIMIT = 256
 """How many children a `TaskView` shows."""
 LATE_NS = SECOND_NS

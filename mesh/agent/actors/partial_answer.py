@@ -12,6 +12,10 @@ from mesh.local.values.chat_messages import messages_of
 
 PARTIAL_SINCE = 9
 """The mesh version whose leaders keep partial answers."""
+CUT_ANSWER = (
+    f"only the first {PARTIAL_TEXT_BYTES >> 10} KiB of this turn's answer are kept if it is "
+    "stopped: append long answers to the memory in parts"
+)
 
 
 class PartialAnswer:
@@ -21,6 +25,7 @@ class PartialAnswer:
         unconfirmed: The places of its changes to that list whose outcome it has not learnt.
         elsewhere: Functions that return the texts which a framework has stored in another place.
         handed_over: The items that a framework has read. It deletes the list when it stores them.
+        is_cut: The text that was last taken from its stream was too long.
         read_at: The place of the step that reads those items.
         message: The user's message, while that framework has yet to store it. It is kept instead
             of the text, until the turn changes the list.
@@ -32,6 +37,7 @@ class PartialAnswer:
         self.elsewhere: list[Callable[[], Iterable[str]]] = []
         self.handed_over: list[Any] | None = None
         self.read_at = ""
+        self.is_cut = False
         self.message: dict[str, Any] | None = None
         self._appended: list[Any] = []
 
@@ -61,7 +67,8 @@ class PartialAnswer:
                     text = _after(text, part["content"].strip())
         if open_calls:
             return ""
-        return text.strip().encode()[:PARTIAL_TEXT_BYTES].decode(errors="ignore")
+        self.is_cut = len(whole := text.strip().encode()) > PARTIAL_TEXT_BYTES
+        return whole[:PARTIAL_TEXT_BYTES].decode(errors="ignore")
 
 
 def _after(text: str, stored: str) -> str:

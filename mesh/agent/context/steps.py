@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, Self, TypeVar, overload
 import msgspec
 
 from mesh.agent.actors.memory import Memory, as_undo_step, partial_report
-from mesh.agent.actors.partial_answer import PARTIAL_SINCE, PartialAnswer
+from mesh.agent.actors.partial_answer import CUT_ANSWER, PARTIAL_SINCE, PartialAnswer
 from mesh.agent.actors.turn import ActorTerms, Turn, TurnSteps
 from mesh.agent.context.repeated_votes import lack_of, outlast_outage
 from mesh.agent.context.shared import Asking, Shared, VoteAsked
@@ -1082,6 +1082,9 @@ def report_of(context: Steps, end: JobEnd) -> WorkflowReport | None:
         is_behind = turn.step_runner.history.has_unread or len(yielded.parts) < progress.parts
         if not (is_stopped_turn and is_behind):
             report = msgspec.structs.replace(report, partial=partial_report(turn, yielded.parts))
+            if is_kept and turn.partial.is_cut:
+                turn.step_runner.history.warn(CUT_ANSWER)
+                report = msgspec.structs.replace(report, warnings=turn.step_runner.history.warnings)
     if is_kept and (yielded.parts or progress.parts):
         # All are sent, because any stored part may be of a step that has run again since.
         report = msgspec.structs.replace(report, parts=encode_value(yielded.parts))

@@ -16,8 +16,10 @@ from mesh.agent.outcome import Result, Results
 CONFIDENCE_SINCE = 9
 """The mesh version from which histories record confidence, and debates survive a failure."""
 RECENT_LIMIT = 128
-"""How many results with a confidence one branch of a handler remembers."""
+"""How many results with a confidence one branch of a handler remembers. `ctx.combine` warns if it
+may have needed an older one."""
 _RECENT: ContextVar[tuple[Result[Any], ...]] = ContextVar("mesh_recent_results", default=())
+_HAS_FORGOTTEN = ContextVar("mesh_forgotten_results", default=False)
 _LATEST: ContextVar[Result[Any] | None] = ContextVar("mesh_confidence", default=None)
 
 
@@ -25,6 +27,7 @@ def begin_attempt() -> None:
     """Forgets the results of the job that started this one, whose variables it has inherited."""
     if _RECENT.get():
         _RECENT.set(())
+        _HAS_FORGOTTEN.set(False)
 
 
 def note(value: Any, confidence: float | None) -> None:
@@ -71,6 +74,8 @@ def restored(values: Iterable[Any]) -> tuple[list[tuple[Any, float | None]], boo
     is_guess = any(
         0 < wanted[each] < len(found) and len(set(found)) > 1 for each, found in known.items()
     )
+    if _HAS_FORGOTTEN.get():
+        is_guess |= any(len(known[each]) < count for each, count in wanted.items())
     rated = [(each, known[id(each)].pop() if known[id(each)] else None) for each in given[::-1]]
     return rated[::-1], is_guess
 
@@ -84,6 +89,9 @@ def _by_identity(results: Iterable[Result[Any]]) -> defaultdict[int, list[float 
 
 def _remember(results: Sequence[Result[Any]]) -> None:
     """Adds results to the recent ones. One without a confidence only matters if it hides one."""
-    recent = (*_RECENT.get(), *results[-RECENT_LIMIT:])
+    recent = (*_RECENT.get(), *results)
     rated = {id(each.value) for each in recent if each.confidence is not None}
-    _RECENT.set(tuple([each for each in recent if id(each.value) in rated][-RECENT_LIMIT:]))
+    kept = [each for each in recent if id(each.value) in rated]
+    if len(kept) > RECENT_LIMIT:
+        _HAS_FORGOTTEN.set(True)
+    _RECENT.set(tuple(kept[-RECENT_LIMIT:]))

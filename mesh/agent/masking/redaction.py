@@ -45,7 +45,8 @@ LINE_LEAST = 16
 SPELT_LIMIT = 10_000
 """An attempt's further sensitive texts are recognised only as they are, and not when escaped."""
 RECENT_LIMIT, RECENT_BYTES = 128, 8 * 1024 * 1024
-"""The tasks whose values a worker remembers after their attempts, and the memory for them."""
+"""The tasks whose values a worker remembers after their attempts, and the memory for them. From
+mesh version 9 on, the places of sensitive values travel with a call, so these are not needed."""
 NAME_LIMIT = 64
 _MASK_START = "[sensitive "
 _DATE = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}")

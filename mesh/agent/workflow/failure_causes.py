@@ -15,6 +15,7 @@ from mesh.agent.workflow.step_positions import Branch
 from mesh.local.errors import MeshError
 
 CAUSES_LIMIT = 50_000
+"""A history has no more steps than this before its undo steps, so the causes fit."""
 TIMEOUTS = (("builtins", "TimeoutError"), ("trio", "TooSlowError"))
 """What the event loops raise when a time limit is over, by module and name."""
 

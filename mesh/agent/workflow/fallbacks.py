@@ -25,7 +25,8 @@ FRAMEWORK_PACKAGES = frozenset(
 )
 """The packages whose code is not the application's."""
 CALLERS_LIMIT = 64
-"""How many of the nearest frames are looked at."""
+"""How many of the nearest frames are looked at. A fallback beyond them still gets the error, once
+the run has stopped waiting for its provider."""
 FILES_REMEMBERED = 16
 
 Callers = tuple[FrameType | None, ...]

@@ -22,13 +22,15 @@ class MeshList(list[dict[str, Any]]):
     Attributes:
         unanswered: The peers and partitions that did not answer. Unless it is empty, their items
             are missing.
+        left: In a list of questions, how many more are open than it has room for.
     """
 
     def __init__(
-        self, items: Iterable[dict[str, Any]] = (), unanswered: Iterable[str] = ()
+        self, items: Iterable[dict[str, Any]] = (), unanswered: Iterable[str] = (), left: int = 0
     ) -> None:
         super().__init__(items)
         self.unanswered = list(unanswered)
+        self.left = left
 
 
 class StepList(list[dict[str, Any]]):

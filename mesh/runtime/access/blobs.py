@@ -24,7 +24,8 @@ from protocols.tasks.handlers.blob_readers import BATCH_BLOBS, Action, BlobAcces
 from protocols.tasks.ids import partition_of_name
 
 REFERENCES_LIMIT = 4096
-"""The references to blobs in one request or result."""
+"""The references to blobs in one request or result. A request with more is refused. So is a
+token's read of a blob that a result names only after that many."""
 UPLOADS_LIMIT, ALL_UPLOADS_LIMIT = 4, 12
 """The uploads in progress at a peer, of one principal and of all."""
 SHARE, ALL_SHARE = 1 / 8, 1 / 2

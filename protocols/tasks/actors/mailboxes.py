@@ -67,7 +67,7 @@ JOINED_LIMIT, JOINED_BYTES = 256, 4 * 1024 * 1024
 """How many calls can wait for the turn that has read them, and how many bytes one step reads."""
 FAILED_WITH_LIMIT = 2048
 """How many of the calls that have failed with a turn its successful redrive takes off the reports
-of their posted chains. Any further ones stay listed as failed."""
+of their posted chains. Any further ones stay listed as failed, so no failure is ever hidden."""
 
 
 class Mailboxes(Part):

@@ -567,6 +567,7 @@ class Attempts:
             self._workflows.store_parts(task, report, now, is_whole=False)
             if report.partial is not None:
                 self.actor_memory.note_partial(task, report.partial)
+                self._outcomes.warn(task, report.warnings, now)
 
     def _stopped(self, task: Task, attempt: Attempt | None) -> None:
         """Note that the handler of an ended turn no longer runs, so that the next one may start."""

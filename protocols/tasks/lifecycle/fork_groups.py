@@ -40,7 +40,8 @@ MEMBERS_LIMIT = 128
 SHARED_LIMIT = 65_536
 """How many steps the forks of one group may have inherited in all."""
 KEYED_LIMIT = 256
-"""How many of a member's calls with a key are compared with those of the other members."""
+"""How many of a member's calls with a key are compared with those of the other members. A run with
+more gets a warning when its undo steps are due."""
 MARK_BYTES = 8
 SWEEP_NS, SWEPT_AT_ONCE = 60 * SECOND_NS, 16
 UNGROUPED = (
@@ -172,6 +173,12 @@ class ForkGroups(Part):
                 self._outcomes.warn(task, (UNGROUPED,), now)
             return NIL
         places, keyed = _marked(steps.by_place.values()), _keyed(steps)
+        if sum(map(_is_keyed_call, steps.by_place.values())) > len(keyed):
+            text = (
+                f"only its first {KEYED_LIMIT} calls with a key were compared with its forks', so "
+                "it may undo work that they share: check their results"
+            )
+            self._outcomes.warn(task, (text,), now)
         shared, left, others = set(keyed), set[bytes](), list[str]()
         for other, common in _relatives(group, set(places)):
             theirs = common.union(keyed) & _split(other.claimed)
@@ -287,9 +294,12 @@ def _marked(steps: Iterable[StepSnapshot]) -> dict[bytes, str]:
     return {_mark(step.place, step.state == DONE): step.place for step in steps}
 
 
+def _is_keyed_call(step: StepSnapshot) -> bool:
+    return step.kind == CALL and step.place.startswith("=")
+
+
 def _keyed(steps: Steps) -> dict[bytes, str]:
-    calls = (it for it in steps.by_place.values() if it.kind == CALL and it.place.startswith("="))
-    return _marked(islice(calls, KEYED_LIMIT))
+    return _marked(islice(filter(_is_keyed_call, steps.by_place.values()), KEYED_LIMIT))
 
 
 def _split(marks: bytes) -> set[bytes]:

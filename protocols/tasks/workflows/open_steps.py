@@ -35,7 +35,7 @@ from protocols.tasks.messages import (
     Question,
     Step,
 )
-from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
+from protocols.tasks.parameters import CLOCK_LOOK_NS, MAIL_LIMIT, NEVER
 from protocols.tasks.parts import Part, WorkLists
 from protocols.tasks.records import StepSnapshot, StepsRecorded
 from protocols.tasks.state import mailbox
@@ -352,6 +352,12 @@ class OpenSteps(Part):
         """Have what a task starts from now on follow from the message that it receives."""
         self._set_cause(task, after_message(task.envelope.cause, letter.heard), now)
         self._outcomes.depend(task, letter.vector, now)
+        if len(steps_of(task).taken) >= MAIL_LIMIT:
+            text = (
+                f"it remembers the keys of only its last {MAIL_LIMIT} messages, so an older one "
+                "that is sent again is received again: recognise such repeats in the handler"
+            )
+            self._outcomes.warn(task, (text,), now)
 
     def end_rest(self, task: Task, place: str, is_over: bool, writes: bytes, now: Now) -> None:
         """End a `REST` step. What the task calls from now on waits for the chain's writes."""

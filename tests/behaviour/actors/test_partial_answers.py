@@ -108,6 +108,8 @@ def test_a_suspended_turn_keeps_only_what_it_has_not_stored(agent, bot, script, 
         restart_all(mesh)
         mesh.client.cancel(run.id)
         assert recalled(mesh) == kept
+        warnings = str(mesh.client.task(run.id).get("warnings"))
+        assert ("only the first 128 KiB" in warnings) == ("€" in str(kept))
 
 
 def start_beside_leader(mesh, script):

@@ -5,6 +5,7 @@ import pytest
 from mesh.agent import Agent, Context
 from mesh.client import Refused
 from mesh.testing import LocalMesh
+from protocols.tasks.requests import scatter_gather
 from tests.support.local_mesh.agents import worker
 
 librarian = Agent("librarian")
@@ -87,3 +88,20 @@ def test_events_are_followed_and_outlast_their_peers_process() -> None:
         assert next(events)["count"] == 1
         mesh.connect("peer-1").call("slow_double", n=2, seconds=40)
         assert next(events)["skill"] == "slow_double"
+
+
+def test_a_list_of_questions_counts_those_that_do_not_fit(monkeypatch):
+    monkeypatch.setattr(scatter_gather, "QUESTIONS_LIMIT", 2)
+    asker = Agent("asker")
+
+    @asker.workflow
+    async def approval(ctx: Context) -> None:
+        await ctx.ask("Pay?")
+
+    with LocalMesh(peers=1, agents=asker) as mesh:
+        runs = [mesh.client.submit("approval") for _ in range(3)]
+        mesh.run(2)
+        listed = mesh.client.questions()
+        assert (len(listed), listed.left) == (2, 1)
+        for run in runs:
+            run.cancel()

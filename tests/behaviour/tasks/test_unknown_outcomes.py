@@ -6,6 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from mesh import Context, Refused
+from mesh.client.async_calls import UNCONFIRMED_LIMIT
 from mesh.runtime.local_server.tasks.questions import QuestionService
 from protocols.errors import Refused as ProtocolRefused
 from protocols.tasks.schedules import control
@@ -179,3 +180,14 @@ def test_only_what_is_harmless_is_sent_again_after_a_broken_connection(agent, mo
         assert mesh.client.budget("ann")["is_repeatable"]
         assert not mesh.client.budget("ann", reset=True)["is_repeatable"]
         assert not mesh.client.ask("erase", {"task": "t"})["is_repeatable"]
+
+
+def test_a_client_forgets_no_message_that_it_has_called_safe_to_repeat(agent, monkeypatch):
+    with local_mesh(agent) as mesh, monkeypatch.context() as patch:
+        keys = refuse_with(patch, mesh.client, *["Unreachable", "Busy"] * (UNCONFIRMED_LIMIT + 1))
+        for number in range(UNCONFIRMED_LIMIT + 1):
+            advice = "safe only with the key" if number == UNCONFIRMED_LIMIT else "with this client"
+            with pytest.raises(Refused, match=advice):
+                mesh.client.send("task", "mail", number)
+        mesh.client.send("task", "mail", 0)
+        assert keys[-1] == keys[0]

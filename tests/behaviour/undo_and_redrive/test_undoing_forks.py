@@ -378,3 +378,13 @@ def test_a_tree_of_forks_undoes_exactly_what_no_survivor_needs(seed):
         needed = {each for task in runs if task not in stopped for each in bookings[task]}
         expected = set().union(*bookings.values()) - needed
         assert (set(undone()), recorded) == (expected, Counter(expected))
+
+
+@pytest.mark.parametrize("limit", [0, 1])
+def test_a_run_is_warned_if_not_all_its_keyed_calls_are_compared(mesh, monkeypatch, limit):
+    monkeypatch.setattr(fork_groups, "KEYED_LIMIT", limit)
+    original = start(mesh, "shaped", shape="key")
+    forked = fork(mesh, original, mesh.client.steps(original)[-1]["place"])
+    cancel(mesh, original)
+    assert ("were compared" in str(ended(mesh, original)["warnings"])) == (not limit)
+    cancel(mesh, forked)

@@ -11,6 +11,7 @@ from mesh.testing import replay
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.rows import tables
 from protocols.tasks.state import mailbox
+from protocols.tasks.workflows import open_steps
 from protocols.versions import Software
 from tests.support.local_mesh.workflow_rig import (
     answer,
@@ -286,3 +287,10 @@ def test_exactly_the_acknowledged_messages_are_returned_through_failovers(seed):
                 mesh.kill(leader)
                 mesh.restart(leader)
         assert (result(mesh, run), unread(mesh, run.id)) == (sent, [])
+
+
+@pytest.mark.parametrize("limit", [2, 4])
+def test_a_run_is_warned_when_it_begins_to_forget_the_keys_of_messages(mesh, monkeypatch, limit):
+    monkeypatch.setattr(open_steps, "MAIL_LIMIT", limit)
+    told = ended(mesh, started(mesh, "collects", 1, 2, 3))
+    assert ("remembers the keys" in str(told.get("warnings"))) == (limit == 2)
