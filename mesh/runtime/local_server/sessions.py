@@ -11,13 +11,14 @@ from functools import partial
 from inspect import isawaitable
 from typing import Any
 
+import msgspec
+
 from mesh.core.peer import PeerCore
 from mesh.limits import BOARD_READS
 from mesh.local.messages import Ask
 from mesh.local.requests.board_requests import source_of
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.connection import Link
-from mesh.runtime.local_server.data.board_gate import Answerer, FromStaleCopy
 from mesh.runtime.local_server.vector_waits import VectorWaits
 from protocols.blackboard.events import BoardWritten
 from protocols.blackboard.log.ops import Attempt
@@ -41,8 +42,15 @@ WAITING = frozenset((*BOARD_READS, "board.author", "board.write", "chain.post"))
 VERBS = WAITING | {"publish", "send", "decide", "strong", "chain.wait", "chain.cancel"}
 """Those, and the verbs that only pass a vector on or bring one back."""
 
+Answerer = Callable[[Any], Any]
 AttemptOf = Callable[[Link, int], tuple[str, int] | None]
 """Returns the task and the attempt of a job, if the worker behind a link runs it."""
+
+
+class FromStaleCopy(msgspec.Struct, frozen=True):
+    """What a service returns for a value that rests on a stale copy of the blackboard."""
+
+    value: Any
 
 
 class Session:

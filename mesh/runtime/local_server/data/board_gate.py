@@ -15,6 +15,7 @@ from mesh.local.errors import CATCHING_UP
 from mesh.local.ipc.codec import encode_value
 from mesh.local.messages import Answer
 from mesh.local.requests.board_requests import BoardStatus
+from mesh.runtime.local_server.sessions import Answerer, FromStaleCopy
 from mesh.runtime.local_server.waits import Waits
 from protocols.blackboard.events import CaughtUp, CopyStale
 from protocols.blackboard.sync.freshness import Freshness
@@ -26,14 +27,6 @@ HOLD_S = 5.0
 LOOK_S = 0.5
 RETRY_NS = 100 * MILLISECOND_NS
 READS = ("board.get", "board.chain", "board.author", "board.scan", "board.search")
-
-Answerer = Callable[[Any], Any]
-
-
-class FromStaleCopy(msgspec.Struct, frozen=True):
-    """What a service returns for a value that rests on a stale copy of the blackboard."""
-
-    value: Any
 
 
 def answer_of(request: int, value: Any) -> Answer:
