@@ -18,6 +18,7 @@ LOCK_ARGS ?=
 PICTURES_ARGS ?=
 RELEASED_ARGS ?=
 TORTURE_ARGS ?=
+SWARMS_ARGS ?=
 SWEEP_ARGS ?=
 BASE ?= HEAD
 EXPLORE_RUNS ?= 200
@@ -119,9 +120,13 @@ figures: $(STAMP) ## measure and rewrite docs/benchmarks.md; FIGURES_ARGS=--help
 	$(BIN)/python -m docs.tools.figures $(FIGURES_ARGS)
 
 .PHONY: sweep
-sweep: $(STAMP) ## simulate 2,000 fresh seeds (a rerun resumes them), then test-long and explore
+sweep: $(STAMP) ## simulate 2,000 fresh seeds (a rerun resumes them), then the other long tests
 	@$(BIN)/python -m tests.verification.simulation.fresh_seeds --jobs $(JOBS) $(SWEEP_ARGS)
-	$(if $(SWEEP_ARGS),,@$(MAKE) --no-print-directory -k test-long explore)
+	$(if $(SWEEP_ARGS),,@$(MAKE) --no-print-directory -k test-long explore swarms)
+
+.PHONY: swarms
+swarms: $(STAMP) ## judge freshly generated applications for thirty minutes; SWARMS_ARGS=--help
+	@$(BIN)/python -m tests.verification.swarms $(SWARMS_ARGS)
 
 .PHONY: explore
 explore: $(STAMP) ## run the order desk and the manual's agents under explore, with a fresh seed

@@ -402,6 +402,15 @@ def test_a_pipeline_of_reactions(mesh, app):
     assert list(entries(mesh, "shipments/")) == ["0"]
 
 
+@example("build/react-to-the-blackboard.md", "# claims.py", "def confirm", "def conclude")
+def test_rivals_observers_and_specialists(mesh, app):
+    board = mesh.client.board
+    assert board.post({"claims/1": {"state": "new"}, "photos/1": "a dent"}).wait().is_complete
+    assert board.get("claims/1")["state"] in ("paid", "repaired")
+    assert board.get("verdicts/1") is True
+    assert {row["done"] for row in mesh.client.reactions()} == {1}
+
+
 @example("build/limit-and-trace-chains.md", dead_letters=["critic", "writer"])
 def test_a_loop_ends_at_its_hop_limit(mesh, app):
     mesh.client.board.put("drafts/1", "Hello")

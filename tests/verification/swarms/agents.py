@@ -1,0 +1,133 @@
+"""The agents of a program. They use only the public API, and write what they see into a diary.
+
+Before a handler starts other work, it leaves a *note* on the blackboard. That work looks for the
+notes that led to it, and leaves one of its own, for which the handler looks in turn.
+"""
+
+from mesh import Agent, Context
+from tests.verification.swarms.judge import COUNTER, Diary, Look, Run, Version
+from tests.verification.swarms.programs import DELETED, PEERS, Program, Reaction
+
+SLOW_S = 30
+"""The first attempt of an estimate takes long enough to be replaced."""
+
+
+class Swarm:
+    def __init__(self, program: Program, diary: Diary):
+        self._program = program
+        self._diary = diary
+
+    def by_peer(self):
+        placed = [(self._helpers(), self._program.helpers_at), (self._voters(), None)]
+        placed += [(self._reaction(n, it), it.host) for n, it in enumerate(self._program.reactions)]
+        return {peer: [it for it, host in placed if host in (None, peer)] for peer in PEERS}
+
+    async def _look(self, ctx, notes):
+        for key in notes:
+            is_there = await ctx.board.get(key) is not None
+            self._diary.looks.setdefault((ctx.task, key), Look(is_there, ctx.is_board_stale))
+
+    async def _spend(self, ctx, edit, *, is_workflow):
+        async def ask_provider() -> None:
+            self._diary.asked[edit] += 1
+            async with ctx.reserve(tokens=1):
+                self._diary.spent[edit] += 1
+                await ctx.spend(tokens=1)
+
+        if self._program.money:
+            await (ctx.step(ask_provider) if is_workflow else ask_provider())
+
+    async def _help(self, ctx, edit, notes, *, is_workflow=True):
+        self._diary.begin(ctx.task, edit)
+        await self._look(ctx, notes)
+        await self._spend(ctx, edit, is_workflow=is_workflow)
+        await ctx.board.put(f"{notes[-1]}/answer", True)
+
+    def _voters(self):
+        agent = Agent("voters")
+
+        @agent.skill(slots=16)
+        async def review(ctx: Context, edit: str, notes: list[str]) -> str:
+            self._diary.voted.add(edit)
+            await self._look(ctx, notes)
+            await self._spend(ctx, edit, is_workflow=False)
+            return "yes"
+
+        return agent
+
+    def _helpers(self):
+        agent = Agent("helpers")
+
+        @agent.skill(slots=16)
+        async def call(ctx: Context, edit: str, notes: list[str]) -> None:
+            await self._help(ctx, edit, notes, is_workflow=False)
+
+        @agent.skill(slots=16)
+        async def estimate(ctx: Context, key: str) -> int:
+            await ctx.sleep(SLOW_S if ctx.attempt == 1 else 1)
+            await ctx.board.put(key, ctx.attempt)
+            return ctx.attempt
+
+        @agent.actor("clerk", key="edit").handler
+        async def actor(ctx: Context, edit: str, notes: list[str]) -> None:
+            await self._help(ctx, edit, notes)
+
+        @agent.subscribe("news", name="reader")
+        async def reader(ctx: Context, edit: str, notes: list[str]) -> None:
+            await self._help(ctx, edit, notes)
+
+        @agent.on("parts/")
+        async def part(ctx: Context, value: dict) -> None:
+            await self._help(ctx, **value)
+
+        return agent
+
+    def _reaction(self, number: int, reaction: Reaction):
+        agent, diary, name = Agent(f"agent{number}"), self._diary, f"r{number}"
+        options = {"keep_state": reaction.keep_state, "rate": reaction.rate}
+        options = {option: value for option, value in options.items() if value}
+
+        @agent.on("orders/", name=name, where={"state": {"$in": list(reaction.selects)}}, **options)
+        async def react(ctx: Context, key: str, value: dict) -> None:
+            version, notes = Version(value["name"], value["state"]), list(value["notes"])
+            diary.begin(ctx.task, version.edit)
+            diary.runs[Run(ctx.task, name, version)] = None
+            await self._look(ctx, notes)
+            await self._spend(ctx, version.edit, is_workflow=True)
+            for index, action in enumerate(reaction.actions):
+                note = f"notes/{ctx.task}/{index}"
+                await ctx.board.put(note, True)
+                notes = await self._act(ctx, action, version.edit, [*notes[-1:], note])
+            if reaction.writes is not None:
+                new = Version(f"{version.name}/{name}", reaction.writes)
+                if reaction.writes == DELETED:
+                    written = await ctx.board.delete(key)
+                else:
+                    written = await ctx.board.put(key, new._asdict() | {"notes": notes})
+                if not getattr(written, "yielded", False):
+                    diary.confirmed[new] = None
+
+        return agent
+
+    async def _act(self, ctx, action, edit, notes):
+        """Do one thing, and return the notes that the handler then knows of."""
+        inputs, is_answered = {"edit": edit, "notes": notes}, action in ("call", "actor")
+        if is_answered:
+            await ctx.call(action, **inputs)
+        elif action == "estimate":
+            key = f"{notes[-1]}/estimate"
+            self._diary.estimates[key] = await ctx.call(action, key=key)
+        elif action == "count":
+            await ctx.board.increment(COUNTER)
+            self._diary.counted.add(notes[-1])
+        elif action == "publish":
+            await ctx.publish("news", inputs)
+        elif action == "vote":
+            await ctx.decide("review", inputs, options=["yes", "no"])
+        else:
+            chain = await ctx.board.post({f"parts/{notes[-1]}": inputs})
+            is_answered = (await chain.wait(timeout=600)).state == "done"
+        if is_answered:
+            notes = [*notes, f"{notes[-1]}/answer"]
+            await self._look(ctx, notes[-1:])
+        return notes

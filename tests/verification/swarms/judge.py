@@ -1,0 +1,236 @@
+"""Judges an application by the diary of its handlers and clients. It knows nothing of the mesh.
+
+A version's name says where it comes from: "e3" is a customer's edit, and "e3/r1" is what the
+reaction r1 has written over that.
+"""
+
+from collections import Counter
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+COUNTER = "stats/count"
+
+
+class Version(NamedTuple):
+    name: str
+    state: str
+
+    @property
+    def edit(self):
+        return self.name.partition("/")[0]
+
+    def follows(self, other):
+        return f"{self.name}/".startswith(f"{other.name}/")
+
+
+class Rule(NamedTuple):
+    name: str
+    selects: tuple[str, ...]
+    keeps_state: bool
+
+
+class Run(NamedTuple):
+    task: str
+    reaction: str
+    version: Version
+
+
+class Look(NamedTuple):
+    is_there: bool
+    is_stale: bool
+
+
+class Order(NamedTuple):
+    """An edit. If its budget may run out, none of its work is owed."""
+
+    key: str
+    version: Version
+    owner: str = ""
+    budget: int | None = None
+
+
+class Report(NamedTuple):
+    """A chain's report at rest, and the tasks that had begun by then."""
+
+    edit: str
+    is_complete: bool
+    superseded: list[str]
+    begun: frozenset[str]
+
+
+@dataclass
+class Diary:
+    rules: list[Rule]
+    is_calm: bool = True
+    """There was no fault, so no attempt was given up."""
+    had_kill: bool = False
+
+    # Handlers.
+    begun: dict[str, str] = field(default_factory=dict)
+    runs: dict[Run, None] = field(default_factory=dict)
+    confirmed: dict[Version, None] = field(default_factory=dict)
+    looks: dict[tuple[str, str], Look] = field(default_factory=dict)
+    estimates: dict[str, int] = field(default_factory=dict)
+    counted: set[str] = field(default_factory=set)
+    voted: set[str] = field(default_factory=set)
+    asked: Counter[str] = field(default_factory=Counter)
+    spent: Counter[str] = field(default_factory=Counter)
+
+    # Clients.
+    orders: list[Order] = field(default_factory=list)
+    reports: list[Report] = field(default_factory=list)
+    board: dict[str, object] = field(default_factory=dict)
+    missed: dict[str, int] = field(default_factory=dict)
+    unfinished: list[str] = field(default_factory=list)
+    bills: dict[str, int] = field(default_factory=dict)
+    """The tokens of each chain by its edit, and of each owner after any erasure."""
+    erased: str | None = None
+    stored: set[str] = field(default_factory=set)
+
+    def begin(self, task, edit):
+        self.begun.setdefault(task, edit)
+
+    def last_orders(self):
+        return list({order.key: order for order in self.orders}.values())
+
+    def selected(self, edit):
+        """Yield each version that is known to have followed from an edit, with its reactions."""
+        seen = [each.version for each in (*self.orders, *self.runs)]
+        for version in dict.fromkeys([*seen, *self.confirmed]):
+            if version.edit == edit:
+                yield from ((version, it) for it in self.rules if version.state in it.selects)
+
+    def given(self, rule):
+        return [run.version for run in self.runs if run.reaction == rule.name]
+
+    def skipped(self, edit):
+        """Yield the selected versions for which a reaction got neither that nor a later one."""
+        for version, rule in self.selected(edit):
+            if not any(each.follows(version) for each in self.given(rule)):
+                yield version, rule
+
+
+def everything_comes_to_rest(diary):
+    yield from diary.unfinished
+
+
+def one_write_back_wins(diary):
+    winners = Counter(each.name.rpartition("/")[0] for each in diary.confirmed)
+    yield from (f"{count} were confirmed over {it}" for it, count in winners.items() if count > 1)
+
+
+def a_task_sees_what_led_to_it(diary):
+    for (task, key), look in diary.looks.items():
+        if not look.is_there and (diary.is_calm or not look.is_stale):
+            yield f"{task} has not found {key}"
+
+
+def the_attempt_that_counted_prevails(diary):
+    for key, attempt in diary.estimates.items():
+        if diary.board.get(key) != attempt:
+            yield f"the caller got {attempt}, and {key} reads {diary.board.get(key)}"
+
+
+def a_complete_chain_has_skipped_nothing(diary):
+    for report in diary.reports:
+        for version, rule in diary.skipped(report.edit) if report.is_complete else ():
+            yield f"{rule.name} never got {version}"
+
+
+def an_addition_supersedes_nothing(diary):
+    yield from (f"in the chain of {it.edit}" for it in diary.reports if COUNTER in it.superseded)
+
+
+def nothing_starts_after_the_report(diary):
+    """The exception is what follows from the late writes of an attempt that was given up."""
+    for report in diary.reports if diary.is_calm else ():
+        for task, edit in diary.begun.items():
+            if edit == report.edit and task not in report.begun:
+                yield f"{task} of {edit}"
+
+
+def no_version_gets_two_tasks(diary):
+    tasks = Counter((run.reaction, run.version) for run in diary.runs)
+    yield from (f"{it} got {count}" for it, count in tasks.items() if count > 1)
+
+
+def the_last_edit_wins_and_is_handled(diary):
+    for order in diary.last_orders():
+        if (value := diary.board.get(order.key)) is None:
+            ends = [it for it in (order.version, *diary.confirmed) if it.state == "deleted"]
+            if not any(each.follows(order.version) for each in ends):
+                yield f"{order.key} is gone after {order.version}"
+            continue
+        last = Version(value["name"], value["state"])
+        if not last.follows(order.version):
+            yield f"{order.key} reads {last} after {order.version}"
+        for rule in () if order.budget else diary.rules:
+            if last.state in rule.selects and last not in diary.given(rule):
+                yield f"{rule.name} never got {last}"
+
+
+def only_an_edit_withdraws_a_kept_state(diary):
+    for order in diary.last_orders():
+        for version, rule in () if order.budget else diary.selected(order.version.edit):
+            if rule.keeps_state and version not in diary.given(rule):
+                yield f"{rule.name} never got {version}"
+
+
+def a_missed_entry_is_counted(diary):
+    for order in diary.last_orders():
+        for version, rule in () if order.budget else diary.skipped(order.version.edit):
+            if not diary.missed[rule.name]:
+                yield f"{rule.name} never got {version}"
+
+
+def each_addition_counts_once(diary):
+    if (count := diary.board.get(COUNTER, 0)) != len(diary.counted):
+        yield f"{len(diary.counted)} additions read as {count}"
+
+
+def bills_equal_spending(diary):
+    """A kill can lose a report. A handler that was stopped is charged what it had asked for."""
+    for name, billed in diary.bills.items():
+        edits = [it.version.edit for it in diary.orders if name in (it.version.edit, it.owner)]
+        spent = sum(diary.spent[edit] for edit in edits)
+        stopped = [edit for edit in edits if edit in diary.voted or not diary.is_calm]
+        most = spent + sum(diary.asked[edit] - diary.spent[edit] for edit in stopped)
+        if billed > most or (billed < spent and not diary.had_kill):
+            yield f"{name} has spent {spent}, and is billed {billed}"
+
+
+def a_budget_holds(diary):
+    for order in diary.orders:
+        if order.budget and (spent := diary.spent[order.version.edit]) > order.budget:
+            yield f"{order.version.edit} has spent {spent} of {order.budget}"
+
+
+def erasing_takes_exactly_the_owners_tasks(diary):
+    owners = {order.version.edit: order.owner for order in diary.orders}
+    for task, edit in diary.begun.items() if diary.erased else ():
+        if (task in diary.stored) == (owners[edit] == diary.erased):
+            yield f"{task} of {owners[edit]}, after erasing {diary.erased}"
+
+
+RULES = (
+    everything_comes_to_rest,
+    one_write_back_wins,
+    a_task_sees_what_led_to_it,
+    the_attempt_that_counted_prevails,
+    a_complete_chain_has_skipped_nothing,
+    an_addition_supersedes_nothing,
+    nothing_starts_after_the_report,
+    no_version_gets_two_tasks,
+    the_last_edit_wins_and_is_handled,
+    only_an_edit_withdraws_a_kept_state,
+    a_missed_entry_is_counted,
+    each_addition_counts_once,
+    bills_equal_spending,
+    a_budget_holds,
+    erasing_takes_exactly_the_owners_tasks,
+)
+
+
+def judge(diary):
+    """Return the first evidence against each rule that is broken."""
+    return {rule.__name__: found for rule in RULES if (found := next(rule(diary), None))}

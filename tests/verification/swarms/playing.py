@@ -1,0 +1,141 @@
+"""Plays a program's customers and faults on `LocalMesh`, and returns the diary."""
+
+from mesh import Refused
+from mesh.testing import LocalMesh
+from tests.verification.swarms.agents import SLOW_S, Swarm
+from tests.verification.swarms.judge import Diary, Order, Report, Rule, Version, judge
+from tests.verification.swarms.programs import BUSY, DELETED, OWNERS, PEERS, Edit, Fault, Program
+
+WAIT_S, REST_S = 5, 1500
+LOST_SHARE = 0.1
+
+
+def check(program: Program) -> None:
+    """Raise an `AssertionError` that names the rules which a program breaks."""
+    broken = judge(play(program))
+    assert not broken, broken
+
+
+def play(program: Program) -> Diary:
+    rules = [Rule(f"r{n}", it.selects, it.keep_state) for n, it in enumerate(program.reactions)]
+    diary = Diary(rules)
+    agents = Swarm(program, diary).by_peer()
+    may_fail = [rule.name for rule in rules] + ["part", "reader"] if program.money else []
+    with LocalMesh(agents=agents, seed=program.seed, dead_letters=may_fail) as mesh:
+        day = _Day(mesh, program, diary)
+        for step in program.script:
+            day.edit(step) if isinstance(step, Edit) else day.strike(step)
+            day.pass_time(step.then_s)
+        day.come_to_rest()
+        day.read_results()
+    return diary
+
+
+class _Day:
+    def __init__(self, mesh, program, diary):
+        self._mesh, self._program, self._diary = mesh, program, diary
+        self._customers = dict.fromkeys(OWNERS, mesh.client)
+        for owner in OWNERS if program.money else ():
+            token = mesh.client.tokens.create(owner, board_write=["orders/"]).token
+            self._customers[owner] = mesh.connect(PEERS[0], token=token)
+        self._chains = {}
+        self._fault, self._fault_ends = None, 0
+        mesh.run_until(lambda: len(mesh.client.reactions()) > len(program.reactions))
+        if program.delay_s:
+            mesh.delay(program.delay_s / 5, program.delay_s)
+
+    def edit(self, edit: Edit):
+        key, owner = f"orders/{edit.order}", OWNERS[edit.order % 2]
+        version = Version(f"e{len(self._diary.orders)}", edit.state)
+        is_posted = edit.how != "put" and edit.state != DELETED
+        self._diary.orders.append(Order(key, version, owner, edit.budget if is_posted else None))
+        board, value = self._customers[owner].board, version._asdict() | {"notes": []}
+        if not is_posted:
+            board.delete(key) if edit.state == DELETED else board.put(key, value)
+            return
+        budget = edit.budget and {"tokens": edit.budget}
+        self._chains[version.name] = board.post({key: value}, budget=budget, key=version.name).id
+        if edit.how == "wait":
+            self._ask_for_report(version.name, WAIT_S)
+
+    def _ask_for_report(self, edit, seconds):
+        report = self._mesh.client.chain(self._chains[edit]).wait(timeout=seconds)
+        if report.is_at_rest:
+            begun = frozenset(self._diary.begun)
+            self._diary.reports.append(Report(edit, report.is_complete, report.superseded, begun))
+        return report
+
+    def strike(self, fault: Fault):
+        mesh = self._mesh
+        if self._fault is not None and self._fault.kind == "pause":
+            self.pass_time(self._fault_ends - mesh.now)
+        self._end_fault()
+        if fault.peer == BUSY:
+            mesh.run(0.5)
+            fault = fault._replace(peer=max([PEERS[1], *mesh.running()]))
+        self._fault, self._fault_ends = fault, mesh.now + fault.seconds
+        self._diary.is_calm = False
+        if fault.kind == "cut":
+            mesh.partition([fault.peer], [peer for peer in PEERS if peer != fault.peer])
+        elif fault.kind == "loss":
+            mesh.loss(LOST_SHARE)
+        elif fault.kind == "pause":
+            mesh.pause(fault.peer, fault.seconds)
+        else:
+            self._diary.had_kill = True
+            mesh.kill(fault.peer)
+
+    def _end_fault(self):
+        fault, self._fault = self._fault, None
+        if fault is not None:
+            self._mesh.loss(0)
+            self._mesh.restart(fault.peer) if fault.kind == "kill" else self._mesh.heal()
+
+    def pass_time(self, seconds):
+        mesh, until = self._mesh, self._mesh.now + seconds
+        if self._fault is not None and self._fault_ends <= until:
+            mesh.run(max(0, self._fault_ends - mesh.now))
+            self._end_fault()
+        mesh.run(max(0, until - mesh.now))
+
+    def come_to_rest(self):
+        mesh = self._mesh
+        if not self._diary.is_calm:
+            self.pass_time(max(0, self._fault_ends - mesh.now) + SLOW_S)
+        ends, quiet = mesh.now + REST_S, 0
+        while quiet < 2:
+            mesh.run(2 if quiet else 6)
+            rows, topics = mesh.client.reactions(), mesh.client.topics()
+            busy = [row for row in rows if row["pending"] or row["scanning"]]
+            busy += [row for row in topics if row["lag"] or row["in_flight"]]
+            quiet = 0 if busy or rows.unanswered else quiet + 1
+            if mesh.now > ends:
+                self._diary.unfinished.append(f"{busy}")
+                break
+        self._diary.missed = {row["reaction"]: row.get("missed", 0) for row in rows}
+
+    def read_results(self):
+        client, diary, program = self._mesh.client, self._diary, self._program
+        for edit in self._chains:
+            report = self._ask_for_report(edit, 60)
+            if not report.is_at_rest:
+                diary.unfinished.append(f"the chain of {edit}: {report.pending}")
+            elif program.money:
+                diary.bills[edit] = report.spent.get("tokens", 0)
+        for prefix in "orders/", "notes/", "stats/":
+            diary.board |= {entry.key: entry.value for entry in client.board.ls(prefix)}
+        if program.erases and not diary.unfinished:
+            diary.erased = program.erases
+            client.erase(owner=program.erases)
+            diary.stored = set(filter(self._is_stored, diary.begun))
+        for owner in OWNERS if program.money else ():
+            diary.bills[owner] = client.budget(owner)["spent"].get("tokens", 0)
+
+    def _is_stored(self, task):
+        try:
+            self._mesh.client.task(task)
+        except Refused as refused:
+            if refused.kind != "UnknownTask":
+                raise
+            return False
+        return True

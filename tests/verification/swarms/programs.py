@@ -1,0 +1,111 @@
+"""An application as data. Its `repr` is Python, so a failing one can be run again."""
+
+from typing import NamedTuple
+
+from hypothesis import strategies as st
+
+STATES = ("new", "cancelled", "checked", "paid")
+"""A reaction writes a later state than all that it selects, so every application comes to rest."""
+DELETED = "deleted"
+ACTIONS = ("call", "estimate", "count", "actor", "publish", "vote", "post")
+OWNERS = ("ada", "bob")
+PEERS = ("peer-1", "peer-2", "peer-3")
+"""The customers use the first, and faults strike the others."""
+BUSY = "busy"
+"""Stands for one of those that is running a handler."""
+LATER = frozenset({"keep_state", "money"})
+"""What a search can leave out, because older releases lack it."""
+
+
+class Reaction(NamedTuple):
+    """Selects some states of orders, does some things, and may write another state back."""
+
+    selects: tuple[str, ...]
+    actions: tuple[str, ...] = ()
+    writes: str | None = None
+    keep_state: bool = False
+    rate: str | None = None
+    host: str | None = None
+
+
+class Edit(NamedTuple):
+    """A customer writes an order. With "wait", it posts the order and waits for the report."""
+
+    order: int
+    state: str = "new"
+    how: str = "post"
+    budget: int | None = None
+    then_s: float = 0
+
+
+class Fault(NamedTuple):
+    """A peer is cut off, killed or paused, or messages are lost, until the next fault at most."""
+
+    kind: str
+    peer: str
+    seconds: float
+    then_s: float = 0
+
+
+class Program(NamedTuple):
+    """With `money`, orders have two owners and handlers spend. `erases` then names one owner."""
+
+    reactions: tuple[Reaction, ...]
+    script: tuple[Edit | Fault, ...]
+    helpers_at: str | None = None
+    delay_s: float = 0
+    money: bool = False
+    erases: str | None = None
+    seed: int = 0
+
+
+_hosts = st.sampled_from((None, None, *PEERS))
+_pauses = st.sampled_from((0, 0, 0.02, 0.3, 2, 15))
+
+
+@st.composite
+def _reactions(draw, may_keep):
+    choices = (("new",), ("new",), ("checked",), ("new", "checked"), ("cancelled",), STATES)
+    selects = draw(st.sampled_from(choices))
+    later = STATES[max(STATES.index(selects[-1]) + 1, STATES.index("checked")) :]
+    return Reaction(
+        selects,
+        tuple(draw(st.lists(st.sampled_from(ACTIONS), max_size=3))),
+        draw(st.sampled_from((None, *later, *later, DELETED))),
+        may_keep and draw(st.booleans()),
+        draw(st.sampled_from((None, None, "1/s"))),
+        draw(_hosts),
+    )
+
+
+@st.composite
+def programs(draw, *, has_faults, without=frozenset()):
+    """Draw an application."""
+    money = "money" not in without and draw(st.booleans())
+    edits = st.builds(
+        Edit,
+        st.integers(0, 3),
+        st.sampled_from(("new", "new", "new", "cancelled", DELETED)),
+        st.sampled_from(("post", "put", "wait")),
+        st.sampled_from((None, None, None, 2, 50)) if money else st.none(),
+        _pauses,
+    )
+    faults = st.builds(
+        Fault,
+        st.sampled_from(("cut", "cut", "kill", "pause", "loss")),
+        st.sampled_from((BUSY, BUSY, *PEERS[1:])),
+        st.sampled_from((1.5, 8, 45, 45)),
+        _pauses,
+    )
+    script = draw(st.lists(edits, min_size=1, max_size=10))
+    for fault in draw(st.lists(faults, min_size=1, max_size=3)) if has_faults else ():
+        script.insert(draw(st.integers(0, len(script))), fault)
+    return Program(
+        tuple(draw(st.lists(_reactions("keep_state" not in without), min_size=1, max_size=4))),
+        tuple(script),
+        draw(_hosts),
+        draw(st.sampled_from((0, 0.005, 0.05))) if has_faults else 0,
+        money,
+        draw(st.sampled_from((None, None, *OWNERS))) if money else None,
+        draw(st.integers(0, 999)),
+    )

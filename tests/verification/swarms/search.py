@@ -1,0 +1,40 @@
+"""Draws programs from a seed, and shrinks one that breaks a rule."""
+
+from contextlib import suppress
+from random import Random
+
+from hypothesis import HealthCheck, Phase, find, settings
+from hypothesis.errors import NoSuchExample
+
+from tests.verification.swarms.judge import judge
+from tests.verification.swarms.playing import play
+from tests.verification.swarms.programs import programs
+
+
+def verdict_on(program):
+    """Return the broken rules. An error of the mesh, or one of its own checkers, counts as one."""
+    try:
+        return judge(play(program))
+    except Exception as error:  # noqa: BLE001  # It is reported, with the program that raises it.
+        return {type(error).__name__: str(error)}
+
+
+def search(is_failure, seed, count, *, has_faults, without=frozenset()):
+    """Return the smallest failure that can be made of the first among so many programs, or None."""
+    limits = settings(
+        max_examples=count, deadline=None, database=None, phases=(Phase.generate, Phase.shrink),
+        suppress_health_check=list(HealthCheck),
+    )  # fmt: skip
+    drawn = programs(has_faults=has_faults, without=without)
+    with suppress(NoSuchExample):
+        return find(drawn, is_failure, settings=limits, random=Random(seed))
+    return None
+
+
+def source_of(program):
+    """Return a script that runs a program again."""
+    return (
+        "from tests.verification.swarms.playing import check\n"
+        "from tests.verification.swarms.programs import Edit, Fault, Program, Reaction\n\n"
+        f"check({program})\n"
+    )
