@@ -1,0 +1,43 @@
+"""A few generated applications with fixed seeds. `make swarms` runs many fresh ones."""
+
+import ast
+import sys
+from pathlib import Path
+
+import pytest
+
+from protocols.blackboard.key_versions import KeyVersions
+from tests.verification.swarms import judge
+from tests.verification.swarms.programs import Edit, Program, Reaction
+from tests.verification.swarms.search import search, source_of, verdict_on
+
+
+@pytest.mark.parametrize("has_faults", [False, True])
+@pytest.mark.parametrize("seed", range(4))
+def test_generated_applications_keep_the_rules(seed, has_faults):
+    found = search(verdict_on, seed, 3, has_faults=has_faults)
+    assert found is None, f"{verdict_on(found)}\n{source_of(found)}"
+
+
+def test_a_failure_shrinks_to_what_causes_it():
+    def has_a_vote(program):
+        return any("vote" in each.actions for each in program.reactions)
+
+    found = search(has_a_vote, 1, 100, has_faults=False)
+    assert found == Program((Reaction(("new",), ("vote",)),), (Edit(0),))
+
+
+def test_the_script_of_a_program_fails_only_on_a_broken_mesh(monkeypatch):
+    rivals = Reaction(("new",), ("call",), "checked"), Reaction(("new",), ("estimate",), "paid")
+    script = source_of(Program(rivals, (Edit(0),)))
+    exec(script, {})  # noqa: S102
+    monkeypatch.setattr(KeyVersions, "must_yield", lambda *_: False)
+    with pytest.raises(AssertionError, match="one_write_back_wins"):
+        exec(script, {})  # noqa: S102
+
+
+def test_the_judge_imports_only_the_standard_library():
+    nodes = list(ast.walk(ast.parse(Path(judge.__file__).read_text())))
+    modules = {each.module for each in nodes if isinstance(each, ast.ImportFrom)}
+    modules |= {it.name for each in nodes if isinstance(each, ast.Import) for it in each.names}
+    assert modules <= sys.stdlib_module_names
