@@ -307,6 +307,8 @@ INTRODUCED: dict[str, int] = {
     "reactions.retry": 10,
     "reactions.await": 10,
     "reactions.due": 10,
+    "reactions.look": 11,
+    "protocols.tasks.reactions.requests.Observers": 11,
     "protocols.tasks.reactions.key_state.KeptState": 11,
     "protocols.tasks.reactions.key_state.Overflow": 11,
     "protocols.tasks.messages.Outcome:subtracted": 11,

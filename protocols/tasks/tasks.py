@@ -13,7 +13,7 @@ from typing import Any, ClassVar, get_args
 import msgspec
 
 from mesh.topic_format import BoardChange
-from protocols.board_view import BoardOpened, BoardView, KeysChanged
+from protocols.board_view import BoardOpened, BoardView, KeysChanged, KeyVersion
 from protocols.effects import Effect
 from protocols.errors import Refused
 from protocols.identity import Keyring
@@ -63,6 +63,7 @@ from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.parts import Parts
 from protocols.tasks.phases import Phases
 from protocols.tasks.placement.agent_records import RecordView
+from protocols.tasks.reactions.requests import LookAtEntry
 from protocols.tasks.records import HostedRecorded, LabelsRecorded, PausesRecorded, SpecRecorded
 from protocols.tasks.requests.leader_requests import LeaderRequests
 from protocols.tasks.requests.lookups import Lookups
@@ -492,6 +493,14 @@ class Tasks:
             if last := catalogue.remembered(skill, catalogue.last_version(skill) or ""):
                 known += last.reactions
         return len({terms.name for terms in known if key.startswith(terms.prefix)}) > 1
+
+    def observers_of(self, request: LookAtEntry, version: KeyVersion) -> tuple[int, ...] | None:
+        """Return the partitions that must see a version first, or None if only a leader knows."""
+        reactions = self._leader.reactions
+        if not reactions.shares or reactions.is_declaring:
+            return None
+        found = reactions.observers(request.key, version, request.writer, request.is_delete)
+        return tuple(sorted(set(found.values())))
 
     def excess_of_reactions(self, command: commands.HostSkills) -> str:
         """Return why the mesh has no room for the reactions of some skills, or ""."""

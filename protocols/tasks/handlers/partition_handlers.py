@@ -48,6 +48,7 @@ from protocols.tasks.reactions.requests import (
     AwaitReactions,
     ListDue,
     ListReactions,
+    LookAtEntry,
     ReactionRequests,
     RemoveReaction,
     RetryFailed,
@@ -88,6 +89,7 @@ Request = (
     | RemoveReaction
     | RetryFailed
     | ListDue
+    | LookAtEntry
     | AwaitReactions
     | PostChain
     | AddWrites
@@ -217,6 +219,8 @@ class PartitionHandlers:
                 return self._chains.erase(partition, request, now)
             case ListReactions():
                 return self._reaction_requests.list_reactions(partition)
+            case LookAtEntry():
+                return self._reaction_requests.look(partition, request, now)
             case ListDue():
                 return self._reaction_requests.list_due(partition, request)
             case AwaitReactions():

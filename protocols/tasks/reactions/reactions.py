@@ -352,6 +352,36 @@ class Reactions(Feeder[Share]):
             share.want_unread()
         self.touch(shares)
 
+    def observers(
+        self, key: str, version: KeyVersion, writer: str, is_delete: bool
+    ) -> dict[str, int]:
+        """Return the other reactions to which a write-back matters, with the key's partitions."""
+        found = {}
+        for origin, shares in self.shares.items():
+            share = next(iter(shares.values()))
+            if key.startswith(share.terms.prefix) and writer not in share.names:
+                may_miss = (share.where or is_delete) and share.selects(key, version)
+                if may_miss or share.terms.keep_state:
+                    found[origin] = partition_of_key(origin, key, self._leaders.count)
+        return found
+
+    def version_after(self, key: str, needs: bytes, now: Now) -> KeyVersion | None:
+        """Return a key's version, or None until this leader can judge it with these writes."""
+        board = self._view
+        if board is None or self._must_declare or board.must_wait(now.monotonic_ns):
+            return None
+        wall_ms = now.own_wall_ns // MILLISECOND_NS
+        return board.version(key, Extent(), wall_ms) if board.includes(needs) else None
+
+    def look_now(self, share: Share, key: str, now: Now) -> bool:
+        """Bring a key's row up to date out of turn, and return whether that was possible."""
+        before = copy(share.progress)
+        self._look_at(share, key, None, now)
+        if share.progress != before:
+            share.save()
+        self.touch((share,))
+        return key not in share.behind
+
     def work_lists(self) -> WorkLists:
         """Return the shares that wait for room or for another try."""
         return self._full, self._retries

@@ -8,7 +8,9 @@ from msgspec.structs import replace
 from mesh.topic_format import Count, EventKey, Name
 from protocols.errors import Refused
 from protocols.machine import Now
+from protocols.signals import VECTOR_BYTES_LIMIT
 from protocols.tasks.actors.cleaning import Cleaning
+from protocols.tasks.chain_messages import Partitions
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.reactions.dropped_work import trouble_of
 from protocols.tasks.reactions.failures import handle_again, why_not_retried
@@ -54,6 +56,21 @@ class ListDue(msgspec.Struct, frozen=True, array_like=True, tag="reactions.due")
     """Say which of these keys still wait for a task of the partition's shares."""
 
     keys: Annotated[tuple[EventKey, ...], msgspec.Meta(max_length=DUE_KEYS_LIMIT)]
+
+
+class LookAtEntry(msgspec.Struct, frozen=True, array_like=True, tag="reactions.look"):
+    """Judge a key with the writes `needs`, before the reaction `writer` replaces or deletes it."""
+
+    key: EventKey
+    needs: Annotated[bytes, msgspec.Meta(max_length=VECTOR_BYTES_LIMIT)]
+    writer: EventKey
+    is_delete: bool
+
+
+class Observers(msgspec.Struct, frozen=True, array_like=True):
+    """The answer to `LookAtEntry`: all the partitions that have to be asked."""
+
+    partitions: Partitions
 
 
 class DueList(msgspec.Struct, frozen=True, array_like=True):
@@ -143,6 +160,18 @@ class ReactionRequests:
                     why = self._reactions.why_stalled(share, stranded) or "it waits for its turn"
                     entries.append((key, share.terms.name, why))
         return DueList(tuple(entries))
+
+    def look(self, partition: Partition, request: LookAtEntry, now: Now) -> Observers | None:
+        """Answer a `LookAtEntry`, or return None if it is too early."""
+        reactions, key = self._reactions, request.key
+        if (version := reactions.version_after(key, request.needs, now)) is None:
+            return None
+        found = reactions.observers(key, version, request.writer, request.is_delete)
+        for share in reactions.of_partition(partition.number):
+            is_here = found.get(share.origin) == partition.number
+            if is_here and not reactions.look_now(share, key, now):
+                return None
+        return Observers(tuple(sorted(set(found.values()))))
 
     def await_reactions(self, partition: Partition, request: AwaitReactions) -> ShareList | None:
         """Answer an `AwaitReactions`, or return None if it is too early."""

@@ -5,6 +5,8 @@ import pytest
 from mesh import Agent, Context, NoRetry
 from mesh.testing import LocalMesh
 from protocols.tasks.reactions import kept_states
+from protocols.tasks.reactions.share import Share
+from protocols.tasks.tasks import Tasks
 from tests.support.local_mesh.token_mesh import TokenMesh
 from tests.support.local_mesh.watchers import deploy, settled, watching
 
@@ -120,6 +122,30 @@ def test_a_failed_state_is_retried_and_its_write_back_yields():
         settled(mesh)
         assert row_of(mesh, "mail")["failed_entries"] == 0
         assert (yielded, mesh.client.board.get("jobs/1")) == ([True], {"state": "checked"})
+
+
+@pytest.mark.parametrize("keeps", [True, False])
+@pytest.mark.parametrize("leads", [True, False])
+def test_a_leader_that_is_too_busy_to_look_overlooks_no_state(monkeypatch, keeps, leads):
+    mail, seen = watching("mail", where=NEW, keep_state=keeps)
+    next_key = Share.next_key
+
+    def unless_mail(share, is_scan_first):
+        key = next_key(share, is_scan_first)
+        return None if share.origin == "mail" else key
+
+    with LocalMesh(agents=[mover(new="checked"), mail], seed=1) as mesh:
+        settled(mesh)
+        mesh.client.pause(reaction="mail")
+        with monkeypatch.context() as patch:
+            patch.setattr(Share, "next_key", unless_mail)
+            if not leads:
+                patch.setattr(Tasks, "observers_of", lambda *_: None)
+            mesh.client.board.put_many({f"jobs/{number}": NEW for number in range(6)})
+            mesh.run(3)
+        mesh.client.resume(reaction="mail")
+        settled(mesh)
+        assert (len(seen), row_of(mesh, "mail")["missed"]) == ((6, 0) if keeps else (0, 6))
 
 
 def test_a_level_has_no_state_to_keep():

@@ -30,10 +30,10 @@ def test_a_failure_shrinks_to_what_causes_it():
 def test_the_script_of_a_program_fails_only_on_a_broken_mesh(monkeypatch):
     rivals = Reaction(("new",), ("call",), "checked"), Reaction(("new",), ("estimate",), "paid")
     script = source_of(Program(rivals, (Edit(0),)))
-    exec(script, {})  # noqa: S102
+    exec(script, {})
     monkeypatch.setattr(KeyVersions, "must_yield", lambda *_: False)
     with pytest.raises(AssertionError, match="one_write_back_wins"):
-        exec(script, {})  # noqa: S102
+        exec(script, {})
 
 
 def test_the_judge_imports_only_the_standard_library():

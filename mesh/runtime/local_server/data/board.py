@@ -384,6 +384,11 @@ class BoardService:
                 if refused.kind != UNCLAIMED:
                     raise
             version = partial(self._version, seen)
+            announced, is_delete = version(), any(it.action == "delete" for it in wanted.edits)
+            present = self._board.key_versions.version(seen.key, Extent(), self._wall_ms())
+            await claims.announce(seen.key, present, wanted.cause, is_delete)
+            if version() != announced:
+                continue
             verdict = await claims.take(seen.key, version, claimant, self.vectors)
             if SESSION.get().has_ended:  # A rival may have taken the claim over.
                 raise superseded()

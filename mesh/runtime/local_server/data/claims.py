@@ -21,11 +21,13 @@ from msgspec.structs import replace
 
 from mesh.core.peer import PeerCore
 from mesh.runtime.driver import CommandSink
+from mesh.runtime.local_server.data.observers import await_observers
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.pending import PendingRequests
 from mesh.runtime.local_server.vector_waits import VectorWaits
 from mesh.runtime.local_server.waits import Waits
 from protocols.board_vectors import dependencies_in, joined, vector_with
+from protocols.board_view import KeyVersion
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.causes import ENTRY, author_in, decode_cause
@@ -33,6 +35,7 @@ from protocols.tasks.commands import LookUpTask
 from protocols.tasks.events import TaskLookedUp
 from protocols.tasks.handlers.version_claims import CLAIMS, Claimant, ClaimVersion
 from protocols.tasks.ids import partition_of_name
+from protocols.tasks.reactions.requests import LookAtEntry
 from protocols.tasks.state.task import FINISHED
 from protocols.wire import encode
 
@@ -66,6 +69,12 @@ class Claims:
             return None
         hop = decode_cause(cause)
         return Claimant(hop.run, *(author_in(cause) or (hop.run, 0))) if hop and hop.run else None
+
+    async def announce(self, key: str, version: KeyVersion, cause: bytes, is_delete: bool) -> None:
+        """Wait until the other reactions have seen a version that is about to be claimed."""
+        writer = hop.path[-1].name if (hop := decode_cause(cause)) else ""
+        request = LookAtEntry(key, version.needs, writer, is_delete)
+        await await_observers(self._core, self._leaders, request, version)
 
     async def take(
         self, key: str, version: Callable[[], bytes], by: Claimant, vectors: VectorWaits
