@@ -396,6 +396,7 @@ COMMANDS: dict[type[msgspec.Struct], str] = {
     voting_commands.OpenBallot: VOTING,
     voting_commands.CastAnswer: VOTING,
     voting_commands.ReportQueued: VOTING,
+    voting_commands.EraseBallots: VOTING,
     voting_commands.FollowElectorate: LOG,
     voting_commands.PutInOrder: LOG,
     voting_commands.TakeBack: LOG,

@@ -36,6 +36,7 @@ class Checkpoints:
         self._journal = journal
         self._driver = driver
         self._may_fork = True
+        self._writing = trio.Lock()
 
     async def run(self) -> None:
         """Write a checkpoint whenever one is due, until cancelled."""
@@ -52,15 +53,25 @@ class Checkpoints:
                 is_old or has_moved or journal.should_checkpoint(is_busy=journal.groups > groups)
             ):
                 continue
-            self._driver.flush()
-            if self._core.has_pending_records:
-                continue
-            replaced = journal.groups
-            with journal.overwriting() if is_old else contextlib.nullcontext():
-                is_written = await self.write()
+            async with self._writing:
+                self._driver.flush()
+                if self._core.has_pending_records:
+                    continue
+                replaced = journal.groups
+                with journal.overwriting() if is_old else contextlib.nullcontext():
+                    is_written = await self.write()
             was_in_journal &= not (is_written and has_moved)
             if is_written and is_old:
                 overwritten, old_at = replaced, trio.current_time() + AGE_S
+
+    async def before_stop(self) -> None:
+        """Take erased tasks and ballots out of the journal, which `mesh compact` cannot do."""
+        if self._core.voting.erasure.has_been_asked:
+            async with self._writing:
+                self._driver.flush()
+                if not self._core.has_pending_records:
+                    with self._journal.overwriting():
+                        await self.write()
 
     async def write(self) -> bool:
         """Write a checkpoint of the core, which has no pending records. Return whether that worked.

@@ -288,6 +288,19 @@ def with_raised_limits(envelope: Envelope, limits: dict[str, Amounts]) -> Envelo
     return replace(envelope, cause=_fitted(replace(cause, origin=origin)), bounds=bounds)
 
 
+def mark_of(kind: Literal["task", "owner", "chain"], name: str) -> bytes:
+    """Return what stands for a task, an owner or a posted chain in an erasure."""
+    return _digest("erasure", kind, name)
+
+
+def marks_in(encoded: bytes, task: str) -> tuple[bytes, ...]:
+    """Return the marks of a vote or an event with this cause, and from this task if from any."""
+    origin = origin_in(encoded)
+    marks = [mark_of("chain", post.chain.hex()) for post in origin.posts]
+    marks += [mark_of("owner", origin.owner)] if origin.owner else []
+    return (*marks, mark_of("task", task)) if task else tuple(marks)
+
+
 def by_task(encoded: bytes, task: str, attempt: int) -> bytes:
     """Return the cause of an attempt's write or event. Before any hop, its task is the `run`."""
     cause = _whole(encoded) or _BEFORE_HOPS

@@ -992,9 +992,11 @@ class Selection(msgspec.Struct, frozen=True, omit_defaults=True):
     chain: NameField = ""
     """Only the hops of this chain, and its tasks that have written something."""
     after: Annotated[tuple[NameField, ...], msgspec.Meta(max_length=AFTER_LIMIT)] = ()
-    """Only the first hops that the writes and events of these tasks have started."""
+    """Only the first hops and the voters that these tasks have started."""
     owner: NameField = ""
     """Only the runs that this owner has caused, and that have another principal or none."""
+    others: Annotated[tuple[NameField, ...], msgspec.Meta(max_length=AFTER_LIMIT)] = ()
+    """Further values of `run` or of `chain`. Only a peer's own erasures use this."""
 
 
 class TasksWanted(Message, frozen=True, array_like=True, tag="tasks.list"):
@@ -1257,6 +1259,7 @@ class EraseTold(msgspec.Struct, frozen=True, array_like=True):
         keys: How many of the tasks have such a key.
         wait_ms: How long it will still be refused.
         is_partial: The run is too large for one request, which has seen or erased only a part.
+        is_cut: More children stay than `kept` has room for.
     """
 
     accepted_wall_ns: CountField
@@ -1266,6 +1269,7 @@ class EraseTold(msgspec.Struct, frozen=True, array_like=True):
     keys: CountField
     wait_ms: CountField
     is_partial: bool = False
+    is_cut: bool = False
 
 
 class TasksErased(Message, frozen=True, array_like=True, tag="tasks.erased-tasks"):

@@ -42,12 +42,14 @@ class VoterTerms(msgspec.Struct, frozen=True, array_like=True):
         budgets: The accounts that they draw from.
         meter: The one among them that only counts (`limits/legacy.py`), or "".
         asker: The task to which they report what they spend, or "".
+        marks: Those of the task, its owner and its chains, by which an erasure finds the ballot.
     """
 
     cause: CauseField = b""
     budgets: tuple[Budget, ...] = ()
     meter: NameField = ""
     asker: Annotated[str, msgspec.Meta(max_length=64)] = ""
+    marks: tuple[bytes, ...] = ()
 
 
 class TaskSpec(msgspec.Struct, frozen=True):

@@ -13,12 +13,14 @@ from collections.abc import Iterable, Iterator
 
 import msgspec
 
+from protocols.voting.certificate import without_texts
 from protocols.voting.messages import Question
 from protocols.voting.records import (
     BallotRecord,
     CastRecord,
     DecidedRecord,
     EndedRecord,
+    ErasedRecord,
     FloorRecord,
 )
 from protocols.voting.requests import ballot_id, decode_request
@@ -36,6 +38,7 @@ class Past(msgspec.Struct, frozen=True, gc=False):
     opener: bytes
     number: int
     certificate: bytes
+    is_erased: bool = False
 
     @property
     def size(self) -> int:
@@ -57,7 +60,7 @@ class BallotHistory:
     def certificate(self, ballot: bytes) -> bytes:
         """The certificate of a ballot; empty where there is none, or it is not known."""
         past = self._past.get(ballot)
-        return b"" if past is None else past.certificate
+        return b"" if past is None or past.is_erased else past.certificate
 
     def newest(self) -> dict[bytes, Question]:
         """Of each opener the request with the highest number."""
@@ -72,6 +75,19 @@ class BallotHistory:
         for past in reversed(self._past.values()):
             if past.certificate:
                 yield past.asked, past.certificate
+
+    def questions(self) -> Iterator[tuple[bytes, Question]]:
+        """The ballots that have not been erased."""
+        return ((ballot, past.asked) for ballot, past in self._past.items() if not past.is_erased)
+
+    def erase(self, ballots: Iterable[bytes]) -> None:
+        """Keeps of some ballots only what shows an elector that its disk is an older copy."""
+        for ballot in ballots:
+            if (past := self._past.get(ballot)) is not None:
+                asked = Question(past.asked.request, past.asked.signature, b"", ())
+                signed = past.certificate and without_texts(past.certificate)
+                self._past[ballot] = Past(asked, past.opener, past.number, signed, is_erased=True)
+                self._bytes += self._past[ballot].size - past.size
 
     def is_old(self, opener: bytes, number: int) -> bool:
         """Whether a request that is not known here may be one that was forgotten."""
@@ -116,11 +132,13 @@ class BallotHistory:
                     self.add(asked.pop(record.ballot).asked, record.certificate)
                 case EndedRecord():
                     self.add(asked.pop(record.ballot).asked, b"")
+                case ErasedRecord():
+                    self.erase(record.ballots)
                 case FloorRecord():
                     self.raise_floor(record.opener, record.number)
         return [(record, cast.get(ballot)) for ballot, record in asked.items()]
 
-    def records(self) -> Iterator[BallotRecord | DecidedRecord | EndedRecord | FloorRecord]:
+    def records(self) -> Iterator[msgspec.Struct]:
         """What gives the same when it is restored."""
         for opener, number in self._floors.items():
             yield FloorRecord(opener, number)
@@ -130,6 +148,8 @@ class BallotHistory:
                 yield DecidedRecord(ballot, past.certificate)
             else:
                 yield EndedRecord(ballot)
+            if past.is_erased:
+                yield ErasedRecord((ballot,))
 
     def check(self) -> None:
         """Asserts the invariant."""

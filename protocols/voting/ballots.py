@@ -49,6 +49,7 @@ from protocols.voting.ballot import (
 from protocols.voting.ballot_history import BallotHistory
 from protocols.voting.certificate import CertificateRefused, Decision, answers_of, verify
 from protocols.voting.electorate import RecoveryRoll, Roll, is_outdated, open_bundle
+from protocols.voting.erasure import BallotErasure
 from protocols.voting.evidence import Evidence, Suspect, has_long_choice, offence_of
 from protocols.voting.readmission import BallotReadmission
 from protocols.voting.records import (
@@ -113,6 +114,7 @@ class Ballots:
         self._open: dict[bytes, Ballot] = {}
         self._finalised: list[Finalised] = []
         self._history = BallotHistory()
+        self.erasure = BallotErasure(boot, self._history, self._out)
         self._replies = Replies(self._me, self._out)
         self._early: OrderedDict[tuple[bytes, int, bytes], messages.AnswerShown] = OrderedDict()
         self._leaders = Leaders()
@@ -157,8 +159,13 @@ class Ballots:
 
     def certificates(self) -> Iterator[tuple[bytes, bytes]]:
         """(ballot, certificate) of the decisions that it remembers, the last first."""
-        for asked, certificate in self._history.last_certificates():
-            yield ballot_id(asked.request), certificate
+        for asked, _ in self._history.last_certificates():
+            if certificate := self._history.certificate(ballot := ballot_id(asked.request)):
+                yield ballot, certificate
+
+    def members(self) -> list[bytes]:
+        """The peers that may remember ballots: all electors, and whoever else is up."""
+        return [self._me, *self._up, *(self._roll.electors if self._roll else ())]
 
     def read(self, certificate: bytes) -> Decision:
         """What a certificate's file says.
@@ -184,6 +191,8 @@ class Ballots:
             case commands.ReportQueued():
                 if command.ballot in self._open:
                     self._open[command.ballot].report_queued(now)
+            case commands.EraseBallots():
+                self.erasure.ask(command, self.members())
             case events.LotDrawn():
                 self._take_lot(command, now)
             case MemberUp():
@@ -223,6 +232,11 @@ class Ballots:
             case messages.Queued():
                 if message.ballot in self._open:
                     self._open[message.ballot].hear_queued(link, now)
+            case messages.EraseWanted():
+                still_open = [(each.id, each.asked) for each in self._open.values()]
+                self.erasure.wanted(link, message, still_open, now.monotonic_ns)
+            case messages.EraseDone():
+                self.erasure.done(link, message)
             case messages.Want():
                 self._on_want(link, message, now)
             case messages.Decided():
@@ -552,7 +566,7 @@ class Ballots:
     def _on_want(self, link: bytes, message: messages.Want, now: Now) -> None:
         """Somebody heard of a ballot and asks what it is."""
         if (ballot := self._open.get(message.ballot)) is None:
-            certificate = self._history.certificate(message.ballot)
+            certificate = self.erasure.certificate(message.ballot, now.monotonic_ns)
             self._replies.show_certificate(link, message.ballot, certificate, now, is_asked=True)
         elif ballot.roll is self._roll or ballot.may_sign():  # See `Ballot.hear_held`.
             self._replies.show_question(link, message.ballot, ballot.asked, now)
@@ -579,7 +593,8 @@ class Ballots:
 
     def _show_past(self, link: bytes, ballot: bytes, now: Now) -> None:
         """Whoever speaks of a ballot that is over is behind."""
-        self._replies.show_certificate(link, ballot, self._history.certificate(ballot), now)
+        certificate = self.erasure.certificate(ballot, now.monotonic_ns)
+        self._replies.show_certificate(link, ballot, certificate, now)
 
     # Peers that come and go.
 

@@ -134,6 +134,12 @@ def make_file(
     return encode(CertificateFile(certificate, bundle, question, options, kept))
 
 
+def without_texts(data: bytes) -> bytes:
+    """A verified file without what people have written. Only `answers_of` can still read it."""
+    file = _decode(_file_decoder, data, "the file")
+    return encode(CertificateFile(file.certificate, file.bundle, b"", (), ()))
+
+
 def answers_of(data: bytes, peer: bytes) -> tuple[SignedAnswer, ...]:
     """What an elector said, in a file that was verified before."""
     file = _decode(_file_decoder, data, "the file")

@@ -60,6 +60,13 @@ class CastAnswer(msgspec.Struct, frozen=True):
     is_outage: bool = False
 
 
+class EraseBallots(msgspec.Struct, frozen=True):
+    """Has all members erase the ballots with these marks. A repetition asks only the silent."""
+
+    request: int
+    marks: tuple[bytes, ...]
+
+
 class ReportQueued(msgspec.Struct, frozen=True):
     """This voter's task still waits for a slot. It is repeated every `ballot.REPORT_NS`."""
 

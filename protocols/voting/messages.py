@@ -319,9 +319,30 @@ class LogSeen(Message, frozen=True, array_like=True, tag="voting.log-seen"):
     votes: VotesField
 
 
+MARKS_LIMIT = 512
+Marks = Annotated[
+    tuple[Annotated[bytes, msgspec.Meta(min_length=16, max_length=32)], ...],
+    msgspec.Meta(max_length=MARKS_LIMIT),
+]
+"""Each selects the ballot with this id, and those that have it in their origin."""
+
+
+class EraseWanted(Message, frozen=True, array_like=True, tag="voting.erase"):
+    """Asks a member to drop the questions and answer texts of some ballots that are over."""
+
+    number: CountField
+    marks: Marks
+
+
+class EraseDone(Message, frozen=True, array_like=True, tag="voting.erase-done"):
+    """That is on the member's disk."""
+
+    number: CountField
+
+
 BALLOT_KINDS = (
     Question, Want, AnswerShown, Decided, RollShown, RollKnown, VoteShown, Proposal, ProofShown,
-    Enquiry, Seen, EvidenceShown, Queued,
+    Enquiry, Seen, EvidenceShown, Queued, EraseWanted, EraseDone,
 )  # fmt: skip
 LOG_KINDS = (
     OrderSent, OrderResult, LogVote, LogProposal, LogProof, LogWant, LogBlock, LeaseAsk,

@@ -41,6 +41,12 @@ class EndedRecord(msgspec.Struct, frozen=True, array_like=True, tag="voting.ende
     ballot: bytes
 
 
+class ErasedRecord(msgspec.Struct, frozen=True, array_like=True, tag="voting.erased"):
+    """Of these ballots, only the hashes and the signatures are kept."""
+
+    ballots: tuple[bytes, ...]
+
+
 class FloorRecord(msgspec.Struct, frozen=True, array_like=True, tag="voting.floor"):
     """Requests of an opener up to this number are old: those that are not known are refused."""
 
@@ -129,7 +135,7 @@ class BarRecord(msgspec.Struct, frozen=True, array_like=True, tag="voting.bar"):
 
 BALLOT_RECORDS = (
     ElectorateRecord, BallotRecord, CastRecord, DecidedRecord, EndedRecord, FloorRecord, VoteRecord,
-    ReadmissionRecord, BarRecord, EvidenceRecord,
+    ReadmissionRecord, BarRecord, EvidenceRecord, ErasedRecord,
 )  # fmt: skip
 
 LOG_RECORDS = (LogVoteRecord, BlockRecord, LogElectorateRecord, LogStateRecord, ReadmissionRecord)

@@ -30,6 +30,7 @@ from mesh.runtime.local_server.data.topics import TopicService
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.origins import Origins
 from mesh.runtime.local_server.sessions import AttemptOf, Sessions
+from mesh.runtime.local_server.tasks.copies import Copies
 from mesh.runtime.local_server.tasks.market import MarketService
 from mesh.runtime.local_server.tasks.outcomes import OutcomeService
 from mesh.runtime.local_server.tasks.questions import QuestionService
@@ -127,7 +128,9 @@ class VirtualServices:
         self._ballots = BallotService(core, driver, views, electors, waits)
         blobs = VirtualBlobs(peer, driver.submit, views.find_peer, after)
         outcomes = OutcomeService(driver, views.name_of, waits)
-        runs = RunService(driver, views.name_of, waits, chains)
+        runs = RunService(
+            driver, views.name_of, waits, chains, Copies(core, driver, leaders, waits)
+        )
         queries = VirtualQueries(
             core, peer, views, files, waits, driver, board.verbs()["strong"], gate
         )

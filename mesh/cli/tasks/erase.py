@@ -13,8 +13,14 @@ from mesh.cli.terminal.output import USAGE, fail, fail_refused, line_of, print_j
 
 REMAINS = (
     "copies remain in the peers' logs and flight recordings until these are overwritten; "
-    'the manual has the details under "Erase a run"'
+    '`mesh compact` names the files, and the manual has the details under "Erase a run"'
 )
+LEFT = {
+    "entries": "the entry {}, which others may share: delete it with `mesh board`",
+    "actors": "the memory of the actor {}: delete it with `mesh actors`",
+    "topics": "events of the topic {} that a subscription has yet to handle",
+    "ballots_at": "any ballots at {}, which has not answered: erase the owner again later",
+}
 
 
 def erase(
@@ -45,13 +51,14 @@ def erase(
     A child that another run shares is kept. The run's idempotency key is refused for 24 hours,
     and those of its descendants become free. On a terminal this asks first, unless you pass --yes.
 
-    The reactions, deliveries and turns that it has caused are named, and erased with --chain.
+    The reactions, deliveries, turns and voters that it has caused are named. With --chain they
+    are erased, and so are its ballots and events.
 
     Exits with status 1, and erases nothing, if one of the runs has not ended.
 
     Notes:
         --json prints `{"task", "erased", "runs", "tasks", "kept", "caused", "unsearched", "key",
-        "keys", "wait_s"}`.
+        "keys", "wait_s", "is_kept_cut", "remains"}`.
 
         `runs` lists the runs that are erased. `caused` lists up to 100 runs that they have caused
         and that stay, and `unsearched` says why there may be more, or is null.
@@ -59,6 +66,10 @@ def erase(
         `tasks` counts what is erased, `kept` lists shared children that stay, `key` is the run's
         idempotency key, and `keys` counts it together with those of its descendants. After
         --dry-run, `erased` is false, and `wait_s` is how long the command would wait.
+
+        `remains` lists the `entries` and `actors` that the runs are known to have used, the
+        `topics` with events that have yet to be handled, and under `ballots_at` the peers that
+        have not answered. With `is_kept_cut`, more children stay than `kept` lists.
     """
     from mesh.client import Client, Refused
 
@@ -120,6 +131,10 @@ def _lines(told: dict[str, Any]) -> Iterator[str]:
             yield f"{keep} task {task}, which is shared with another caller"
     for task in caused:
         yield f"{keep} task {task}, which it has caused"
+    if told.get("is_kept_cut"):
+        yield f"{keep} further shared tasks, which are too many to name"
+    for kind, names in told.get("remains", {}).items():
+        yield from (f"{keep} {LEFT[kind].format(name)}" for name in names)
     if why := told.get("unsearched"):
         yield f"it may have caused further runs: {why}"
     if caused and told["erased"]:

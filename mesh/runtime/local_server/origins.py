@@ -44,6 +44,7 @@ from protocols.tasks.causes import (
     by_task,
     is_owned,
     is_shared,
+    marks_in,
     origin_in,
     passed_on,
     without_author,
@@ -173,7 +174,8 @@ class Origins:
         budgets = tuple(replace(it, spared=1 << CALLS) if it.run else it for it in terms.budgets)
         if token is not None and all(each.principal != token.principal for each in budgets):
             budgets = (token, *budgets)
-        inherited = VoterTerms(cause, budgets, asker=terms.asker)
+        marks = marks_in(cause, terms.asker) if self._core.version.allows(LEDGER) else ()
+        inherited = VoterTerms(cause, budgets, asker=terms.asker, marks=marks)
         origin = b"" if inherited == VoterTerms() else encode(inherited)
         try:
             value = answer(_with(arguments, "origin", origin))

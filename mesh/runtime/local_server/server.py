@@ -64,6 +64,7 @@ from mesh.runtime.local_server.data.board_gate import answer_of
 from mesh.runtime.local_server.data.registers import RegisterService
 from mesh.runtime.local_server.origins import Origins
 from mesh.runtime.local_server.sessions import NO_SESSION, Sessions
+from mesh.runtime.local_server.tasks.copies import Copies
 from mesh.runtime.local_server.tasks.erasure import PostedChains
 from mesh.runtime.local_server.tasks.key_hints import Hints
 from mesh.runtime.local_server.tasks.outcomes import OutcomeService
@@ -177,6 +178,7 @@ class LocalServer:
         outgoing_limit: int = OUTGOING_LIMIT,
         overload: Overload | None = None,
         chains: PostedChains | None = None,
+        copies: Copies | None = None,
         is_moving: Callable[[], bool] = lambda: False,
         registers: RegisterService | None = None,
     ) -> None:
@@ -187,7 +189,7 @@ class LocalServer:
         self._workers = workers
         self._welcome = welcome
         self._outcomes = OutcomeService(driver, name_of)
-        self._runs = RunService(driver, name_of, chains=chains)
+        self._runs = RunService(driver, name_of, chains=chains, copies=copies)
         self._replays = ReplayService(lambda *skill: workers.hosts(*skill), welcome.name)
         self._registers = registers or RegisterService(driver)
         self._origins = origins and origins(self._registers)

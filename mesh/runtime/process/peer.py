@@ -99,6 +99,7 @@ from mesh.runtime.local_server.query.sql_service import SqlService
 from mesh.runtime.local_server.search.service import SearchService
 from mesh.runtime.local_server.server import LocalServer
 from mesh.runtime.local_server.sessions import Sessions
+from mesh.runtime.local_server.tasks.copies import Copies
 from mesh.runtime.local_server.tasks.ended_runs import EndedRunService
 from mesh.runtime.local_server.tasks.key_hints import until_partitions_are_known
 from mesh.runtime.local_server.tasks.market import MarketService
@@ -644,7 +645,8 @@ class PeerProcess:
                 self._driver.submit(Join(contacts(self._name, known.peers, seeds)))
                 nursery.start_soon(self._driver.run)
                 nursery.start_soon(self._addresses.run, self._serving.connect)
-                nursery.start_soon(Checkpoints(self._core, self._journal, self._driver).run)
+                checkpoints = Checkpoints(self._core, self._journal, self._driver)
+                nursery.start_soon(checkpoints.run)
                 nursery.start_soon(
                     keep_socket, socket, lambda: self._folder.socket_path(self._name), self._move
                 )
@@ -671,6 +673,7 @@ class PeerProcess:
                 nursery.start_soon(self._hear, signals, patience)
                 await self._is_to_stop.wait()
                 await self._stop(patience)
+                await checkpoints.before_stop()
                 nursery.cancel_scope.cancel()
 
     def _start_monitoring(self, nursery: trio.Nursery) -> dict[str, int]:
@@ -878,6 +881,7 @@ class PeerProcess:
                 log=self._events.write,
             ),
             registers=self._registers,
+            copies=Copies(self._core, self._driver, self._leaders, TrioWaits()),
             overload=self._driver.overload,
             answers={
                 "status": lambda _: self._status(),

@@ -59,6 +59,7 @@ from protocols.tasks.rows.tables import UNREADABLE
 from protocols.tasks.tokens import requests as tokens
 from protocols.tasks.tokens.requests import TokenRegistration
 from protocols.tasks.topics import requests as topics
+from protocols.tasks.topics.erasure import EraseEvents
 from protocols.tasks.topics.requests import TopicRequests
 from protocols.tasks.topics.retention import Retention
 from protocols.wire import TEXT_LIMIT, encode
@@ -81,6 +82,7 @@ Request = (
     | version_claims.ClaimVersion
     | backlog_counts.CountBacklog
     | topics.Publish
+    | EraseEvents
     | topics.ListTopics
     | topics.SetRetention
     | topics.Unsubscribe
@@ -199,6 +201,10 @@ class PartitionHandlers:
                 )
             case topics.Publish():
                 return self._topic_requests.publish(partition, request, now)
+            case EraseEvents():
+                if not self._store.version.allows("topics.erase"):
+                    return None  # This peer is about to hear of the finalisation.
+                return self._topic_requests.erase(partition, request)
             case topics.ListTopics():
                 return self._topic_requests.list_topics(partition, request)
             case topics.SetRetention():

@@ -150,14 +150,16 @@ class Erasure:
         # An end that lies far ahead was dated by a wrong clock, and must not prevent the erasure.
         wait_ns = max(0, least_ns - age_ns) if ended and age_ns > -DOUBT_NS else 0
         kept = [task.envelope.stands_for for task in erased.values() if task.envelope.stands_for]
+        kept = [task for task in dict.fromkeys(kept + run.called) if task not in erased]
         told = EraseTold(
             top.accepted_wall,
             len(erased) + run.unseen if wanted.is_dry_run else len(run.ready),
-            tuple([t for t in dict.fromkeys(kept + run.called) if t not in erased][:BATCH_LIMIT]),
+            tuple(kept[:BATCH_LIMIT]),
             top.key if top in keyed else "",
             len(keyed) if wanted.is_dry_run else sum(map(_has_callers_key, run.ready)),
             -(-wait_ns // MILLISECOND_NS),
             is_partial=not is_whole,
+            is_cut=len(kept) > BATCH_LIMIT,
         )
         if wanted.is_dry_run:
             return told
@@ -286,11 +288,10 @@ class Erasure:
     def _called(self, task: Task, children: list[Task]) -> list[str]:
         """Return a task's children, and the shared ones of which it has only copied the results."""
         steps = steps_of(task).by_place.values()
+        own = dict.fromkeys([child.id for child in children])
         copied = [step.child for step in steps if step.is_own and step.child_version is None]
-        stored = [
-            child for child in copied[:BATCH_LIMIT] if self._partitions.has(child, task.partition)
-        ]
-        return [child.id for child in children] + stored
+        stored = (it for it in copied if it not in own and self._partitions.has(it, task.partition))
+        return [*own, *islice(stored, BATCH_LIMIT + 1)]  # One more shows that the list is cut.
 
     def _is_shared(self, task: Task, erased: Container[str]) -> bool:
         parent = task.envelope.parent

@@ -88,7 +88,7 @@ def _lists_of(task: Task) -> list[bytes]:
         ranges.append(facet("actor", *actor))
     if envelope.cause and (chain := listed_chain(task)):
         ranges.append(facet("chain", chain))
-    if envelope.cause and (after := listed_after(task)):
+    if (envelope.cause or envelope.bounds) and (after := listed_after(task)):
         ranges.append(facet("following", after))
     if envelope.cause and (owner := listed_owner(task)):
         ranges.append(facet("owner", owner))

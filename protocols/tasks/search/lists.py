@@ -56,7 +56,8 @@ class Lists:
         """Return the tasks that a peer has asked for."""
         only, most = wanted.only or Selection(), min(wanted.limit, LISTED_LIMIT)
         if only.run:
-            return self._run(only.run, min(wanted.skip, LISTED_EVERYWHERE_LIMIT), most)
+            tops = (only.run, *only.others)
+            return self._runs(tops, min(wanted.skip, LISTED_EVERYWHERE_LIMIT), most)
         rest = only if wanted.after is None else replace(only, before=wanted.after)
         resident = _matching(list(self._store.tasks.values()), wanted, rest)
         text, reached = None, None
@@ -93,16 +94,20 @@ class Lists:
         paged_out = self._listing.children(task, partition, most)
         return [*paged_out, *islice(self._store.children.get(task, ()), most - len(paged_out))]
 
-    def _run(self, top: str, skip: int, most: int) -> Page:
-        """Return a task and its descendants, parents before children."""
-        task = self._store.tasks.get(top)
-        if task is None and (peeked := peek_anywhere(self._partitions, top)) is not None:
-            task = peeked.task
-        partition = self._partitions.partition_of(top) if task is None else task.partition
-        ids = [each for each in self._descend(top, partition, skip + most) if each != top or task]
+    def _runs(self, tops: tuple[str, ...], skip: int, most: int) -> Page:
+        """Return some tasks and their descendants, parents before children."""
+        ids: list[tuple[str, int]] = []
+        for top in tops:
+            task = self._store.tasks.get(top)
+            if task is None and (peeked := peek_anywhere(self._partitions, top)) is not None:
+                task = peeked.task
+            partition = self._partitions.partition_of(top) if task is None else task.partition
+            found = self._descend(top, partition, skip + most - len(ids))
+            ids += [(each, partition) for each in found if each != top or task]
         page: list[Listed] = []
-        led, read, end = self._partitions.by_number.get(partition), 0, skip
-        for each in ids[skip : skip + most]:
+        read, end = 0, skip
+        for each, partition in ids[skip : skip + most]:
+            led = self._partitions.by_number.get(partition)
             if read >= CANDIDATES_LIMIT:
                 break
             end += 1

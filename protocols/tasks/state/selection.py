@@ -30,6 +30,8 @@ def listed_chain(task: Task) -> str:
 
 def listed_after(task: Task) -> str:
     """Return the task in `Selection.after` that finds a task, or ""."""
+    if task.bounds.asker:
+        return "" if task.envelope.parent else task.bounds.asker
     cause = decode_cause(task.envelope.cause)
     return cause.after if cause is not None and (cause.hops, cause.run) == (1, task.id) else ""
 
@@ -60,12 +62,14 @@ def selected(tasks: list[Task], only: Selection) -> list[Task]:
         tasks = [task for task in tasks if actor_of(task) == actor]
     for tag in only.tags:
         tasks = [task for task in tasks if tag in task.envelope.tags]
-    if chain := only.chain:
-        tasks = [task for task in tasks if chain in task.envelope.cause.hex()]
-        tasks = [task for task in tasks if listed_chain(task) == chain]
+    if only.chain:
+        chains = (only.chain, *only.others)
+        has_any = re.compile("|".join(map(re.escape, chains))).search
+        tasks = [task for task in tasks if has_any(task.envelope.cause.hex())]
+        tasks = [task for task in tasks if listed_chain(task) in chains]
     if only.after:
         named = re.compile(b"|".join([re.escape(each.encode()) for each in only.after])).search
-        tasks = [task for task in tasks if task.envelope.cause and named(task.envelope.cause)]
+        tasks = [task for task in tasks if named(task.envelope.cause) or task.bounds.asker]
         tasks = [task for task in tasks if listed_after(task) in only.after]
     if owner := only.owner:
         tasks = [task for task in tasks if owner.encode() in task.envelope.cause]

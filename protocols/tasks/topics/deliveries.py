@@ -126,7 +126,9 @@ class Deliveries(Feeder[Subscription]):
         unread = range(subscription.progress.cursor, log.head.end)[: most - len(ready)]
         for offset in (*ready, *unread):
             event = log.read(offset)
-            if subscription.take(offset, event.key):
+            if not event.id:
+                subscription.progress.cursor += 1  # It was erased before the subscription began.
+            elif subscription.take(offset, event.key):
                 taken.append((offset, event))
             self._events -= 1
             self._bytes -= len(event.data)

@@ -15,6 +15,7 @@ import msgspec
 
 from protocols.tasks.bounds import ActorPrefixes
 from protocols.tasks.ids import partition_of_name
+from protocols.tasks.messages import NIL
 from protocols.tasks.rows.index import number_key
 from protocols.tasks.rows.rows import PartitionRows
 from protocols.wire import encode
@@ -53,6 +54,7 @@ class Event(msgspec.Struct, frozen=True, array_like=True):
     Attributes:
         latest_ms: The highest time up to this event. Unlike `time_ms`, it never decreases.
         actors: The only actors that it may reach, if its publisher had a token.
+        id: It is empty once the event has been erased, and no subscription gets it any more.
     """
 
     id: str
@@ -114,6 +116,13 @@ class Log:
             head.end += 1
             head.size += len(value)
         changes[ID_EXPIRIES + number_key(ids_until_wall_ns) + hashes[0]] = b"".join(hashes)
+
+    def erase(self, offset: int) -> None:
+        """Keep only the place and the times of an event."""
+        key, event = self._prefix + number_key(offset), self.read(offset)
+        value = encode(Event("", "", event.time_ms, NIL, latest_ms=event.latest_ms))
+        self.head.size += len(value) - len(self.rows.value(key))
+        self.rows.changes[key] = value
 
     def drop_first(self) -> Event:
         """Delete the oldest event, and return it."""

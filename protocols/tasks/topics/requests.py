@@ -19,6 +19,7 @@ from protocols.tasks.rows.partition import Partition
 from protocols.tasks.rows.tables import UNREADABLE
 from protocols.tasks.skill_specs import fault_of
 from protocols.tasks.topics.deliveries import Deliveries, fields_decoder
+from protocols.tasks.topics.erasure import EraseEvents, EventsErased, erase_events
 from protocols.tasks.topics.led_topics import LedTopics, Topic
 from protocols.tasks.topics.log import DAY_MS, Event, LogHead, hash_of
 from protocols.tasks.topics.retention import Retention, expiry_of
@@ -189,6 +190,10 @@ class TopicRequests:
         topics = self._topics.by_partition[partition.number]
         wanted = [topics[name] for name in topics if request.topic in (None, name)]
         return TopicList(tuple([self._view(topic) for topic in wanted]))
+
+    def erase(self, partition: Partition, request: EraseEvents) -> EventsErased:
+        """Erase a portion of some events."""
+        return erase_events(self._topics.by_partition[partition.number], request)
 
     def set_retention(self, partition: Partition, request: SetRetention, now: Now) -> TopicView:
         """Change a topic's retention, which creates the topic if necessary."""

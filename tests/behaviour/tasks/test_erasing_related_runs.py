@@ -1,5 +1,7 @@
 """Erasing the runs that another has caused, those of an owner, and those of a posted chain."""
 
+from functools import partial
+
 import pytest
 
 from mesh import Agent, Context, Refused
@@ -149,3 +151,71 @@ def test_exactly_one_selection_is_needed(mesh):
         mesh.client.ask("erase", {"task": "a", "owner": "b"})
     with pytest.raises(Refused, match="InvalidInput"):
         mesh.client.erase(owner="")
+
+
+court = Agent("court")
+
+
+@court.skill
+def judge(text: str) -> str:
+    return text
+
+
+@court.workflow
+async def moderate(ctx: Context, text: str) -> None:
+    await ctx.decide(judge, {"text": text})
+    await ctx.publish("judged", {"text": text})
+    await ctx.board.put("verdicts/last", text)
+
+
+@court.on("cases/")
+async def case(ctx: Context, value: str) -> None:
+    await ctx.call(moderate, text=value)
+
+
+def in_ballots(mesh, text):
+    shown = [mesh.connect(peer).ask("certificates", {}) for peer in mesh.peers]
+    return sum(text.encode() in each["certificate"] for some in shown for each in some)
+
+
+@pytest.mark.parametrize("by", ["owner", "principal", "run", "chain"])
+def test_an_erasure_follows_into_voters_ballots_and_events(by):
+    with LocalMesh(agents=court, peers=4) as mesh:
+        client = mesh.client
+        token = client.tokens.create("ada").token
+        ada = mesh.connect(token=token) if by == "owner" else client.options(principal="ada")
+        if by == "chain":
+            erase = client.board.post({"cases/1": "quokka"}).erase
+        else:
+            run = ada.submit("moderate", text="quokka").id
+            how = {"task": run, "chain": True} if by == "run" else {"owner": "ada"}
+            erase = partial(client.erase, **how)
+        client.call("moderate", text="wombat")
+        mesh.run(5)
+        assert in_ballots(mesh, "quokka") == 4
+        (before,) = client.topics()
+        remains = erase()["remains"]
+        assert remains["topics"] == remains["ballots_at"] == []
+        assert ("verdicts/last" in remains["entries"]) == (by in ("owner", "chain"))
+        mesh.kill("peer-2")
+        mesh.restart("peer-2")
+        mesh.run(15)
+        assert holding(mesh, "quokka") == {}
+        assert client.topics()[0]["bytes"] < before["bytes"]
+        assert (in_ballots(mesh, "quokka"), in_ballots(mesh, "wombat")) == (0, 4)
+
+
+def test_an_event_that_has_yet_to_be_handled_stays_and_is_named(mesh):
+    mesh.client.pause(topic="triaged", subscription="mail")
+    told = mesh.client.erase(ran(mesh, "quokka", "event"), chain=True)
+    assert told["remains"]["topics"] == ["triaged"]
+
+
+def test_many_runs_share_their_listings(mesh, monkeypatch):
+    listings, ask = [], erasure.ErasureService._list  # noqa: SLF001
+    monkeypatch.setattr(erasure.ErasureService, "_list", lambda *it: listings.append(1) or ask(*it))
+    for number in range(50):
+        mesh.client.options(principal="ada").submit("intake", way="write", text=f"t{number}")
+    mesh.run(10)
+    assert len(mesh.client.erase(owner="ada", chain=True)["runs"]) == 150
+    assert len(listings) <= 9

@@ -58,7 +58,7 @@ FROZEN = [
     (EraseWanted(1, "t", 2, True, 3), "96ab7461736b732e657261736501a17402c303"),
     (
         RunAnswer(1, erased=EraseTold(2, 3, ("c",), "k", 4, 5)),
-        "9ab07461736b732e72756e2d616e7377657201a0a0c0c0c097020391a163a16b0405c2c0c0",
+        "9ab07461736b732e72756e2d616e7377657201a0a0c0c0c098020391a163a16b0405c2c2c0c0",
     ),
     (
         TasksErased(("t",), (b"0123456789abcdef",)),

@@ -18,23 +18,26 @@ from mesh.local.requests.chains import CHAIN_ID
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.pending import PendingRequests
-from mesh.runtime.local_server.refusals import UNAVAILABLE, unavailable
-from mesh.runtime.local_server.tasks.related_runs import RelatedRuns
+from mesh.runtime.local_server.refusals import UNAVAILABLE
+from mesh.runtime.local_server.tasks.copies import Copies
+from mesh.runtime.local_server.tasks.related_runs import RelatedRuns, ballot_of
 from mesh.runtime.local_server.waits import Waits
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS
+from protocols.tasks.causes import ENTRY, decode_cause, mark_of
 from protocols.tasks.commands import ListTasks
 from protocols.tasks.events import TasksListed, TaskView
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import EraseTold, EraseWanted, RunAnswer, Selection, TaskId
 from protocols.tasks.operations.fork import FORK_KEY
-from protocols.tasks.parameters import LISTED_EVERYWHERE_LIMIT
 from protocols.wire import NAME_LIMIT
 
 FIRST_REQUEST = 1 << 41
 """No other service numbers its lists from here on."""
 NAMED_LIMIT = 100
 """How many caused runs are looked for, unless they are to be erased."""
+SKEW_MS = 600_000
+"""Events are looked for from so long before the first task, because clocks differ."""
 
 Plan = dict[str, EraseTold]
 """By task, what is erased with it. A run comes before its parts in other stores."""
@@ -77,11 +80,13 @@ class ErasureService:
         name_of: Callable[[bytes], str],
         waits: Waits | None,
         chains: PostedChains | None,
+        copies: Copies | None,
     ) -> None:
         """`ask` takes a request to whoever has its task, and raises its refusal."""
         self._ask = ask
         self._name_of = name_of
         self._chains = chains
+        self._copies = copies
         self._lists = PendingRequests[TasksListed](driver, waits, FIRST_REQUEST)
 
     def notify(self, event: msgspec.Struct) -> None:
@@ -91,14 +96,21 @@ class ErasureService:
 
     async def erase(self, arguments: Any) -> dict[str, Any]:
         """Erases the selected runs, and returns once that is on disk."""
-        asked, related = checked(arguments, _Erase), RelatedRuns(self._list, self._name_of)
+        asked = checked(arguments, _Erase)
+        copies = self._copies if self._copies and self._copies.are_reachable else None
+        related = RelatedRuns(self._list, self._name_of, can_batch=copies is not None)
         chains = await self._chains_selected(asked)
         plans = await self._plan_selected(asked, related)
+        if copies and asked.task is None and not asked.with_caused:
+            voters = [it for it in await related.voters_of(list(plans)) if it not in plans]
+            plans |= await self._plan_others(voters, related)
         caused, unsearched = await self._caused_by(list(plans), related, asked.with_caused)
         if asked.with_caused:
-            plans |= await self._plan_others(caused)
+            plans |= await self._plan_others(caused, related)
         parts = {task: part for plan in plans.values() for task, part in plan.items()}
         wait_ms = max((part.wait_ms for part in parts.values()), default=0)
+        views = [view for run in plans for view in await _erased_with(run, plans[run], related)]
+        remains = _remains_of(views)
         if not asked.dry_run:
             if wait_ms:
                 raise Refused(
@@ -107,6 +119,8 @@ class ErasureService:
                     f"again in {-(-wait_ms // 1000)} s",
                     wait_ms * MILLISECOND_NS,
                 )
+            if copies and (asked.with_caused or asked.task is None):
+                remains |= await self._erase_copies(copies, asked, views)
             await self._erase_all(parts)
             for chain in chains:
                 await self._posted_chains().forget(chain)
@@ -125,7 +139,22 @@ class ErasureService:
             "key": None if FORK_KEY.match(key) else key or None,
             "keys": sum(part.keys for part in parts.values()) - forks,
             "wait_s": wait_ms / 1000,
+            "is_kept_cut": any(part.is_cut for part in parts.values()),
+            "remains": remains,
         }
+
+    async def _erase_copies(
+        self, copies: Copies, asked: _Erase, views: list[TaskView]
+    ) -> dict[str, list[str]]:
+        """Erases ballots and events, which are found through tasks, and returns what stays."""
+        marks = [mark_of("task", view.task) for view in views]
+        marks += [mark_of("owner", asked.owner)] if asked.owner else []
+        marks += [mark_of("chain", asked.chain)] if asked.chain else []
+        first_ns = min([view.accepted_wall_ns for view in views], default=0)
+        since_ms = 0 if asked.owner else max(0, first_ns // MILLISECOND_NS - SKEW_MS)
+        topics = await copies.erase_events(marks, since_ms)
+        silent = await copies.erase_ballots([*marks, *filter(None, map(ballot_of, views))])
+        return {"topics": topics, "ballots_at": list(map(self._name_of, silent))}
 
     def _posted_chains(self) -> PostedChains:
         if self._chains is None or not self._chains.are_allowed:
@@ -146,13 +175,14 @@ class ErasureService:
     async def _plan_selected(self, asked: _Erase, related: RelatedRuns) -> dict[str, Plan]:
         match asked.task, asked.owner, asked.chain:
             case str(task), None, None:
-                return {task: await self._plan_run(task)}
+                return {task: await self._plan_run(task, related)}
             case None, str(owner), None:
                 has_origins = self._chains is not None and self._chains.are_allowed
                 runs = await related.owned_by(owner, has_origins=has_origins)
-                return await self._plan_others(runs)
+                return await self._plan_others(runs, related)
             case None, None, str(chain):
-                return await self._plan_others(await self._posted_chains().tasks_at_rest(chain))
+                tasks = await self._posted_chains().tasks_at_rest(chain)
+                return await self._plan_others(tasks, related)
         raise Refused("InvalidInput", "specify exactly one of `task`, `owner` and `chain`")
 
     async def _caused_by(
@@ -173,17 +203,18 @@ class ErasureService:
             return found, error.message
         return found, None
 
-    async def _plan_run(self, task: str) -> Plan:
+    async def _plan_run(self, task: str, related: RelatedRuns) -> Plan:
         parts = {task: await self._plan(task)}
-        await self._add_parts_below(task, parts)
+        await self._add_parts_below(task, parts, related)
         return parts
 
-    async def _plan_others(self, tasks: list[str]) -> dict[str, Plan]:
+    async def _plan_others(self, tasks: list[str], related: RelatedRuns) -> dict[str, Plan]:
         """Plans for runs that the caller has not named. It skips children, and what is gone."""
         plans = {}
+        await related.load(tasks)
         for task in dict.fromkeys(tasks):
             try:
-                plans[task] = await self._plan_run(task)
+                plans[task] = await self._plan_run(task, related)
             except Refused as error:
                 if error.kind not in ("UnknownTask", "PartOfRun"):
                     text = f"the run {task} cannot be erased, because {error.message}"
@@ -208,13 +239,9 @@ class ErasureService:
             )
         return told
 
-    async def _add_parts_below(self, top: str, parts: Plan) -> None:
+    async def _add_parts_below(self, top: str, parts: Plan, related: RelatedRuns) -> None:
         """Plans the erasure of the descendants that are stored apart from a task."""
-        listed = await self._list(LISTED_EVERYWHERE_LIMIT, Selection(run=top))
-        if listed.silent:
-            names = ", ".join(map(self._name_of, listed.silent))
-            raise unavailable(f"task {top}", f"{names} may have a part of it, and did not answer")
-        views = {view.task: view for view in listed.views}
+        views = {view.task: view for view in await related.members(top)}
         for view in views.values():
             parent = views.get(view.parent)
             if parent is None or view.task in parts or _store_of(view) == _store_of(parent):
@@ -226,7 +253,7 @@ class ErasureService:
             except Refused as error:
                 text = f"its descendant {view.task} cannot be erased, because {error.message}"
                 raise Refused(error.kind, text) from None
-            await self._add_parts_below(view.task, parts)
+            await self._add_parts_below(view.task, parts, related)
 
     async def _erase(self, task: str, plan: EraseTold) -> EraseTold:
         """Erases one part, and returns what its leader has reported as erased.
@@ -257,6 +284,7 @@ class ErasureService:
             while told := (await self._ask(EraseWanted(0, task, plan.accepted_wall_ns))).erased:
                 count, keys = count + told.tasks, keys + told.keys
                 kept |= dict.fromkeys(told.kept)
+                plan = msgspec.structs.replace(plan, is_cut=plan.is_cut or told.is_cut)
                 if not told.is_partial:
                     break
         except Refused as error:
@@ -264,6 +292,24 @@ class ErasureService:
                 raise
         count, keys = max(count, plan.tasks), max(keys, plan.keys)
         return msgspec.structs.replace(plan, tasks=count, keys=keys, kept=tuple(kept))
+
+
+async def _erased_with(run: str, plan: Plan, related: RelatedRuns) -> list[TaskView]:
+    views = {view.task: view for view in await related.members(run)}
+    return [view for view in views.values() if _is_below(view, run, views, plan[run].kept)]
+
+
+def _remains_of(views: list[TaskView]) -> dict[str, list[str]]:
+    """Names the shared state that some tasks are known to have handled or written."""
+    causes = filter(None, (decode_cause(view.cause) for view in views))
+    targets: list[tuple[str, str]] = [cause.path[-1][:2] for cause in causes]
+    targets += [each for view in views for each in view.written]
+    return {
+        "entries": sorted({name for kind, name in targets if kind == ENTRY}),
+        "actors": sorted({"/".join(view.actor) for view in views if view.actor}),
+        "topics": [],
+        "ballots_at": [],
+    }
 
 
 def _store_of(view: TaskView) -> int | bytes:

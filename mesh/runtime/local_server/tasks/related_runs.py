@@ -1,13 +1,15 @@
 """Finds the runs that others have caused, and those of an owner, for the verb ``erase``.
 
 A run has caused the turns that it started, the reactions to its writes, the deliveries of its
-events, and all that these have caused.
+events, its voters, and all that these have caused. One listing serves many runs.
 """
 
+import re
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable
 
 from msgspec.structs import replace
 
+from mesh.limits import VOTER_PRINCIPAL
 from mesh.runtime.local_server.refusals import unavailable
 from mesh.runtime.local_server.tasks.tasks import page_of
 from protocols.errors import Refused
@@ -26,12 +28,16 @@ class RelatedRuns:
         self,
         ask: Callable[[int, Selection], Awaitable[TasksListed]],
         name_of: Callable[[bytes], str],
+        can_batch: bool,
     ) -> None:
         """`ask` lists up to so many tasks of the whole mesh."""
         self._ask = ask
         self._name_of = name_of
-        self._chains: dict[bytes, dict[str, list[str]]] = {}
-        """The hops of each chain, by the hop before them."""
+        self._batch = AFTER_LIMIT if can_batch else 1
+        self._runs: dict[str, TasksListed] = {}
+        self._chains: set[str] = set()
+        self._hops: dict[str, list[str]] = {}
+        """The hops of those chains, by the hop before them."""
 
     async def owned_by(self, owner: str, *, has_origins: bool) -> list[str]:
         """Return the runs of a principal, and those that its token or its posts have caused."""
@@ -41,59 +47,107 @@ class RelatedRuns:
 
     async def caused_by(self, runs: Iterable[str]) -> AsyncGenerator[str]:
         """Yield the runs that follow from these, each after one that has caused it."""
-        found = list(runs)
-        seen = set(found)
-        for run in found:  # It grows meanwhile.
-            for each in await self._next_after(run):
-                if each not in seen:
-                    seen.add(each)
-                    found.append(each)
-                    yield each
+        level = list(runs)
+        seen = set(level)
+        while level:
+            level = [it for it in dict.fromkeys(await self._next_after(level)) if it not in seen]
+            seen.update(level)
+            for each in level:
+                yield each
 
-    async def _next_after(self, run: str) -> list[str]:
-        views = await self._run(run)
-        found, outside_chains = list[str](), list[str]()
-        for view in views:
-            if view.stands_for and view.actor is not None:
-                turn = [it for it in await self._run(view.stands_for) if it.called_by == view.task]
-                found += [each.task for each in turn]
-            if (cause := decode_cause(view.cause)) is None:
-                outside_chains.append(view.task)
-            elif view.task == run and cause.run in (run, view.called_by):
-                found += (await self._hops_of(cause.chain)).get(cause.run, ())
-        for at in range(0, len(outside_chains), AFTER_LIMIT):
-            only = Selection(after=tuple(outside_chains[at : at + AFTER_LIMIT]))
-            found += [view.task for view in await self._roots(only)]
-        return found
+    async def voters_of(self, runs: list[str]) -> list[str]:
+        """Return the voters that these runs have asked."""
+        tasks = [view.task for run in runs for view in await self.members(run)]
+        return [view.task for view in await self._started_by(tasks) if ballot_of(view)]
 
-    async def _run(self, run: str) -> tuple[TaskView, ...]:
-        listed = await self._whole(LISTED_EVERYWHERE_LIMIT, Selection(run=run))
-        if listed.left:
-            text = f"task {run} has more than {LISTED_EVERYWHERE_LIMIT:,} descendants to follow"
-            raise Refused("TooLarge", text)
-        return listed.views
+    async def load(self, runs: Iterable[str]) -> None:
+        """List many runs together, so that `members` need not ask for each."""
+        new = [run for run in dict.fromkeys(runs) if run not in self._runs]
+        for batch in _batches(new, self._batch):
+            only = Selection(run=batch[0], others=batch[1:])
+            listed = await self._ask(LISTED_EVERYWHERE_LIMIT, only)
+            if listed.silent:
+                names = ", ".join(map(self._name_of, listed.silent))
+                why = f"{names} may have a part of it, and did not answer"
+                raise unavailable(f"task {batch[0]}", why)
+            views = [replace(view, value=NIL, history=(), steps=()) for view in listed.views]
+            if len(batch) == 1:
+                self._runs[batch[0]] = replace(listed, views=tuple(views))
+            elif not listed.left:  # Otherwise they are too large to be listed together.
+                for run, own in _by_run(batch, views).items():
+                    self._runs[run] = replace(listed, views=tuple(own))
 
-    async def _hops_of(self, chain: bytes) -> dict[str, list[str]]:
-        if chain not in self._chains:
-            hops: dict[str, list[str]] = {}
-            for view in await self._roots(Selection(chain=chain.hex())):
+    async def members(self, run: str) -> tuple[TaskView, ...]:
+        """Return a task and its first descendants."""
+        await self.load((run,))
+        return self._runs[run].views
+
+    async def _next_after(self, runs: list[str]) -> list[str]:
+        views = await self._whole_runs(runs)
+        stand_ins = {it.task: it.stands_for for it in views if it.stands_for and it.actor}
+        turns = await self._whole_runs(list(stand_ins.values()))
+        found = [turn.task for turn in turns if turn.called_by in stand_ins]
+        causes = [(view, decode_cause(view.cause)) for view in views]
+        hops = [it for view, it in causes if it and it.run in (view.task, view.called_by)]
+        await self._load_chains([cause.chain.hex() for cause in hops])
+        found += [task for cause in hops for task in self._hops.get(cause.run, ())]
+        return found + [it.task for it in await self._started_by([view.task for view in views])]
+
+    async def _whole_runs(self, runs: list[str]) -> list[TaskView]:
+        await self.load(runs)
+        views: list[TaskView] = []
+        for run in runs:
+            views += await self.members(run)
+            if self._whole(self._runs[run]).left:
+                text = f"task {run} has more than {LISTED_EVERYWHERE_LIMIT:,} descendants to follow"
+                raise Refused("TooLarge", text)
+        return views
+
+    async def _started_by(self, tasks: list[str]) -> list[TaskView]:
+        batches = _batches(tasks, AFTER_LIMIT)
+        return [view for batch in batches for view in await self._roots(Selection(after=batch))]
+
+    async def _load_chains(self, chains: list[str]) -> None:
+        new = [chain for chain in dict.fromkeys(chains) if chain not in self._chains]
+        self._chains.update(new)
+        for batch in _batches(new, self._batch):
+            for view in await self._roots(Selection(chain=batch[0], others=batch[1:])):
                 if (cause := decode_cause(view.cause)) is not None and cause.run == view.task:
-                    hops.setdefault(cause.after, []).append(view.task)
-            self._chains[chain] = hops
-        return self._chains[chain]
+                    self._hops.setdefault(cause.after, []).append(view.task)
 
     async def _roots(self, only: Selection) -> list[TaskView]:
         only, found = replace(only, roots=True), list[TaskView]()
         while True:
-            views, paging = page_of(await self._whole(PAGE, only))
+            views, paging = page_of(self._whole(await self._ask(PAGE, only)))
             found += [replace(view, value=NIL, history=()) for view in views]
             if paging["next"] is None:
                 return found
             only = replace(only, before=paging["next"])
 
-    async def _whole(self, limit: int, only: Selection) -> TasksListed:
-        listed = await self._ask(limit, only)
+    def _whole(self, listed: TasksListed) -> TasksListed:
         partitions = [f"partition {number}" for number in listed.unavailable]
         if missing := [*map(self._name_of, listed.silent), *partitions]:
             raise unavailable("the related runs", f"{', '.join(missing)} did not answer")
         return listed
+
+
+def ballot_of(view: TaskView) -> bytes:
+    """Return the id of the ballot that a task is a voter in, or no bytes."""
+    found = re.match(f"{VOTER_PRINCIPAL}/([0-9a-f]{{64}})/", view.key)
+    return bytes.fromhex(found[1]) if found and view.principal == VOTER_PRINCIPAL else b""
+
+
+def _batches(names: list[str], size: int) -> list[tuple[str, ...]]:
+    return [tuple(names[at : at + size]) for at in range(0, len(names), size)]
+
+
+def _by_run(runs: tuple[str, ...], views: list[TaskView]) -> dict[str, list[TaskView]]:
+    """Sort tasks by the runs that they descend from."""
+    children: dict[str, list[TaskView]] = {}
+    for view in views:
+        children.setdefault(view.parent, []).append(view)
+    found = {run: [view for view in views if view.task == run] for run in runs}
+    for run, members in found.items():
+        for view in members:  # It grows meanwhile.
+            members += [child for child in children.get(view.task, ()) if child.task != run]
+    return found

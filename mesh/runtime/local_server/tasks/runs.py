@@ -9,6 +9,7 @@ from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.pending import PendingRequests
 from mesh.runtime.local_server.refusals import unavailable, unknown_task
+from mesh.runtime.local_server.tasks.copies import Copies
 from mesh.runtime.local_server.tasks.erasure import ErasureService, PostedChains
 from mesh.runtime.local_server.views.step_rows import message_rows, step_rows
 from mesh.runtime.local_server.waits import Waits
@@ -90,11 +91,12 @@ class RunService:
         name_of: Callable[[bytes], str],
         waits: Waits | None = None,
         chains: PostedChains | None = None,
+        copies: Copies | None = None,
     ) -> None:
         """Takes the way to the core, a function that names peers, how to wait, and the chains."""
         self._name_of = name_of
         self._requests = PendingRequests[RunAnswered](driver, waits)
-        self._erasure = ErasureService(driver, self._ask, name_of, waits, chains)
+        self._erasure = ErasureService(driver, self._ask, name_of, waits, chains, copies)
 
     def verbs(self) -> dict[str, Callable[[Any], Any]]:
         """What it answers, by verb."""

@@ -359,6 +359,10 @@ class TaskService:
         """
         try:
             wanted = checked(arguments or {}, _TasksWanted)
+            if wanted.only is not None and wanted.only.others:
+                raise Refused(
+                    "InvalidInput", "`only` has no field `others`: ask for each by itself"
+                )
         except Refused as error:
             self._refused(connection, request, error)
             return

@@ -1,0 +1,67 @@
+"""Erases what runs have left outside their tasks: their ballots, and their events."""
+
+from collections.abc import Sequence
+
+from mesh.core.peer import PeerCore
+from mesh.runtime.driver import CommandSink
+from mesh.runtime.local_server.leaders import LeaderClient
+from mesh.runtime.local_server.refusals import unavailable
+from mesh.runtime.local_server.waits import Waits
+from protocols.tasks.topics import erasure as events
+from protocols.voting.commands import EraseBallots
+from protocols.voting.messages import MARKS_LIMIT
+
+PAUSES_S = (0.01, 0.05, 0.25, 0.5, 1.0, 2.0)
+"""The pauses after which the members that have not answered are asked again, or named."""
+
+
+class Copies:
+    """Reaches the members and the topics for one peer's erasures."""
+
+    def __init__(
+        self, core: PeerCore, driver: CommandSink, leaders: LeaderClient, waits: Waits
+    ) -> None:
+        """Take the core, which is only read, and the ways to it and to the leaders."""
+        self._core = core
+        self._driver = driver
+        self._leaders = leaders
+        self._waits = waits
+        self._number = 0
+
+    @property
+    def are_reachable(self) -> bool:
+        """Whether the mesh version has these requests."""
+        return self._core.version.allows("topics.erase")
+
+    async def erase_ballots(self, marks: Sequence[bytes]) -> list[bytes]:
+        """Have the ballots with these marks erased, and return who has not confirmed that."""
+        voting, silent = self._core.voting, list[bytes]()
+        for at in range(0, len(marks), MARKS_LIMIT):
+            self._number += 1
+            command = EraseBallots(self._number, tuple(marks[at : at + MARKS_LIMIT]))
+            awaited = [peer for peer in voting.members() if peer not in silent]
+            for pause_s in PAUSES_S:
+                self._driver.submit(command)
+                self._driver.flush()
+                await self._waits.sleep(pause_s)
+                if not (awaited := voting.erasure.silent(command.request, awaited)):
+                    break
+            silent += awaited
+        return silent
+
+    async def erase_events(self, marks: Sequence[bytes], since_ms: int) -> list[str]:
+        """Have the events with these marks erased, and return the topics that keep some."""
+        asked = events.EraseEvents(since_ms=since_ms)
+        found, missing = await self._leaders.ask_each(asked, events.EventsErased)
+        if missing:
+            raise unavailable("the events", f"partition {missing[0]} did not answer")
+        kept: dict[str, None] = {}
+        for at in range(0, len(marks), events.MARKS_LIMIT):
+            some = tuple(marks[at : at + events.MARKS_LIMIT])
+            left = [(number, *each) for number, told in found.items() for each in told.left]
+            for number, topic, start, end in left:  # It grows meanwhile.
+                asked = events.EraseEvents(some, topic=topic, start=start, end=end)
+                told = await self._leaders.ask(number, asked, events.EventsErased, is_write=True)
+                left += [(number, *each) for each in told.left]
+                kept |= {topic: None} if told.has_kept else {}
+        return list(kept)
