@@ -1024,7 +1024,9 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
     # Questions.
 
     async def budget(self, principal: str, *, reset: bool = False) -> dict[str, Any]:
-        """Returns a dict of how much budget a principal has ``spent`` and ``reserved``.
+        """Returns a dict of how much a principal has ``spent`` and ``reserved``.
+
+        ``spent`` is its bill, with or without a budget. ``counted`` is what its limit counts.
 
         Args:
             principal: The name that work is charged to, such as a tenant; see `options`.
@@ -1122,7 +1124,8 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
             all: Redrives all dead letters, instead of `tasks`.
             everywhere: Has no effect. A redrive always covers the whole mesh.
             failed: With `skill` or `all`, also redrives the workflows that ended ``failed``.
-            raise_budget: Lets each task spend its original budget once more.
+            raise_budget: Lets each task spend its original budget once more. A token's work also
+                adopts the largest limit among the live tokens of its principal.
 
         Returns:
             A dict. ``redriven`` has the ids of the tasks that run again. ``refused`` says why the
@@ -1290,6 +1293,7 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
             A dict with the keys of ``mesh erase --json``. ``tasks`` counts what is erased, and
             ``kept`` has the ids of the children that stay because other runs share them.
             ``caused`` has those of the runs that stay although an erased one has caused them.
+            ``remains`` names the entries, actors, topics and ballots that it has to leave.
 
         Raises:
             Refused: ``NotEnded``, ``PartOfRun``, ``Busy``, ``TooLarge``, ``UnknownTask``,

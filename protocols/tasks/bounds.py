@@ -1,6 +1,7 @@
 """The limits on a task, and what it has used: the data types of docs/internals/bounds.md."""
 
 import hashlib
+import re
 from collections.abc import Iterable
 from typing import Annotated, Any, Literal, NamedTuple
 
@@ -218,6 +219,7 @@ VOTE_ACCOUNTS = CHAIN_ACCOUNTS + "votes/"
 """The mirrors and meters of `limits/legacy.py`."""
 RUN_ACCOUNTS = CHAIN_ACCOUNTS + "runs/"
 """A run's shared budget (`limits/shared_budgets.py`), followed by ``PARTITION/TASK/TIME``."""
+_OF_RUN = re.compile(re.escape(RUN_ACCOUNTS) + "[0-9]+/([^/]{1,64})/[0-9]+")
 LEDGER = "tasks.spending-report"
 """The ledger's entry in `protocols/versions.py`."""
 
@@ -408,7 +410,7 @@ class Budget(msgspec.Struct, frozen=True, array_like=True):
     @property
     def run(self) -> str:
         """The task whose shared budget it is, or ""."""
-        return self.principal.split("/")[-2] if self.principal.startswith(RUN_ACCOUNTS) else ""
+        return found[1] if (found := _OF_RUN.fullmatch(self.principal)) else ""
 
     def limit(self, unit: int, raised: int) -> int:
         """Return a limit after answers or redrives have added its amount `raised` times."""

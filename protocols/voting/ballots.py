@@ -46,10 +46,9 @@ from protocols.voting.ballot import (
     question_of,
     refuse_without_quorum,
 )
-from protocols.voting.ballot_history import BallotHistory
+from protocols.voting.ballot_history import BallotErasure, BallotHistory
 from protocols.voting.certificate import CertificateRefused, Decision, answers_of, verify
 from protocols.voting.electorate import RecoveryRoll, Roll, is_outdated, open_bundle
-from protocols.voting.erasure import BallotErasure
 from protocols.voting.evidence import Evidence, Suspect, has_long_choice, offence_of
 from protocols.voting.readmission import BallotReadmission
 from protocols.voting.records import (

@@ -61,15 +61,18 @@ def budget(
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Show how much of its budget a principal has spent.
+    """Show a principal's bill, and how much of it a limit counts.
 
     To see what a single run has spent, use `mesh task`.
 
     Notes:
         With --reset, it shows the amounts from before the reset.
 
-        --json prints `{"principal", "spent", "reserved", "raised"}`.
+        --json prints `{"principal", "spent", "reserved", "raised", "counted"}`. `spent` is the
+        bill, with or without a budget. `counted` is what is compared with a limit.
     """
+    from mesh.local.wording.traces import amounts_of
+
     with connect(folder) as client:
         told = client.budget(principal, reset=reset)
     if as_json:
@@ -79,5 +82,7 @@ def budget(
         {"unit": u, "spent": n, "reserved": told["reserved"][u]} for u, n in told["spent"].items()
     ]
     print_table(rows, ["unit", "spent", "reserved"])
+    if (counted := told.get("counted", told["spent"])) != told["spent"]:
+        print(f"a limit counts {amounts_of(counted) or 'none of this'}")
     if reset:
         print("these are the amounts before the reset; spending now starts again from zero")

@@ -1018,7 +1018,9 @@ class Calls(TopicCalls, QueueCalls, MarketCalls):
     # Questions.
 
     def budget(self, principal: str, *, reset: bool = False) -> dict[str, Any]:
-        """Returns a dict of how much budget a principal has ``spent`` and ``reserved``.
+        """Returns a dict of how much a principal has ``spent`` and ``reserved``.
+
+        ``spent`` is its bill, with or without a budget. ``counted`` is what its limit counts.
 
         Args:
             principal: The name that work is charged to, such as a tenant; see `options`.
@@ -1116,7 +1118,8 @@ class Calls(TopicCalls, QueueCalls, MarketCalls):
             all: Redrives all dead letters, instead of `tasks`.
             everywhere: Has no effect. A redrive always covers the whole mesh.
             failed: With `skill` or `all`, also redrives the workflows that ended ``failed``.
-            raise_budget: Lets each task spend its original budget once more.
+            raise_budget: Lets each task spend its original budget once more. A token's work also
+                adopts the largest limit among the live tokens of its principal.
 
         Returns:
             A dict. ``redriven`` has the ids of the tasks that run again. ``refused`` says why the
@@ -1284,6 +1287,7 @@ class Calls(TopicCalls, QueueCalls, MarketCalls):
             A dict with the keys of ``mesh erase --json``. ``tasks`` counts what is erased, and
             ``kept`` has the ids of the children that stay because other runs share them.
             ``caused`` has those of the runs that stay although an erased one has caused them.
+            ``remains`` names the entries, actors, topics and ballots that it has to leave.
 
         Raises:
             Refused: ``NotEnded``, ``PartOfRun``, ``Busy``, ``TooLarge``, ``UnknownTask``,

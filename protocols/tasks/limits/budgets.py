@@ -569,9 +569,10 @@ class Budgets:
     ) -> str | None:
         """Like `_check`, for the budgets of a turn's caller."""
         # The turn's seconds grow while it waits, so no grant would ever catch up with them.
-        used_ms = turn.account.spent[SECONDS]
+        has = self._shared.balance(turn)
+        used_ms = has.spent[SECONDS]
         want.used_ms = min(want.used_ms, used_ms)
-        total = minus(plus(self.used_by(turn), need), only(SECONDS, used_ms - want.used_ms))
+        total = minus(plus(has.spent, has.held, need), only(SECONDS, used_ms - want.used_ms))
         if minus(total, turn.turn.granted) == NOTHING:
             return None
         if turn.state not in UNFINISHED:

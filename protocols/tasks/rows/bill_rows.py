@@ -18,7 +18,7 @@ from protocols.tasks.rows.rows import PartitionRows
 from protocols.tasks.state.bills import bills_of
 from protocols.tasks.state.contributions import cost_in
 from protocols.tasks.state.task import Task
-from protocols.wire import NameField, encode
+from protocols.wire import TextField, encode
 
 BILLS = b"B/"
 
@@ -26,7 +26,7 @@ BILLS = b"B/"
 class ReadBill(msgspec.Struct, frozen=True, array_like=True, tag="bills.read"):
     """Asks a partition for the total of a principal, or else of a posted chain."""
 
-    principal: NameField
+    principal: TextField
     chain: Digest | None = None
 
 

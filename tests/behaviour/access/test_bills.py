@@ -6,7 +6,9 @@ from contextlib import suppress
 import pytest
 
 from mesh import Agent, Context, TaskFailed
+from mesh.core.settings import CoreSettings
 from mesh.testing import LocalMesh
+from protocols.versions import Software
 
 agent, paid = Agent("service"), []
 talks = agent.actor("talk", key="user")
@@ -135,6 +137,31 @@ def test_a_budget_holds_for_a_run_together_with_its_voters_and_posts(mesh, way):
     run.result()
     mesh.run(2)
     assert mesh.client.task(run.id)["spent"]["usd"] == sum(paid) == 5
+
+
+@talks.handler
+async def deliberate(ctx: Context, user: str) -> None:
+    await ctx.call(at_once, way="vote")
+
+
+@agent.workflow
+async def consult(ctx: Context) -> None:
+    await ctx.call(deliberate, user="u")
+
+
+def test_it_holds_for_the_voters_of_a_turn_that_the_run_has_called(mesh):
+    run = mesh.client.options(budget={"usd": 5}).submit(consult)
+    run.result()
+    assert mesh.client.task(run.id)["spent"]["usd"] == sum(paid) == 5
+
+
+@pytest.mark.parametrize("way", ["vote", "post"])
+def test_a_run_is_charged_for_its_voters_and_posts_before_the_finalisation_too(way):
+    paid.clear()
+    with LocalMesh(agents=agent, settings=CoreSettings(software=Software(active=10))) as mesh:
+        run = as_ada(mesh, budget={"usd": 50}).options(budget={"usd": 20}).submit(at_once, way=way)
+        run.result()
+        assert mesh.client.task(run.id)["spent"]["usd"] == bill(mesh) == sum(paid) > 5
 
 
 @agent.workflow

@@ -76,7 +76,7 @@ def test_only_the_raft_log_and_the_named_entry_keep_the_words_of_an_erased_owner
             until(lambda: client.board.get(f"later/{KEPT}"), "the later subscription")
             assert client.board.get(f"later/{ERASED}") is None
             client.board.delete("notes/ada")
-        for name in mesh.names:
+        for name in mesh.names():
             with mesh.client(name) as client:
                 until(lambda: client.board.get("notes/ada") is None, "the delete")
         mesh.down()

@@ -136,6 +136,18 @@ def test_a_shared_child_stays_until_it_is_erased_itself(parameters, partitions, 
     assert known(made) == set()
 
 
+def test_a_list_of_shared_children_that_is_cut_says_so(parameters, monkeypatch):
+    monkeypatch.setattr("protocols.tasks.operations.erase.BATCH_LIMIT", 1)
+    made = founded(hanging, parameters=parameters)
+    first, second = (Attempt(made, *made.submit("w", spec("flow"))) for _ in "12")
+    for place in "12":
+        child_of(made, first, place, key=place).end()
+        second.call(place, key=place)
+    first.end("rejected")
+    told = erase(made, first.task).erased
+    assert (len(told.kept), told.is_cut) == (1, True)
+
+
 def test_a_run_that_has_not_ended_keeps_the_child_that_it_shares(parameters):
     made = founded(hanging, parameters=parameters)
     first, second = (Attempt(made, *made.submit("w", spec("flow"))) for _ in "12")
