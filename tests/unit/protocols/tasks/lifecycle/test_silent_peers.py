@@ -5,7 +5,7 @@ import pytest
 from protocols.effects import Send
 from protocols.machine import SECOND_NS
 from protocols.signals import MemberSuspected
-from protocols.tasks.messages import BATCH_LIMIT, NIL, Beat, CancelJobs, JobKey
+from protocols.tasks.messages import BATCH_LIMIT, NIL, AttemptsReplaced, Beat, CancelJobs, JobKey
 from protocols.tasks.placement.breakers import Breakers
 from protocols.tasks.placement.scheduler import Pool
 from protocols.tasks.state.task import Task
@@ -103,7 +103,8 @@ def test_what_a_silent_peer_still_holds_of_a_task_that_has_ended_is_stopped() ->
     made.run(10 * SECOND_NS)
     assert made["a"].view(task).state == "done", "by c"
     old = JobKey(task, 1)
-    (stop,) = made["a"].receive(made["b"], Beat(1, (old,), ()))
+    replaced, stop = made["a"].receive(made["b"], Beat(1, (old,), ()))
+    assert replaced.message == AttemptsReplaced((old,))
     assert isinstance(stop, Send)
     assert stop.message == CancelJobs((old,))
     assert made["a"].receive(made["b"], Beat(1, (JobKey("unknown", 1),), ())) == ()
@@ -114,7 +115,7 @@ def test_no_word_to_stop_is_longer_than_its_receiver_takes() -> None:
     made.start("c", (skill(), 1), run=echo())
     made.run(10 * SECOND_NS)
     held = tuple(JobKey(task, number) for number in range(2 * BATCH_LIMIT + 1))
-    stops = made["a"].receive(made["b"], Beat(1, held, ()))
+    _replaced, *stops = made["a"].receive(made["b"], Beat(1, held, ()))
     codec = Codec((CancelJobs,))
     decoded = [codec.decode(encode(stop.message)) for stop in stops if isinstance(stop, Send)]
     assert tuple(key for stop in decoded for key in stop.jobs) == held
