@@ -106,6 +106,7 @@ from protocols.tasks.state.task import (
     steps_of,
 )
 from protocols.tasks.state.timers import Timers
+from protocols.tasks.state.unrepeatable import unrepeatable
 from protocols.versions import INTRODUCED
 
 MESSAGE_LIMIT = 4096
@@ -133,6 +134,10 @@ SILENCES_MOST = 8
 OVER, REDRIVEN, PUT, LATE, UNDO_DUE = "over", "redriven", "put", "late", "undo-due"
 FELL_BACK = "fell-back"
 KEEPS_KEY = "it was undone, so it does not run again under the same key: use a new key"
+HAS_ACTED = (
+    "it had begun {}, which is not repeatable, so it does not run again under the same key: check "
+    "what that step did, and use a new key"
+)
 
 
 LAPSES = {
@@ -383,6 +388,11 @@ class Outcomes:
 
     def settle(self, task: Task, end: End, now: Now, attempt: Attempt | None) -> None:
         """End a task without a result at once, without running undo steps."""
+        if end.is_unasked and task.key and task.steps is not None:
+            steps = [*task.steps.by_place.values()]
+            if step := next(unrepeatable(steps, self._store.tasks, but_keyed=True), ""):
+                text = f"{end.error_message[: MESSAGE_LIMIT // 4]} ({HAS_ACTED.format(step)})"
+                end = msgspec.structs.replace(end, error_message=text, is_unasked=False)
         task.is_unasked = end.is_unasked
         task.by, task.signature = end.by, end.signature
         self.leave(task)

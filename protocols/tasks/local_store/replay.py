@@ -86,7 +86,8 @@ class JournalReplay:
                 for end in record.ends:
                     task = self._recovery.undecided(end.task)
                     if task is not None and end.state in FINISHED:
-                        if end.is_unasked:
+                        is_unclaimed = not task.ending and end.error_message.startswith(UNCLAIMED)
+                        if end.is_unasked or is_unclaimed:
                             self._unname(task)
                         self._outcomes.restore_end(task, end, record.wall_ns, self._now)
                         self._recovery.end_calls(task, record.wall_ns)

@@ -38,12 +38,9 @@ from protocols.tasks.state.annotations import annotation_size
 from protocols.tasks.state.mailbox import taken_by
 from protocols.tasks.state.steps import PARTLY_ERASED, Steps, busy, size_of
 from protocols.tasks.state.task import UNFINISHED, Task, steps_of
+from protocols.tasks.state.unrepeatable import is_repeatable, unrepeatable
 from protocols.tasks.stored.descendants import Descendants
-from protocols.tasks.workflows.fork_plan import (
-    HistorySplit,
-    is_repeatable,
-    unrepeatable,
-)
+from protocols.tasks.workflows.fork_plan import HistorySplit
 from protocols.wire import encode
 
 FORKED_FROM = "forked_from"

@@ -10,14 +10,15 @@ Invariants:
 """
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 
 from protocols.errors import Refused
 from protocols.tasks.lifecycle.redrive_plan import may_have_undone, path_of
-from protocols.tasks.messages import BEGIN, CALL, DONE, NOTE, OPEN, UNDO
+from protocols.tasks.messages import CALL, DONE, OPEN, UNDO
 from protocols.tasks.records import StepSnapshot
-from protocols.tasks.state.steps import is_fresh, is_stray, is_undo
+from protocols.tasks.state.steps import is_fresh, is_undo
 from protocols.tasks.state.task import Task, steps_of
+from protocols.tasks.state.unrepeatable import is_forward
 
 _PART_OF_A_STEP = re.compile(r"(.*)#[rtp]\d+")
 """The place of a pause before a retry, of a retry, or of parts that were read from a call."""
@@ -71,19 +72,19 @@ class HistorySplit:
 
     def _find_past(self, step: StepSnapshot) -> None:
         """Note a step if it has ended and cannot depend on the chosen one."""
-        is_forward, is_chosen = _is_forward(step.place), _is_at(step.place, self._place)
-        self._is_known |= is_forward and is_chosen
+        goes_forward, is_chosen = is_forward(step.place), _is_at(step.place, self._place)
+        self._is_known |= goes_forward and is_chosen
         if step.state == OPEN:
             return
         path, theirs = self._path, path_of(step.place)
         is_later = is_chosen or any(n > path.get(branch, n) for branch, n in theirs)
         if self._cut is None:
             was_stopped = step.state != DONE and 0 < self._task.settled_wall <= step.ended_wall_ns
-            if is_forward and not (was_stopped or is_later):
+            if goes_forward and not (was_stopped or is_later):
                 self._past[step.place] = step
                 return
             self._cut = step
-        if is_forward and step.state == DONE and not (step.is_withdrawn or is_later):
+        if goes_forward and step.state == DONE and not (step.is_withdrawn or is_later):
             is_beside = step.begun_wall_ns < self._cut.ended_wall_ns
             is_beside = is_beside and not _END_OF_A_UNIT.search(step.place)
             if is_beside or any(number < path.get(branch, 0) for branch, number in theirs):
@@ -97,7 +98,7 @@ class HistorySplit:
             self.inherited.append(step)
             for branch, number in path_of(step.place):
                 self._reached[branch] = max(number, self._reached.get(branch, 0))
-        elif _is_forward(step.place):
+        elif is_forward(step.place):
             self.others.append(step)
 
     def _find_replaced_call(self, step: StepSnapshot) -> None:
@@ -148,34 +149,6 @@ def _can_stand(step: StepSnapshot, inherited: Mapping[str, StepSnapshot]) -> boo
     part = _PART_OF_A_STEP.fullmatch(step.place)
     owner = part[1] if part else step.place
     return owner in inherited and not is_fresh(owner)
-
-
-def unrepeatable(steps: list[StepSnapshot], tasks: Mapping[str, Task]) -> Iterator[str]:
-    """Describe the functions that must not run twice, among these steps and in their children."""
-    waiting = [("", steps)]
-    seen: set[str] = set()
-    for where, its_steps in waiting:
-        for step in its_steps:
-            is_apart = step.child_version is not None
-            if not is_repeatable(step) and (is_apart or _is_forward(step.place)):
-                yield f"{'a step of ' * is_apart}{step.label} at place {step.place}{where}"
-            is_tied = step.kind == CALL and not is_apart
-            child = tasks.get(step.child or step.source) if is_tied else None
-            if child is not None and child.id not in seen:
-                seen.add(child.id)
-                waiting.append((f" of task {child.id}", [*steps_of(child).by_place.values()]))
-
-
-def is_repeatable(step: StepSnapshot) -> bool:
-    """Return whether a step may run a second time."""
-    if step.kind == NOTE and step.is_repeatable is None:
-        # Earlier releases recorded the beginning only of a function that is not repeatable.
-        return step.begun_wall_ns == step.ended_wall_ns
-    return step.kind != BEGIN if step.is_repeatable is None else step.is_repeatable
-
-
-def _is_forward(place: str) -> bool:
-    return not (place == UNDO or is_undo(place) or is_stray(place))
 
 
 def _is_at(place: str, chosen: str) -> bool:

@@ -30,9 +30,9 @@ from protocols.tasks.state.task import (
     steps_of,
     weight_of,
 )
+from protocols.tasks.state.unrepeatable import unrepeatable
 from protocols.tasks.stored.descendants import Descendants
 from protocols.tasks.stored.reading import paged_out_children
-from protocols.tasks.workflows.fork_plan import unrepeatable
 
 ANY_CHILD_APART = "any ended child apart"
 EXAMINED_LIMIT = 16_384

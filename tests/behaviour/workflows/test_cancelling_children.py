@@ -211,3 +211,35 @@ def test_a_keyed_child_is_not_undone_because_its_plain_caller_is_slow_to_ask_aga
             restart_all(mesh)
         assert result(mesh, run) == "quoted"
         assert effects() == ["quote"]
+
+
+@pytest.mark.parametrize("peers", [1, 3])
+@pytest.mark.parametrize("where", ["itself", "a child", "a keyed child"])
+def test_a_stopped_child_does_not_repeat_an_unrepeatable_step_under_its_key(agent, where, peers):
+    @agent.workflow(strict=True)
+    async def debit(ctx: Context) -> None:
+        await ctx.options(repeatable=False).step(do, "debit")
+
+    @agent.workflow(strict=True)
+    async def pay(ctx: Context) -> None:
+        below = ctx.options(key="debit-17") if where == "a keyed child" else ctx
+        await (debit(ctx) if where == "itself" else below.call(debit))
+        await ctx.sleep(30)
+
+    @agent.workflow(strict=True)
+    async def order(ctx: Context) -> None:
+        await ctx.options(key="pay-17").call(pay)
+
+    with local_mesh(agent, peers) as mesh:
+        first = mesh.client.submit(order)
+        mesh.run_until(effects)
+        mesh.run(2)
+        first.cancel()
+        mesh.run(2)
+        restart_all(mesh)
+        second = ended(mesh, mesh.client.submit(order))
+    assert effects() == ["debit"]
+    if where == "a keyed child":
+        assert second["state"] == "done"
+    else:
+        assert "which is not repeatable" in second["error"]["message"]

@@ -9,7 +9,7 @@ from protocols.tasks.lifecycle import fork_groups
 from protocols.tasks.messages import EraseWanted, ForkWanted, RunAnswer
 from protocols.tasks.operations import fork as forks
 from protocols.tasks.records import StepSnapshot
-from protocols.tasks.workflows.fork_plan import is_repeatable
+from protocols.tasks.state.unrepeatable import is_repeatable
 from tests.support.tasks.attempt import Attempt
 from tests.support.tasks.founded_mesh import founded
 from tests.support.tasks.handlers import note, timed
