@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Any
 from mesh.local.ipc.discovery import PeerEntry
 from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
 from mesh.local.workers.agent_files import BadAgentFile, targets_of
+from mesh.storage.copied_project import use_own_files
 from mesh.storage.files import make_private_folder, refusing_unwritable
 from mesh.storage.folder import MeshFolder
 from protocols.errors import ConfigurationError
@@ -139,6 +140,7 @@ def _prepare(
     exists = MeshFolder(path).exists()
     name = name or path.parent.name
     folder = MeshFolder.open(path) if exists else create_mesh(path, name, founding)
+    use_own_files(folder)
     present = folder.peers()
     wanted = count if count is not None else len(present) or 3
     if not 1 <= wanted <= PEERS_LIMIT:
@@ -267,6 +269,7 @@ def prepare_start(folder: MeshFolder, names: Sequence[str]) -> None:
     """
     from mesh.migration.automatic import migrate_if_needed
 
+    use_own_files(folder)
     _reserve_doors(folder, names)
     migrate_if_needed(folder)
     prepare_stores(folder)

@@ -146,6 +146,7 @@ from mesh.runtime.workers.forked_worker import ForkedWorker, fork_workers
 from mesh.runtime.workers.host import WorkerHost
 from mesh.runtime.workers.listing import WorkerListing
 from mesh.storage.authority import load_or_renew
+from mesh.storage.copied_project import use_own_files
 from mesh.storage.errors import StorageFailed
 from mesh.storage.files import write_atomically
 from mesh.storage.folder import MeshFolder, keep_out_of_git
@@ -196,6 +197,7 @@ def run_peer(path: Path, name: str, serving: Serving = AS_UP) -> int:
         place = folder.peer_folder(name)
         read_version(place.path)  # A release that does not fit must not open anything.
         keep_out_of_git(folder.path)  # An older release may have made it.
+        use_own_files(folder)
         raise_descriptor_limit()
         entry = with_dev_agents(folder.peer(name))
         files = [] if entry.python else [each for each in entry.agents if each != PROBE]
