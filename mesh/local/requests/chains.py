@@ -1,5 +1,6 @@
 """The reports about chains, and the requests that post, await and cancel one. This does no I/O."""
 
+import logging
 import re
 from collections.abc import Mapping
 from typing import Any, ClassVar, Literal
@@ -171,7 +172,13 @@ def post_asked(
         if not 0 < len(key := typed("key", key, str)) <= KEY_LIMIT:
             raise ValueError(f"the key of a post must have 1 to {KEY_LIMIT} characters")
         arguments["key"] = key
-    return BoardAsked(POST, arguments, lambda answer: answer["chain"])
+    return BoardAsked(POST, arguments, _posted)
+
+
+def _posted(answer: Any) -> str:
+    if warning := answer.get("warning"):
+        logging.getLogger("mesh.client").warning("%s", warning)
+    return str(answer["chain"])
 
 
 def check_options(options: Options, asked: BoardAsked, *, is_client: bool) -> None:

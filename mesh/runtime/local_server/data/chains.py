@@ -26,12 +26,14 @@ from mesh.runtime.local_server.data import legacy
 from mesh.runtime.local_server.data.board import BoardService
 from mesh.runtime.local_server.data.board_gate import BoardGate
 from mesh.runtime.local_server.data.registers import RegisterService
+from mesh.runtime.local_server.data.unselected_posts import why_unselected
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.pending import PendingRequests
 from mesh.runtime.local_server.refusals import RETRY_NS
 from mesh.runtime.local_server.sessions import SESSION
 from mesh.runtime.local_server.vector_waits import WAIT_S
 from mesh.runtime.local_server.waits import Waits
+from mesh.selection import rule_of
 from mesh.topic_format import EXPIRED_ADVICE, missed_advice
 from protocols.blackboard.keys import full_key
 from protocols.blackboard.log.ops import Turn
@@ -199,6 +201,10 @@ class ChainService:
         if not edits:
             await self._store(claim)
             return answer
+        terms_known = msgspec.to_builtins(self._core.tasks.reaction_terms(is_own=False))
+        entries = {full_key(each["key"]): each.get("value") for each in edits}
+        if warning := why_unselected(entries, [*map(rule_of, terms_known)]):
+            answer["warning"] = warning
         written = await self._board.post(write_of(posted.chain))
         # The ops may be those of an earlier try at another peer.
         ops = encode([(written.writer, written.generation, written.first + written.count - 1)])
