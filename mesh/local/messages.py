@@ -19,7 +19,7 @@ from mesh.topic_format import TopicEvent
 
 PROTOCOL = 1
 """The version of this protocol; a peer and its clients must agree on it."""
-HISTORY_VERSION = 10
+HISTORY_VERSION = 11
 """The newest mesh version whose histories the workers of this release can replay."""
 MESSAGE_LIMIT = LOCAL_MESSAGE_LIMIT
 INPUT_LIMIT = VALUE_LIMIT

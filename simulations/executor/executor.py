@@ -189,6 +189,7 @@ class HandlerExecutor:
         """The scripts whose handlers have ended, and have left asyncio tasks or timers behind."""
         self._world = world
         self._peer = peer
+        self._with_undo_steps: set[tuple[str, str]] = set()
         self._core = peer.core
         self._rng = rng
         self._hosted = {s.key: s for s in agents.skills[peer.name]}
@@ -380,6 +381,7 @@ class HandlerExecutor:
         job.really_begun = time.monotonic()
         assert self._core is not None, "it belongs to a peer that runs"
         job.port = JobPort(self, job.number, self._peer.name, self._core.labels)
+        job.port.children.with_undo_steps = self._with_undo_steps
         if self.agents.replays(job.skill):
             self._replay(job)
             return

@@ -18,7 +18,7 @@ from mesh.agent import Agent, NoRetry, Skill
 from mesh.agent.failures.error_groups import members_of
 from mesh.agent.failures.error_text import name_of, text_of
 from mesh.agent.functions import BACKOFF, Timeout, is_final, name_of_function
-from mesh.agent.signatures.signature import returned_by
+from mesh.agent.signatures.step_results import returned_by
 from mesh.agent.workflow.step_positions import STEP
 from mesh.local.errors import Refused
 from mesh.local.ipc.value_encoding import decode_value, made_plain
@@ -258,7 +258,7 @@ def _ending(
     value: Any, error: Exception | None, function: Callable[..., Any], how: Options
 ) -> Ending:
     if error is None:
-        write = returned_by(function).write
+        write = returned_by(function).output.write
         return Ending(value=decode_value(write(value)))
     members = members_of(error, how.backoff)
     final = [each for each in members if is_final(each, how.backoff or BACKOFF)]
@@ -269,7 +269,7 @@ def _ending(
 def _replayed(ending: Ending, function: Callable[..., Any], how: Options) -> Any:
     """The recorded value, as the function's annotation says; its error is raised."""
     if ending.status == "ok":
-        read = returned_by(function).read
+        read = returned_by(function).output.read
         return read(ending.value)
     worth = how.backoff.errors if how.backoff is not None else ()
     base = NoRetry if ending.status == "rejected" else (*worth, Exception)[0]

@@ -864,6 +864,9 @@ class Context(Reviewing):
                     step_runner.needs_withdrawal(race)
                 what = "ctx.first" if race == "ctx.first" else "ctx.gather"
                 with step_runner.step(what, name=self._options.name, is_harmless=True) as place:
+                    step_runner.coroutines.update(
+                        dict.fromkeys(filter(inspect.iscoroutine, awaitables))
+                    )
                     await step_runner.split(place, branches)
                 step_runner.check_open(what)
         finally:
@@ -1065,11 +1068,13 @@ class Context(Reviewing):
         """Where a workflow's call stands."""
         name = skill if isinstance(skill, str) else getattr(skill, "__name__", "a skill")
         options = self._options
-        self._workflow("call").ignores(
-            "a call", "make the called skill a workflow, and set the option on its step",
-            repeatable=not options.repeatable,
-        )  # fmt: skip
+        if not options.repeatable:
+            self._ignores_repeatable()
         return self._workflow("call").step(f"the call of {name}", options.key, options.name)
+
+    def _ignores_repeatable(self) -> None:
+        instead = "make the called skill a workflow, and set the option on its step"
+        self._ignores("a call", instead, repeatable=True)
 
     def _calls(
         self,
@@ -1188,6 +1193,8 @@ class Context(Reviewing):
         """Submits children; a workflow says which steps they are, and the peer counts others."""
         name, version = self._options.meant(skill)
         options = self._options
+        if not options.repeatable and self._step_runner is None:
+            self._ignores_repeatable()
         asked = self._clock() + options.deadline if options.deadline else None
         # An actor that wakes itself must not be bound by the deadline of its first call.
         inherited = None if is_one_way and self._turn is not None else self._deadline

@@ -66,8 +66,9 @@ from mesh.agent.records.step_records import (
     refusal_of,
     refused,
 )
-from mesh.agent.signatures.outputs import WriteOutput
-from mesh.agent.signatures.signature import Signature, is_sensitive_type, note_received, returned_by
+from mesh.agent.signatures.outputs import InvalidOutput, Output, WriteOutput
+from mesh.agent.signatures.signature import Signature, is_sensitive_type, note_received
+from mesh.agent.signatures.step_results import returned_by, undeclared_in
 from mesh.agent.workflow import event_loop
 from mesh.agent.workflow.board_writes import IdentifiedWrite, marked, needs_identity, needs_mark
 from mesh.agent.workflow.held_requests import ATTEMPT_SHARE, Hold
@@ -75,8 +76,8 @@ from mesh.agent.workflow.history import Request
 from mesh.agent.workflow.kept_blobs import KeptBlobs
 from mesh.agent.workflow.scheduler import After, Function, Host, Leave
 from mesh.agent.workflow.stale_reads import StaleReads
-from mesh.agent.workflow.step_positions import LANE, STEP, Patience, Wait, first_try
-from mesh.agent.workflow.step_runner import SHORT_SLEEP_S, StepRunner
+from mesh.agent.workflow.step_positions import LANE, STEP, UNDO, Patience, Wait, first_try
+from mesh.agent.workflow.step_runner import SHORT_SLEEP_S, StepRunner, without_effect
 from mesh.agent.workflow.undo_functions import UNDOING, check_undo
 from mesh.agent.workflow.workflow_run import WorkflowRun
 from mesh.limits import BOARD_READS, CLOSING_BYTES
@@ -157,7 +158,8 @@ class Steps(Shared):
 
         A plain function runs in a thread. Later attempts return the recorded result instead of
         running the function again. The result is converted to the function's return type, or to
-        plain data if it has no annotation, on the first run as well as in replays.
+        plain data if it has no annotation, on the first run as well as in replays. The run gets a
+        warning if that changes the type of a part that the annotation leaves open.
 
         Set the retry policy with `options`: ``retries`` (2 by default), ``backoff``, and a
         ``timeout`` for each try. Use ``repeatable=False`` for a function that must not run again if
@@ -169,7 +171,7 @@ class Steps(Shared):
                 running it.
         """
         step_runner = self._workflow("step")
-        schema, write, read = returned_by(function)
+        schema, write, read = self._output_of(step_runner, function)
         make = self._tries_of(function, args, kwargs, write, step_runner.pause)
         fingerprint = self._fingerprint_of(function, args, kwargs, schema)
         if watch := step_runner.context_watch if LANE.get() else None:
@@ -179,6 +181,33 @@ class Steps(Shared):
             watch.skip(step.place.__eq__)
         self._raise_failure_of(step)
         return read(decode_value(step.value))
+
+    def _output_of(self, step_runner: StepRunner, function: Callable[..., Any]) -> Output:
+        """Returns how a step's value travels, with a writer that reports a change of its type."""
+        output, shape, unresolved = returned_by(function, step_runner.mesh_version)
+        if shape is None or step_runner.scheduler.root.place.startswith(UNDO):  # Nobody reads it.
+            return output
+
+        def write(value: Any) -> msgspec.Raw:
+            raw = output.write(value)
+            is_wanted = unresolved or not step_runner.has_lost_type
+            if is_wanted and (found := undeclared_in(value, shape)):
+                text = _lost_type(name_of_function(function), *found, unresolved)
+                if unresolved and step_runner.history.is_strict:
+                    raise InvalidOutput(text)
+                step_runner.has_lost_type = True
+                step_runner.history.warn(text)
+            return raw
+
+        return Output(output.schema, write, output.read)
+
+    def _ignores(self, what: str, instead: str, **options: object) -> None:
+        """Reports options without an effect. A skill that is no workflow has only its log."""
+        if self._step_runner is not None:
+            self._step_runner.ignores(what, instead, **options)
+            return
+        for text in without_effect(what, instead, **options):
+            self._port.send(Log(job=self._job.job, level="warning", text=text, fields=NIL))
 
     def _tries_of(
         self,
@@ -195,6 +224,13 @@ class Steps(Shared):
                 "ctx.step", "use `ctx.sleep` before it, and `timeout` for each try",
                 delay=options.delay, at=options.at, deadline=options.deadline,
             )  # fmt: skip
+        if options.budget or options.to or options.requires or options.exclusive is not None:
+            # Strict workflows of earlier releases may have these, so they are not refused.
+            for text in without_effect(
+                "ctx.step", "make the function a skill, and call that", budget=options.budget,
+                to=options.to, requires=options.requires, exclusive=options.exclusive is not None,
+            ):  # fmt: skip
+                step_runner.history.warn(text)
 
         def start(wait: Wait) -> bool:
             scheduler = step_runner.scheduler
@@ -798,8 +834,8 @@ class Steps(Shared):
         return view
 
     def _check_timeout(self, member: str, timeout: Duration | None) -> None:
-        if self._step_runner is not None and timeout is None:
-            self._step_runner.ignores(
+        if timeout is None:
+            self._ignores(
                 f"ctx.{member}", f"write `ctx.{member}(…, timeout=60)`",
                 timeout=self._options.timeout, deadline=self._options.deadline,
             )  # fmt: skip
@@ -1089,6 +1125,18 @@ def report_of(context: Steps, end: JobEnd) -> WorkflowReport | None:
         # All are sent, because any stored part may be of a step that has run again since.
         report = msgspec.structs.replace(report, parts=encode_value(yielded.parts))
     return report
+
+
+def _lost_type(step: str, part: str, annotation: str, unresolved: str) -> str:
+    text = f"the result of the step {step} has {part}, which the workflow gets as plain data"
+    if unresolved:
+        return (
+            f"{text}, because its return type cannot be used ({unresolved}): define or import "
+            "that type at the top of the module, outside `if TYPE_CHECKING`"
+        )
+    if ":" in annotation:
+        return f"{text}: declare a dataclass or a TypedDict with `{annotation}` in its return type"
+    return f"{text}: declare it in the function's return type, as in `-> {annotation}`"
 
 
 def _message_name(name: str) -> str:

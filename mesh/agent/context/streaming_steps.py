@@ -20,8 +20,7 @@ from mesh.agent.functions import name_of_function, noted_value
 from mesh.agent.outcome import NoRetry
 from mesh.agent.records.step_records import DONE, Noted
 from mesh.agent.signatures.annotations import wraps
-from mesh.agent.signatures.outputs import WriteOutput
-from mesh.agent.signatures.signature import returned_by
+from mesh.agent.signatures.outputs import Output, WriteOutput
 from mesh.agent.workflow.step_positions import Wait
 from mesh.agent.workflow.stream_checks import Reading
 from mesh.local.ipc.codec import encode_value
@@ -71,7 +70,7 @@ class StepParts:
 class _Collector:
     """Turns an async generator function into the function of a step, which returns its parts."""
 
-    def __init__(self, generate: Callable[..., Any]) -> None:
+    def __init__(self, generate: Callable[..., Any], output: Output) -> None:
         inner = generate
         while isinstance(inner, functools.partial):
             inner = inner.func
@@ -80,7 +79,7 @@ class _Collector:
                 f"ctx.stream_step takes an async generator function, and {name_of_function(inner)} "
                 "is not one: pass an `async def` with `yield` and its arguments, or use `ctx.step`"
             )
-        self.output = returned_by(inner)
+        self.output = output
         self.parts = StepParts(self.output.write)
         self.emit: Emit | None = None
         self.is_left = False
@@ -130,7 +129,7 @@ class StreamingSteps(Steps):
             StepFailed, OutcomeUnknown: As for `step`, after the parts of the last try.
         """
         step_runner = self._workflow("stream_step")
-        collector = _Collector(function)
+        collector = _Collector(function, self._output_of(step_runner, function))
         schema, write, read = collector.output
 
         async def pause(wait: Wait, tries: int, seconds: float, stays: bool) -> None:

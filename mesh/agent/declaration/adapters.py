@@ -13,6 +13,7 @@ import dataclasses
 import functools
 import inspect
 import json
+import logging
 import sys
 import typing
 from collections.abc import Callable
@@ -251,7 +252,16 @@ def _hints(call: Any) -> dict[str, Any]:
         call = type(call).__call__
     try:
         hints = typing.get_type_hints(call, include_extras=True)
-    except (NameError, TypeError, AttributeError):
+    except (NameError, TypeError, AttributeError) as error:
+        # Using the other hints would give an unchanged program other schemas than its old workers.
+        if "-packages" not in getattr(getattr(call, "__code__", None), "co_filename", "-packages"):
+            logging.getLogger("mesh.agent").warning(
+                "the annotations of %s cannot be resolved (%s), so its inputs and its result are "
+                "plain data: import those types outside `if TYPE_CHECKING`, and give the skill a "
+                "new version",
+                call.__qualname__,
+                error,
+            )
         return {}
     # What a generic class leaves open could be anything.
     return {name: Any if isinstance(h, typing.TypeVar) else h for name, h in hints.items()}

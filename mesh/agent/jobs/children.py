@@ -173,6 +173,8 @@ class Children:
         """The blackboard writes whose receipts later ones may replace (`board_writes`)."""
         self.listeners = WeakValueDictionary[int, Listener]()
         """By the negative number that all such requests of one job have."""
+        self.with_undo_steps: set[tuple[str, str]] = set()
+        """The names and versions of the workflows that have registered an undo step here."""
         self._requests: dict[int, _Request] = {}
         self._tasks: dict[tuple[str, str], list[Child]] = {}
         """Those that have not ended, by the opaque name that the peer gives with them, and id."""

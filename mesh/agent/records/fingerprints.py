@@ -29,7 +29,7 @@ from itertools import chain, islice, repeat, zip_longest
 from numbers import Number
 from pathlib import Path
 from types import CodeType, FunctionType, ModuleType
-from typing import Any, NamedTuple, TypeGuard, TypeVar, get_type_hints
+from typing import Any, NamedTuple, TypeGuard, TypeVar
 from uuid import UUID
 
 import msgspec
@@ -37,7 +37,7 @@ import msgspec
 from mesh.agent.masking.credential_guessing import without_credentials
 from mesh.agent.masking.redaction import redactor
 from mesh.agent.records.lambdas import CODES_REMEMBERED, is_simple, names_of, tokens_of
-from mesh.agent.signatures.annotations import annotations_of
+from mesh.agent.signatures.annotations import Unresolved, annotations_of, hint_of
 from mesh.local.values.sensitive import KEY as SENSITIVE
 
 FUNCTION_BYTES, ARGUMENTS_BYTES, INPUT_BYTES = 4, 8, 2
@@ -487,10 +487,10 @@ def _takes_sensitive(function: FunctionType) -> bool:
     if function.__code__ not in _sensitive:
         if len(_sensitive) >= CODES_REMEMBERED:
             _sensitive.clear()
-        try:
-            hints = get_type_hints(function, include_extras=True)
-        except Exception:  # noqa: BLE001  # Its hints name what is not there.
-            hints = annotations_of(function)
+        hints = annotations_of(function)
+        for name in hints:
+            with suppress(Unresolved):  # It counts as it is written.
+                hints[name] = hint_of(function, name)
         _sensitive[function.__code__] = SENSITIVE in repr(list(hints.values())).lower()
     return _sensitive[function.__code__]
 

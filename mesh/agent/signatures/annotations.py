@@ -10,6 +10,7 @@ import logging
 import sys
 import typing
 from collections.abc import Callable
+from contextlib import suppress
 from importlib import import_module
 from types import SimpleNamespace
 from typing import Any, TypeVar
@@ -84,3 +85,36 @@ def hints_of(function: Callable[..., Any], names: dict[str, Any]) -> dict[str, A
             raise
     quoted = SimpleNamespace(__annotations__=annotations_of(function), __wrapped__=function)
     return typing.get_type_hints(quoted, localns=names, include_extras=True)
+
+
+class Unresolved(Exception):
+    """An annotation cannot be evaluated."""
+
+
+def function_behind(call: Any) -> Any:
+    """Returns the function whose annotations describe a partial, a wrapper or a callable object."""
+    call = inspect.unwrap(getattr(call, "__func__", call))
+    if isinstance(call, functools.partial):
+        return function_behind(call.func)
+    if inspect.isroutine(call) or not callable(call):
+        return call
+    return inspect.unwrap(type(call).__call__)
+
+
+def hint_of(function: Any, name: str) -> Any:
+    """Evaluates one annotation, whatever the others name. A missing one is `Any`.
+
+    Raises:
+        Unresolved: It fails, even with the variables that the function has captured.
+    """
+    if not inspect.isfunction(function) or name not in (written := annotations_of(function)):
+        return Any
+    names = {each.__name__: each for each in getattr(function, "__type_params__", ())}
+    for free, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
+        with suppress(ValueError):  # It has no value yet.
+            names[free] = cell.cell_contents
+    alone = SimpleNamespace(__annotations__={name: written[name]}, __wrapped__=function)
+    try:
+        return typing.get_type_hints(alone, localns=names, include_extras=True)[name]
+    except Exception as error:  # noqa: BLE001  # An annotation may be any expression.
+        raise Unresolved(f"{type(error).__name__}: {error}") from None

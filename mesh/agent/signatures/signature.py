@@ -13,7 +13,7 @@ import typing
 from collections import abc
 from collections.abc import Callable
 from contextlib import suppress
-from functools import lru_cache, partial, reduce
+from functools import reduce
 from operator import or_
 from typing import Any, NamedTuple
 
@@ -23,7 +23,7 @@ from mesh.agent.masking.redaction import note_sensitive
 from mesh.agent.outcome import Result
 from mesh.agent.signatures.annotations import hints_of, parameters_of
 from mesh.agent.signatures.outputs import InvalidOutput as InvalidOutput
-from mesh.agent.signatures.outputs import Output, ReadOutput, compile_output
+from mesh.agent.signatures.outputs import ReadOutput, compile_output
 from mesh.agent.signatures.outputs import WriteOutput as WriteOutput
 from mesh.local.requests.streams import Restart
 from mesh.local.values.conversion import Converter, schema_hook, schema_of, with_choices
@@ -34,7 +34,6 @@ from mesh.local.values.shapes import Shape
 
 ReadInput = Callable[[msgspec.Raw], dict[str, Any]]
 
-FUNCTIONS_REMEMBERED = 256
 GIVEN = "__mesh_schemas__"
 """An attribute of a handler: its input and output schema as JSON text, where no hints say them."""
 _decode = msgspec.msgpack.Decoder().decode
@@ -106,7 +105,7 @@ def compile_signature(
     try:
         input_schema, read_input = _compile_input(function.__name__, parameters, hints)
         output_schema, write_output, read_output = compile_output(
-            _returned(_result_of(hints.get("return", Any))), is_step=False
+            returned(result_of(hints.get("return", Any))), is_step=False
         )
     except (TypeError, ValueError) as error:
         raise TypeError(f"skill {function.__name__}: {error}") from error
@@ -123,24 +122,6 @@ def compile_signature(
         read_output,
         is_marked(output_schema),
     )
-
-
-@lru_cache(FUNCTIONS_REMEMBERED)
-def returned_by(function: Callable[..., Any]) -> Output:
-    """How what a function returns travels, and comes back as its annotation says.
-
-    Raises:
-        TypeError: it says what cannot travel.
-    """
-    while isinstance(function, partial):
-        function = function.func
-    try:
-        hint = typing.get_type_hints(function, include_extras=True).get("return", Any)
-    except Exception:  # noqa: BLE001  # a callable without hints, or with names that are not there
-        hint = Any
-    if inspect.isasyncgenfunction(inspect.unwrap(function)):
-        hint = _result_of(hint)
-    return compile_output(_returned(hint), is_step=True)
 
 
 def is_sensitive_type(kind: Any) -> bool:
@@ -314,7 +295,7 @@ def _input_reader(struct: type[msgspec.Struct], names: frozenset[str], extra: An
     return read
 
 
-def _result_of(hint: Any) -> Any:
+def result_of(hint: Any) -> Any:
     """What a handler's result is, by its annotation: of a generator, the list of its parts."""
     if (typing.get_origin(hint) or hint) not in _YIELDING:
         return hint
@@ -324,7 +305,7 @@ def _result_of(hint: Any) -> Any:
     return types.GenericAlias(list, (part,))
 
 
-def _returned(hint: Any) -> Any:
+def returned(hint: Any) -> Any:
     """The type of the value that a return annotation promises."""
     if typing.get_origin(hint) is Result:
         return _any_for_object(typing.get_args(hint)[0])

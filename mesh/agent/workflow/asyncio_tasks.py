@@ -127,6 +127,7 @@ class Tasks:
             if (package, function) == ("anyio", "TaskGroup._spawn"):
                 name = getattr(frame.f_locals.get("coro"), "__name__", name)
         branch = step_runner.counting.task(name)
+        step_runner.coroutines[coroutine] = None
         step_runner.history.start_task(branch.place)
         step_runner.causes.note((), step_runner.counting)
         branch.opened_at = len(step_runner.causes.deeds)
@@ -185,7 +186,7 @@ class Tasks:
             return None
         if (branches := self._branches_of([future])) is not None:
             return branches
-        frames = list(_awaiting(coroutine))
+        frames = list(frames_of(coroutine))
         for frame in frames:
             match _package_of(frame), frame.f_code.co_qualname.split("."):
                 case "asyncio", ["wait"]:
@@ -289,12 +290,14 @@ def _callers() -> Iterator[tuple[str, FrameType]]:
         frame = frame.f_back
 
 
-def _awaiting(awaited: object) -> Iterator[FrameType]:
+def frames_of(awaited: object, *, with_generators: bool = False) -> Iterator[FrameType]:
     """Yield the frames of a paused coroutine and of those that it awaits, the outermost first."""
     while awaited is not None:
         if inspect.iscoroutine(awaited) and awaited.cr_frame is not None:
             yield awaited.cr_frame
             awaited = awaited.cr_await
         else:  # What `async for` awaits has no attribute for its generator.
-            generators = filter(inspect.isasyncgen, gc.get_referents(awaited))
-            awaited = next((each.ag_await for each in generators), None)
+            generator = next(filter(inspect.isasyncgen, gc.get_referents(awaited)), None)
+            if with_generators and generator and generator.ag_frame:
+                yield generator.ag_frame
+            awaited = generator and generator.ag_await

@@ -12,7 +12,8 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from threading import get_ident
-from typing import TYPE_CHECKING, NoReturn, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn, Protocol, TypeVar
+from weakref import WeakKeyDictionary
 
 import msgspec
 
@@ -63,6 +64,7 @@ from mesh.agent.workflow.step_positions import (
     tasks_above,
 )
 from mesh.agent.workflow.stream_checks import CHECKED
+from mesh.agent.workflow.unawaited import watch_unawaited
 from mesh.local.errors import Refused
 from mesh.local.ipc.codec import encode_value
 from mesh.local.ipc.value_encoding import decode_value
@@ -126,6 +128,9 @@ class StepRunner:
         may_be_undone: whether the workflow has announced undo steps.
         may_begin_again: it declares ``fallback=True``, and has given no post or event a key.
         has_sensitive_values: whether a step of this attempt may have returned a sensitive value.
+        has_lost_type: the run has been warned of a step's value that came back as another type.
+        unawaited: the first coroutine that the handler has dropped without awaiting it, or "".
+        coroutines: those of the handler, of its branches and of its tasks, while they exist.
         has_lost_key: a turn has stopped waiting to get its actor's key back, so it cannot go on.
         overtaken: how often a turn has got its key back with a memory that others had changed.
         is_halted: the worker has read that the attempt has to stop or to wind down, so no new work
@@ -176,7 +181,9 @@ class StepRunner:
         self.recording_s = 0.0
         self.may_be_undone = self.may_begin_again = False
         self.has_sensitive_values = False
-        self.has_lost_key = False
+        self.has_lost_key = self.has_lost_type = False
+        self.unawaited = ""
+        self.coroutines: WeakKeyDictionary[Any, None] = WeakKeyDictionary()
         self.overtaken = 0
         self.context_watch: ContextWatch | None = None
         self.is_halted = False
@@ -208,6 +215,7 @@ class StepRunner:
         self._outer_deadline = self.host.deadline()
         self._timeouts.watch()
         watch_http_clients()
+        watch_unawaited()
 
     def _warn(self, text: str) -> None:
         self.history.warn(text)  # A comparison with an old run replaces the history.
@@ -841,8 +849,7 @@ class StepRunner:
         Raises:
             Refused: the workflow is strict.
         """
-        for option in (name for name, is_set in options.items() if is_set):
-            said = f"the option `{option}` has no effect on {what}: {instead}"
+        for said in without_effect(what, instead, **options):
             if self.history.is_strict:
                 self.refuse("InvalidOption", said)
             self.history.warn(said)
@@ -1067,6 +1074,12 @@ class StepRunner:
         wait.withdraws, wait.cancel = (SLEEP, request.label), canceller()
         await self.scheduler.wait(wait, None if self.has_ended(place) else work)
         self.causes.timed_out((place,), owner)
+
+
+def without_effect(what: str, instead: str, **options: object) -> list[str]:
+    """Returns a message for each of these options that is set."""
+    names = (name for name, is_set in options.items() if is_set)
+    return [f"the option `{name}` has no effect on {what}: {instead}" for name in names]
 
 
 def _nothing() -> None:

@@ -2,15 +2,31 @@
 
 import dis
 import inspect
+import sys
+from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from functools import lru_cache, partial
+from functools import cached_property, lru_cache, partial, partialmethod, singledispatchmethod
 from itertools import islice, pairwise
-from types import CodeType, FunctionType, ModuleType
-from typing import Any
+from types import CodeType, FunctionType, MethodType, ModuleType
+from typing import Any, get_args
+
+from mesh.agent.signatures.annotations import Unresolved, annotations_of, hint_of
 
 FUNCTIONS_LIMIT = 512
-"""Functions that are searched for a mention of `compensate`."""
+"""Functions of the application, and of libraries, that are searched for `compensate`."""
+_IMPLICIT = (
+    "__aenter__", "__aexit__", "__aiter__", "__anext__", "__await__", "__call__", "__enter__",
+    "__exit__", "__init__", "__post_init__",
+)  # fmt: skip
+"""The methods that code calls without naming them."""
+_WRAPPERS: dict[type, tuple[str, ...]] = {
+    MethodType: ("__func__", "__self__"),
+    property: ("fget", "fset"),
+    type(lru_cache(print)): ("__wrapped__",),
+    **dict.fromkeys((classmethod, staticmethod), ("__func__",)),
+    **dict.fromkeys((cached_property, partial, partialmethod, singledispatchmethod), ("func",)),
+}
 UNDOING = ("call", "map", "publish", "send", "step")
 """The methods of a context that may be registered as undo steps."""
 _STEPS = (
@@ -64,52 +80,103 @@ def may_compensate(handler: Callable[..., Any]) -> bool:
     """Whether a handler, or a function or method that it names, mentions `compensate`.
 
     Such a workflow announces undo steps before its first step, so that a cancel between a step and
-    the registration of its undo step still finds that. Any other does when it registers one.
+    the registration of its undo step still finds that. Any other does when it registers one, and
+    its worker then takes it for such a workflow.
     """
-    functions: list[Any] = [inspect.unwrap(handler)]
-    attributes = _Attributes()
-    for function in functions:
-        if not isinstance(function, FunctionType) or len(functions) > FUNCTIONS_LIMIT:
-            continue
-        codes = list(_codes_in(function.__code__))
-        names = {name for code in codes for name in code.co_names}
-        if "compensate" in names and any(map(_registers, codes)):
-            return True
-        named = [function.__globals__.get(name) for name in sorted(names)]
-        for cell in function.__closure__ or ():
-            with suppress(ValueError):  # It has no value yet.
-                named.append(cell.cell_contents)
-        tables: list[Any] = [
-            each.values() if type(each) is dict else each
-            for each in named
-            if type(each) in (dict, list, tuple)
-        ]
-        named += [each for table in tables for each in tuple(islice(table, FUNCTIONS_LIMIT))]
-        for each in named:
-            attributes.add(each if isinstance(each, type | ModuleType) else type(each))
-        named += attributes.find(names)
-        found = dict.fromkeys(each for each in named if isinstance(each, FunctionType))
-        functions += [each for each in found if each not in functions]
-    return False
+    return _Search(handler).finds_undo()
 
 
-class _Attributes:
-    """The attributes of the classes and modules that a search has met, indexed by name."""
+class _Search:
+    """Follows names through globals, closures and attributes. It runs none of the code.
 
-    def __init__(self) -> None:
-        self._owners: set[type | ModuleType] = set()
-        self._by_name: dict[str, list[tuple[int, str, object]]] = {}
+    A method of the application is followed if any of its functions names it, because an object
+    may be made in one function and used in another. In a library that would lead everywhere.
+    """
 
-    def add(self, owner: type | ModuleType) -> None:
-        if owner not in self._owners:
-            self._owners.add(owner)
-            for name, value in vars(owner).copy().items():
-                self._by_name.setdefault(name, []).append((len(self._owners), name, value))
+    def __init__(self, handler: Callable[..., Any]) -> None:
+        handler = inspect.unwrap(handler)
+        self._package = str(getattr(handler, "__module__", "")).partition(".")[0]
+        self._own: deque[FunctionType] = deque()
+        self._foreign: deque[FunctionType] = deque()
+        self._room = {True: FUNCTIONS_LIMIT, False: FUNCTIONS_LIMIT}
+        self._seen: dict[int, object] = {}
+        self._names = set(_IMPLICIT)
+        self._attributes: dict[str, list[object]] = {}
+        """Those of the classes, modules and objects so far, until a function names them."""
+        self._meet([handler])
 
-    def find(self, names: set[str]) -> list[object]:
-        """Return the values in a fixed order, because the search stops at `FUNCTIONS_LIMIT`."""
-        found = sorted(entry for name in names for entry in self._by_name.get(name, ()))
-        return [value for _, _, value in found]
+    def finds_undo(self) -> bool:
+        while self._own or self._foreign:
+            is_own, function = bool(self._own), (self._own or self._foreign).popleft()
+            codes = list(_codes_in(function.__code__))
+            names = sorted({name for code in codes for name in code.co_names})
+            if "compensate" in names and any(map(_registers, codes)):
+                return True
+            named = [*map(function.__globals__.get, names)]
+            for cell in function.__closure__ or ():
+                with suppress(ValueError):  # It has no value yet.
+                    named.append(cell.cell_contents)
+            tables: list[Any] = [
+                each.values() if type(each) is dict else each
+                for each in named
+                if type(each) in (dict, list, tuple)
+            ]
+            named += [each for table in tables for each in tuple(islice(table, FUNCTIONS_LIMIT))]
+            if is_own:
+                self._names.update(names)
+                named += self._declared_classes(function)
+            self._meet(named)
+            found = [each for name in names for each in self._attributes.pop(name, ())]
+            self._meet([each for each in found if is_own or type(each) is FunctionType])
+        return False
+
+    def _meet(self, values: list[Any]) -> None:
+        for value in values:
+            if id(value) in self._seen:
+                continue
+            self._seen[id(value)], kind = value, type(value)
+            if kind is FunctionType:
+                is_own = self._is_own(value.__globals__.get("__name__"))
+                if self._room[is_own]:
+                    self._room[is_own] -= 1
+                    (self._own if is_own else self._foreign).append(value)
+                values.append(vars(value).get("__wrapped__"))
+            elif kind in _WRAPPERS:
+                values += [getattr(value, name, None) for name in _WRAPPERS[kind]]
+            elif issubclass(kind, ModuleType):
+                self._index(vars(value), is_own=False)
+            elif issubclass(kind, type):
+                is_own = self._is_own(value.__module__)
+                values += [*self._index(vars(value), is_own=is_own), *value.__bases__ * is_own]
+            else:
+                values.append(kind)
+                if self._is_own(kind.__module__):
+                    with suppress(AttributeError):  # It has slots.
+                        values += self._index(
+                            object.__getattribute__(value, "__dict__"), is_own=True
+                        )
+
+    def _index(self, attributes: Any, *, is_own: bool) -> list[object]:
+        """Notes attributes by their names, and returns those that are named already."""
+        attributes = attributes.copy()
+        for name, value in attributes.items():
+            self._attributes.setdefault(name, []).append(value)
+        return [value for name, value in attributes.items() if is_own and name in self._names]
+
+    def _declared_classes(self, function: FunctionType) -> list[type]:
+        hints = []
+        for name in annotations_of(function):
+            with suppress(Unresolved):
+                hints.append(hint_of(function, name))
+        for hint in hints:
+            hints += get_args(hint)
+        return [each for each in hints if isinstance(each, type) and self._is_own(each.__module__)]
+
+    def _is_own(self, module: object) -> bool:
+        package = str(module).partition(".")[0]
+        file = str(getattr(sys.modules.get(str(module)), "__file__", ""))
+        is_library = package in sys.stdlib_module_names or "-packages" in file
+        return package != "mesh" and (package == self._package or not is_library)
 
 
 def _registers(code: CodeType) -> bool:

@@ -92,12 +92,14 @@ class WorkflowRun:
         if step_runner.has_ended(UNDO):
             self._is_compensating = True
             return await self._compensate(handler)
+        job, known = step_runner.job, step_runner.children.with_undo_steps
         if UNDO in step_runner.history.steps or (
-            step_runner.job.workflow and may_compensate(function)
+            job.workflow and ((job.skill, job.version) in known or may_compensate(function))
         ):
             self._announce()
         try:
-            value = await step_runner.scheduler.follow(handler())
+            step_runner.coroutines[coroutine := handler()] = None
+            value = await step_runner.scheduler.follow(coroutine)
         except BaseException as error:
             is_own = isinstance(error, Exception) and step_runner.scheduler.error is None
             if is_own:
@@ -109,6 +111,11 @@ class WorkflowRun:
             if step_runner.failure is not None and step_runner.failure is not error:
                 raise step_runner.failure from None
             raise
+        if step_runner.unawaited:
+            step_runner.history.warn(
+                f"`{step_runner.unawaited}` was never awaited, so it did not run: write `await` "
+                "before it"
+            )
         _stop_receiving(step_runner)
         self._deferred = step_runner.take_deferred()
         step_runner.scheduler.let_go()
@@ -214,6 +221,8 @@ class WorkflowRun:
         self._step_runner.check_open("ctx.compensate")
         self._step_runner.needs_withdrawal("ctx.compensate")
         self._undos.append(undo)
+        job = self._step_runner.job
+        self._step_runner.children.with_undo_steps.add((job.skill, job.version))
         repeat_callbacks()
         if self._step_runner.shared_work is not None:
             self._step_runner.shared_work.register(undo, call, undoes, self._step_runner.branch)

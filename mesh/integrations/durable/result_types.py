@@ -3,11 +3,13 @@
 import typing
 from collections.abc import Iterator
 from contextlib import suppress
-from types import UnionType
+from types import SimpleNamespace, UnionType
 from typing import Any
 
 from pydantic import TypeAdapter
 from pydantic_core import to_json
+
+from mesh.agent.signatures.annotations import Unresolved, function_behind, hint_of
 
 
 def declared_types(function: Any, *others: Any) -> Iterator[tuple[str, Any]]:
@@ -16,8 +18,11 @@ def declared_types(function: Any, *others: Any) -> Iterator[tuple[str, Any]]:
     They are the function's return annotation, the `others`, and their members and subclasses.
     """
     declared = [*others]
-    with suppress(AttributeError, NameError, TypeError):  # no function, or unresolved hints
-        declared.insert(0, typing.get_type_hints(function).get("return"))
+    with suppress(Unresolved):  # The output then stays the JSON that its model reads.
+        alone = SimpleNamespace(
+            __annotations__={"it": hint_of(function_behind(function), "return")}
+        )
+        declared.insert(0, typing.get_type_hints(alone)["it"])  # This strips `Annotated`.
     while declared:
         if (kind := declared.pop(0)) in (None, Any, object):
             continue

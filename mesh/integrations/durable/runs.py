@@ -7,8 +7,8 @@ Each failure has a lane with up to three steps: the blamed answers, the error, a
 run was tried again. A redrive removes the error, so the run is then tried again in any case.
 """
 
-from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Iterator, Mapping
+from contextlib import asynccontextmanager, contextmanager, nullcontext
 from typing import Any
 
 from mesh.agent import StepFailed
@@ -18,10 +18,12 @@ from mesh.agent.masking.redaction import redactor
 from mesh.agent.records.step_records import NOTE, Noted
 from mesh.agent.workflow.step_positions import Branch
 from mesh.agent.workflow.step_runner import StepRunner
+from mesh.agent.workflow.stream_checks import CHECKED
 from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import ANSWERS, Answers, current_answers
 from mesh.integrations.durable.contexts.watching import current_watch
 from mesh.integrations.durable.failures import PLACE, causes_of, error_of, marked, noted_error
+from mesh.integrations.durable.run_inputs import CHECKED_SINCE, CheckedRun
 from mesh.local.errors import MeshError
 from mesh.local.ipc.value_encoding import decode_value
 from mesh.local.messages import KeptStep
@@ -50,7 +52,12 @@ class _Failure:
 
 @asynccontextmanager
 async def durable_run(
-    name: str, prompt: str, contexts: Mapping[str, Any] | None = None, *, runs_nodes: bool = False
+    name: str,
+    prompt: str,
+    contexts: Mapping[str, Any] | None = None,
+    *,
+    runs_nodes: bool = False,
+    input: str = "",
 ) -> AsyncIterator[Branch]:
     """Gives a framework's run its own sequence of steps (a lane), and records how the run fails.
 
@@ -60,11 +67,15 @@ async def durable_run(
         contexts: The objects that the run's tools may change, by the names that they know them by.
         runs_nodes: Whether the run can fail in code that is not a step, so that replaying its steps
             need not lead to the same error.
+        input: What replaces `prompt` since mesh version 11. It is equal for equal inputs.
     """
     _, step_runner = units.workflow()
     outer, is_nested = step_runner.branch, units.in_run()
+    if step_runner.mesh_version >= CHECKED_SINCE:
+        prompt = input or prompt
     with (
         units.run(name, prompt, may_run_ahead=not runs_nodes) as lane,
+        _checked(outer if is_nested else None, lane, name, prompt, runs_nodes=runs_nodes),
         observed_run(GRAPH if runs_nodes else AGENT, name, lane.place),
         current_watch().run(lane.place, contexts or {}, has_gone_on=step_runner.has_gone_on(outer)),
     ):
@@ -90,6 +101,28 @@ async def durable_run(
         if caught is not None:
             raise caught
         await step_runner.end_in_order(lane)
+
+
+@contextmanager
+def _checked(
+    outer: Branch | None, lane: Branch, name: str, input: str, *, runs_nodes: bool
+) -> Iterator[None]:
+    """Compares a run with its record, and afterwards completes the replay of its callbacks."""
+    (_, step_runner), watch = units.workflow(), current_watch()
+    # A run that checks a stream rightly gets another input once that stream has been lost.
+    is_compared = step_runner.mesh_version >= CHECKED_SINCE and CHECKED.get() is None
+    run = CheckedRun(step_runner, outer, lane, name, input) if is_compared else None
+    # `changed_agents` has stricter rules for the names of agents.
+    with run.running(checks_name=runs_nodes) if run else nullcontext():
+        if run and runs_nodes:
+            run.before_use(f"the nodes of {name}")
+        try:
+            yield
+        finally:
+            if watch.callbacks is not None and step_runner.scheduler.error is None:
+                watch.callbacks.early.catch_up()
+                if outer is None:
+                    watch.callbacks.skipped.report(step_runner, watch)
 
 
 async def _recall(

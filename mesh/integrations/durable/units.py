@@ -27,7 +27,7 @@ from mesh.agent.context.streaming_steps import StepParts
 from mesh.agent.failures.outages import OUTAGES_SINCE, give_up, mark, outage_of
 from mesh.agent.functions import BACKOFF, RETRIES, noted_value
 from mesh.agent.records.step_records import DONE, LABEL_LIMIT, NOTE, Noted
-from mesh.agent.signatures.signature import returned_by
+from mesh.agent.signatures.step_results import returned_by
 from mesh.agent.workflow.fallbacks import called_by
 from mesh.agent.workflow.held_requests import Hold
 from mesh.agent.workflow.model_requests import UNRECORDED
@@ -38,6 +38,7 @@ from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.clients import retry_after
 from mesh.integrations.durable.contexts.watching import current_watch
 from mesh.integrations.durable.failures import error_of, is_transient, marked, noted_error
+from mesh.integrations.durable.run_inputs import RUN, run_fingerprint
 from mesh.local.ipc.codec import encode_value
 from mesh.local.ipc.value_encoding import decode_value
 from mesh.local.messages import KeptStep
@@ -47,7 +48,7 @@ Amend = Callable[[Noted], Noted]
 RETRY_AFTER_LIMIT_S = 300
 """If a provider asks for a longer wait than this, the request fails instead of waiting."""
 
-_write_plain = returned_by(lambda: None).write
+_write_plain = returned_by(lambda: None).output.write
 _WITHIN: ContextVar[tuple[Branch, ...]] = ContextVar("mesh_units", default=())
 """The lanes of the units that the calling code is inside."""
 
@@ -96,7 +97,7 @@ def run(name: str, prompt: str = "", *, may_run_ahead: bool = False) -> Iterator
     """Opens the sequence of steps (the lane) of a framework's run, for a ``with`` block.
 
     A run inside another run is identified by its name and prompt. `may_run_ahead` says that
-    its tools call `after_live_items`, so that it can check a stream that is not recorded yet.
+    its tools call `before_tool`, so that it can check a stream that is not recorded yet.
 
     Raises:
         Refused: Another step of the same branch is in progress.
@@ -118,11 +119,13 @@ def run(name: str, prompt: str = "", *, may_run_ahead: bool = False) -> Iterator
             asking.runs_ahead = False
 
 
-async def after_live_items() -> None:
-    """Keeps a tool from acting on a stream that its run checks, until that stream is recorded."""
+async def before_tool(name: str) -> None:
+    """Keeps a tool from repeating another run's call, or acting on a stream that is unrecorded."""
     _, step_runner = workflow()
     if step_runner.asking.runs_ahead and (live := step_runner.scheduler.live) is not None:
         await live.finish()
+    if checked := RUN.get():
+        checked.before_use(f"the tool {name}")
 
 
 @contextmanager
@@ -187,6 +190,14 @@ def warn_of_skipped_tool(name: str, error: BaseException) -> None:
             f"the run went on without {name}, because the provider {outage.provider} was "
             "unavailable"
         )
+
+
+def warn_of_changed_type(name: str) -> None:
+    """Gives the run a warning about a tool's recorded result that cannot be rebuilt."""
+    workflow()[1].history.warn(
+        f"a tool had returned a {name}, and a replay gets plain data, because the tool's return "
+        "type has changed: restore that type until its runs have ended"
+    )
 
 
 async def kept_request(
@@ -315,7 +326,7 @@ async def _ended(
         if step_runner.annotator.is_on:
             elapsed_us = max(0, round((step_runner.host.clock() - began) * 1e6))
             noted = msgspec.structs.replace(noted, elapsed_us=elapsed_us)
-        return await step_runner.keep(place, label[-LABEL_LIMIT:], noted), raised
+        return await step_runner.keep(place, label[-LABEL_LIMIT:], noted, run_fingerprint()), raised
 
 
 @contextmanager

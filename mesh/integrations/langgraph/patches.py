@@ -244,3 +244,15 @@ def has_fallback_left(frame: FrameType) -> bool:
 def settings_of(model: Any) -> Any:
     """Returns the settings that identify a chat model."""
     return model._identifying_params
+
+
+def node_of(task: Any) -> list[Any]:
+    """Returns the runnables of a task that come before its writers and its conditional edges."""
+    steps = getattr(task.proc, "steps", [])
+    return list(steps[: len(steps) - len(task.writers)])
+
+
+def functions_of(*runnables: Any) -> list[Any]:
+    """Returns the application's functions behind nodes or tools."""
+    names = ("func", "afunc", "coroutine")
+    return [vars(each).get(name) for each in runnables if each is not None for name in names]

@@ -14,6 +14,7 @@ from mesh.agent import Refused
 from mesh.agent.masking.redaction import redactor
 from mesh.agent.records.step_records import DONE, NOTE
 from mesh.integrations.durable import units
+from mesh.integrations.durable.run_inputs import run_fingerprint
 from mesh.integrations.langgraph import patches
 from mesh.local.ipc.value_encoding import decode_value
 
@@ -121,6 +122,7 @@ class RecordSteps:
         self._label, self._what, self._apply = label, what, apply
         _, self._step_runner = units.workflow()
         self._lane = self._step_runner.branch.lane(label)
+        self._mark = run_fingerprint()
 
     def recall(self) -> None:
         """Applies the records of earlier attempts."""
@@ -138,7 +140,7 @@ class RecordSteps:
             raise Refused(
                 noted.error_kind, f"{self._what} could not be saved: {noted.error_message}"
             )
-        step = await self._step_runner.keep(self._lane.following, self._label, noted)
+        step = await self._step_runner.keep(self._lane.following, self._label, noted, self._mark)
         self._take(found := decode_value(step.value))
         return bool(found == record)
 

@@ -27,6 +27,7 @@ from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.callbacks.functions import cells_of, parts_of
 from mesh.integrations.durable.runs import durable_run
+from mesh.integrations.langgraph.digests import digest_of
 from mesh.integrations.langgraph.history.chunks import Chunks
 from mesh.integrations.langgraph.history.current_node import RUN, Nodes, id_of_node
 from mesh.integrations.langgraph.history.log import LOG, Log
@@ -136,7 +137,8 @@ class Run:
         context = coerce_context(self._graph.context_schema, self._options.get("context"))
         self._options["context"] = context
         name, contexts = self._graph.get_name(), contexts_of(context, self._config)
-        async with durable_run(name, repr(self._input), contexts, runs_nodes=True) as lane:
+        shown, digest = repr(self._input), digest_of([], [self._input])
+        async with durable_run(name, shown, contexts, runs_nodes=True, input=digest) as lane:
             has_gone_on = step_runner.has_gone_on(outer)
             thread = ThreadRun(actors, thread_id, lane, has_gone_on=has_gone_on) if actors else None
             if thread and self._chunks and (answer := partial_answer_of(ctx.memory)):
@@ -207,7 +209,9 @@ class Run:
                 for each in log.answers:
                     interrupts.add_from_caller(*each)
             if self._chunks is not None:
-                await self._chunks.begin_leg(number, log.finished, has_begun=given.is_taken)
+                await self._chunks.begin_leg(
+                    number, log.finished, log.returned, has_begun=given.is_taken
+                )
             interrupts.nodes = Nodes(lane, thread_id)
             return await self._leg(given, log, interrupts, *self._matching)
 

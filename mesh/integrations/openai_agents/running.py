@@ -24,6 +24,7 @@ from mesh.integrations.durable import changed_agents, units
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.approvals import ToolCall, approved
 from mesh.integrations.durable.conversations import Steer
+from mesh.integrations.durable.descriptions import fingerprint
 from mesh.integrations.durable.runs import FAILURE, RETRY, durable_run
 from mesh.integrations.openai_agents import patches
 from mesh.integrations.openai_agents.callbacks import ACTING, record_callbacks
@@ -160,7 +161,9 @@ async def _run(
 
     origin = IN_TOOL if units.in_run() else MAIN
     async with (
-        durable_run(agent.name, repr(input), {"context": _context_of(how)}) as lane,
+        durable_run(
+            agent.name, repr(input), {"context": _context_of(how)}, input=fingerprint(input)
+        ) as lane,
         nullcontext() if session is None else continued(session),
     ):
         # Requests go by their first item, which has to be the same in each replay.

@@ -14,6 +14,7 @@ from mesh.agent.context.observing import observed_run, tool_result
 from mesh.agent.workflow.annotations import as_agent
 from mesh.integrations.durable import units
 from mesh.integrations.durable.approvals import ToolCall, check_not_refused
+from mesh.integrations.durable.callbacks.lost_changes import watching_variables
 from mesh.integrations.durable.callbacks.recording import is_recording
 from mesh.integrations.durable.result_types import built, declared_types, survives
 from mesh.integrations.openai_agents.callbacks import record_callbacks_of
@@ -54,7 +55,7 @@ async def call_tool(
         await note_call(conversation.session, function_tool.name, context.tool_call_id, arguments)
     identity = f"{context.tool_call_id}/{arguments}"
     tool, id, agent = function_tool.name, context.tool_call_id, getattr(context.agent, "name", "")
-    await units.after_live_items()
+    await units.before_tool(tool)
     if is_agent_tool(function_tool):
         record_callbacks_of(function_tool)
         # Its run may stop for approval, which no output tells. It is replayed from its own steps.
@@ -76,6 +77,10 @@ async def call_tool(
                 sent_by(IN_TOOL),
                 as_agent(agent),
                 units.observed_call(tool, id, arguments) as seen,
+                watching_variables(
+                    f"the tool {tool}",
+                    getattr(function_tool, "__wrapped__", function_tool.on_invoke_tool),
+                ),
             ):
                 invoked = await call()
                 seen.answer = lambda: tool_result(id, str(invoked.output))
@@ -103,6 +108,8 @@ async def call_tool(
         shared.add(USAGE.validate_python(added))
     if name is not None and (kind := dict(types()).get(name)) is not None:
         return Invoked(built(value, kind), is_error)
+    if name is not None:
+        units.warn_of_changed_type(name)
     return Invoked(value if text is None else _printing(value, text), is_error)
 
 

@@ -44,6 +44,7 @@ from mesh.agent.workflow.step_positions import Branch
 from mesh.integrations.durable import changed_agents, units
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.approvals import ToolCall, approved, check_not_refused
+from mesh.integrations.durable.callbacks.lost_changes import watching_variables
 from mesh.integrations.durable.callbacks.recording import is_recording
 from mesh.integrations.durable.contexts.authors import for_thread
 from mesh.integrations.durable.descriptions import described
@@ -183,7 +184,9 @@ class MeshDurability(patches.StreamingDurability[AgentDepsT]):
                 return await handler()
         is_nested = units.in_run()
         prompt = json.dumps(as_json(ctx.prompt))
-        async with durable_run(self.name, prompt, {"deps": ctx.deps}) as lane:
+        # Without a prompt, a run answers the last message of the history that it is given.
+        said = details_of(None, ctx.messages[-1:]) if ctx.prompt is None else ""
+        async with durable_run(self.name, prompt, {"deps": ctx.deps}, input=said) as lane:
             changed_agents.check_name(lane, self.name, "__model.request", is_tool)
             reset = _RUN.set(None if is_nested else lane)
             try:
@@ -207,7 +210,7 @@ class MeshDurability(patches.StreamingDurability[AgentDepsT]):
         """Runs a tool call with its own sequence of steps, because calls may run concurrently."""
         if not self.in_durable_context:
             return await handler(args)
-        await units.after_live_items()
+        await units.before_tool(call.tool_name)
         branch = units.workflow()[1].branch
         current_answers().settle(branch)
         asked = ToolCall(self.name, call.tool_name, call.tool_call_id, call.args_as_json_str())
@@ -326,7 +329,8 @@ async def _kept_call(
         before = copy.copy(shared)
         own = ctx.usage = copy.copy(shared)
         try:
-            record = await run()
+            with watching_variables(f"the tool {ctx.tool_name}", patches.function_of(tool)):
+                record = await run()
         finally:
             ctx.usage = shared
         if own != before:

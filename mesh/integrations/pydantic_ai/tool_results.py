@@ -1,6 +1,5 @@
 """Gives a run the object that a function tool has returned, although its record is JSON."""
 
-from contextlib import suppress
 from contextvars import ContextVar
 from typing import Any
 
@@ -43,9 +42,11 @@ async def naming_type(call: units.Body, tool: Any) -> Any:
 def restore_type(record: dict[str, Any], tool: Any) -> None:
     """Rebuilds the result in a record. It stays JSON data if the tool's type has changed since."""
     if name := record.pop(RESULT_TYPE, None):
-        with suppress(KeyError, ValueError):
+        try:
             kind = dict(declared_types(patches.function_of(tool)))[name]
             record["result"] = built(record["result"], kind)
+        except (KeyError, ValueError):
+            units.warn_of_changed_type(name)
 
 
 def _noting(call: Function) -> Function:

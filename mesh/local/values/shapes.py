@@ -195,6 +195,10 @@ class Shape:
 
     def classes(self) -> list[type]:
         """Every class that can occur at this place or within it."""
+        return list(dict.fromkeys(kind for shape in self.within() for kind in shape.kinds))
+
+    def within(self) -> list["Shape"]:
+        """This shape, and those of all places within it."""
         shapes, seen = [self], {id(self)}
         for shape in shapes:
             for inner in (
@@ -203,7 +207,7 @@ class Shape:
                 if id(inner) not in seen:
                     seen.add(id(inner))
                     shapes.append(inner)
-        return list(dict.fromkeys(kind for shape in shapes for kind in shape.kinds))
+        return shapes
 
     def _generic(self, base: type) -> Iterator[Option]:
         for option in self.options:

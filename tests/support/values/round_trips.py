@@ -3,7 +3,7 @@
 import pytest
 
 from mesh.agent.masking.redaction import Redactor, SensitiveValues, using
-from mesh.agent.signatures.signature import returned_by
+from mesh.agent.signatures.step_results import returned_by
 from mesh.core.schemas import compile_schema
 from mesh.local.ipc.codec import encode_arguments, encode_value
 from mesh.local.ipc.value_encoding import decode_value, encode_inputs
@@ -26,7 +26,7 @@ def function_of(hint):
 
 
 def as_step(value, hint):
-    _, write, read = returned_by(function_of(hint))
+    _, write, read = returned_by(function_of(hint)).output
     return read(decode_value(write(value)))
 
 

@@ -17,7 +17,7 @@ from hypothesis import seed as hypothesis_seed
 from hypothesis import strategies as st
 from pydantic import SecretStr
 
-from mesh.agent.signatures.signature import returned_by
+from mesh.agent.signatures.step_results import returned_by
 from mesh.local.ipc.value_encoding import encode_inputs
 from tests.support.paths import ROOT
 from tests.support.values.round_trips import PRIVATE_WAYS, as_input, as_step, function_of, redactor
@@ -134,7 +134,7 @@ def observed(seed: int) -> list[Any]:
     @given(typed_values())
     def observe(typed):
         value, hint = typed
-        write = returned_by(function_of(hint)).write
+        write = returned_by(function_of(hint)).output.write
         seen.append((
             repr(spelt(value)),
             bytes(write(value)),

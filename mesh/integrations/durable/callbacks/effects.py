@@ -5,7 +5,6 @@ whose method it is, and the variables of the functions around it. All are edits 
 a run's context. So a result that is, or contains, a part of an argument is that part in a replay.
 """
 
-from collections import deque
 from collections.abc import Awaitable, Callable, Generator, Iterable, Iterator, Mapping
 from contextlib import suppress
 from contextvars import copy_context
@@ -15,21 +14,51 @@ from types import FunctionType, coroutine
 from typing import Any
 
 from mesh.integrations.durable.callbacks.functions import cells_of, is_of_framework
+from mesh.integrations.durable.callbacks.lost_changes import SkippedChanges
 from mesh.integrations.durable.contexts.objects import PLAIN, Objects, unrecorded_of
 from mesh.integrations.durable.contexts.snapshots import Edit, Snapshot
 from mesh.integrations.durable.contexts.values import Path
 
-Early = deque[tuple["OwnState", list[Edit], int]]
-"""Edits that did not fit yet, because concurrent callbacks ended in another order than they ran."""
-EARLY_LIMIT = 32
-"""How many such edits wait."""
+TRIED_AT_ONCE = 32
+"""How many early edits are tried after each one that fits. The others wait for `catch_up`."""
+
+
+class Early:
+    """Edits that do not fit yet, because concurrent callbacks ended in another order than they ran.
+
+    None is dropped. They are parts of the history, which limits their number.
+    """
+
+    def __init__(self) -> None:
+        self.edits: list[tuple[OwnState, list[Edit], int]] = []
+        self._is_behind = False
+
+    def retry(self) -> None:
+        """Tries the latest edits again, after another has been made."""
+        self._is_behind |= len(self.edits) > TRIED_AT_ONCE
+        self._make_from(max(0, len(self.edits) - TRIED_AT_ONCE))
+
+    def catch_up(self) -> None:
+        """Tries all edits again, before code goes on that may read their objects."""
+        if self._is_behind:
+            self._is_behind = False
+            self._make_from(0)
+
+    def _make_from(self, start: int) -> None:
+        count = -1
+        while count != (count := len(self.edits)):
+            self.edits[start:] = [
+                (state, batch, index)
+                for state, batch, index in self.edits[start:]
+                if state.make(batch, range(index, index + 1))
+            ]
 
 
 class Attempt:
-    """What the callbacks of one attempt share: their early edits, and their records' bytes."""
+    """What the callbacks of one attempt share. `size` has the bytes of their records."""
 
     def __init__(self) -> None:
-        self.early: Early = deque(maxlen=EARLY_LIMIT)
+        self.early, self.skipped = Early(), SkippedChanges()
         self.size = 0
 
 
@@ -127,11 +156,9 @@ class OwnState:
         """Makes changes again, except in an object that has outlived the attempt and has them."""
         for batch in batches:
             misfits = self.make(batch, range(len(batch)))
-            for each in tuple(early) if len(misfits) < len(batch) else ():
-                state, edits, index = each
-                if not state.make(edits, range(index, index + 1)):
-                    early.remove(each)
-            early.extend((self, batch, index) for index in misfits)
+            if len(misfits) < len(batch):
+                early.retry()
+            early.edits.extend((self, batch, index) for index in misfits)
 
     def make(self, batch: list[Edit], indexes: range) -> list[int]:
         """Makes some edits of a batch, and returns the indexes of those that do not fit."""

@@ -33,6 +33,7 @@ from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import Blame, current_answers
 from mesh.integrations.durable.callbacks.effects import Arguments, Attempt, OwnState
 from mesh.integrations.durable.callbacks.functions import is_of_framework, parts_of
+from mesh.integrations.durable.callbacks.lost_changes import Change, ModuleVariables
 from mesh.integrations.durable.contexts.changes import RECORD_LIMIT, keep_later, masked, unmasked
 from mesh.integrations.durable.contexts.objects import PLAIN
 from mesh.integrations.durable.contexts.snapshots import Edit
@@ -99,6 +100,7 @@ class _Record(msgspec.Struct, omit_defaults=True):
 
     Without parts, `problem` says why, `digest` stands for its outcome, `handled` counts the calls
     of its handler, and `result` or `error` has the outcome itself if that can be recorded.
+    `variables` are its changes of module variables, which a replay only checks.
     """
 
     parts: list[_Part] = []
@@ -110,6 +112,7 @@ class _Record(msgspec.Struct, omit_defaults=True):
     causes: list[str] = []
     handled: int = 0
     result: list[Edit] = []
+    variables: list[Change] = []
 
 
 def is_recording() -> bool:
@@ -171,6 +174,7 @@ class _Call:
         self._value: Any = None
         self._error: Exception | None = None
         self._causes: list[str] = []
+        self._changes: list[Change] = []
 
     def _open_lane(self) -> Branch:
         if self._outer_lane is None:  # It comes before or after the run.
@@ -214,7 +218,7 @@ class _Call:
         if record is not None and await self._replay(record):
             return self._outcome()
         if self._callback.acts:
-            await units.after_live_items()
+            await units.before_tool(self._label)
         if self._handler is not None:
             invoke = partial(invoke, handler=self._handle)
         elif record is None:
@@ -295,10 +299,13 @@ class _Call:
 
     def _begin_part(self) -> None:
         self._arguments = Arguments(self._objects, self._roots)
+        self._attempt.early.catch_up()
+        self._variables = ModuleVariables(self._runner, self._watch, self._callback.function)
         self._state.begin()
 
     def _end_part(self, outcome: Any, *, is_last: bool = False) -> _Part:
         edits = self._arguments.edits(outcome, self._problems)
+        self._changes += self._variables.changes()
         self._parts.append(part := _Part(edits, self._state.end(is_last=is_last)))
         return part
 
@@ -332,6 +339,7 @@ class _Call:
     def _encoded(self) -> tuple[msgspec.Raw, str]:
         error, acts = self._error, self._callback.acts
         record = _Record(self._parts, has_raised=error is not None, causes=self._causes)
+        record.variables = self._changes
         record.answer = "" if self._handler is None else self._latest_answer()
         problems = self._problems if acts else self._problems + self._state.problems
         if error is not None and not self._passes_error_on():
@@ -411,6 +419,7 @@ class _Call:
         if not self._restore(record.parts[-1], has_begun=len(record.parts) > 1):
             return False
         self._watch.skip(self._place.__eq__)
+        self._attempt.skipped.add(self._label, self._callback.function, record.variables)
         if record.has_raised:
             self._error, self._causes = self._value if error is None else error, record.causes
         return True

@@ -57,7 +57,7 @@ class Objects:
         self._package = handler_module.partition(".")[0]
         variables = {
             (module, name): value
-            for module in filter(self._is_own, tuple(sys.modules))
+            for module in filter(self.is_own, tuple(sys.modules))
             for name, value in tuple(getattr(sys.modules.get(module), "__dict__", {}).items())
             if type(value) not in PLAIN and not name.startswith("__")
         }
@@ -107,7 +107,7 @@ class Objects:
                 for each in gc.get_referents(value):
                     queue += [*each.values()] if type(each) is dict else [each]
                 continue
-            is_class = issubclass(type(value), type) and self._is_own(value.__module__)
+            is_class = issubclass(type(value), type) and self.is_own(value.__module__)
             content = dict(vars(value)) if is_class else self.content_of(value) or []
             parts = content.values() if isinstance(content, dict) else content
             queue += (each for each in parts if type(each) not in PLAIN and id(each) not in own)
@@ -120,7 +120,7 @@ class Objects:
             self._is_data[kind] = not issubclass(kind, Enum | type) and (
                 issubclass(kind, _HOLDERS)
                 or any(hasattr(kind, name) for name in _FIELDS)
-                or (self._is_own(kind.__module__) and all(map(self._adds_only_data, bases)))
+                or (self.is_own(kind.__module__) and all(map(self._adds_only_data, bases)))
             )
         return self._is_data[kind] and not issubclass(kind, self._opaque)
 
@@ -136,7 +136,7 @@ class Objects:
         if not self.is_data(kind):
             return None
         has_caches = not (
-            self._has_private_parts or self._is_own(kind.__module__) or kind in _HOLDERS
+            self._has_private_parts or self.is_own(kind.__module__) or kind in _HOLDERS
         )
         left_out = unrecorded_of(value)
         return {
@@ -148,9 +148,10 @@ class Objects:
 
     def _adds_only_data(self, base: type) -> bool:
         # A subclass of a library's client has that client's connections among its attributes.
-        return self._is_own(base.__module__) or not {"__init__", "__new__"} & vars(base).keys()
+        return self.is_own(base.__module__) or not {"__init__", "__new__"} & vars(base).keys()
 
-    def _is_own(self, module: str) -> bool:
+    def is_own(self, module: str) -> bool:
+        """Returns whether a module is the application's, and not a library's."""
         package = module.partition(".")[0]
         return package != "mesh" and (package == self._package or not _is_installed(package))
 

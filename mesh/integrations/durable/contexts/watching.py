@@ -72,6 +72,7 @@ class Watch:
     Attributes:
         scheduler: that of the handler, or of its undo steps, which have a watch of their own.
         callbacks: what the recorded callbacks of this attempt share.
+        runs: what its runs share to compare their inputs with the record.
         logs: functions that say whether a unit has finished whose name is not a step's place.
     """
 
@@ -101,6 +102,7 @@ class Watch:
         self._lasting: dict[int, Any] | None = None
         self._problems: dict[Path, str] = {}
         self.callbacks: Any = None
+        self.runs: Any = None
         self.logs: list[Callable[[str], bool]] = []
 
     # What the integrations call.

@@ -114,14 +114,19 @@ class Chunks:
         said, ended = self._said.items(), self._finished
         return ["".join(texts) for (node, _), texts in said if ended is None or node in ended]
 
-    async def begin_leg(self, leg: int, finished: set[str], *, has_begun: bool) -> None:
-        """Hands out what earlier attempts have streamed of a leg's finished work."""
+    async def begin_leg(
+        self, leg: int, finished: set[str], returned: Collection[str], *, has_begun: bool
+    ) -> None:
+        """Hands out what earlier attempts have streamed of a leg's finished work.
+
+        The nodes that have `returned` do not run again, but their updates are yet to come.
+        """
         rejected, self._finished = current_answers().rejected, finished
 
         def is_finished(owner: str) -> bool:
             if self._step_runner.has_ended(owner):
                 return owner.removesuffix("0") not in rejected
-            return has_begun if owner == START else owner in finished
+            return has_begun if owner == START else owner in finished or owner in returned
 
         kept, held = [], []
         for each in (*(rest := self._recorded[self._shown :]), *self._held):
@@ -135,6 +140,7 @@ class Chunks:
             same = len(list(takewhile(bool, map(eq, kept, rest))))
             await self._keep(self._shown + same, kept[same:], held)
         self._repeated = set(filter(is_finished, [START, *(e.owners[0] for e in kept + held)]))
+        self._repeated -= set(returned) - finished
         self.replay()
         for each in held:
             self._decoded(each)

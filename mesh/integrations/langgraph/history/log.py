@@ -13,7 +13,7 @@ from concurrent.futures import Future, InvalidStateError
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from itertools import takewhile
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from langgraph.checkpoint.serde.types import ERROR, INTERRUPT
 from langgraph.types import Interrupt
@@ -40,6 +40,17 @@ LABEL = "checkpoint"
 TASKS_IN_A_RECORD = 200
 FORMAT = 2
 """Ends the record of a checkpoint whose tool calls have lanes of their own."""
+RETURNED_SINCE = 11
+"""The mesh version of the format ``step graph edges``."""
+
+
+class Returned(NamedTuple):
+    """A node's `value` before its edges, its own `writes`, and how far its lane had counted."""
+
+    value: Any
+    writes: list[Any]
+    steps: int
+    lanes: dict[str, int]
 
 
 class Log:
@@ -61,6 +72,7 @@ class Log:
         stateful: which call of a stateful subgraph has made which checkpoint.
         node_names: the nodes of the graphs of which this run has made checkpoints.
         outputs: the records of finished tool calls, by the id of the call.
+        returned: the records of the nodes whose edges have failed, by the id of their task.
         subgraphs: by the namespace of their node, and by their number in it.
         tasks: the same for the calls of tasks, each with the id that LangGraph gave it.
         task_errors: what the calls of tasks have raised.
@@ -92,6 +104,10 @@ class Log:
         self.stateful = StatefulCalls()
         self.node_names = NodeNames()
         self.outputs: dict[str, str] = {}
+        self.returned: dict[str, str] = {}
+        self._unrecorded_returns: deque[str] = deque()
+        self._step_runner = units.workflow()[1]
+        self.keeps_returned = self._step_runner.mesh_version >= RETURNED_SINCE
         self.subgraphs: dict[str, dict[int, Started]] = {}
         self.tasks: dict[str, dict[int, tuple[Started, str]]] = {}
         self.task_errors = TaskErrors()
@@ -105,7 +121,7 @@ class Log:
         self.being_recorded: dict[str, Future[None]] = {}
         self.with_error_handler: set[str] = set()
         self.has_shared_lanes = False
-        self.left_over = LeftOver(units.workflow()[1])
+        self.left_over = LeftOver(self._step_runner)
         self._handled: set[str] = set()
         """The ids of the nodes whose errors went to an error handler."""
         self.watch = current_watch()
@@ -128,7 +144,8 @@ class Log:
     def is_finished(self, unit: str) -> bool:
         """Returns whether the node with this namespace, or the tool call with this id, is over."""
         id = id_of_node(unit)
-        return id in self.finished or id in self._handled or id in self.task_errors.recorded
+        ended = (self.finished, self.returned, self._handled, self.task_errors.recorded)
+        return any(id in each for each in ended)
 
     def take_notes(self, notes: list[bytes]) -> None:
         """Applies the records that were stored in the run's thread."""
@@ -198,7 +215,24 @@ class Log:
         self.errors[id] = error
         self._noted.append(id)
 
+    def note_returned(self, id: str, name: str, returned: Returned) -> None:
+        """Queues the result of a node whose edges have not ended. Its error is recorded later."""
+        try:
+            self._unrecorded_returns.append(self.serde.dump(["returned", id, *returned]))
+        except (Refused, TypeError) as error:
+            self._step_runner.history.warn(
+                f"the node {name} runs again with its edges, because its result cannot be "
+                f"recorded: {error}"
+            )
+
+    def returned_by(self, id: str) -> Returned:
+        """Returns what `note_returned` was given for a task."""
+        return Returned(*self.serde.load(self.returned[id])[2:])
+
     async def _keep_noted(self) -> None:
+        while self._unrecorded_returns:
+            await self._keep(self._unrecorded_returns[0])
+            self._unrecorded_returns.popleft()
         noted = self._noted
         while noted:
             count = 1
@@ -259,6 +293,9 @@ class Log:
             case ["tool", call, _]:
                 self.outputs[call] = record
                 self.finished.add(call)
+            case ["returned", task, *_]:
+                self.returned[task] = record
+                self.progressed.add(task)
             case ["subgraph", node, number, call, name, digest]:
                 self.subgraphs.setdefault(node, {})[int(number)] = Started(call, name, digest)
                 self.progressed.add(caller := id_of_node(node))

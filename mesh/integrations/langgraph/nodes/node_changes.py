@@ -1,7 +1,7 @@
 """Makes each node and each call of a `@task` a unit whose changes of the context are recorded."""
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from typing import Any
 
 from langgraph.constants import START
@@ -11,10 +11,12 @@ from mesh.agent.context.observing import Observation
 from mesh.agent.workflow.annotations import within
 from mesh.agent.workflow.fallbacks import CALLERS, called_by
 from mesh.integrations.durable import units
+from mesh.integrations.durable.callbacks.lost_changes import watching_variables
 from mesh.integrations.langgraph import patches
 from mesh.integrations.langgraph.digests import GENERATED_SETTINGS
 from mesh.integrations.langgraph.history.current_node import RUN
 from mesh.integrations.langgraph.history.log import LOG, Log
+from mesh.integrations.langgraph.nodes.edges import following_edges
 from mesh.integrations.langgraph.nodes.interrupts import INTERRUPTS
 from mesh.local.values.step_summaries import NODE
 from mesh.patching import Function
@@ -40,21 +42,24 @@ def wrap_node_runs() -> None:
 
 
 @contextmanager
-def _as_unit(task: Any) -> Iterator[None]:
+def _as_unit(task: Any) -> Iterator[Any]:
     log, settings = LOG.get(), task.config["configurable"]
     if log is None or RUN not in settings:
-        yield
+        yield task
         return
     name = settings["checkpoint_ns"]
     context = getattr(settings.get(patches.CONFIG_KEY_RUNTIME), "context", None)
+    run = INTERRUPTS.get()
     with (
+        following_edges(log, run.nodes, task) if run else nullcontext(task) as to_run,
+        watching_variables(f"the node {task.name}", *patches.functions_of(*patches.node_of(task))),
         units.unfinished(f"the node {task.name}"),
         called_by((None,) if task.name in log.with_error_handler else CALLERS.get()),
         log.watch.unit(name, f"the node {task.name}"),
         log.watch.guarding(name, context),
         _shown(task.name, name),
     ):
-        yield
+        yield to_run
 
 
 @contextmanager
@@ -70,8 +75,8 @@ def _shown(name: str, namespace: str) -> Iterator[None]:
 
 def _run(original: Function) -> Function:
     def run(task: Any, *given: Any, **named: Any) -> Any:
-        with _as_unit(task):
-            return original(task, *given, **named)
+        with _as_unit(task) as to_run:
+            return original(to_run, *given, **named)
 
     return run
 
@@ -80,7 +85,7 @@ def _arun(original: Function) -> Function:
     async def run(task: Any, *given: Any, **named: Any) -> Any:
         if (log := LOG.get()) is not None and units.in_workflow():
             await log.keep_calls()
-        with _as_unit(task):
-            return await original(task, *given, **named)
+        with _as_unit(task) as to_run:
+            return await original(to_run, *given, **named)
 
     return run

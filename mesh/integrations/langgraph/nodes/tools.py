@@ -22,6 +22,7 @@ from mesh.agent.context.observing import Observation, observed_tool, tool_result
 from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.callbacks.functions import is_of_framework
+from mesh.integrations.durable.callbacks.lost_changes import watching_variables
 from mesh.integrations.durable.descriptions import fingerprint
 from mesh.integrations.langgraph import patches
 from mesh.integrations.langgraph.history.current_node import (
@@ -56,7 +57,7 @@ class _Call:
         self.id = hashlib.blake2b(numbered.encode(), digest_size=12).hexdigest()
 
     @contextmanager
-    def running(self) -> Iterator[Callable[[Any], None]]:
+    def running(self, node: ToolNode) -> Iterator[Callable[[Any], None]]:
         """The tool runs within this block, which gets the function that shows its output."""
         current_answers().settle(self._nodes.lane())
         if not self._log.has_shared_lanes:
@@ -65,8 +66,10 @@ class _Call:
         reset_lasting = LASTING_CALL.set(self._nodes.lasting_position()[1])
         id, lane = self._call["id"], self._nodes.new_lane(self._node, self.id).place
         seen = observed_tool(self._label, id, self._call["args"], lane, signals=(GraphBubbleUp,))
+        functions = patches.functions_of(node.tools_by_name.get(self._label))
         try:
             with (
+                watching_variables(f"the tool {self._label}", *functions),
                 units.unfinished(f"the tool {self._label}"),
                 self._log.watch.unit(self.id, self._label),
                 seen as observation,
@@ -113,7 +116,7 @@ def _run_one(original: Method) -> Method:
         if own.id in log.outputs:
             return log.output_of(own.id)
         try:
-            with own.running() as show, _handling_errors(node):
+            with own.running(node) as show, _handling_errors(node):
                 show(output := original(node, call, input_type, tool_runtime))
         except GraphInterrupt as interrupt:
             return interrupt
@@ -133,7 +136,7 @@ def _arun_one(original: Method) -> Method:
         if own.id in log.outputs:
             return log.output_of(own.id)
         try:
-            with own.running() as show, _handling_errors(node):
+            with own.running(node) as show, _handling_errors(node):
                 show(output := await original(node, call, input_type, tool_runtime))
         except GraphInterrupt as interrupt:
             return interrupt

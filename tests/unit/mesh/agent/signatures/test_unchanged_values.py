@@ -26,7 +26,8 @@ from pydantic import (
 
 from mesh import Sensitive
 from mesh.agent import Agent
-from mesh.agent.signatures.signature import InvalidInput, InvalidOutput, returned_by
+from mesh.agent.signatures.signature import InvalidInput, InvalidOutput
+from mesh.agent.signatures.step_results import returned_by
 from mesh.local.ipc.value_encoding import decode_value, encode_inputs, encode_plain, made_plain
 from mesh.local.requests.board_requests import Edits, Entry, checked, typed
 from mesh.local.requests.streams import StreamReader
@@ -311,7 +312,7 @@ def test_post_init_runs_on_what_is_given_and_must_not_change_an_instance_again(w
 
 def test_values_that_earlier_versions_stored_are_read():
     def stored(plain, hint):
-        return returned_by(function_of(hint)).read(plain)
+        return returned_by(function_of(hint)).output.read(plain)
 
     assert stored({"cents": 5, "reason": "broken"}, Payment) == Payment(5)
     assert stored({"dryRun": True}, Out).dry_run is True

@@ -116,7 +116,8 @@ def test_the_manuals_code_removes_a_refused_message(model, llm):
         with pytest.raises(openai.BadRequestError):
             turn.run()
     talk.do(invoking({"messages": "next"}))
-    assert [*map(said, model.requests[2:])] == [["hi", "fine", "[Removed.]", "next"]]
+    # The refused stream was sent with the question for its usage, and then without.
+    assert [*map(said, model.requests[3:])] == [["hi", "fine", "[Removed.]", "next"]]
 
 
 def test_a_thread_opens_after_its_class_was_renamed_as_the_error_says(monkeypatch):

@@ -1,0 +1,141 @@
+"""What a replay of a framework's run reports, and which right programs it leaves in peace."""
+
+import asyncio
+from functools import partial
+
+import pytest
+from langchain_core.messages import HumanMessage
+from langgraph.graph import START, MessagesState, StateGraph
+
+from mesh.agent import current_context
+from mesh.integrations.durable.callbacks.effects import TRIED_AT_ONCE, Early, OwnState
+from mesh.integrations.durable.contexts.objects import Objects
+from mesh.integrations.langgraph import MeshSaver, run_graph
+from tests.verification.frameworks.faults import World, durably
+from tests.verification.frameworks.scripted_agents import BUILDERS
+
+each_framework = pytest.mark.parametrize("build", BUILDERS)
+FLAGS, HEARD = {}, []
+
+
+def flag(site):
+    FLAGS["needs review"] = True
+
+
+def count(site):
+    HEARD.append(site)
+
+
+@each_framework
+@pytest.mark.parametrize("is_reset", [False, True])
+def test_a_callbacks_flag_in_a_module_variable_is_reported_only_if_it_is_lost(build, is_reset):
+    async def program(*_):
+        if is_reset:
+            FLAGS.clear()
+        await build("clerk", [], flag)("go")
+        return FLAGS.get("needs review")
+
+    FLAGS.clear()
+    warnings = durably(program, World()).warnings
+    assert ["module variable `FLAGS`" in each for each in warnings] == [True] * is_reset
+
+
+class Cart:
+    def __init__(self):
+        self.items = []
+
+    async def add(self) -> str:
+        self.items.append("tea")
+        return "added"
+
+
+@each_framework
+def test_what_outlives_a_run_is_not_reported(build):
+    shared, forget = Cart(), HEARD.clear
+
+    async def program(*_):
+        forget()  # As in a new process.
+        log = FLAGS
+
+        def note() -> str:
+            log[len(log)] = True
+            return "noted"
+
+        return await build("clerk", [shared.add, note], count)("go")
+
+    assert durably(program, World()) == ("go+added+noted", None, [])
+
+
+def graph_of(node):
+    builder = StateGraph(MessagesState).add_node("node", node).add_edge(START, "node")
+    return partial(run_graph, builder.compile(MeshSaver()))
+
+
+async def with_method():
+    cart = Cart()
+    await BUILDERS[0]("clerk", [cart.add])("go")
+
+
+async def with_number():
+    total = 0
+
+    def node(state):
+        nonlocal total
+        total += 1
+
+    await graph_of(node)({"messages": []})
+
+
+@pytest.mark.parametrize(("work", "name"), [(with_method, "cart"), (with_number, "total")])
+@pytest.mark.parametrize("gather", [asyncio.gather, lambda it: current_context().gather(it)])
+def test_the_variables_of_a_branch_are_the_handlers(work, name, gather):
+    (warning,) = durably(lambda *_: gather(work()), World()).warnings
+    assert f"variable `{name}`" in warning
+
+
+@pytest.mark.parametrize("is_strict", [False, True])
+@pytest.mark.parametrize("changes", [False, True])
+def test_a_graph_in_a_tool_is_found_by_its_input_without_the_ids_of_messages(changes, is_strict):
+    async def program(world, _):
+        async def pay(state):
+            world.reach("pay")
+
+        async def tool() -> str:
+            await graph_of(pay)({"messages": [HumanMessage(str(changes and world.has_struck))]})
+            world.reach("end")
+            return "paid"
+
+        return await BUILDERS[0]("clerk", [tool])("go")
+
+    ending = durably(program, world := World("end", 1, "replay"), is_strict)
+    assert world.calls["pay"] == 1 + (changes and not is_strict)
+    assert ("repeats its use" in str(ending.error if is_strict else ending.warnings)) == changes
+
+
+@each_framework
+def test_inner_runs_side_by_side_are_no_difference(build):
+    async def program(world, _):
+        async def pay() -> str:
+            world.reach("pay")
+            return "paid"
+
+        async def tool() -> str:
+            return str(await asyncio.gather(*map(build("helper", [pay]), "abc")))
+
+        return await build("clerk", [tool])("go")
+
+    for number in (1, 2, 3):
+        assert durably(program, World("pay", number, "replay"))[1:] == (None, [])
+
+
+def test_no_change_of_concurrent_callbacks_is_dropped_however_late_its_turn_comes():
+    first, again, batches, early = Cart(), Cart(), [], Early()
+    objects = Objects(__name__)
+    for number in range(3 * TRIED_AT_ONCE):
+        (state := OwnState(objects, [first], {})).begin()
+        first.items.append(number)
+        batches.append(state.end(is_last=True))
+    for each in reversed(batches):
+        OwnState(objects, [again], {}).restore(each, early)
+    early.catch_up()
+    assert again.items == first.items
