@@ -71,7 +71,6 @@ class Meter:
             This is what limits count.
         unbilled: The part of `spent` that is on no bill: what reservations have kept beyond the
             estimates that they were settled with.
-        is_estimate: Whether the bill, `spent` less `unbilled`, includes an estimate.
         open: The reservations that are not settled yet, by their number.
     """
 
@@ -81,7 +80,6 @@ class Meter:
         self._overdrawn_at: float | None = None
         self.spent: Amounts | None = None
         self.unbilled: Amounts = NOTHING
-        self.is_estimate = False
         self.open: dict[int, Reservation] = {}
         self._number = 0
 
@@ -103,7 +101,6 @@ class Meter:
                 self.spent = _sum(self.spent or NOTHING, more)
                 if estimate is not None:
                     self.unbilled = _sum(self.unbilled, tuple(map(sub, more, estimate)))
-                    self.is_estimate = True
             if wanted is not None:
                 wanted.number = self._number
                 if any(wanted.most):

@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Any
 from mesh.local.ipc.discovery import PeerEntry
 from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
 from mesh.local.workers.agent_files import BadAgentFile, targets_of
-from mesh.storage.copied_project import use_own_files
+from mesh.runtime.process.copied_project import use_own_files
 from mesh.storage.files import make_private_folder, refusing_unwritable
 from mesh.storage.folder import MeshFolder
 from protocols.errors import ConfigurationError

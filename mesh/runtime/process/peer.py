@@ -125,6 +125,7 @@ from mesh.runtime.membership.token_admin import TokenAdmin
 from mesh.runtime.memory import return_free_memory
 from mesh.runtime.partitions import Leaderships, PeerStore
 from mesh.runtime.process import monitor_port
+from mesh.runtime.process.copied_project import use_own_files
 from mesh.runtime.process.damaged_board import is_replaceable, set_board_aside
 from mesh.runtime.process.development import pause_timeouts, with_dev_agents, with_dev_timeouts
 from mesh.runtime.process.faults import needs_repair
@@ -146,7 +147,6 @@ from mesh.runtime.workers.forked_worker import ForkedWorker, fork_workers
 from mesh.runtime.workers.host import WorkerHost
 from mesh.runtime.workers.listing import WorkerListing
 from mesh.storage.authority import load_or_renew
-from mesh.storage.copied_project import use_own_files
 from mesh.storage.errors import StorageFailed
 from mesh.storage.files import write_atomically
 from mesh.storage.folder import MeshFolder, keep_out_of_git

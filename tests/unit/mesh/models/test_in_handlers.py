@@ -62,13 +62,25 @@ def test_what_a_budget_may_not_cover_is_not_sent(client, skill, budget, words):
     assert not server.requests
 
 
-@pytest.mark.parametrize("skill", ["streaming", "impatient"])
-def test_an_answer_that_was_not_read_to_its_end_costs_its_most(client, skill):
+@pytest.mark.parametrize(("skill", "bill"), [("streaming", 7), ("impatient", 6)])
+def test_an_answer_that_was_not_read_to_its_end_is_billed_less_than_its_limit_counts(
+    client, skill, bill
+):
     with ScriptedModel([Reply("a b c", breaks_after=2)]) as server:
-        bounded = client.options(budget={"tokens": 2000})
+        bounded = client.options(principal=skill, budget={"tokens": 2000})
         handle = bounded.submit(skill, url=server.url, how={"max_tokens": 40})
         handle.outcome(PATIENCE_S)
-    assert client.task(handle.id)["spent"]["tokens"] == PROMPT + 40
+    assert client.task(handle.id)["spent"]["tokens"] == bill
+    until(lambda: client.budget(skill)["counted"]["tokens"] == PROMPT + 40, "the limit to count")
+    assert client.budget(skill)["spent"]["tokens"] == bill
+
+
+def test_a_runs_view_marks_an_estimate(client):
+    with ScriptedModel([Reply("a", usage=False)]) as server:
+        (handle := client.submit("stepping", url=server.url, how={})).result(PATIENCE_S)
+    (request,) = client.steps(handle.id)[0]["operations"]
+    assert (request["estimated"], request["input_tokens"], request["output_tokens"]) == (True, 5, 1)
+    assert client.task(handle.id)["spent"]["tokens"] == 6
 
 
 def endpoint_that(reads, rejects):
@@ -121,7 +133,7 @@ def test_an_answer_that_the_budget_cut_off_is_an_error_and_is_paid_for(client, t
     assert client.task(handle.id)["spent"]["tokens"] == 510
 
 
-@pytest.mark.parametrize(("before", "cost"), [(0, 0), (1, PROMPT + 500)])
+@pytest.mark.parametrize(("before", "cost"), [(0, 0), (1, 6)])
 def test_an_error_in_a_stream_is_free_only_before_the_model_has_begun(client, before, cost):
     events = [{"choices": [{"delta": {"reasoning": "Hm"}}]}] * before + [{"error": {"code": 403}}]
     with ScriptedModel([Reply(raw=events)]) as server:

@@ -80,7 +80,6 @@ def test_a_run_that_began_in_an_earlier_release_still_gets_json_data():
     workflow = Workflow(looking_up(PARCEL, Parcel))
     workflow.mesh_version = 9
     assert workflow.run()[0] == {"due": "2030-01-02"}
-    assert "had returned a Parcel" in warnings.pop()
 
 
 def test_a_result_is_json_data_once_the_tool_declares_another_type(warnings):
@@ -89,3 +88,4 @@ def test_a_result_is_json_data_once_the_tool_declares_another_type(warnings):
     workflow.cut(2)
     workflow.become(Workflow(looking_up(PARCEL, Price)).skill.function)
     assert workflow.run()[0] == {"due": "2030-01-02"}
+    assert "had returned a Parcel" in warnings.pop()

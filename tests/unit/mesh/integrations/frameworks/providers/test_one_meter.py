@@ -4,6 +4,7 @@ import asyncio
 import base64
 import socket
 from contextlib import aclosing
+from unittest import mock
 
 import agents
 import openai
@@ -16,6 +17,7 @@ from pydantic_ai.providers.openai import OpenAIProvider
 import mesh.integrations.langgraph
 import mesh.integrations.openai_agents
 from mesh import Context
+from mesh.agent.context.observing import Observation
 from mesh.agent.failures.outages import outage_of
 from mesh.integrations.durable.clients import lengths_of
 from mesh.integrations.pydantic_ai import MeshDurability
@@ -112,8 +114,12 @@ class Attempt:
             await ctx.step(request)
             return ctx._meter  # noqa: SLF001
 
-        meter = Workflow(body).run()
-        self.limit, self.is_estimate = by_unit(meter.total()), meter.is_estimate
+        with mock.patch.object(Observation, "used", autospec=True) as used:
+            meter = Workflow(body).run()
+        self.limit, self.is_estimate = (
+            by_unit(meter.total()),
+            used.called and used.call_args.kwargs["is_estimate"],
+        )
         self.bill = {unit: self.limit[unit] - it for unit, it in by_unit(meter.unbilled).items()}
 
 

@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from mesh.storage.copied_project import use_own_files
+from mesh.runtime.process.copied_project import use_own_files
 from mesh.storage.folder import MeshFolder
 
 
