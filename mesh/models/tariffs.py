@@ -49,7 +49,7 @@ def context_window(model: str) -> int | None:
     """Returns the most tokens that a model reads in one request, if the price list says so."""
     try:
         price = _listed(model, "", {INPUT: 0, OUTPUT: 0}, {})
-    except ImportError:  # `Model` needs only the `openai` package.
+    except ImportError:  # `Model` also works with the `openai` package alone.
         return None
     return None if price is None else price.model.context_window
 
