@@ -41,6 +41,7 @@ BENCHMARKS = (
     "streams",
     "topics",
     "reactions",
+    "crowded_entries",
     "chains",
     "gateway",
     "backlog",
@@ -75,6 +76,7 @@ OPTIONS = (
     ("steps", int, "large_runs: how many steps, and how many children, else 10,000"),
     ("actors", int, "idle_actors: how many there are, else a million"),
     ("keys", int, "reactions: how many keys are handled, else 10,000"),
+    ("entries", int, "crowded_entries: how many the burst has, else 10,000"),
     ("workers", int, "worker_starts: how many the larger fleet has, else 100"),
     ("minutes", int, "steady: how long it runs, else 60"),
 )

@@ -82,12 +82,16 @@ def _reactions(draw, may_keep):
 def programs(draw, *, has_faults, without=frozenset()):
     """Draw an application."""
     money = "money" not in without and draw(st.booleans())
+
+    def if_money(value):  # It is drawn either way, so that `money` can shrink.
+        return value if money else None
+
     edits = st.builds(
         Edit,
         st.integers(0, 3),
         st.sampled_from(("new", "new", "new", "cancelled", DELETED)),
         st.sampled_from(("post", "put", "wait")),
-        st.sampled_from((None, None, None, 2, 50)) if money else st.none(),
+        st.sampled_from((None, None, None, 2, 50)).map(if_money),
         _pauses,
     )
     faults = st.builds(
@@ -106,6 +110,6 @@ def programs(draw, *, has_faults, without=frozenset()):
         draw(_hosts),
         draw(st.sampled_from((0, 0.005, 0.05))) if has_faults else 0,
         money,
-        draw(st.sampled_from((None, None, *OWNERS))) if money else None,
+        draw(st.sampled_from((None, None, *OWNERS)).map(if_money)),
         draw(st.integers(0, 999)),
     )
