@@ -34,7 +34,7 @@ class OwnEntry:
     @property
     def subtracted(self) -> int:
         """How much the task has taken from its counter, less what it has added."""
-        return max(0, -sum(edit["value"] for edit in self._increments.values()))
+        return max(0, -sum(int(edit["value"]) for edit in self._increments.values()))
 
     @classmethod
     def of(cls, job: LocalJob) -> "OwnEntry | None":

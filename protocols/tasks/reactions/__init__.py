@@ -1,13 +1,13 @@
 """Reactions: rules that turn changes of the blackboard into tasks. See docs/internals/reactions.md.
 
-key_state.py   what is recorded about one key, and whether its present version needs a task
-key_rows.py    how that is stored
-kept_states.py what withdraws a selected state, with and without keep_state=True
+key_state.py     what is recorded about one key, and whether its present version needs a task
+key_rows.py      how that is stored
+kept_states.py   what withdraws a selected state, with and without keep_state=True
 dropped_work.py  the reports of missed entries and dropped write-backs
-share.py       the rows of one reaction in one partition, and the keys that are to be looked at
-names.py       which stored reaction a declaration continues, also after a rename
-start.py       which entries a reaction with start="now" skips
-failures.py    the entries whose latest state has failed
-reactions.py   looking at keys, and starting and ending their tasks
-requests.py    listing and removing reactions, and retrying their failed entries
+share.py         the rows of one reaction in one partition, and the keys that are to be looked at
+names.py         which stored reaction a declaration continues, also after a rename
+start.py         which entries a reaction with start="now" skips
+failures.py      the entries whose latest state has failed
+reactions.py     looking at keys, and starting and ending their tasks
+requests.py      listing and removing reactions, and retrying their failed entries
 """
