@@ -133,6 +133,13 @@ def with_decimals(where: Where, fields: Collection[str]) -> Where:
     return tuple(map(changed, where))
 
 
+def with_decimal_ranges(where: Where) -> Where | None:
+    """Returns a filter that compares text with its ranges of numbers too, if that is another."""
+    ranges = [it for it in conditions_in(where) if it.operator in RANGES and _passes_no_text(it)]
+    fields = {field_name(*it.path) for it in ranges if not isinstance(it, _OfDecimal)}
+    return with_decimals(where, fields) if fields else None
+
+
 def plain(where: Where) -> dict[str, Any]:
     """Returns a filter as JSON data for `parse`, the same however it was ordered or nested."""
     written: dict[str, Any] = {}

@@ -51,6 +51,7 @@ class Faults:
         self._deaths = deaths
         self._conditions = CALM
         self._imposed = 0
+        self._severed_at = -1
         self._had_faults = False
         self._waits = LongWaits(world)
 
@@ -114,6 +115,8 @@ class Faults:
 
     def heal(self) -> None:
         """Ends all network faults: partitions, cuts, loss, duplication, reordering and delay."""
+        if self._severed_at == self._world.now:
+            self._world.run(0)  # The cut has only been planned, and would begin after this.
         self._world.network.heal()
         self._conditions, self._imposed = CALM, 0
 
@@ -187,6 +190,7 @@ class Faults:
             for one, other in pairs
         ]
         Injector(cuts).begin(self._world)
+        self._severed_at = self._world.now
 
     def _impose(self, **changes: float) -> None:
         self._had_faults = True

@@ -484,15 +484,19 @@ class Tasks:
         """The names of the reactions that hosted skills are known to declare."""
         return tuple(self._catalogue.reactions)
 
-    def has_several_reactions(self, key: str) -> bool:
-        """Return whether several reactions cover a key, counting those whose hosts are away."""
+    def known_reactions(self) -> list[ReactionTerms]:
+        """Return the declared reactions and those whose hosts are away, with repeats."""
         catalogue, stored = self._catalogue, self._leader.reactions.shares
         known = [terms for _, terms in catalogue.reactions.values()]
         known += [next(iter(each.values())).terms for each in stored.values() if each]
         for skill in () if stored else catalogue.subscribers:  # It leads no partition.
             if last := catalogue.remembered(skill, catalogue.last_version(skill) or ""):
                 known += last.reactions
-        return len({terms.name for terms in known if key.startswith(terms.prefix)}) > 1
+        return known
+
+    def has_several_reactions(self, key: str) -> bool:
+        """Return whether several reactions cover a key."""
+        return len({it.name for it in self.known_reactions() if key.startswith(it.prefix)}) > 1
 
     def observers_of(self, request: LookAtEntry, version: KeyVersion) -> tuple[int, ...] | None:
         """Return the partitions that must see a version first, or None if only a leader knows."""

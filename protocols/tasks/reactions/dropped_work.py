@@ -5,6 +5,7 @@ expired     the entry expired before this one began
 yielded     a run's last write-back yielded to a state that no reaction selects
 yielding    the write-backs of several runs in a row have yielded for one key
 unwatched   a number was stored with put, so `above=` does not see it as a level
+mistyped    a number was stored as text, as a `Decimal` is, so a range in `where=` misses it
 
 The first three are counted in rows, and logged. The others last until the key changes, and a new
 leader finds them again in its scan.
@@ -20,7 +21,7 @@ from protocols.tasks.bounds import REACTION_HISTORY
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.events import EntryDropped, EntryMissed
 from protocols.tasks.reactions.kept_states import EDIT, EXPIRY
-from protocols.tasks.reactions.key_state import KeyState, Need
+from protocols.tasks.reactions.key_state import KeyState, Need, passes
 from protocols.tasks.reactions.share import NOTED_LIMIT, DropKind, Share
 
 YIELDS_LIMIT = 3
@@ -32,6 +33,10 @@ YIELDING = (
 UNWATCHED = (
     "is above the level but is not watched, because it was stored with put; above= sees counters "
     'and pheromones, so select a plain number with where={"$gt": LEVEL}'
+)
+MISTYPED = (
+    "is not selected only because a number in it is stored as text, as a Decimal is; declare that "
+    "field as a Decimal in the type of `value`, or store it as a number"
 )
 
 
@@ -80,13 +85,16 @@ class DroppedWork:
 
 
 def note_trouble(share: Share, key: str, state: KeyState, version: KeyVersion) -> None:
-    """Remember whether a key keeps yielding or is not watched."""
+    """Remember whether a key keeps yielding, is not watched, or is mistyped."""
     trouble, terms = "", share.terms
     if state.yields >= YIELDS_LIMIT:
         trouble = YIELDING
     elif terms.above is not None and version.digest and version.level is None:
         rule = EntryRule(terms.prefix, share.where, above=terms.above)
         trouble = UNWATCHED if rule.selects(key, False, version.value) else ""
+    elif share.where_of_text and version.digest and not (state.is_due or state.handled):
+        is_mistyped = passes(version, share.where_of_text) and not passes(version, share.where)
+        trouble = MISTYPED if is_mistyped else ""
     if not trouble:
         share.troubles.pop(key, None)
     elif len(share.troubles) < NOTED_LIMIT:

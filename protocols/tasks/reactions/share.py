@@ -19,7 +19,7 @@ import msgspec
 from msgspec.structs import replace
 
 from mesh.selection import EntryRule
-from mesh.where import parse, with_decimals
+from mesh.where import parse, with_decimal_ranges, with_decimals
 from protocols.board_view import BoardView, Extent, KeyVersion
 from protocols.tasks.bounds import KEPT_STATES, ReactionTerms
 from protocols.tasks.causes import without_seen
@@ -101,6 +101,7 @@ class Share:
 
     Attributes:
         origin: The reaction's first name, by which its keys are dealt to partitions.
+        where_of_text: Its filter as it would be if all its ranges took numbers stored as text.
         is_declared: Whether a hosted skill declares it.
         declared_turn: The tasks up to this turn may have been created under other terms.
         clash: How the hosts of that skill differ.
@@ -139,6 +140,7 @@ class Share:
             rows.value(self.prefix + b"t"), type=ReactionTerms
         )
         self.where = with_decimals(parse(self.terms.where), self.terms.decimals)
+        self.where_of_text = with_decimal_ranges(self.where)
         stored = None if terms else rows.get(self.prefix + b"h")
         self.history = _history.decode(stored) if stored else ShareHistory()
         self.origin = origin or (self.history.names or [self.terms.name])[0]
@@ -221,6 +223,7 @@ class Share:
         """Store other terms, which may select other keys."""
         self.progress.skill, self.terms = skill, terms
         self.where = with_decimals(parse(terms.where), terms.decimals)
+        self.where_of_text = with_decimal_ranges(self.where)
         self._rows.changes[self.prefix + b"t"] = encode(terms)
         self.declared_turn = self.progress.turn
         if terms.name not in self.names:

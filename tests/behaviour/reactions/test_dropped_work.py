@@ -1,5 +1,7 @@
 """Results that are thrown away, and levels that nobody watches, are counted and named."""
 
+from decimal import Decimal
+
 import pytest
 
 from mesh import Agent, Context
@@ -49,6 +51,26 @@ def test_a_high_number_that_was_put_is_named_until_it_is_gone():
         assert settled(mesh)["stalled"].startswith("jobs/1 is above the level but is not watched")
         mesh.client.board.delete("jobs/1")
         assert (settled(mesh)["stalled"], seen) == (None, [])
+
+
+def test_an_entry_is_named_if_a_filter_misses_it_only_for_its_decimal():
+    agent, seen = watching(where={"total": {"$gt": 100}})
+    with LocalMesh(agents=agent, seed=1) as mesh:
+        mesh.client.board.put("jobs/1", {"total": Decimal(50)})
+        assert settled(mesh)["stalled"] is None
+        mesh.client.board.put("jobs/2", {"total": Decimal(500)})
+        assert settled(mesh)["stalled"].startswith("jobs/2 is not selected only because")
+    assert not seen
+
+
+def test_a_post_is_called_unselected_only_if_no_absent_host_selects_it_either(caplog):
+    with LocalMesh(agents={"peer-3": watching()[0]}, seed=1) as mesh:
+        settled(mesh)
+        mesh.kill("peer-3")
+        mesh.run(30)
+        mesh.client.board.post({"jobs/1": 1})
+        mesh.client.board.post({"others/1": 1})
+    assert [text.partition(",")[0] for text in caplog.messages] == ["no reaction selects others/1"]
 
 
 @pytest.mark.parametrize(("most", "given"), [(1000, [150, 200]), (30, [150])])

@@ -2,6 +2,7 @@
 
 import argparse
 import json
+import logging
 import secrets
 import sys
 import time
@@ -50,6 +51,7 @@ def main():
     parser.add_argument("--without", action="append", default=[], choices=sorted(LATER))
     parser.add_argument("--json", action="store_true", help="print the result as JSON")
     options = parser.parse_args()
+    logging.getLogger("mesh.client").setLevel(logging.ERROR)  # Many posts start nothing.
     sweep = Sweep(options.minutes, options.shrink)
     for seed in count(options.seed):
         sweep.play(seed, frozenset(options.without))

@@ -41,8 +41,11 @@ class _Day:
         self._chains = {}
         self._fault, self._fault_ends = None, 0
         mesh.run_until(lambda: len(mesh.client.reactions()) > len(program.reactions))
-        if program.delay_s:
-            mesh.delay(program.delay_s / 5, program.delay_s)
+        self._delay()
+
+    def _delay(self):
+        if seconds := self._program.delay_s:
+            self._mesh.delay(seconds / 5, seconds)
 
     def edit(self, edit: Edit):
         key, owner = f"orders/{edit.order}", OWNERS[edit.order % 2]
@@ -88,8 +91,8 @@ class _Day:
     def _end_fault(self):
         fault, self._fault = self._fault, None
         if fault is not None:
-            self._mesh.loss(0)
             self._mesh.restart(fault.peer) if fault.kind == "kill" else self._mesh.heal()
+            self._delay()
 
     def pass_time(self, seconds):
         mesh, until = self._mesh, self._mesh.now + seconds

@@ -201,7 +201,7 @@ class ChainService:
         if not edits:
             await self._store(claim)
             return answer
-        terms_known = msgspec.to_builtins(self._core.tasks.reaction_terms(is_own=False))
+        terms_known = msgspec.to_builtins(self._core.tasks.known_reactions())
         entries = {full_key(each["key"]): each.get("value") for each in edits}
         if warning := why_unselected(entries, [*map(rule_of, terms_known)]):
             answer["warning"] = warning

@@ -114,3 +114,11 @@ def test_a_handler_under_trio_may_drop_a_model_client():
 
     with LocalMesh(peers=1, agents=agent) as mesh:
         assert mesh.client.call(write) == "written"
+
+
+def test_a_split_that_is_healed_in_the_same_moment_is_over():
+    with LocalMesh(agents=Agent("idle"), seed=1) as mesh:
+        mesh.partition(["peer-1"], ["peer-2", "peer-3"])
+        mesh.heal()
+        mesh.run(20)
+        assert {peer["state"] for peer in mesh.client.peers()} == {"alive"}
