@@ -243,3 +243,26 @@ def test_a_stopped_child_does_not_repeat_an_unrepeatable_step_under_its_key(agen
         assert second["state"] == "done"
     else:
         assert "which is not repeatable" in second["error"]["message"]
+
+
+@pytest.mark.parametrize("peers", [1, 3])
+def test_a_redrive_resumes_a_stopped_child_after_its_unrepeatable_step(agent, peers):
+    @agent.workflow(strict=True)
+    async def pay(ctx: Context) -> str:
+        await ctx.options(repeatable=False).step(do, "debit")
+        await ctx.sleep(30)
+        return "paid"
+
+    @agent.workflow(strict=True, retries=0)
+    async def order(ctx: Context) -> str:
+        payment = await ctx.options(key="pay-17").submit(pay)
+        await ctx.sleep(2)
+        await ctx.step(do_if_repaired, "pack")
+        return await payment.result()
+
+    with local_mesh(agent, peers) as mesh:
+        ended(mesh, run := mesh.client.submit(order))
+        mesh.run(2)
+        repair()
+        mesh.client.redrive(run.id)
+        assert (result(mesh, run), effects()) == ("paid", ["debit", "pack"])
