@@ -85,6 +85,10 @@ class EmbeddedWorker(Worker):
         """Return the tasks whose jobs need the loop. That of a thread is given as ""."""
         return [job.task for job in list(self._on_loop.values())] + [""] * len(self._need_loop)
 
+    def skills_on_loop(self) -> dict[int, str]:
+        """Return the skill of each job on the loop."""
+        return {number: job.skill for number, job in self._on_loop.copy().items()}
+
     def give_up(self, kind: str, text: str) -> None:
         """Fail the jobs on the loop without a retry, and disconnect. `close` must follow."""
         for job in [*self._on_loop.copy(), *self._need_loop]:

@@ -32,6 +32,8 @@ from mesh.local.ownership import Ownership
 
 CHECK_S = 0.1
 BLOCKED_S, LOST_S = 5.0, 60.0
+STALL_S = 0.5
+"""A handler that keeps the loop for so long is named in a warning."""
 BUSY_SHARE = 0.1
 """A thread that computes for this share of its time is hardly waiting. Its time counts so much."""
 
@@ -57,7 +59,8 @@ class GuestAgent(HostedAgent):
         self._application = loop
         self._answered = threading.Event()
         self._answered.set()
-        self._blocked_s = self._cpu_s = 0.0
+        self._blocked_s = self._stalled_s = self._cpu_s = 0.0
+        self._stalling: set[str] = set()
         self._has_warned = False
         super().__init__(agent, ownership, loop)
         loop.on_shutdown.append(self._disconnect_guests)
@@ -83,7 +86,7 @@ class GuestAgent(HostedAgent):
         if loop.locked_out_s >= BLOCKED_S:
             loop.stuck |= held
         if self._answered.is_set():
-            self._blocked_s = 0.0
+            self._blocked_s = self._stalled_s = 0.0
             if self._worker.loop is not loop:
                 self._move_to(loop)
             elif held or self._agent.checking:  # Without its health checks, no job would come.
@@ -93,6 +96,25 @@ class GuestAgent(HostedAgent):
             is_busy = self._cpu_s - before > BUSY_SHARE * CHECK_S
             self._blocked_s += CHECK_S * BUSY_SHARE if is_busy else CHECK_S
             self._relieve(held)
+        else:
+            self._stalled_s += CHECK_S
+            if self._stalled_s >= STALL_S:
+                self._name_stalling_skill()
+
+    def _name_stalling_skill(self) -> None:
+        jobs = dict(pair for it in self._guests() for pair in it.skills_on_loop().items())
+        handlers = {
+            getattr(inspect.unwrap(skill.function), "__code__", None): skill.name
+            for skill in self._agent.skills.values()
+        }
+        skill = self._application.holder_among(jobs, handlers)
+        if skill and skill not in self._stalling:
+            self._stalling.add(skill)
+            _log.warning(
+                "skill %s blocks the event loop, and so holds up the whole application: await "
+                "instead of blocking, or pass own_loop=True to mesh.embedded",
+                skill,
+            )
 
     def _relieve(self, held: set[str]) -> None:
         loop = self._application

@@ -32,7 +32,15 @@ from mesh.client.core import OUTCOME_UNKNOWN, Awaited, ClientCore, ClientTask, Q
 from mesh.client.mapping import WINDOW, MapWindow
 from mesh.client.outcome import Outcome, outcome_of, value_of
 from mesh.limits import DRAWN_MARK
-from mesh.local.deciding import Decision, decision_of, rejects_timing, timing, wanted, with_option
+from mesh.local.deciding import (
+    Decision,
+    decision_of,
+    rejects_timing,
+    timing,
+    wanted,
+    warn_of_uncounted,
+    with_option,
+)
 from mesh.local.errors import (
     CATCHING_UP,
     UNREACHABLE,
@@ -811,6 +819,7 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
         if put is not None and when is not None:
             held = settled(held, await self.call(PEOPLE, **task_of(put, when)))
         assert isinstance(held, Decision), "a refusal is raised"
+        warn_of_uncounted(held)
         return with_option(held, options)
 
     async def _hold_ballot(

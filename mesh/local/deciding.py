@@ -9,6 +9,7 @@ from typing import Any, TypedDict
 import msgspec
 from msgspec import UNSET, UnsetType
 
+from mesh.local import changed_meanings
 from mesh.local.errors import Refused
 from mesh.local.ipc.value_encoding import SHARED, made_plain
 from mesh.local.options import SkillLike, milliseconds, skill_named
@@ -173,6 +174,15 @@ class Decision(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 def decision_of(answer: Any) -> Decision:
     """The decision in a peer's answer."""
     return msgspec.convert(answer, Decision)
+
+
+def warn_of_uncounted(decision: Decision) -> None:
+    """Warn if a vote is uncertified, and has voters that release 0.2 would have let abstain."""
+    if not decision.is_certified and (decision.invalid or decision.unanswered):
+        changed_meanings.warn(
+            "a vote is not certified, and some voters have failed, no longer host the skill, or "
+            "gave no valid answer: if they mean to abstain, their skill has to `return None`"
+        )
 
 
 def with_option(decision: Decision, options: Sequence[Any]) -> Decision:

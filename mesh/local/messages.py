@@ -277,6 +277,8 @@ class Answer(LocalMessage, frozen=True, tag="answer"):
     value: msgspec.Raw
     is_board_stale: bool = False
     """The value was read from a copy of the blackboard that may be behind."""
+    warnings: tuple[str, ...] = ()
+    """What an earlier release would have done otherwise, for the program's author."""
 
 
 class Watch(LocalMessage, frozen=True, tag="watch"):

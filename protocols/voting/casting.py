@@ -16,6 +16,8 @@ from protocols.wire import encode
 
 EXCERPT_CHARACTERS = 500
 """How much is shown of an invalid answer that is over `ANSWER_LIMIT`."""
+ABSTAIN = encode("abstain")
+"""Where this word is no valid answer, it abstains as None does."""
 
 
 class Cast(NamedTuple):
@@ -63,9 +65,14 @@ def _vote_for(value: bytes, folding: str, options: Sequence[bytes]) -> Cast:
         answer = msgspec.msgpack.decode(value)
     except UNDECODABLE as error:
         raise NoAnswer(f"the skill's result does not decode: {error}") from None
-    if folding in normalising.NUMBERS:
-        return Cast(normalising.number(answer, folding))
-    text = normalising.option(answer, options, folding)
+    try:
+        if folding in normalising.NUMBERS:
+            return Cast(normalising.number(answer, folding))
+        text = normalising.option(answer, options, folding)
+    except NoAnswer:
+        if normalising.normalised_text(value, normalising.TEXT) == ABSTAIN:
+            raise Abstention("the voter abstains") from None
+        raise
     return Cast(choice_of(text), text)
 
 

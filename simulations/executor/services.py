@@ -14,6 +14,7 @@ from mesh.local.ipc.codec import WITHDRAW
 from mesh.local.messages import Ask, LocalMessage, Refused
 from mesh.runtime.access.tokens import TokenHost, TokenService
 from mesh.runtime.driver import CommandSink
+from mesh.runtime.local_server.answer_warnings import collect_warnings
 from mesh.runtime.local_server.cluster.backlog import BacklogService
 from mesh.runtime.local_server.cluster.restore_pause import PauseService
 from mesh.runtime.local_server.connection import Link
@@ -189,6 +190,7 @@ class VirtualServices:
 
     def answer(self, link: Link, asked: Ask, arguments: Any) -> None:
         """Answers a question, at once or when what it waits for has happened."""
+        warnings: list[str] = []
 
         def service(arguments: Any) -> Any:
             if asked.verb in self._personal:
@@ -196,11 +198,12 @@ class VirtualServices:
             return self._verbs[asked.verb](arguments)
 
         async def ask() -> Any:
+            collect_warnings(warnings)
             stamped = self._origins.before(link, asked, service)
             answer = self.sessions.before(link, asked, stamped)(arguments)
             return await answer if hasattr(answer, "__await__") else answer
 
-        self.run(ask(), lambda ended: link.send(_reply(asked.request, ended)))
+        self.run(ask(), lambda ended: link.send(_reply(asked.request, ended, warnings)))
 
     def with_limits(self, then: Callable[[TokenLimits], None]) -> None:
         """Calls `then` with the limits of the live tokens."""
@@ -238,10 +241,10 @@ def user_of(link: Link) -> str:
     return link.user if isinstance(link, TokenLink) else TESTER
 
 
-def _reply(request: int, coroutine: DrivenCoroutine) -> LocalMessage:
+def _reply(request: int, coroutine: DrivenCoroutine, warnings: list[str]) -> LocalMessage:
     error = coroutine.error
     if error is None:
-        return answer_of(request, coroutine.value)
+        return answer_of(request, coroutine.value, tuple(warnings))
     if not isinstance(error, RefusedCommand):
         raise error
     retry_ns = error.retry_after_ns

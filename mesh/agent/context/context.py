@@ -65,6 +65,7 @@ from mesh.local.deciding import (
     in_earlier_form,
     timing,
     wanted,
+    warn_of_uncounted,
     with_option,
 )
 from mesh.local.errors import Refused, TaskFailed
@@ -550,6 +551,7 @@ class Context(Reviewing):
             )  # fmt: skip
             held = settled(held, answer)
         assert isinstance(held, Decision), "a refusal is raised"
+        warn_of_uncounted(held)
         decision, runner = with_option(held, options), self._step_runner
         if decision.warning and runner is not None:
             runner.history.warn(decision.warning)

@@ -1,7 +1,6 @@
 """Gives a write-back the fields of its entry that the handler's type has hidden from it."""
 
-from collections.abc import Callable
-from contextvars import ContextVar
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import msgspec
@@ -9,11 +8,9 @@ import msgspec
 from mesh.agent.signatures.signature import InvalidInput
 from mesh.local.ipc.codec import encode_value
 from mesh.local.ipc.value_encoding import SHARED, decode_value, made_plain
-from mesh.local.messages import LocalJob
 
 ReadInput = Callable[[msgspec.Raw], dict[str, Any]]
-READER: ContextVar[tuple[str, ReadInput] | None] = ContextVar("mesh_reader", default=None)
-"""The reaction's task that runs here, and what converts its inputs to the handler's types."""
+"""Converts a task's inputs to its handler's types."""
 
 
 class HiddenFields:
@@ -24,29 +21,44 @@ class HiddenFields:
         self._read_input = read_input
         self._reread: dict[str, Any] = {}
 
-    @classmethod
-    def of(cls, job: LocalJob) -> "HiddenFields | None":
-        """Return None unless the job is a reaction's."""
-        reader = READER.get()
-        return cls(job.input, reader[1]) if reader and reader[0] == job.task else None
-
     def note_read(self, value: Any) -> None:
         """The handler has read the whole entry, so a dict that it writes means what it says."""
         self._reread = {"value": value}
 
-    def added_to(self, written: Any, is_record: bool) -> Any:
-        """Return a plain value with the hidden fields, or None if it is not made from the entry."""
-        if not isinstance(written, dict | list) or (self._reread and not is_record):
+    def added_to(self, written: Any, record: type | None, warn: Callable[[str], None]) -> Any:
+        """Return a plain value with the hidden fields, or None if it is not made from the entry.
+
+        A value that is not of the handler's own class may be meant to remove them, so that warns.
+        """
+        if not isinstance(written, dict | list) or (self._reread and record is None):
             return None
         inputs = decode_value(self._inputs) | self._reread
         try:
             # The handler may have changed its own copy.
-            shown = made_plain(self._read_input(encode_value(inputs)).get("value"), SHARED)
+            given = self._read_input(encode_value(inputs)).get("value")
+            shown = made_plain(given, SHARED)
         except (InvalidInput, TypeError):
             return None
         stored = inputs.get("value")
-        is_replaced = isinstance(written, dict) and not _has_all(written, shown, stored)
-        return None if is_replaced else _restored(written, shown, stored)
+        if isinstance(written, dict) and not _has_all(written, shown, stored):
+            return None
+        whole = _restored(written, shown, stored)
+        if record is not type(given) and (name := next(_added(whole, written), None)) is not None:
+            warn(
+                f"a write-back keeps the fields that the type of `value` does not declare, such as "
+                f"{name!r}: to remove them, use ctx.board.write(Edits().delete(key).put(key, new))"
+            )
+        return whole
+
+
+def _added(whole: Any, written: Any) -> Iterator[Any]:
+    """Yield the names of the fields that were restored, at any depth."""
+    if isinstance(whole, dict) and isinstance(written, dict):
+        for name, each in whole.items():
+            yield from _added(each, written[name]) if name in written else (name,)
+    elif isinstance(whole, list) and isinstance(written, list):
+        for pair in zip(whole, written, strict=True):
+            yield from _added(*pair)
 
 
 def _has_all(written: dict[str, Any], shown: Any, stored: Any) -> bool:

@@ -1,11 +1,12 @@
 """The version of its own entry that a reaction's run has seen last, which it may replace."""
 
-from typing import Any
+from contextvars import ContextVar
+from typing import Any, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
-from mesh.agent.context.hidden_fields import HiddenFields
+from mesh.agent.context.hidden_fields import HiddenFields, ReadInput
 from mesh.limits import CAUSE_BYTES
 from mesh.local.messages import LocalJob
 from mesh.local.requests.board_requests import BoardAsked, Unstated, full_prefix, source_of
@@ -16,6 +17,18 @@ REMOVALS = (["delete"], ["unset"])
 READS = ("board.get", "board.scan", "board.changes")
 
 
+class Reader(NamedTuple):
+    """A reaction's task, how its handler reads it, and the fields that its filter tests."""
+
+    task: str
+    read_input: ReadInput
+    tested: tuple[str, ...]
+
+
+READER: ContextVar[Reader | None] = ContextVar("mesh_reader", default=None)
+"""That of the reaction's task that runs here."""
+
+
 def source_for(event: TopicEvent) -> bytes:
     """Return the name under which a reaction's tasks for one key number their writes."""
     return source_of("reaction", event.subscription, str(event.offset), event.key)
@@ -24,8 +37,12 @@ def source_for(event: TopicEvent) -> bytes:
 class OwnEntry:
     """Follows a task's requests. Their answers are recorded, so a replay arrives at the same."""
 
-    def __init__(self, seen: SeenEntry, hidden: HiddenFields | None = None) -> None:
+    def __init__(
+        self, seen: SeenEntry, hidden: HiddenFields | None = None, tested: tuple[str, ...] = ()
+    ) -> None:
         self._hidden = hidden
+        self._tested = tested
+        self.has_slept = False
         self.key = seen.key
         self._seen = seen
         self._increments: dict[int, dict[str, Any]] = {}
@@ -49,7 +66,9 @@ class OwnEntry:
         source = source_for(event) if event.id == job.task else b""
         clock, rests = change.basis.clock, change.basis.rests
         seen = SeenEntry(change.key, change.version, clock, rests, source, change.turn)
-        return cls(seen, HiddenFields.of(job))
+        if (reader := READER.get()) is None or reader.task != job.task:
+            return cls(seen)
+        return cls(seen, HiddenFields(job.input, reader.read_input), reader.tested)
 
     def for_child(self) -> bytes:
         """Return what a child that is called now may replace."""
@@ -73,14 +92,16 @@ class OwnEntry:
             unstated = asked.unstated.get(self.key, Unstated())
             replaces["keeps_embedding"] = unstated.embedding
             if "delete" not in actions:
-                more["edits"] = [self._whole(it, unstated) for it in asked.arguments["edits"]]
+                replaces |= {"tested": self._tested, "has_slept": self.has_slept}
+                more["edits"] = [self._whole(it, asked) for it in asked.arguments["edits"]]
         return more
 
-    def _whole(self, edit: dict[str, Any], unstated: Unstated) -> dict[str, Any]:
+    def _whole(self, edit: dict[str, Any], asked: BoardAsked) -> dict[str, Any]:
         """Return an edit with the fields that the handler could not see."""
         if self._hidden is None or edit["action"] != "put" or not self._is_own(edit["key"]):
             return edit
-        value = self._hidden.added_to(edit["value"], unstated.fields)
+        record = asked.unstated.get(self.key, Unstated()).record
+        value = self._hidden.added_to(edit["value"], record, asked.on_warning)
         return edit if value is None else edit | {"value": value}
 
     def actions_in(self, asked: BoardAsked) -> list[str]:

@@ -10,6 +10,7 @@ from mesh.agent.context.own_entry import OwnEntry, source_for
 from mesh.agent.outcome import Cancelled
 from mesh.agent.records.step_records import NOWHERE, WARN
 from mesh.limits import BOARD_READS, BUSY, LISTED_WRITES_LIMIT, WRITTEN_LIMIT
+from mesh.local import changed_meanings
 from mesh.local.api.async_blobs import AsyncBlobs
 from mesh.local.api.async_board import AsyncBoard
 from mesh.local.deciding import rejects_timing
@@ -134,7 +135,9 @@ class Shared:
             self._note_stale_read()
         if asked.verb in CHANGES or (asked.verb == "strong" and _writes_strongly(asked)):
             self._changes_asked.add(asked.verb)
-        asked = msgspec.structs.replace(asked, on_stale=self._note_stale_read)
+        asked = msgspec.structs.replace(
+            asked, on_stale=self._note_stale_read, on_warning=self._warn_of_change
+        )
         if self._job.is_board_stale and asked.verb in BOARD_READS:
             self._note_stale_read()
         if (turn := self._turn_for(asked)) is not None:
@@ -174,6 +177,9 @@ class Shared:
         if (change := event.change) is None:
             return None
         return source_for(event), change.turn, False
+
+    def _warn_of_change(self, text: str) -> None:
+        changed_meanings.warn(f"{self._job.skill}: {text}")
 
     def _note_stale_read(self) -> None:
         self._stale_reads.add(True)

@@ -543,6 +543,8 @@ class Steps(Shared):
         keeps its slot. A negative duration returns at once. In tests with `LocalMesh`, the time is
         simulated.
         """
+        if self._own_entry is not None:
+            self._own_entry.has_slept = True
         if self._step_runner is None or STEP.get():
             await self._pause(math.inf if seconds == math.inf else seconds_left("seconds", seconds))
             return
@@ -673,6 +675,11 @@ class Steps(Shared):
     def _is_for_one_step(self) -> bool:
         """Whether the options would be wrong for a further step, such as that of a hint."""
         return bool(self._options.name or self._options.key or not self._options.repeatable)
+
+    def _warn_of_change(self, text: str) -> None:
+        super()._warn_of_change(text)
+        if self._step_runner is not None:
+            self._step_runner.history.warn(text)
 
     def _note_stale_read(self) -> None:
         super()._note_stale_read()

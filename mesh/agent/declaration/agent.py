@@ -13,7 +13,7 @@ from typing import Any, Literal, TypeVar, Unpack, overload
 
 from mesh.agent.actors.turn import ActorTerms
 from mesh.agent.context.context import Context
-from mesh.agent.context.hidden_fields import READER
+from mesh.agent.context.own_entry import READER, Reader
 from mesh.agent.declaration.actor import Actor, as_turn, check_key
 from mesh.agent.declaration.adapters import TAKES_TURNS, description_of, handler_of, name_of
 from mesh.agent.declaration.call_state import KEEPS
@@ -40,7 +40,9 @@ from mesh.agent.failures.outages import PROVIDER_WAIT_S
 from mesh.agent.failures.project_files import calling_file
 from mesh.agent.signatures.signature import InvalidInput, Signature, compile_signature
 from mesh.limits import CONCURRENCY_LIMIT, DEFAULT_HOPS, QUOTE_TIMEOUT_LIMIT_MS
+from mesh.local import changed_meanings
 from mesh.local.amounts import REQUESTS, amounts_of, rate_of
+from mesh.local.ipc.value_encoding import decode_value
 from mesh.local.messages import NIL, LocalJob, QuoteDeclaration, SkillDeclaration
 from mesh.local.options import (
     Backoff,
@@ -65,8 +67,8 @@ from mesh.local.parsing.sizes import worker_limit
 from mesh.local.requests.topics import checked_name
 from mesh.local.workers.checkpointer_skills import as_sent
 from mesh.selection import LATER_REACTIONS, ONLY_CALLS, Selection, selection_in
-from mesh.topic_format import SKILL_SUBSCRIPTIONS_LIMIT
-from mesh.where import has_junction
+from mesh.topic_format import SKILL_SUBSCRIPTIONS_LIMIT, BoardChange
+from mesh.where import Where, conditions_in, has_junction, none_for_missing, parse, tests_for_none
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -191,6 +193,7 @@ class Skill:
         self.quote: QuoteHandler | None = None
         self.subscriptions: dict[tuple[str, str], dict[str, Any]] = {}
         self.reactions: dict[str, dict[str, Any]] = {}
+        self._filters: dict[str, Where] = {}
         self._selection: Selection | None = None
         if actor is not None:
             if actor.keep_partial and not self._terms.get("stream"):
@@ -230,8 +233,18 @@ class Skill:
                     "`mesh doctor`"
                 )
         if event is not None and event.change is not None:
-            READER.set((job.task, self.signature.read_input))
+            self._begin_reaction(job, event.change)
         return self.signature.read_input(job.input)
+
+    def _begin_reaction(self, job: LocalJob, change: BoardChange) -> None:
+        where = self._filters.get(change.reaction, ())
+        tested = tuple(each.path[0] if each.path else "" for each in conditions_in(where))
+        READER.set(Reader(job.task, self.signature.read_input, tested))
+        # A handler that takes no value gets none, so its entry may lack any field.
+        if change.basis is not None and not change.is_deleted and tests_for_none(where):
+            value = decode_value(job.input).get("value")
+            if advice := none_for_missing(where, [value]):
+                changed_meanings.warn(f"{change.reaction}: {advice}")
 
     def subscribe(self, terms: dict[str, Any]) -> None:
         """Subscribes this skill to a topic. Internal: use `Agent.subscribe` instead."""
@@ -257,6 +270,7 @@ class Skill:
             most = SKILL_SUBSCRIPTIONS_LIMIT
             raise ValueError(f"skill {self.name}: a skill can have at most {most} reactions")
         self.reactions[terms["name"]] = terms
+        self._filters[terms["name"]] = parse(terms.get("where"))
         self._selection = None
         with suppress(NameError):  # A hint names a later class, so `declaration` checks it.
             self._input_schema()

@@ -264,6 +264,8 @@ class Children:
             if isinstance(answer, Answer):
                 if answer.is_board_stale and asked.on_stale is not None:
                     asked.on_stale()
+                for warning in answer.warnings:
+                    asked.on_warning(warning)
                 return asked.read(decode_value(answer.value))
             assert isinstance(answer, RefusedMessage), "answered without an answer"
             if answer.retry_after_ms < 0:

@@ -9,7 +9,7 @@ import logging
 import math
 import threading
 import time
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterator, Mapping
 from contextvars import Context
 from functools import partial
 from typing import Any
@@ -85,6 +85,14 @@ class ApplicationLoop(LoopHost):
         if any(name.startswith(OWN_MODULES + DEBUGGERS) for name in modules):
             return False
         return not self.running_context().get(JOB)
+
+    def holder_among(self, jobs: Mapping[int, str], handlers: Mapping[Any, str]) -> str:
+        """Return the skill that has the loop, or "". Under uvloop, only its code gives it away."""
+        frames = [frame for frame, _ in self._frames()]
+        if any(str(each.f_globals.get("__name__")).startswith(DEBUGGERS) for each in frames):
+            return ""
+        called = (handlers[each.f_code] for each in frames if each.f_code in handlers)
+        return jobs.get(self.running_context().get(JOB, 0)) or next(called, "")
 
     async def release(self) -> None:
         """End what the workers, which have disconnected, have left on the loop."""

@@ -260,8 +260,8 @@ class Board:
             offset: The number of best entries to leave out, for a later page.
 
         Raises:
-            Refused: ``NoEmbedder``, ``BadVector`` if the query and the entries are not embedded by
-                one model, or ``Busy`` if the peer is still building its index.
+            Refused: ``NoEmbedder``, ``BadVector`` if the query or an entry does not fit the space's
+                model, or ``Busy`` if the peer is still building its index.
             ValueError: `where` is not a valid filter.
         """
         vector = None if wanted is None else vector_of(wanted, embed)

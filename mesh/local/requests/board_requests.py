@@ -11,6 +11,7 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from mesh.limits import SOURCE_BYTES
+from mesh.local import changed_meanings
 from mesh.local.errors import Refused
 from mesh.local.ipc.value_encoding import SHARED, encode_plain, made_plain
 from mesh.local.options import milliseconds
@@ -208,11 +209,11 @@ class Unstated(NamedTuple):
     """What a put leaves open, which a reaction's write-back then takes from its entry.
 
     Attributes:
-        fields: Its value is a record, which says nothing of the fields that its class lacks.
+        record: The class of a value that is no dict or list. It says nothing of other fields.
     """
 
     embedding: bool = False
-    fields: bool = False
+    record: type | None = None
 
 
 class BoardAsked(msgspec.Struct, frozen=True):
@@ -227,6 +228,7 @@ class BoardAsked(msgspec.Struct, frozen=True):
         on_stale: What a worker calls if the reply comes from a stale copy of the blackboard.
         unstated: What its puts leave open, by full key. As arguments, that would change the
             fingerprints of recorded steps.
+        on_warning: What a worker calls with each warning of the reply.
     """
 
     verb: str
@@ -235,6 +237,7 @@ class BoardAsked(msgspec.Struct, frozen=True):
     is_repeatable: bool = True
     on_stale: Callable[[], None] | None = None
     unstated: dict[str, Unstated] = {}
+    on_warning: Callable[[str], None] = changed_meanings.warn
 
 
 # Requests.
@@ -518,8 +521,8 @@ class Edits:
             raise ValueError("a put cannot both keep its embedding and get one: leave one out")
         self._add(edit | {"keeps_embedding": True} if keep_embedding else edit)
         if isinstance(key, str):  # The peer refuses any other.
-            is_record = not isinstance(value, dict | list)
-            self._unstated[full_prefix(key)] = Unstated(embedding is UNSET, is_record)
+            record = None if isinstance(value, dict | list) else value.__class__
+            self._unstated[full_prefix(key)] = Unstated(embedding is UNSET, record)
         return self
 
     def delete(self, key: str) -> "Edits":

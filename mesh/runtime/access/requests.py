@@ -178,6 +178,7 @@ class Request:
         about: What its rule adds to the logged record of a change.
         job_number: The job whose handler has made it, or 0.
         is_board_stale: It has read a copy of the blackboard that may be behind.
+        warnings: Those of the services' latest answer that had any.
     """
 
     def __init__(self, caller: Caller) -> None:
@@ -188,6 +189,7 @@ class Request:
         self.arguments: dict[str, Any] = {}
         self.about: dict[str, Any] = {}
         self.outlives_caller = self.is_board_stale = self._is_withdrawn = False
+        self.warnings: tuple[str, ...] = ()
         self.job_number = self._forwarded = self._answer_bytes = 0
 
     def argument(self, name: str, kind: type[T], default: T | None = None) -> T:
@@ -255,6 +257,7 @@ class Request:
         while isinstance(answer := await exchange(ask), _NoRoom):
             await self._reserve_room(answer.size)
         self.is_board_stale |= answer.is_board_stale
+        self.warnings = answer.warnings or self.warnings
         value: msgspec.Raw = answer.value
         return value
 

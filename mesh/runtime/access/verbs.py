@@ -230,7 +230,12 @@ async def answer(request: Request, ask: Ask, rules: Mapping[str, Rule] = RULES) 
     value = await rule.answer(request)
     if rule.writes:
         _log_change(request, value if isinstance(value, dict) else {})
-    return Answer(request=0, value=encode_value(value), is_board_stale=request.is_board_stale)
+    return Answer(
+        request=0,
+        value=encode_value(value),
+        is_board_stale=request.is_board_stale,
+        warnings=request.warnings,
+    )
 
 
 def _log_change(request: Request, told: dict[str, Any]) -> None:

@@ -52,6 +52,7 @@ from mesh.local.messages import (
 from mesh.local.requests.streams import PARTS
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.event_log import ANSWERS, pieces, public
+from mesh.runtime.local_server.answer_warnings import collect_warnings
 from mesh.runtime.local_server.client_turns import ClientTurns
 from mesh.runtime.local_server.connection import (
     OUTGOING_LIMIT,
@@ -618,11 +619,12 @@ class LocalServer:
     async def _answer(
         self, connection: Link, request: int, answer: Answerer, arguments: Any
     ) -> None:
+        collect_warnings(warnings := list[str]())
         try:
             value = answer(arguments)
             if isawaitable(value):
                 value = await value
-            reply: LocalMessage = answer_of(request, value)
+            reply: LocalMessage = answer_of(request, value, tuple(warnings))
         except Exception as error:  # noqa: BLE001  # a question must not end the peer: it is told why
             kind = getattr(error, "kind", type(error).__name__)
             if not isinstance(error, RefusedCommand):

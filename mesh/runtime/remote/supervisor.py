@@ -275,7 +275,10 @@ class Supervisor:
                 return
             if not self._is_cut_off:
                 self._is_cut_off, left_s = True, self._outlast_until - now()
-                self._reporter.warn(f"cut off, so plain tasks go on for up to {left_s:.0f} s more")
+                self._reporter.warn(
+                    f"cut off, so plain tasks go on for up to {left_s:.0f} s more, possibly beside "
+                    "their retries; with `--outage 0` they would stop"
+                )
             handlers.unsent += session.stop_all_but(outlasting)
             if not (outlasting and session.are_plain(session.stopping)):
                 return

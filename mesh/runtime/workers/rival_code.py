@@ -2,7 +2,8 @@
 
 A task goes to any host of its skill, and a program that embeds an agent may not even know that
 another program uses its folder. So such a call is refused while another script hosts the skill.
-Once it has been accepted, other scripts are refused instead, until the caller's has left.
+Once it has been accepted, other scripts are refused instead, until the caller's has left. A
+function whose script hosts nothing of that name is a stub, and stands only for the name.
 
 Two agents belong to one script if they share a mark (`mesh.agent.declaration.script_marks`). Their
 code may still differ, as in a deploy, and embedded workers are told of that. Where neither the
@@ -58,9 +59,9 @@ class RivalCode:
         """
         skill = f"{call.skill}@{call.version}"
         hosts = list(self._hosts(skill))
-        if any(worker.is_embedded for worker, _ in hosts):
+        own = [agent.script for _, agent in hosts if not _is_foreign(agent, call.script)]
+        if own and any(worker.is_embedded for worker, _ in hosts):
             # A process that hosts the caller's agent may host others with the same skill.
-            own = (agent.script for _, agent in hosts if not _is_foreign(agent, call.script))
             script = [*call.script, *chain.from_iterable(own)]
             for worker, agent in hosts:
                 if _is_foreign(agent, script):

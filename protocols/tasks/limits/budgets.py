@@ -461,6 +461,8 @@ class Budgets:
             advice = "the vote goes on without this voter; start the chain with a larger budget"
         elif budget.is_of_chain:
             advice = f"run `mesh budget {budget.principal} --reset`, and redrive this task"
+        elif budget.principal and not task.envelope.principal:
+            advice = f"{ADVICE}, or declare principal= on the reaction or subscription"
         register = self._principal(budget.principal) if budget.asks_for_calls else None
         shared = register.balance.asking or None if register else None
         if shared and shared.is_refused and budget.asks_for(unit):

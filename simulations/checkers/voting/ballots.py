@@ -30,6 +30,7 @@ from protocols.voting.normalising import (
     NoAnswer,
     choice_of,
     normalised,
+    normalised_text,
     number,
 )
 from protocols.voting.panels import panel_of
@@ -76,7 +77,8 @@ def _choices(cast: CastAnswer) -> frozenset[bytes]:
         return frozenset((UNAVAILABLE if cast.is_outage else choice,))
     if (answer := msgspec.msgpack.decode(cast.value)) is None:
         return frozenset((ABSTAINED,))
-    choices = {INVALID}
+    says_so = normalised_text(cast.value, TEXT) == normalised("abstain")
+    choices = {ABSTAINED if says_so else INVALID}
     for folding in (TEXT, EXACT):
         with contextlib.suppress(NoAnswer):
             vote = choice_of(normalised(answer, folding))

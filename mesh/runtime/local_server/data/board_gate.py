@@ -29,11 +29,11 @@ RETRY_NS = 100 * MILLISECOND_NS
 READS = ("board.get", "board.chain", "board.author", "board.scan", "board.search")
 
 
-def answer_of(request: int, value: Any) -> Answer:
+def answer_of(request: int, value: Any, warnings: tuple[str, ...] = ()) -> Answer:
     """Return the message for what a service has returned."""
-    if isinstance(value, FromStaleCopy):
-        return Answer(request=request, value=encode_value(value.value), is_board_stale=True)
-    return Answer(request=request, value=encode_value(value))
+    is_stale = isinstance(value, FromStaleCopy)
+    encoded = encode_value(value.value if is_stale else value)
+    return Answer(request=request, value=encoded, is_board_stale=is_stale, warnings=warnings)
 
 
 class BoardGate:

@@ -2,12 +2,15 @@
 
 Vectors of two models cannot be compared. A model is known by the length of its vectors, and by its
 name if an entry's value has one. Different spaces may use models of different lengths, and a search
-across them skips those that do not fit. Within a space, that would hide entries.
+across them skips those that do not fit. Within a space, that may hide entries. It is refused if a
+policy or a `MeshStore` says that there is one model, and otherwise gives a warning.
 """
 
 from collections.abc import Iterator
 from typing import Any
 
+from mesh.limits import STORES_PREFIX
+from mesh.runtime.local_server.answer_warnings import warn_caller
 from mesh.runtime.local_server.search.contents import checksum
 from mesh.runtime.local_server.search.parts import DIMENSIONS, ID, MODEL, Run
 from mesh.runtime.local_server.search.selection import Selection
@@ -44,7 +47,7 @@ def check_length(runs: list[Run], wanted: int, prefix: str, stated: Embedding | 
 
 
 def check_models(selection: Selection, wanted: int, stated: Embedding | None) -> None:
-    """Refuses a search that would skip or misjudge an entry because of its embedding's model."""
+    """Reports a search that would skip or misjudge an entry because of its embedding's model."""
     runs = selection.runs
     lengths = [run.column(DIMENSIONS) for run in runs]
     fitting = [each == wanted for each in lengths]
@@ -58,12 +61,7 @@ def check_models(selection: Selection, wanted: int, stated: Embedding | None) ->
         for run, odd in zip(runs, others, strict=True):
             for space, rows in _spaces(run, odd):
                 if space in spaces and (row := _first(selection, run, rows)) is not None:
-                    length = run.part.columns[DIMENSIONS, row]
-                    raise Refused(
-                        "BadVector",
-                        f"the query vector has {wanted} numbers, but {_key(run, row)} has "
-                        f"{length}, so its space mixes embedding models: {_ADVICE}",
-                    )
+                    _report_length(run, row, wanted, stated)
     if stated and stated.model:
         model, text = model_of({MODEL_FIELD: stated.model}), f"its policy states {stated.model!r}"
         _check_names(selection, fitting, model, text, may_be_unnamed=False)
@@ -74,6 +72,17 @@ def check_models(selection: Selection, wanted: int, stated: Embedding | None) ->
             model, text = run.part.columns[MODEL, row], f"{_key(run, row)} names another"
             _check_names(selection, fitting, model, text, may_be_unnamed=True)
             return
+
+
+def _report_length(run: Run, row: int, wanted: int, stated: Embedding | None) -> None:
+    key, length = _key(run, row), run.part.columns[DIMENSIONS, row]
+    text = (
+        f"the query vector has {wanted} numbers, but {key} has {length}, so its space mixes "
+        "embedding models"
+    )
+    if stated or key.startswith(STORES_PREFIX):
+        raise Refused("BadVector", f"{text}: {_ADVICE}")
+    warn_caller(f"{text}, and the search has skipped such entries: {_ADVICE}")
 
 
 def _check_names(

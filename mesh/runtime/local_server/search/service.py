@@ -15,6 +15,7 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 import trio
 
+from mesh.runtime.local_server.answer_warnings import warn_caller
 from mesh.runtime.local_server.search.follower import SLICES, Follower
 from mesh.runtime.local_server.search.index import SearchIndex
 from mesh.runtime.local_server.search.query import Query, query_of
@@ -23,6 +24,7 @@ from mesh.runtime.local_server.search.snapshots import Closed, Hit, Snapshot
 from mesh.runtime.local_server.search.tables import Damaged
 from mesh.runtime.local_server.views.step_masks import decoded
 from mesh.runtime.log import get_logger
+from mesh.where import none_for_missing
 from protocols.blackboard.blackboard import Blackboard
 from protocols.blackboard.events import EntriesChanged
 from protocols.blackboard.log.partial_groups import Group
@@ -89,7 +91,7 @@ class InlineSearch:
         """
         query = self.with_policy(query_of(arguments))
         hits = await self._hits(query)
-        return [
+        found: list[dict[str, Any]] = [
             {
                 "key": hit.key, "score": hit.score, "type": hit.type,
                 "value": decoded(msgspec.Raw(hit.value)),
@@ -98,6 +100,8 @@ class InlineSearch:
             }
             for rank, hit in enumerate(hits, query.offset + 1)
         ]  # fmt: skip
+        warn_caller(none_for_missing(query.where, (each["value"] for each in found)))
+        return found
 
     def with_policy(self, query: Query) -> Query:
         """Returns a query that knows what the policy of its prefix says about embeddings."""

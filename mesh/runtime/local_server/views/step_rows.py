@@ -9,6 +9,7 @@ from typing import Any
 from mesh.agent.records.fingerprints import SENSITIVE_ARGUMENTS, Fingerprint
 from mesh.local.values.json_values import json_bytes
 from mesh.local.values.sensitive import MASK
+from mesh.runtime.local_server.answer_warnings import warn_caller
 from mesh.runtime.local_server.views.core_views import BOOKKEEPING, person_of, role_of, seconds
 from mesh.runtime.local_server.views.step_masks import StepMasks
 from mesh.runtime.local_server.views.step_operations import FORBIDDEN, MASKED, operation_rows
@@ -16,6 +17,10 @@ from protocols.machine import SECOND_NS
 from protocols.tasks.messages import ASK, BEGIN, CALL, DONE, NIL, NOTE, DetailsPage, StepDetail
 
 WITHHELD = "[withheld]"
+NEEDS_GRANT = (
+    "the arguments of steps are withheld, because they may hold prompts: to read them, use a token "
+    "with `--all-runs`"
+)
 
 
 def step_rows(
@@ -63,6 +68,7 @@ def _row(
         arguments = MASK
     elif recorded and not prompts and step.kind in (BEGIN, NOTE):
         arguments = WITHHELD  # Any function may take a prompt.
+        warn_caller(NEEDS_GRANT)
     else:
         arguments = masks.arguments(recorded) if recorded else None
     hides_error = masks.hides_all or takes_secrets

@@ -449,3 +449,18 @@ def test_a_shutdown_that_cancels_all_tasks_fails_no_run(folder, run):
     run(main())
     with mesh.embedded(shop.agent, dir=folder) as client:
         assert client.options(key=run.__module__).submit("order").result(PATIENCE_S) is False
+
+
+def test_a_skill_that_blocks_the_application_is_named(folder, run, caplog):
+    agent = Agent("slow")
+
+    @agent.skill(retries=0)
+    async def crunch() -> None:
+        until(lambda: "skill crunch blocks the event loop" in caplog.text, "the warning")
+
+    async def main():
+        async with mesh.embedded(agent, dir=folder) as client:
+            await client.call(crunch)
+
+    run(main())
+    assert caplog.text.count("own_loop=True") == 1

@@ -302,7 +302,7 @@ def test_a_script_that_calls_its_function_keeps_other_scripts_out(answering):
     _, first = answering("first.py")
     assert first("answer") == "first.py"
     assert "first.py (pid" in answering("second.py", "other")[0]
-    assert "first.py (pid" in answering("third.py", hosts=False)[1]("answer")
+    assert answering("stub.py", hosts=False)[1]("answer") == "first.py"
     assert first("answer") == "first.py"
 
 

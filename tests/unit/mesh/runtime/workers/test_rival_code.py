@@ -48,3 +48,10 @@ def test_a_bidder_in_another_program_is_another_script(monkeypatch):
     peer.embed("second", "fast")
     with pytest.raises(Refused, match="agent fast"):
         peer.call("first", "cheap")
+
+
+def test_a_stub_stands_for_its_name_and_claims_nothing(monkeypatch):
+    peer = Peer(monkeypatch)
+    peer.embed("first", "cheap")
+    peer.call("a client", "stubs")
+    peer.embed("second", "fast")

@@ -1,0 +1,20 @@
+"""Collects the warnings that go with the answer to a request.
+
+They travel beside its value, so older clients ignore them, and no workflow records them as a step.
+"""
+
+from contextvars import ContextVar
+
+_WARNINGS: ContextVar[list[str] | None] = ContextVar("mesh_answer_warnings", default=None)
+
+
+def collect_warnings(found: list[str]) -> None:
+    """Have a list get the warnings of the current task, which answers one request."""
+    _WARNINGS.set(found)
+
+
+def warn_caller(text: str) -> None:
+    """Add a warning to the answer, unless it is empty or the peer itself has asked."""
+    found = _WARNINGS.get()
+    if text and found is not None and text not in found:
+        found.append(text)
