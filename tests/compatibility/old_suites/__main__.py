@@ -1,7 +1,9 @@
 """Runs a released commit's own behaviour tests and examples, unchanged, on today's code.
 
-The status is 0 if exactly the tests in differences.toml fail, 1 if not, and 2 if the tests could
-not be run. Progress and tracebacks go to stderr.
+The area `swarms` plays generated applications on both, and compares what they saw.
+
+The status is 0 if exactly the tests in differences.toml fail and no swarm differs, 1 if not, and 2
+if the tests could not be run. Progress and tracebacks go to stderr.
 """
 
 import argparse
@@ -13,6 +15,7 @@ from pathlib import Path
 
 import msgspec
 
+from tests.compatibility.old_suites import swarms
 from tests.compatibility.old_suites.differences import LIST, read_differences, verdict
 from tests.compatibility.old_suites.suite import CannotRunError, Suite
 from tests.support.releases.release import LATEST, RELEASES
@@ -29,8 +32,13 @@ def parse(words):
     add("-k", default="", metavar="EXPRESSION", help="select tests by name, as in pytest")
     add("--slow", action="store_true", help="also run the tests that the release marks as slow")
     add("--jobs", type=int, default=1, help="the number of processes (default: 1)")
+    add("--swarms", type=int, default=60, metavar="N", help="how many to play (default: 60)")
+    add("--seed", type=int, default=0, help="draws the swarms (default: 0)")
     add("--json", action="store_true", help="print the result as one JSON object")
-    return parser.parse_intermixed_args(words)
+    options = parser.parse_intermixed_args(words)
+    if options.swarms < 1:
+        parser.error("--swarms must be at least 1. To play none, name the other areas")
+    return options
 
 
 def run(options, folder):
@@ -40,15 +48,26 @@ def run(options, folder):
         raise CannotRunError(f"{LIST} is not valid: {error}") from None
     rigs = [rig for each in differences for rig in each.rigs]
     print(f"Exporting the tests of {options.release}", file=sys.stderr)
-    suite = Suite(BY_COMMIT[options.release], folder, rigs)
+    release = BY_COMMIT[options.release]
+    suite = Suite(release, folder, rigs)
+    generated = {swarms.AREA: swarms.PACKAGE} if swarms.has_swarms(release) else {}
     if options.list:
-        print(json.dumps(suite.areas()) if options.json else "\n".join(suite.areas()))
+        areas = suite.areas() | generated
+        print(json.dumps(areas) if options.json else "\n".join(areas))
         return 0
-    paths = suite.paths(options.areas)
+    own = [area for area in options.areas if area not in generated]
+    paths = suite.paths(own) if own or not options.areas else []
     arguments = ["-k", options.k, "-m", "" if options.slow else "not slow"]
     arguments += ["-n", str(options.jobs)] if options.jobs > 1 else []
     result = {"release": options.release, "paths": paths, "rigs": rigs}
-    result |= verdict(suite.run(paths, arguments), differences, paths)
+    result |= verdict(suite.run(paths, arguments) if paths else {}, differences, paths)
+    if generated and (swarms.AREA in options.areas or not (options.areas or options.k)):
+        programs = swarms.programs_for(release, options.swarms, options.seed)
+        pythons = release.installed(), suite.python
+        outcomes = (swarms.played(each, programs, folder / "swarms") for each in pythons)
+        result["swarms"], problems = swarms.compared(programs, *outcomes)
+        result["problems"] += problems
+        result["ok"] = not result["problems"]
     print(json.dumps(result) if options.json else "\n".join(described(result)))
     return 0 if result["ok"] else 1
 
@@ -59,7 +78,13 @@ def described(result):
     for rig in result["rigs"]:
         yield f"Today's {rig} was used."
     counts = ", ".join(f"{count} {outcome}" for outcome, count in result["counts"].items())
-    yield f"{result['release']}: {counts}. Listed failures: {len(result['listed'])}."
+    if counts:
+        yield f"{result['release']}: {counts}. Listed failures: {len(result['listed'])}."
+    if "swarms" in result:
+        yield (
+            "{programs} swarms with {facts} facts: {different} differ, and {corrected} break a "
+            "rule only on the release."
+        ).format_map(result["swarms"])
     if not result["ok"]:
         yield f"Fix the code, or correct the list in {LIST}."
 

@@ -5,11 +5,16 @@ import subprocess
 
 import pytest
 
+from mesh import Context
+from tests.compatibility.old_suites import swarms
 from tests.compatibility.old_suites.__main__ import BY_COMMIT, main
 from tests.compatibility.old_suites.differences import Difference, read_differences, verdict
 from tests.compatibility.old_suites.suite import CannotRunError, Suite
 from tests.support.paths import ROOT
-from tests.support.releases.release import FIFTH
+from tests.support.releases.release import FIFTH, FOURTH
+from tests.support.swarms.facts import course_of, outcome_of
+from tests.support.swarms.judge import Version
+from tests.support.swarms.programs import Edit, Program, Reaction
 
 FILE = "tests/behaviour/tasks/test_own_error_names.py"
 FAULT = "\nContext.compensate = lambda *arguments, **options: None\n"
@@ -80,3 +85,32 @@ def test_an_unknown_area_is_refused(broken, area):
 def test_the_command_succeeds_only_if_tests_have_run(selected, status, capsys):
     assert main([FILE, "-k", selected, "--json"]) == status
     assert json.loads(capsys.readouterr().out)["ok"] == (status == 0)
+
+
+@pytest.mark.parametrize(
+    ("writes", "course"),
+    [
+        ((None, None), (["r0", "r1"], True, True)),
+        (("checked",), (["r0", "r1"], True, True)),
+        ((None, "checked"), (["r1", "r2"], False, True)),
+        (("paid", "checked"), ([], False, False)),
+    ],
+)
+def test_what_a_race_decides_is_not_compared(writes, course):
+    reactions = [*(Reaction(("new",), writes=each) for each in writes), Reaction(("checked",))]
+    runs, *rest = course_of(Version("e0", "new"), reactions)
+    assert ([name for name, _ in runs], *rest) == course
+
+
+@needs_history
+def test_a_swarm_that_keeps_all_rules_but_sees_something_else_differs(tmp_path, monkeypatch):
+    async def lose(*_):
+        pass
+
+    program = Program((Reaction(("new",), ("publish", "call"), "paid"),), (Edit(0, how="put"),))
+    released = swarms.played(FOURTH.installed(), [program], tmp_path)
+    assert not swarms.compared([program], released, [outcome_of(program)])[1]
+    monkeypatch.setattr(Context, "publish", lose)
+    (problem,) = swarms.compared([program], released, [outcome_of(program)])[1]
+    assert "tasks of e0 was 3, and is 2" in problem["message"]
+    assert "today" not in problem["message"]

@@ -1,10 +1,1 @@
-"""Small applications that Hypothesis generates, judged by what their handlers and clients saw.
-
-programs.py     what an application can consist of, and how one is drawn
-agents.py       the agents of a program, written against the public API
-playing.py      its customers and its faults, on `LocalMesh`
-judge.py        the rules
-search.py       finds a failing program, and shrinks it
-
-`python -m tests.verification.swarms --help` searches for as long as you like.
-"""
+"""Searches the applications of `tests.support.swarms` for one that breaks a rule."""

@@ -9,8 +9,8 @@ import time
 from collections import Counter
 from itertools import count
 
-from tests.verification.swarms.programs import LATER
-from tests.verification.swarms.search import search, source_of, verdict_on
+from tests.support.swarms.programs import LATER
+from tests.support.swarms.search import search, source_of, verdict_on
 
 PROGRAMS_PER_SEED = 40
 

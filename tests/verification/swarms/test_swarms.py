@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from protocols.blackboard.key_versions import KeyVersions
-from tests.verification.swarms import judge
-from tests.verification.swarms.programs import Edit, Program, Reaction
-from tests.verification.swarms.search import search, source_of, verdict_on
+from tests.support.swarms import judge
+from tests.support.swarms.programs import Edit, Program, Reaction
+from tests.support.swarms.search import search, source_of, verdict_on
 
 
 @pytest.mark.parametrize("has_faults", [False, True])

@@ -2,9 +2,9 @@
 
 from mesh import Refused
 from mesh.testing import LocalMesh
-from tests.verification.swarms.agents import SLOW_S, Swarm
-from tests.verification.swarms.judge import Diary, Order, Report, Rule, Version, judge
-from tests.verification.swarms.programs import BUSY, DELETED, OWNERS, PEERS, Edit, Fault, Program
+from tests.support.swarms.agents import SLOW_S, Swarm
+from tests.support.swarms.judge import Diary, Order, Report, Rule, Version, judge
+from tests.support.swarms.programs import BUSY, DELETED, OWNERS, PEERS, Edit, Fault, Program
 
 WAIT_S, REST_S = 5, 1500
 LOST_SHARE = 0.1
@@ -16,14 +16,22 @@ def check(program: Program) -> None:
     assert not broken, broken
 
 
-def play(program: Program) -> Diary:
+def play(program: Program, *, edits_at_rest=False) -> Diary:
+    """With `edits_at_rest`, no edit races with the work for an earlier one of its order."""
     rules = [Rule(f"r{n}", it.selects, it.keep_state) for n, it in enumerate(program.reactions)]
     diary = Diary(rules)
     agents = Swarm(program, diary).by_peer()
-    may_fail = [rule.name for rule in rules] + ["part", "reader"] if program.money else []
-    with LocalMesh(agents=agents, seed=program.seed, dead_letters=may_fail) as mesh:
+    may_fail = [rule.name for rule in rules] + ["part", "reader"]
+    options = {"dead_letters": may_fail} if program.money else {}  # a242b26d lacks it.
+    with LocalMesh(agents=agents, seed=program.seed, **options) as mesh:
         day = _Day(mesh, program, diary)
+        busy = set()
         for step in program.script:
+            if edits_at_rest and isinstance(step, Edit):
+                if step.order in busy:
+                    day.come_to_rest()
+                    busy.clear()
+                busy.add(step.order)
             day.edit(step) if isinstance(step, Edit) else day.strike(step)
             day.pass_time(step.then_s)
         day.come_to_rest()

@@ -6,9 +6,9 @@ from random import Random
 from hypothesis import HealthCheck, Phase, find, settings
 from hypothesis.errors import NoSuchExample
 
-from tests.verification.swarms.judge import judge
-from tests.verification.swarms.playing import play
-from tests.verification.swarms.programs import programs
+from tests.support.swarms.judge import judge
+from tests.support.swarms.playing import play
+from tests.support.swarms.programs import programs
 
 
 def verdict_on(program):
@@ -34,7 +34,7 @@ def search(is_failure, seed, count, *, has_faults, without=frozenset()):
 def source_of(program):
     """Return a script that runs a program again."""
     return (
-        "from tests.verification.swarms.playing import check\n"
-        "from tests.verification.swarms.programs import Edit, Fault, Program, Reaction\n\n"
+        "from tests.support.swarms.playing import check\n"
+        "from tests.support.swarms.programs import Edit, Fault, Program, Reaction\n\n"
         f"check({program})\n"
     )

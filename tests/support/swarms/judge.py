@@ -71,6 +71,8 @@ class Diary:
     confirmed: dict[Version, None] = field(default_factory=dict)
     looks: dict[tuple[str, str], Look] = field(default_factory=dict)
     estimates: dict[str, int] = field(default_factory=dict)
+    answers: dict[str, object] = field(default_factory=dict)
+    """What calls, votes and posts gave their callers, by the caller's note."""
     counted: set[str] = field(default_factory=set)
     voted: set[str] = field(default_factory=set)
     asked: Counter[str] = field(default_factory=Counter)

@@ -5,8 +5,8 @@ notes that led to it, and leaves one of its own, for which the handler looks in 
 """
 
 from mesh import Agent, Context
-from tests.verification.swarms.judge import COUNTER, Diary, Look, Run, Version
-from tests.verification.swarms.programs import DELETED, PEERS, Program, Reaction
+from tests.support.swarms.judge import COUNTER, Diary, Look, Run, Version
+from tests.support.swarms.programs import DELETED, PEERS, Program, Reaction
 
 SLOW_S = 30
 """The first attempt of an estimate takes long enough to be replaced."""
@@ -59,8 +59,9 @@ class Swarm:
         agent = Agent("helpers")
 
         @agent.skill(slots=16)
-        async def call(ctx: Context, edit: str, notes: list[str]) -> None:
+        async def call(ctx: Context, edit: str, notes: list[str]) -> str:
             await self._help(ctx, edit, notes, is_workflow=False)
+            return edit
 
         @agent.skill(slots=16)
         async def estimate(ctx: Context, key: str) -> int:
@@ -69,8 +70,9 @@ class Swarm:
             return ctx.attempt
 
         @agent.actor("clerk", key="edit").handler
-        async def actor(ctx: Context, edit: str, notes: list[str]) -> None:
+        async def actor(ctx: Context, edit: str, notes: list[str]) -> str:
             await self._help(ctx, edit, notes)
+            return edit
 
         @agent.subscribe("news", name="reader")
         async def reader(ctx: Context, edit: str, notes: list[str]) -> None:
@@ -112,8 +114,9 @@ class Swarm:
     async def _act(self, ctx, action, edit, notes):
         """Do one thing, and return the notes that the handler then knows of."""
         inputs, is_answered = {"edit": edit, "notes": notes}, action in ("call", "actor")
+        answers = self._diary.answers
         if is_answered:
-            await ctx.call(action, **inputs)
+            answers[notes[-1]] = await ctx.call(action, **inputs)
         elif action == "estimate":
             key = f"{notes[-1]}/estimate"
             self._diary.estimates[key] = await ctx.call(action, key=key)
@@ -123,10 +126,12 @@ class Swarm:
         elif action == "publish":
             await ctx.publish("news", inputs)
         elif action == "vote":
-            await ctx.decide("review", inputs, options=["yes", "no"])
+            decision = await ctx.decide("review", inputs, options=["yes", "no"])
+            answers[notes[-1]] = [decision.outcome, decision.status]
         else:
             chain = await ctx.board.post({f"parts/{notes[-1]}": inputs})
-            is_answered = (await chain.wait(timeout=600)).state == "done"
+            state = answers[notes[-1]] = (await chain.wait(timeout=600)).state
+            is_answered = state == "done"
         if is_answered:
             notes = [*notes, f"{notes[-1]}/answer"]
             await self._look(ctx, notes[-1:])
