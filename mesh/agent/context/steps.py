@@ -68,7 +68,7 @@ from mesh.agent.records.step_records import (
 )
 from mesh.agent.signatures.outputs import InvalidOutput, Output, WriteOutput
 from mesh.agent.signatures.signature import Signature, is_sensitive_type, note_received
-from mesh.agent.signatures.step_results import returned_by, undeclared_in
+from mesh.agent.signatures.step_results import PLAIN, returned_by, undeclared_in
 from mesh.agent.workflow import event_loop
 from mesh.agent.workflow.board_writes import IdentifiedWrite, marked, needs_identity, needs_mark
 from mesh.agent.workflow.held_requests import ATTEMPT_SHARE, Hold
@@ -184,19 +184,28 @@ class Steps(Shared):
 
     def _output_of(self, step_runner: StepRunner, function: Callable[..., Any]) -> Output:
         """Returns how a step's value travels, with a writer that reports a change of its type."""
-        output, shape, unresolved = returned_by(function, step_runner.mesh_version)
-        if shape is None or step_runner.scheduler.root.place.startswith(UNDO):  # Nobody reads it.
+        output, shape, unresolved, is_lenient = returned_by(function, step_runner.mesh_version)
+        if step_runner.scheduler.root.place.startswith(UNDO):  # Nobody reads it.
+            return output._replace(write=PLAIN.write) if is_lenient else output
+        if shape is None and not is_lenient:
             return output
 
         def write(value: Any) -> msgspec.Raw:
-            raw = output.write(value)
+            try:
+                raw = output.write(value)
+            except InvalidOutput:
+                if not is_lenient:
+                    raise
+                raw = PLAIN.write(value)
+                step_runner.history.warn(
+                    f"the result of the step {name_of_function(function)} does not fit its return "
+                    "type, so it was recorded as plain data: correct that annotation"
+                )
+                return raw
             is_wanted = unresolved or not step_runner.has_lost_type
-            if is_wanted and (found := undeclared_in(value, shape)):
-                text = _lost_type(name_of_function(function), *found, unresolved)
-                if unresolved and step_runner.history.is_strict:
-                    raise InvalidOutput(text)
+            if is_wanted and shape is not None and (found := undeclared_in(value, shape)):
                 step_runner.has_lost_type = True
-                step_runner.history.warn(text)
+                step_runner.history.warn(_lost_type(name_of_function(function), *found, unresolved))
             return raw
 
         return Output(output.schema, write, output.read)

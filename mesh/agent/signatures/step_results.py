@@ -11,6 +11,8 @@ from functools import lru_cache, partial
 from numbers import Real
 from typing import Any, NamedTuple
 
+import msgspec
+
 from mesh.agent.signatures.annotations import Unresolved, function_behind, hint_of
 from mesh.agent.signatures.outputs import Output, compile_output
 from mesh.agent.signatures.signature import result_of, returned
@@ -20,6 +22,7 @@ from mesh.local.values.shapes import Shape
 RESOLVED_SINCE = 11
 """The mesh version of the format ``step return types``."""
 FUNCTIONS_REMEMBERED = 256
+PLAIN = compile_output(Any, is_step=True)
 _SCALARS = frozenset((str, int, float, bool, type(None)))
 
 
@@ -29,11 +32,14 @@ class StepResult(NamedTuple):
     Attributes:
         shape: That of its declared type, or None if that leaves no part open.
         unresolved: Why its annotation cannot be used, or "".
+        is_lenient: A value that does not fit travels as `PLAIN` data, because releases that did not
+            find this annotation have accepted it.
     """
 
     output: Output
     shape: Shape | None
     unresolved: str = ""
+    is_lenient: bool = False
 
 
 def returned_by(function: Callable[..., Any], mesh_version: int = RESOLVED_SINCE) -> StepResult:
@@ -60,9 +66,19 @@ def _result(function: Callable[..., Any], resolves_all: bool) -> StepResult:
 @lru_cache(FUNCTIONS_REMEMBERED)
 def _by_itself(function: Callable[..., Any]) -> StepResult:
     try:
-        return _compiled(function, hint_of(function, "return"))
-    except (Unresolved, NameError, TypeError) as error:
+        output, shape, *_ = _compiled(function, hint := hint_of(function, "return"))
+    except (Unresolved, NameError, TypeError, ValueError) as error:
         return _compiled(function, Any)._replace(unresolved=str(error))
+    if hint is Any:
+        return StepResult(output, shape)
+
+    def read(plain: Any) -> Any:
+        try:
+            return output.read(plain)
+        except (TypeError, ValueError, msgspec.ValidationError):
+            return plain
+
+    return StepResult(output._replace(read=read), shape, is_lenient=True)
 
 
 def _compiled(function: Callable[..., Any], hint: Any) -> StepResult:

@@ -102,10 +102,9 @@ def test_a_value_keeps_its_type_or_the_run_says_why_not(kind):
             case, warnings = (value, declared, annotations, end), end.workflow.warnings
             if declared == full or got == [repr(value)] * 2:
                 assert (got, warnings) == ([repr(value)] * 2, []), case
-            elif declared == "Missing":
-                assert "name 'Missing' is not defined" in end.error_message, case
             else:
                 assert (got[0] == got[1], len(warnings)) == (True, 1), case
+                assert ("'Missing' is not defined" in warnings[0]) == (declared == "Missing"), case
 
 
 @pytest.mark.parametrize(
@@ -128,3 +127,11 @@ def test_several_plain_results_are_no_reason_for_a_warning():
 def test_a_stored_run_keeps_its_decoding(kind):
     got, _ = outcome(kind, Verdict.BLOCKED, {"other": "Missing", "return": "Verdict"}, 10)
     assert got == ["'blocked'"] * 2
+
+
+@pytest.mark.parametrize("kind", ["function", "object"])
+@pytest.mark.parametrize(("value", "declared"), [(None, "Line"), ({"a": 1}, "dict[str, str]")])
+def test_an_annotation_that_older_releases_ignored_fails_no_step(kind, value, declared):
+    got, end = outcome(kind, value, {"other": "Missing", "return": declared})
+    assert got == [repr(value)] * 2
+    assert "does not fit its return type" in end.workflow.warnings[0]
