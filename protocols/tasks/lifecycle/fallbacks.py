@@ -2,6 +2,7 @@
 
     the error is final, or no rival may still be tried    the failure takes its usual course
     a plain task that was refused after calls or writes   the same
+    a plain task without a retry, after calls or writes   the same
     a task that asks for a pause after an effect          the same
     any other plain task                                  it goes to the rival
     a workflow that has had no effect                     the same, without its history
@@ -99,8 +100,8 @@ def fallback_for(
     is_first = winner_of(attempt) not in map(winner_of, earlier)
     is_free = is_first and (is_providers_fault(failure.message) or failure.retry_after_ms > 0)
     has_retry = task.failures < task.envelope.retries
-    if is_first and not (has_retry or _has_limited_tries(task)):
-        is_free |= not {*bidders_at(task, attempt)} <= {*map(winner_of, (attempt, *earlier))}
+    if is_extra := is_first and not (is_free or has_retry or _has_limited_tries(task)):
+        is_free = not {*bidders_at(task, attempt)} <= {*map(winner_of, (attempt, *earlier))}
     if len(earlier) >= FALLBACKS_LIMIT or not (is_free or has_retry):
         return None
     if not _has_rival(task, attempt, failure):
@@ -111,17 +112,18 @@ def fallback_for(
         return None  # It may be waiting for what it has set in motion.
     if not task.envelope.is_workflow:
         # Without a rival this failure would be final, so nothing would repeat its effects.
-        return None if has_effects and failure.status == "rejected" else Fallback(is_free=is_free)
+        is_last = is_extra or failure.status == "rejected"
+        return None if has_effects and is_last else Fallback(is_free=is_free)
     return Fallback(_obstacle(store, task, attempt, effects), is_free, bool(effects))
 
 
 def _has_limited_tries(task: Task) -> bool:
-    """Return whether its caller has stated its retries, or its skill has fewer than usual.
+    """Return whether its caller has stated its retries, or its skill has an unusual number.
 
     Any other task is tried at each bidder, so that broken ones cannot keep it from a healthy one.
     """
     envelope = task.envelope
-    return envelope.retries < USUAL_RETRIES or bool(envelope.stated and envelope.stated.retries)
+    return envelope.retries != USUAL_RETRIES or bool(envelope.stated and envelope.stated.retries)
 
 
 def _may_have_advanced(task: Task, attempt: Attempt) -> bool:

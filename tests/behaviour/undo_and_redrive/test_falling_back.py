@@ -739,9 +739,18 @@ def test_an_error_that_quotes_its_input_blames_no_provider(what):
     assert not is_providers_fault(with_provider(text, ValueError(text)))
 
 
-@pytest.mark.parametrize("kind", ["skill", "workflow"])
-@pytest.mark.parametrize(("retries", "healthy", "tries"), [(2, 4, 5), (2, None, 5), (0, 4, 1)])
-def test_each_bidder_gets_a_try_unless_there_are_no_retries(kind, retries, healthy, tries):
+@pytest.mark.parametrize(
+    ("kind", "retries", "healthy", "tries", "writes"),
+    [
+        (kind, *case, False)
+        for kind in ("skill", "workflow")
+        for case in [(2, 4, 5), (2, None, 5), (0, 4, 1), (3, 4, 4)]
+    ]
+    + [("skill", 2, 4, 3, True)],
+)
+def test_each_bidder_gets_a_try_unless_retries_or_writes_forbid_it(
+    kind, retries, healthy, tries, writes
+):
     tried = []
 
     def estimator(number):
@@ -750,6 +759,8 @@ def test_each_bidder_gets_a_try_unless_there_are_no_retries(kind, retries, healt
         @getattr(agent, kind)(retries=retries)
         async def estimate(ctx: Context) -> None:
             tried.append(number)
+            if writes:
+                await ctx.board.increment("counts/estimates", 1)
             if number != healthy:
                 raise ConnectionError("the pricing service is down")
 
