@@ -285,6 +285,7 @@ INTRODUCED: dict[str, int] = {
     "protocols.tasks.reactions.requests.ShareList": 9,
     "protocols.tasks.reactions.share.ShareHistory": 10,
     "protocols.tasks.reactions.requests.ShareView:history": 10,
+    "protocols.tasks.reactions.requests.ShareView:warning": 11,
     "protocols.tasks.reactions.requests.FailedEntry": 10,
     "protocols.tasks.reactions.requests.FailedPage": 10,
     "protocols.tasks.reactions.start.Start": 10,

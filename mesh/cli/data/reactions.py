@@ -21,7 +21,7 @@ def ls(folder: DirOption = None, as_json: JsonOption = False) -> None:
         --json prints lines of `{"reaction", "prefix", "pending", "failed", "skill", "in_flight",
         "done", "scanning", "stalled", "failed_entries", "former_names", "missed", "last_missed":
         {"time", "key", "rival"}, "expired", "last_expired": {"time", "key"}, "yielded",
-        "last_yielded": {"time", "key"}}`.
+        "last_yielded": {"time", "key"}, "warning"}`.
 
         `pending` counts the keys that are yet to be handled, including those in flight.
         `failed_entries` counts the entries whose latest state has failed. `failed` counts its dead
@@ -45,6 +45,8 @@ def ls(folder: DirOption = None, as_json: JsonOption = False) -> None:
             name = row["reaction"]
             if row["stalled"]:
                 say(line_of(f"{name} is stalled: {row['stalled']}"))
+            if warning := row.get("warning"):
+                say(line_of(f"{name}: {warning}"))
             if hint := hints.get(name):
                 say(line_of(f"{name} has had nothing to do, because {hint}"))
             if row["scanning"]:

@@ -21,6 +21,9 @@ def of_reaction(row: Row) -> Iterator[Finding]:
             f"changes under {row['prefix']} wait, and are not counted in `mesh backlog`",
             f"start or correct its agent. If it is obsolete, run `mesh reactions rm {name}`",
         )  # fmt: skip
+    if warning := row.get("warning"):
+        what, _, advice = warning.rpartition("; ")
+        yield Finding("reactions", name, "warning", what, "other entries are handled", advice)
     if count := row.get("failed_entries"):
         yield Finding(
             "reactions", name, "warning",

@@ -42,7 +42,7 @@ def row_of(row: dict[str, Any]) -> Row:
     return name, (
         {"text": name, "href": runs},
         {"text": prefix, "href": f"/blackboard?{urlencode({'prefix': prefix})}"},
-        badge("waiting" if row["stalled"] else "active", line(note)),
+        badge("waiting" if row["stalled"] else "active", line(note or row.get("warning") or "")),
         {"text": f"{row['pending']:,}", "note": f"{row['in_flight']:,} in flight"},
         f"{row['done']:,}",
         {"text": f"{row['failed']:,}", "href": f"{runs}&state=failed"} if row["failed"] else "0",

@@ -99,6 +99,7 @@ class ShareView(msgspec.Struct, frozen=True, array_like=True):
     Attributes:
         undecided: How many keys have changed or are behind or withheld, and may need a task.
         stalled: Why it or one of its keys cannot go on, or "".
+        warning: What is wrong with one of its keys although nothing waits (`dropped_work`), or "".
     """
 
     name: str
@@ -108,6 +109,7 @@ class ShareView(msgspec.Struct, frozen=True, array_like=True):
     is_scanning: bool
     stalled: str
     history: ShareHistory | None = None
+    warning: str = ""
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -223,6 +225,7 @@ class ReactionRequests:
         return ShareView(
             share.terms.name, share.terms.prefix, progress,
             len({*share.changed, *share.behind, *share.withheld, *share.large.postponed}),
-            share.is_scanning, stalled or trouble_of(share),
+            share.is_scanning, stalled,
             replace(share.history, start=None) if self._reactions.has_history else None,
+            trouble_of(share),
         )  # fmt: skip

@@ -40,26 +40,27 @@ def test_a_key_is_named_while_its_runs_keep_yielding():
         for number in range(7):
             mesh.client.board.put("jobs/1", {"state": "new", "km": number})
             mesh.run(2)
-        assert mesh.client.reactions()[0]["stalled"].startswith("jobs/1 changes faster")
-        assert settled(mesh)["stalled"] is None
+        assert mesh.client.reactions()[0]["warning"].startswith("jobs/1 changes faster")
+        assert settled(mesh)["warning"] is None
 
 
 def test_a_high_number_that_was_put_is_named_until_it_is_gone():
     agent, seen = watching(above=90)
     with LocalMesh(agents=agent, seed=1) as mesh:
         mesh.client.board.put_many({"jobs/1": 120, "jobs/2": "a note"})
-        assert settled(mesh)["stalled"].startswith("jobs/1 is above the level but is not watched")
+        assert settled(mesh)["warning"].startswith("jobs/1 is above the level but is not watched")
+        assert settled(mesh)["stalled"] is None  # That would raise an operator's alert.
         mesh.client.board.delete("jobs/1")
-        assert (settled(mesh)["stalled"], seen) == (None, [])
+        assert (settled(mesh)["warning"], seen) == (None, [])
 
 
 def test_an_entry_is_named_if_a_filter_misses_it_only_for_its_decimal():
     agent, seen = watching(where={"total": {"$gt": 100}})
     with LocalMesh(agents=agent, seed=1) as mesh:
         mesh.client.board.put("jobs/1", {"total": Decimal(50)})
-        assert settled(mesh)["stalled"] is None
+        assert settled(mesh)["warning"] is None
         mesh.client.board.put("jobs/2", {"total": Decimal(500)})
-        assert settled(mesh)["stalled"].startswith("jobs/2 is not selected only because")
+        assert settled(mesh)["warning"].startswith("jobs/2 is not selected only because")
     assert not seen
 
 

@@ -176,6 +176,7 @@ def _row(shares: Collection[ShareView]) -> dict[str, Any]:
         "last_missed": last and {"time": last[0] / 1000, "key": last[1], "rival": last[2]},
         **_dropped(histories, "expired"),
         **_dropped(histories, "yielded"),
+        "warning": next((share.warning for share in shares if share.warning), None),
     }
 
 
