@@ -263,6 +263,7 @@ INTRODUCED: dict[str, int] = {
     "protocols.tasks.bounds.Report:unbilled": 11,
     "protocols.tasks.bounds.Report:is_apart": 11,
     "protocols.tasks.causes.Origin:payer": 11,
+    "protocols.tasks.causes.Origin:in_ledger": 11,
     "protocols.tasks.options.VoterTerms:asker": 11,
     "protocols.tasks.chain_messages.ChainHead:has_ledger": 11,
     "protocols.tasks.events.EndedRun:line": 11,

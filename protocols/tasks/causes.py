@@ -104,6 +104,7 @@ class Origin(msgspec.Struct, frozen=True, array_like=True):
         posts: The posted chains that enclose it, outermost first.
         priority: That of the innermost post that states one.
         payer: Without an owner, the principal whose task has caused it. It only gets the bill.
+        in_ledger: How many of the innermost posts have their bills in the ledger. Others are older.
     """
 
     owner: NameField = ""
@@ -111,6 +112,12 @@ class Origin(msgspec.Struct, frozen=True, array_like=True):
     posts: Annotated[tuple[Post, ...], msgspec.Meta(max_length=POSTS_LIMIT)] = ()
     priority: Annotated[int, msgspec.Meta(ge=-NUMBER_LIMIT, le=NUMBER_LIMIT)] = 0
     payer: NameField = ""
+    in_ledger: Annotated[int, msgspec.Meta(ge=0, le=POSTS_LIMIT)] = 0
+
+    @property
+    def billed_chains(self) -> tuple[bytes, ...]:
+        """The ids of those posts."""
+        return tuple([post.chain for post in self.posts[len(self.posts) - self.in_ledger :]])
 
 
 class Place(NamedTuple):
@@ -353,6 +360,7 @@ def _checked(origin: Origin) -> Origin:
 def opened(
     carried: bytes, chain: bytes, *, owner: str = "", budget: Amounts | None = None,
     asks: bool = False, priority: int | None = None, max_tasks: int = 0,
+    has_ledger: bool = False,
 ) -> bytes:  # fmt: skip
     """Return the cause that the entries of a post carry.
 
@@ -365,6 +373,7 @@ def opened(
         priority: That of its tasks, or None for that of the enclosing chain.
         max_tasks: The number of tasks at which it stops and asks, or 0 for the default. A budget
             of calls takes its place.
+        has_ledger: Whether the mesh version has the ledger.
 
     Raises:
         Refused: Too many chains enclose it, or it has two limits on its tasks.
@@ -377,6 +386,8 @@ def opened(
     posts = above.posts
     if all(post.chain != chain for post in posts):
         posts = (*posts, Post(chain, budget, asks, max_tasks))
+        if has_ledger or above.in_ledger:
+            above = replace(above, in_ledger=above.in_ledger + 1)
     if len(posts) > POSTS_LIMIT:
         raise Refused(
             "TooLarge",

@@ -219,8 +219,8 @@ class LedPartitions(Part):
                     led.chains.note_task(task, task_id not in led.in_memory, has_caller)
                     if task.envelope.parent and store.version.allows(KEPT_STATES):
                         led.chains.note_child(task)
-                    if not store.version.allows(LEDGER):
-                        legacy.note_spent(led, task)
+                    if task.account.spent_by:
+                        legacy.note_spent(led, task, store.version.allows(LEDGER))
                 if task.account.own != task.account.booked:
                     led.bills.book(task)
                 kept = snapshot_of(task, store, with_steps=False)

@@ -1,11 +1,11 @@
-"""How a posted chain's spending is stored before mesh version 11, which has the ledger.
+"""How the spending of a chain is stored that was posted before mesh version 11 and its ledger.
 
 C/rID tTASK   what a run of the chain has spent
 C/rID p       what the chain's poster has been charged for it
 """
 
 from protocols.tasks.bounds import NOTHING, Amounts, minus, plus
-from protocols.tasks.causes import chains_in
+from protocols.tasks.causes import origin_in
 from protocols.tasks.routing.registers import decoded
 from protocols.tasks.rows.chain_rows import TASKS, detail_key, is_first_of_run
 from protocols.tasks.rows.partition import Partition
@@ -15,10 +15,12 @@ from protocols.wire import encode
 CHARGED = b"p"
 
 
-def note_spent(led: Partition, task: Task) -> None:
+def note_spent(led: Partition, task: Task, has_ledger: bool) -> None:
     """Bring a run's part of its chains' tallies up to date. Its posted chains count themselves."""
-    spent = minus(task.account.spent, task.account.posted)
-    for chain in chains_in(task.envelope.cause) if is_first_of_run(task) else ():
+    origin = origin_in(task.envelope.cause)
+    older = origin.posts[: len(origin.posts) - origin.in_ledger] if has_ledger else origin.posts
+    for chain, *_ in older if older and is_first_of_run(task) else ():
+        spent = minus(task.account.spent, task.account.posted)
         row = detail_key(chain, TASKS + task.id.encode())
         before = decoded(led.rows.get(row), Amounts, NOTHING)
         if spent != before and led.chains.get(chain) is not None:

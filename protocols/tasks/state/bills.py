@@ -23,8 +23,7 @@ def bills_of(task: Task) -> Bills:
     """Return a task's bills. A restricted worker's token has one for what its budget covers."""
     limited = [budget.principal for budget in task.bounds.budgets if budget.is_of_principal]
     principals = dict.fromkeys(filter(None, (owner_of(task.envelope), *limited)))
-    chains = [post.chain for post in origin_in(task.envelope.cause).posts]
-    return Bills(tuple(principals), tuple(chains))
+    return Bills(tuple(principals), origin_in(task.envelope.cause).billed_chains)
 
 
 def line_of(envelope: Envelope, account: Account) -> LedgerLine | None:

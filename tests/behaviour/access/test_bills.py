@@ -6,9 +6,11 @@ from contextlib import suppress
 import pytest
 
 from mesh import Agent, Context, TaskFailed
+from mesh.core.commands import ShowSoftware
 from mesh.core.settings import CoreSettings
 from mesh.testing import LocalMesh
 from protocols.versions import Software
+from tests.support.local_mesh.token_mesh import TokenMesh
 
 agent, paid = Agent("service"), []
 talks = agent.actor("talk", key="user")
@@ -298,3 +300,26 @@ def test_the_bill_gets_an_estimate_while_the_limit_keeps_the_reservation(mesh, b
     mesh.run(3)
     assert [mesh.client.task(run.id)["spent"]["usd"] for run in runs] == [2, 4, 1]
     assert (bill(mesh), mesh.client.budget("ada")["counted"]["usd"]) == (7, 35 if budget else 0)
+
+
+@agent.skill
+async def ask_twice(ctx: Context) -> str:
+    await ask(ctx)
+    return await ask(ctx, seconds=4)
+
+
+@agent.workflow
+async def ask_around(ctx: Context) -> None:
+    await ctx.gather(ctx.decide(ask_twice, {}), ctx.call(chat, user="u", skill="ask_twice"))
+    await ctx.decide(ask, {})
+    await (await ctx.board.post({"docs/1": 1})).wait()
+
+
+def test_a_chains_bill_has_what_its_turns_and_voters_spent_before_a_finalisation():
+    paid.clear()
+    with TokenMesh(agents=agent, settings=CoreSettings(software=Software(active=10))) as mesh:
+        chain = mesh.client.board.post({"jobs/1": "ask_around"})
+        mesh.run(2)
+        for peer in mesh.world.peers:
+            peer.submit(ShowSoftware(Software()))
+        assert chain.wait().spent["usd"] == sum(paid) == 12

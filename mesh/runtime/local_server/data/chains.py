@@ -40,7 +40,7 @@ from protocols.blackboard.log.ops import Turn
 from protocols.blackboard.writes.local_writes import EDITS_LIMIT
 from protocols.board_vectors import joined
 from protocols.errors import Refused
-from protocols.tasks.bounds import Amounts
+from protocols.tasks.bounds import LEDGER, Amounts
 from protocols.tasks.causes import ENTRY, chains_in, opened, owner_in
 from protocols.tasks.chain_messages import (
     CHAINS,
@@ -186,7 +186,7 @@ class ChainService:
         def write_of(chain: bytes) -> dict[str, Any]:
             cause = opened(
                 asked.cause, chain, budget=asked.budget, asks=asked.ask, priority=asked.priority,
-                max_tasks=asked.max_tasks,
+                max_tasks=asked.max_tasks, has_ledger=self._core.version.allows(LEDGER),
             )  # fmt: skip
             step = _digest(chain)[:SOURCE_BYTES]
             return {"edits": edits, "cause": cause, "turn": asked.turn, "step": step}
