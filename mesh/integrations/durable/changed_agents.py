@@ -40,7 +40,10 @@ def check_name(run: Branch, name: str, operation: str, is_tool: Callable[[str], 
         f"the workflow runs the agent {name}, and a run of the agent {other} is on record there"
     )
     if any(step.kind in (ASK, CALL) or is_tool(step.label) for step in steps):
-        stop(f"{difference}, whose tool calls and questions would be repeated")
+        stop(
+            f"{difference}, whose tool calls and questions would be repeated: give the agent "
+            "the same name= in every attempt"
+        )
     try:
         units.workflow()[1].history.differs(difference)
     except WorkflowChanged as error:
