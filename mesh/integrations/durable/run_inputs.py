@@ -11,6 +11,7 @@ Any other difference is a warning. A run's steps carry its `_Mark` as their fing
 no step of its own. An inner run also notes each tool that it begins to use.
 """
 
+import asyncio
 import hashlib
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -28,6 +29,8 @@ from mesh.local.messages import NIL
 
 CHECKED_SINCE = 11
 """The mesh version of the format ``step run inputs``."""
+SIBLING_S, _LOOK_S = 10.0, 0.1
+"""How long a recorded inner run may take to start again, and how often that is checked."""
 _PREFIX, _FIRST_USE = "run/", "first use of "
 INSTEAD = "Build its input from the handler's inputs and steps alone, such as `await ctx.now()`"
 
@@ -99,7 +102,7 @@ class CheckedRun:
                 f"input than the first time. {INSTEAD}"
             )
 
-    def before_use(self, tool: str) -> None:
+    async def before_use(self, tool: str) -> None:
         """Checks and notes that an inner run is about to call a tool, or to run its nodes."""
         if self._outer is None:
             return
@@ -107,7 +110,7 @@ class CheckedRun:
         place, uses = f"{self._lane.next_lane(label).place}0", self._runs.uses
         if runner.recorded(place, NOTE, label) or (self._mark.lane, label) in uses:
             return
-        if any((other, label) in uses for other in self._passed_by()):
+        if await self._would_repeat(label):
             self._differs(
                 f"the run of {self._name} has another name or input than the first time, so it "
                 f"begins again, and repeats its use of {tool}"
@@ -115,6 +118,15 @@ class CheckedRun:
         uses.add((self._mark.lane, label))
         if runner.scheduler.starts_work:
             keep_later(runner, place, label, NIL, self.fingerprint)
+
+    async def _would_repeat(self, label: str) -> bool:
+        """A strict run first waits, because it may only have overtaken a run beside it."""
+        looks = round(SIBLING_S / _LOOK_S) if self._step_runner.history.is_strict else 0
+        while any((other, label) in self._runs.uses for other in self._passed_by()):
+            if (looks := looks - 1) < 0:
+                return True
+            await asyncio.sleep(_LOOK_S)
+        return False
 
     def _passed_by(self) -> list[str]:
         others = self._runs.recorded[self._mark.outer] if self._outer else {}

@@ -75,11 +75,13 @@ async def durable_run(
         prompt = input or prompt
     with (
         units.run(name, prompt, may_run_ahead=not runs_nodes) as lane,
-        _checked(outer if is_nested else None, lane, name, prompt, runs_nodes=runs_nodes),
+        _checked(outer if is_nested else None, lane, name, prompt, runs_nodes=runs_nodes) as run,
         observed_run(GRAPH if runs_nodes else AGENT, name, lane.place),
         current_watch().run(lane.place, contexts or {}, has_gone_on=step_runner.has_gone_on(outer)),
     ):
         if is_nested:
+            if run and runs_nodes:
+                await run.before_use(f"the nodes of {name}")
             current_answers().settle(outer)
             yield lane
             return
@@ -106,7 +108,7 @@ async def durable_run(
 @contextmanager
 def _checked(
     outer: Branch | None, lane: Branch, name: str, input: str, *, runs_nodes: bool
-) -> Iterator[None]:
+) -> Iterator[CheckedRun | None]:
     """Compares a run with its record, and afterwards completes the replay of its callbacks."""
     (_, step_runner), watch = units.workflow(), current_watch()
     # A run that checks a stream rightly gets another input once that stream has been lost.
@@ -114,10 +116,8 @@ def _checked(
     run = CheckedRun(step_runner, outer, lane, name, input) if is_compared else None
     # `changed_agents` has stricter rules for the names of agents.
     with run.running(checks_name=runs_nodes) if run else nullcontext():
-        if run and runs_nodes:
-            run.before_use(f"the nodes of {name}")
         try:
-            yield
+            yield run
         finally:
             if watch.callbacks is not None and step_runner.scheduler.error is None:
                 watch.callbacks.early.catch_up()

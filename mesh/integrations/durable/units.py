@@ -125,7 +125,7 @@ async def before_tool(name: str) -> None:
     if step_runner.asking.runs_ahead and (live := step_runner.scheduler.live) is not None:
         await live.finish()
     if checked := RUN.get():
-        checked.before_use(f"the tool {name}")
+        await checked.before_use(f"the tool {name}")
 
 
 @contextmanager

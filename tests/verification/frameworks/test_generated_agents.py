@@ -3,12 +3,14 @@
 Some programs have a flaw, which shows only in a replay.
 """
 
+import asyncio
 from random import Random
 
 import pytest
 
 from mesh import WorkflowChanged
-from tests.verification.frameworks.faults import PROGRAMS, SEED, under_each_fault
+from mesh.integrations.durable import run_inputs
+from tests.verification.frameworks.faults import PROGRAMS, SEED, World, durably, under_each_fault
 from tests.verification.frameworks.scripted_agents import BUILDERS
 
 FLAWS = {
@@ -59,7 +61,8 @@ def program_of(random, build, flaw):
 @pytest.mark.parametrize("number", range(PROGRAMS or 1))
 @pytest.mark.parametrize("flaw", FLAWS)
 @pytest.mark.parametrize("build", BUILDERS)
-def test_a_run_is_right_or_says_why_not(build, flaw, number):
+def test_a_run_is_right_or_says_why_not(build, flaw, number, monkeypatch):
+    monkeypatch.setattr(run_inputs, "SIBLING_S", 0.1)
     program = program_of(Random(f"{SEED}/{flaw}/{number}"), build, flaw)
     faults = ("raise", "replay") if PROGRAMS or flaw == "none" else ("replay",)
     for value, calls, world, ending in under_each_fault(program, faults):
@@ -80,3 +83,24 @@ def test_a_run_is_right_or_says_why_not(build, flaw, number):
             assert not calls - world.calls, case
             assert ending.warnings if flaw == "captured list" else ending.value == value, case
             assert ending.warnings or flaw != "time in the prompt", case
+
+
+@pytest.mark.parametrize("build", BUILDERS)
+def test_inner_runs_side_by_side_may_start_in_another_order_in_a_replay(build):
+    async def program(world, is_durable):
+        async def search() -> str:
+            world.reach("search")
+            return "found"
+
+        async def ask(prompt, is_late):
+            await asyncio.sleep(0.5 * is_late)
+            return await build("helper", [search])(prompt)
+
+        async def both() -> str:
+            swapped = world.has_struck
+            return "".join(await asyncio.gather(ask("a", swapped), ask("b", not swapped)))
+
+        return await build("clerk", [both])("go")
+
+    ending = durably(program, World("search", 1, "replay"))
+    assert (ending.error, ending.warnings) == (None, [])
