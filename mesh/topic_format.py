@@ -23,7 +23,10 @@ BOARD_TOPIC = "mesh/board"
 PAUSED = "it waits for "
 """How the reason begins for which a paused subscription or reaction is listed as stalled."""
 EXPIRED_ADVICE = "to handle such an entry all the same, declare the reaction with keep_state=True"
-YIELDED_ADVICE = "to write over a change, read the entry again just before the write-back"
+YIELDED_ADVICE = (
+    "that is normal if a rival has won or the entry was cancelled. Otherwise read the entry again, "
+    "and check its state, just before the write-back"
+)
 
 Name = Annotated[str, msgspec.Meta(pattern=NAME_PATTERN)]
 EventId = Annotated[str, msgspec.Meta(min_length=1, max_length=LABEL_LIMIT)]

@@ -3,7 +3,6 @@
 The cases are in the table of docs/operate/upgrade.md.
 """
 
-import logging
 import warnings
 from typing import Any
 
@@ -24,4 +23,6 @@ def warn(text: str) -> None:
         # The caller's own line is not known here, because answers may arrive in another thread.
         warnings.warn_explicit(text, ChangedMeaning, "<mesh>", 0, "mesh", _shown)
     except ChangedMeaning:  # Warnings are errors here.
+        import logging  # A client starts faster without it.
+
         logging.getLogger("mesh").warning(text)

@@ -39,6 +39,8 @@ class Chains(Publishing):
         else:  # A name or key in the options belongs to the post.
             answer = await Chains._follow(self._without_label(), plain)
         runner = self._step_runner
+        if runner and (warning := answer.get("warning")):
+            runner.history.warn(warning)
         if runner and runner.mesh_version < TASK_VECTORS_VERSION and (seen := answer.get("seen")):
             self._awaited_writes[seen] = None
         return asked.read(answer)

@@ -35,6 +35,10 @@ def _noting(warn: Function) -> Function:
             name = subject if isinstance(subject, str) else getattr(subject, "__name__", "…")
             owner = "ctx." if isinstance(given.get("self"), type(context)) else ""
             step_runner.unawaited = f"{owner}{coroutine.__name__}({name if owner else '…'})"
-        warn(coroutine)
+        if coroutine.cr_origin:  # Python then says where it was created.
+            warn(coroutine)
+        else:  # Python's own function would blame this line.
+            text = f"coroutine '{coroutine.__qualname__}' was never awaited"
+            warnings.warn(text, RuntimeWarning, stacklevel=2, source=coroutine)
 
     return note

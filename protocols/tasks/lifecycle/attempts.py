@@ -22,7 +22,7 @@ from protocols.quotes import PINNED, QUOTED
 from protocols.signals import MISSED_FOR_MS, NAMED_AGENTS, CompletionObserved
 from protocols.tasks.awards import AWARDS_LIMIT, Claim
 from protocols.tasks.bounds import NOTHING, Amounts, Written, minus
-from protocols.tasks.causes import own_entry_in, without_seen
+from protocols.tasks.causes import ENTRY, own_entry_in, without_seen
 from protocols.tasks.commands import LeaseTold
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.events import AttemptsStarted, TaskProgressed
@@ -139,6 +139,9 @@ class ActorMemory(Protocol):
 
 class Entries(Protocol):
     """What the attempts of reactions need from `reactions/late_reads.py`."""
+
+    def warn_of_race(self, key: str, now: Now) -> tuple[str, ...]:
+        """Return the warning for children that write an entry side by side, unless it merges."""
 
     def note_subtraction(self, task: Task, amount: int) -> None:
         """Note what a run that has succeeded has subtracted from the level that it was given."""
@@ -497,7 +500,7 @@ class Attempts:
                 self._outcomes.depend(task, outcome.vector, now, outcome.lapse)
             if outcome.written and task.envelope.cause:
                 self._note_written(task, outcome.written, attempt.agent)
-                self._note_write_backs_below(task, outcome)
+                self._note_write_backs_below(task, outcome, now)
             if attempt is task.current:
                 if outcome.seen:
                     self.entries.note_seen(task, outcome.seen)
@@ -534,12 +537,22 @@ class Attempts:
         self._outbox.send(link, ResultsAck((message.batch,)))
         self._outbox.rests_on(mark, *partitions)
 
-    def _note_write_backs_below(self, child: Task, outcome: Outcome) -> None:
+    def _note_write_backs_below(self, child: Task, outcome: Outcome, now: Now) -> None:
         """Count a child's write-backs as its reaction's, whose next task is told if they yield."""
         for above in self._store.lineage(child) if own_entry_in(child.envelope.cause) else ():
             event = above.bounds.event if above.account.subscription else None
             if event and (own := tuple(each for each in outcome.written if each[1] == event.key)):
                 self._note_written(above, own)
+                if self._has_racing_sibling(child, event.key) and above.state not in FINISHED:
+                    self._outcomes.warn(above, self.entries.warn_of_race(event.key, now), now)
+
+    def _has_racing_sibling(self, child: Task, key: str) -> bool:
+        """Return whether a child has written an entry, and so has one that ran beside it."""
+        siblings = map(self._store.tasks.get, self._store.children.get(child.envelope.parent, ()))
+        return (ENTRY, key) in child.account.written and any(
+            it.settled_wall > child.accepted_wall and (ENTRY, key) in it.account.written
+            for it in filter(None, siblings)
+        )
 
     def _rename(self, task: Task, attempt: Attempt, agent: str) -> None:
         """Name the agent that has really had an attempt, also for what it has spent so far."""

@@ -28,7 +28,7 @@ YIELDS_LIMIT = 3
 """After this many runs in a row whose write-backs have yielded, their key is named."""
 YIELDING = (
     "changes faster than its runs can write it back, so their results are dropped; "
-    f"{YIELDED_ADVICE}, or store the result under another key"
+    "read the entry again just before the write-back, or store the result under another key"
 )
 UNWATCHED = (
     "is above the level but is not watched, because it was stored with put; above= sees counters "
