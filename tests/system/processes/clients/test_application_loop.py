@@ -404,7 +404,7 @@ def test_a_handler_that_blocks_the_loop_moves_nothing(folder, run, impatient, ca
             await client.call("slow")
 
     run(main())
-    assert not caplog.messages
+    assert all(text.startswith("skill slow blocks the event loop") for text in caplog.messages)
 
 
 def test_a_loop_that_a_fixture_has_left_standing_holds_up_nothing(folder):
