@@ -10,7 +10,6 @@ exclude_docs: |
   /tools/*
   !/tools/site.css
 not_in_nav: |
-  /decisions/
   /source/
 validation:
   omitted_files: warn

@@ -3,6 +3,10 @@
 cronsim does the arithmetic. This module adds the spellings that it lacks, and applies its rule for
 daylight saving time to expressions with seconds too. Imports are made at first use, so that a peer
 without schedules pays nothing.
+
+Any peer may become the leader of a schedule, so the cron parser (`cronsim`) and the time zone data
+are regular dependencies, not an optional extra. A time zone's file is the only thing that the core
+reads from disk by itself.
 """
 
 import re

@@ -14,6 +14,15 @@ As in MongoDB, a list passes a test if any element does, ``$ne`` and ``$nin`` ho
 a list gives that element. Two texts that are both times with zones compare as instants.
 
 Like `mesh.limits`, this module does no I/O, and both sides of the local socket import it.
+
+Releases before mesh version 10 compare a list as one value, and times as text. Searches use the new
+meaning at once. A reaction's leader requires both meanings until mesh version 10 begins, and then
+stores the time and the version vector, as for `start="now"`. Only later writes are judged by the
+new meaning alone. A worker accepts either meaning for a task from before that version, which may
+have begun already. The old meaning stays in the code as `matched_before`.
+
+A value that is itself a list of dicts has no fields, so a filter does not select a whole log for
+one item.
 """
 
 import math

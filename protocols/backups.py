@@ -27,7 +27,7 @@ Action = Literal["members", "capture", "release", "status", "read", "end"]
 
 
 class BackupRequest(Message, frozen=True, array_like=True, tag="backups.request"):
-    """Asks a peer for one step of a cut; docs/internals/backups.md describes the actions."""
+    """Asks a peer for one step of a cut; `mesh.runtime.backups.coordinator` lists the actions."""
 
     number: CountField
     cut: CountField

@@ -4,6 +4,15 @@ Tasks, causes, locks, reactions' keys and chains all store this one type, and `C
 it. It follows the session guarantees of Bayou (Terry et al., 1994), except that a reader goes on
 after a while, because a write may have been lost with its peer. Everywhere but here and in the
 blackboard a vector is opaque bytes, and one that cannot be read names nothing.
+
+A task's vector grows by its attempts' writes, the ends of its children (also failed ones), the
+messages that it receives, the leases that it gets, and chains' reports. Each step and outcome takes
+it to the leader, which stores it and gives it to retries. Calls, results, messages, causes and the
+releases of leases and keys pass it on.
+
+Leases, exclusive keys and reactions pass a version vector of up to 30 writers to the peer that acts
+next, which waits up to five seconds for those writes. A dishonest peer can pass a wrong one, and so
+delay the next holder or let it read older values.
 """
 
 from collections.abc import Iterable

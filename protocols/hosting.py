@@ -3,7 +3,28 @@
 A limit is a tuple of entries, and the empty tuple means that there is no limit. An entry is a
 skill's name, ``actor=TYPE`` or ``subscription=TOPIC:NAME``, and each name may end in ``*``. The
 entries are stored in roles that start with ``hosts:``, so credentials and invitations keep their
-formats, and every renewal keeps the limit. See docs/internals/hosting-limits.md.
+formats, and every renewal keeps the limit. See docs/design/trust.md#peers-with-fewer-rights.
+
+At a readmission, `mesh join` sends the limit of the expired credential, and the issuer keeps it
+unless the invitation has its own. That only guards against a forgotten option, because whoever
+holds an invitation without a limit can also join as a new peer.
+
+The other peers read a member's limit from its newest record, and enforce it as follows:
+
+- Advertised skills: Names outside the limit are ignored. They do not appear in listings, and never
+  count as a skill's newest version.
+- Schemas: A spec is neither stored nor used if its name or version differs from the advertised one,
+  or if it declares an actor type or a subscription outside the limit. A reaction's name must be an
+  allowed name for a skill.
+- Auctions, `board`, `least_loaded` and `to=`: The peer is not invited, its bids and claims are
+  ignored, and a task that names it is refused as `UnknownSkill`.
+- A limit that becomes narrower: Slots that were won earlier get no further tasks. Attempts that
+  were already assigned may finish.
+- Cached results: The peer is neither asked nor believed about other skills.
+- Ballots: It gets neither the input nor the certificate of a ballot on another skill, unless it
+  opened that ballot.
+- Relays: It never carries messages between other peers.
+- Partitions: It holds no replicas, so submissions are never forwarded to it.
 """
 
 import re

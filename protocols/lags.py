@@ -2,7 +2,26 @@
 
 A timeout assumes that messages travel at once. On a slow line, a request or its answer may wait in
 a queue for minutes. So whoever waits for a peer adds `Lags.of` to its timeout, and neither repeats
-nor gives up what is still on its way. The core measures the lags; see docs/internals/bulk.md.
+nor gives up what is still on its way. The core measures the lags; see docs/design/membership.md.
+
+A peer's *lag* is the longest wait of the messages for it, plus that of the messages from it. It
+begins at 250 ms, and ends three seconds after the last progress, or 20 s if a long message is
+unfinished. A lag changes these waits:
+
+- A request to a leader, and a watch for a result: It is repeated, and given up, that much later. A
+  task's deadline is not moved.
+- A leader, for an attempt: The allowed silence and the timeout are that much longer.
+- A peer, for an attempt at its remote worker: The timeout, and the time to stop, do not run while a
+  message takes over 250 ms on that link and is moving (`remote/delays.py`). Heartbeats then list
+  the attempt as waiting, so its leader waits too. Deadlines and leases are not moved.
+- The HTTP gateway: Its 45 s for an answer start again whenever a client's 30 s do.
+- A fetch of a blob, and the blackboard's anti-entropy: The member has that much longer to answer.
+- Gossip: Each progress counts as an ack, unless the member is a suspect already.
+- A client: Its peer's `pong` says `is_moving`, and the 30 s that it waits for an answer start
+  again, for up to 15 minutes. So they do while a gateway's connection carries a long message.
+
+Gossip also adds a member's measured round trip to the timeouts of its pings, if that is above
+300 ms.
 """
 
 import msgspec

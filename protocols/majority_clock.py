@@ -12,7 +12,24 @@ clock is set. The peer keeps one offset in use, and reads the clocks of its part
 
 So a jump has no effect until a majority confirms it, as in the holdover of an NTP server. The
 bounds are those of Marzullo's algorithm. A mesh of one or two has no majority that could outvote
-anybody, and waits instead; see `_judge_alone` and docs/internals/clocks.md.
+anybody, and waits instead; see `_judge_alone` and docs/design/replication.md#clocks.
+
+A peer pings the replicas of its partitions after it starts, when its own clock jumps by over two
+seconds, and when an ordinary ack shows that another clock has moved by over two seconds since the
+last pings, or that a wrong one has come right. Only answers that arrive within ten seconds count.
+
+A clock that is only seconds ahead would take every lease of an exclusive task for expired. So the
+date is held back to the latest time that the majority's clocks can show, which counts the whole
+round trip as their lead. A slow network therefore never sets a right date back. This needs answers
+from a majority without the clock that is ahead, so from both other voters of three. Until they have
+come, a peer that has started with such a clock goes by it. A clock that is steadily behind by under
+a minute is used as it is, because advancing the date would end sleeps and deadlines early.
+
+A peer whose partitions have different voters takes the median of their results, and leaves out
+those that have no majority alive. A peer without replicas asks the voters of one partition. If all
+hosts were off or asleep, their clocks agree, and the mesh goes on after one round trip.
+
+Code that deletes by age reads `Now.certain_wall_ns`.
 """
 
 from collections.abc import Callable, Iterable, Sequence

@@ -2,7 +2,7 @@
 
 A leader says `QuotesWanted`, and its auction opens a lot. At each invited peer, the auction passes
 `QuotesAsked` to the worker, and seals the `QuotesMade` that come back. The leader gets the revealed
-quotes as `QuotesOpened`. See docs/internals/quotes.md.
+quotes as `QuotesOpened`. See docs/design/market.md#quotes.
 
 An agent that quotes is a group of slots by itself, so it has its own queue and its own measured
 durations. The last element of such a `Group` is no label but the agent's *mark*, which never leaves

@@ -456,7 +456,7 @@ class CompletionObserved(msgspec.Struct, frozen=True, tag="tasks.completion-obse
     version: str = ""
 
 
-# Between tasks and partitions: docs/internals/task-replication.md.
+# Between tasks and partitions: docs/design/tasks.md.
 
 RowChanges = tuple[tuple[bytes, bytes | None], ...]
 """Keys with their new values, or with None where the row is deleted."""

@@ -1,4 +1,4 @@
-"""Signed statements of root keys and issuers, which every peer stores: docs/internals/trust.md.
+"""Signed statements of root keys and issuers, which every peer stores: docs/design/trust.md.
 
 Each is sent and stored in the envelope that its author signed (`Signed`). A root can appoint an
 issuer or its own successor, and a root or an issuer can revoke. An issuer attaches its own

@@ -2,7 +2,7 @@
 
 A set of statements that only grows, and what follows from it. What an authority
 stated is never taken back, so that peers which know the same statements judge alike,
-in whatever order they heard them; see docs/internals/trust.md.
+in whatever order they heard them; see docs/design/trust.md.
 
 Invariants:
     revoked-for-ever: a revoked key is never trusted again.

@@ -2,7 +2,8 @@
 
 A release reads every format up to `NEWEST_VERSION`, but writes only those of the *active* version.
 That stays where it is while hosts are upgraded, and rises when an operator finalises the upgrade.
-`docs/internals/upgrades.md` has the rules, and says how to add a format.
+docs/design/membership.md#upgrades has the rules, and docs/contribute/make-a-change.md says how to
+add a format.
 """
 
 from typing import Annotated

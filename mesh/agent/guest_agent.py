@@ -13,7 +13,17 @@ The loop is blocked for `LOST_S`                    Begun attempts fail, without
 The loop runs again                                 The stand-in leaves, and a worker takes over.
 ==================================================  ==============================================
 
-These times count checks, so a frozen process is not at fault. Decision 82 gives the reasons.
+These times count checks, so a frozen process is not at fault. See docs/design/workers.md.
+
+A begun coroutine cannot move, and a blocked loop cannot be told from slow code. Its attempt fails
+without a retry, because an error is better than a repeated payment. Plain skills have a second
+worker, which never needs that loop.
+
+Shared clients can still fail on the stand-in, so its first use is logged as a warning, and that
+failure is not retried. The loop's methods for callbacks, timers, tasks and executors are wrapped,
+which adds a Python call to the application's own uses. The application's own connections are never
+changed, because that would put all its traffic at risk for the sake of a call that it should not
+make.
 """
 
 import contextlib

@@ -1,6 +1,13 @@
 """Copies the runs that have ended since an archive's last file into new files.
 
 `passes.py` decides what is read and written, and this module carries that out.
+
+The archiver masks sensitive values, with the code of `mesh steps`. Masking a large value takes
+longer than a peer's event loop may pause. The local socket already gives out such values to those
+who ask for an export.
+
+Every replicated task that ends writes one more small row, and its commit one more, also in a mesh
+that has no archive. In return an archive can be started at any time, and gets all that is retained.
 """
 
 from collections.abc import Callable

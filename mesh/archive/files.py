@@ -3,6 +3,18 @@
 Each feed of ends has a folder of numbered files. A file says in its own metadata how far it and
 all before it reach in each partition, so there is no position that could disagree with the data.
 Only a writer that has read file N can create file N + 1, and only one such writer succeeds.
+
+A file is created only if its name is free, by `If-None-Match` or a hard link. One sequence of files
+serves all partitions, because one for each would make 16 times as many small files.
+
+A run that ends again after a redrive goes to a second folder. A file cannot be changed when one of
+its runs is redriven. So first ends and later ends are two feeds, and `runs/` has each run once
+whatever happens to it afterwards. A redriven task keeps a copy of its first end, so that the
+contents of `runs/` do not depend on when the archiver came. That copy has no steps, because they
+would double the size of the workflow. Holding back failed runs until they can no longer be redriven
+would have delayed them by the whole retention. A reader of the plain files has to look into
+`redriven/` for the newest state of a run. A recovery can undo ends that are already archived, and a
+run that then ends again has a second row.
 """
 
 import re

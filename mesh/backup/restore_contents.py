@@ -1,4 +1,13 @@
-"""What the first peer of a restored mesh starts with. The simulator restores with this too."""
+"""What the first peer of a restored mesh starts with. The simulator restores with this too.
+
+A peer without the right to hold replicas is listed as `untrusted` in the manifest. It contributes
+its blobs, the tasks of its local store that no other peer has, and signed writes to the blackboard.
+Its specs of skills and its other records are left out.
+
+A peer that was away for long may still hold a value whose tombstone the others have collected. A
+restore leaves a value out if one trusted peer, or f + 1 members, have seen it, no longer hold it,
+and have collected garbage beyond that write.
+"""
 
 from collections.abc import Callable, Iterable, Iterator
 from datetime import UTC, datetime

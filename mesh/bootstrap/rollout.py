@@ -2,6 +2,20 @@
 
 Kubernetes' own rolling update cannot promise that for pods that start in parallel. A running peer
 is only ever evicted, so the disruption budget also settles a race with the drain of a node.
+
+The rolling update has a partition above all pods, so Kubernetes stops none. `mesh bootstrap roll`
+runs in a Deployment of its own. It sets the StatefulSet's `status.currentRevision`, from which such
+pods are created, to the newest revision, and then evicts the outdated pods. Its own pod is ready
+once they are all updated, so `helm upgrade --wait` waits for them.
+
+The other ways to update the pods were rejected. Server-side apply cannot switch an existing
+StatefulSet to `OnDelete`, and `kubectl rollout status` refuses that strategy. Lowering the
+partition step by step conflicts with Helm's ownership of the field, and needs the right to change
+the pods' template, which gives access to every Secret. A Helm hook would also block upgrades
+without `--wait`. `OrderedReady` blocks every pod behind one that cannot start, and cannot be set on
+an existing StatefulSet. `maxUnavailable` depends on a feature gate. A `preStop` hook can delay a
+stop, but cannot refuse it. The admin's pod waits for the founding, so it could not correct a first
+installation with a wrong image.
 """
 
 from typing import Any

@@ -5,6 +5,14 @@ entry below ``mesh/``, and an entry that changed becomes a command for the tasks
 counts only where the peer that it speaks of wrote it last. Its time to live is for the
 garbage of the dead alone: marks are read as if no time had passed, because wall clocks
 may differ by more than that.
+
+The entries are these:
+
+- `mesh/offers/LEADER/TAG`, which the leader writes: The skill, version and labels; the offer's
+  `number`; the total of tasks offered under that number (`units`); the peers that all waiting tasks
+  `avoid`.
+- `mesh/claims/LEADER/TAG/CLAIMER`, which the claiming peer writes: The offer's `number`; the total
+  of tasks claimed under that number (`places`); the peer's load (`load_ms`).
 """
 
 from collections.abc import Iterable

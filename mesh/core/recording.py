@@ -12,6 +12,9 @@ segment can be replayed without those before it. `Steps` holds whole steps and a
 of a hash chain over all that the core wrote and sent: a replay that comes to the same
 link did the same things. A recording that was closed in order ends with an opening
 and an image alone, which is the state that it came to.
+
+An image may take a quarter of the recording's size limit. The default limit grows to make room for
+a larger one. With any other limit, the peer is not recorded until you raise it.
 """
 
 import zlib

@@ -1,6 +1,6 @@
 """Carries all messages for a member through a third one while the direct link is cut.
 
-See docs/internals/relay.md. The machines know nothing of it: `Relay.divert` rewrites what leaves
+See docs/design/membership.md. The machines know nothing of it: `Relay.divert` rewrites what leaves
 the core, and what arrives in an envelope is admitted as if its origin had sent it directly.
 
 A *detour* to a member begins when the link to it breaks or does not open, when gossip reaches it
@@ -17,6 +17,31 @@ only through a helper, or when the member probes this peer through a relay.
 An outbound-only member to which no link is open has *standing* relays, those of its record. A
 detour to it begins with the first message, which waits for the first answer. It tries only those
 relays, rests while nothing is sent, and then ends.
+
+A searching peer probes the link and three other members every 250 ms, and takes a relay after
+500 ms without a direct answer. It then probes both paths every second, tries other members after
+1.5 s of silence, and gives up after 4 s. Each of the two peers chooses its own detour, and logs
+changes as `core.detour-changed`.
+
+A relay checks the signature, and passes the envelope on over its direct link. It accepts envelopes
+only from their origin, so there is never a second hop. The target treats the messages as if the
+origin had sent them directly, provided that it has the origin's gossip record with a valid
+credential.
+
+Tickets keep a relay from replaying or reordering batches. A *ticket* consists of a random number
+that the target's process chose when it started, and a reading of that process's clock. The target
+issues one with each answer to a probe, and accepts it for 10 s. It accepts a batch only if the pair
+of ticket time and sequence number is higher than in the last batch from that origin. So a batch is
+delivered at most once, to only one process, and never after a later batch. This does not depend on
+the clocks of different peers agreeing.
+
+Messages also stay in order when the path changes. After a batch, the target drops the origin's
+direct messages, except gossip, until `core.detour-ended` arrives, the origin restarts, or the
+ticket expires. The protocols retransmit what was lost on the old path.
+
+Gossip travels through the relay too, so only these probes can show that the direct link works
+again. An unused detour to an outbound-only member ends after five seconds, and is not logged.
+`mesh peers` probes every path twice, and shows the second round trip.
 
 Invariants:
     relayed-at-most-once: a batch is taken once at most, and only by the process that it is for.

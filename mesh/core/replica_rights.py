@@ -5,6 +5,8 @@ to carry the right. The credential comes with the sender's member record. A mess
 before that record waits for it, because believing it would let a peer gain the right by withholding
 its record, and dropping it would slow down every start.
 
+A message that has waited for 5 s is dropped.
+
 Invariants:
     early-messages-bounded: the messages that wait for a record have a limit.
 """

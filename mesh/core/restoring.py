@@ -4,7 +4,7 @@ A record that does not decode, or that its machine refuses, costs what it told a
 Two machines may not simply go on without one, and take the journal for an older copy from a
 record that breaks them on. Who votes has promised others not to sign
 against what it signed: it asks the other electors before it signs again
-(docs/internals/voting.md, "A disk that is an older copy"). The blackboard asks for what its
+(docs/design/voting.md#a-disk-that-is-an-older-copy). The blackboard asks for what its
 disk lacks at each start, and writes under numbers that nobody has seen.
 """
 

@@ -1,6 +1,6 @@
 """Decides to which members this peer keeps two-way links, because they cannot dial it.
 
-See docs/internals/relay.md. A member grants such a link only while its own attempts to dial this
+See docs/design/membership.md. A member grants such a link only while its own attempts to dial this
 peer fail. So asking is the test, a needless request changes nothing, and a peer that has been
 granted a link is *outbound-only*. Its record then names those members as its relays.
 
@@ -15,6 +15,24 @@ them if it has room for more, and most holders of replicas that it hears from ca
     asked              it grants the link                                    open
     asked, open        it can dial this peer, or the connection fails        silent or none
     open               it is down, or has a hosting limit                    silent or none
+
+A single member's word does not count against that of the holders of replicas, or one host in a
+cloud would mark every server of an office as outbound-only. Peers without replicas are not counted,
+or laptops on one network would vouch for each other. Three members can still mark a healthy peer.
+That is why the mark never removes a replica, and why members that can dial such a peer still do.
+
+An idle outbound-only peer talks only to its relays. They alone probe it, and it compares gossip and
+the blackboard only with them. Unless it has replicas, leaders repeat their routes to it every two
+minutes instead of every five seconds. Beside four servers, that comes to 59 MB a day, counted at
+its network interface in both directions together over two minutes. A peer with replicas also
+exchanges Raft's heartbeats.
+
+A member that can dial such a peer after all uses that link, and tries every five minutes. A refused
+connection to its address says nothing about its process, because the address may be another host's.
+
+A peer asks for a link after half a second of silence. While it has fewer than three relays, it asks
+the other members in turn, with pauses that grow to a minute. Members with a hosting limit, and
+outbound-only ones, are left out. It stays outbound-only while it replaces a broken link.
 
 Invariants:
     two-way-links-bounded: the links that are open or asked for, and the silent members, have a

@@ -2,6 +2,11 @@
 
 Earlier releases gave some internal members of the context and the clients public names. Those still
 work, but editors do not offer them, and `dir` of an object does not list them.
+
+The internal members of the context and the clients begin with an underscore, because editors read
+the source and cannot be told otherwise. The plain Python prompt and `pdb` complete from the class,
+so they still offer the former names. The mesh's own calls use the former names, so a program's
+overrides and patches still apply.
 """
 
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""What the holder of an access token may do; see docs/internals/tokens.md."""
+"""What the holder of an access token may do; see docs/design/trust.md#access-tokens."""
 
 import re
 import unicodedata

@@ -4,6 +4,12 @@ The core reads the store directly. Its writes go to the store's thread, and thei
 as commands. A small write to a fast disk is made on the event loop instead, once the messages of
 the same flush have left. An error of the store ends `PeerStore.run`, and with it the peer, before
 the write that failed is reported.
+
+A write of at most 64 KiB and 256 rows is made on the event loop, after the messages of the same
+step have left, if one of the last four syncs took at most 1.5 ms. If such a write takes over 50 ms,
+the writing thread makes all writes for a hundred times as long. It also makes all writes for a
+second after one that took 10 ms of processor time, because the disk is then under load. A disk that
+suddenly stalls holds up the event loop for one write, as it already does for the journal.
 """
 
 from contextlib import AbstractContextManager

@@ -9,6 +9,15 @@ memory, which holds for the core because that does no I/O. It ends when the peer
 
 Only Linux is forked, because the system libraries elsewhere do not support it. There, and wherever
 a fork fails, the state is serialised on the spot however large it is.
+
+Only the peer writes to the journal and to the recording. It writes a checkpoint in rows of 256 KiB,
+and switches to it in one transaction, so a crash at any moment leaves either the old checkpoint or
+the new one. If the child is killed, the old checkpoint stays, and the next one is serialised on the
+event loop.
+
+The event loop pauses mainly for the fork and short waits for the disk, which
+`python -m tests.benchmarks stalls` measures. A machine's `snapshot` must change nothing and must
+not read the partition store, which the child cannot reach.
 """
 
 import contextlib

@@ -2,7 +2,7 @@
 
 `map_of` makes it from the peers' answers, and does no I/O. Who reacts to what is declared. Who
 writes where and who calls whom is read from stored tasks and entries, and never from source code.
-See docs/decisions/0107-the-map-is-read-from-stored-tasks.md.
+See docs/design/architecture.md#views-are-computed-from-what-is-stored-anyway.
 """
 
 from collections.abc import Iterable, Mapping, Sequence

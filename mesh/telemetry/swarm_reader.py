@@ -4,6 +4,15 @@ Each reading lists the newest tasks of the period. Those alone would not show an
 seldom used, or the writes of a task outside a chain. So a reader also samples the latest tasks of
 each idle skill and a few entries of each space, and looks up the callers that it lacks. It
 remembers what these have shown.
+
+A task already has its cause, its writes, its spending and the agent of each attempt. Its account
+also says which agent has spent and written what, because its totals mix rivals, quotes, voters and
+posted chains. That part changes in the same commits as the totals. After each reading a tab pauses
+nine times as long as readings take, between 1 and 10 seconds.
+
+The map costs nothing while nobody looks at it. In a busy mesh its period is short, and it says so.
+A task outside a chain does not list its writes, so their arrows come from the runs that they
+trigger and from a sample of the entries, and are lower bounds.
 """
 
 from collections.abc import Awaitable, Callable

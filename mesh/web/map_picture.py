@@ -3,6 +3,13 @@
 Agents with the same skills are rivals, and share one box. Its wires stand for all their arrows, so
 fifty bidders need no more wires than one. The browser places the boxes. Their sizes depend only on
 names, so that new numbers never move anything.
+
+The layout is dagre's layered one, because work flows in one direction, and the same graph always
+gives the same picture. The force layout of ECharts has neither property. NiceGUI ships dagre only
+inside Mermaid, so Mermaid lays out numbered rectangles, and `mesh/web/assets/swarm_map.js` draws
+links in their places. Users' text never reaches Mermaid, and new figures change texts without a new
+layout. The layout reads positions from Mermaid's SVG, which a new NiceGUI could change; the browser
+tests would then fail.
 """
 
 import math

@@ -1,7 +1,12 @@
 """Turns a model's answer into HTML that runs nothing and loads nothing.
 
 HTML in the answer stays text, an image becomes a link to it, and only links to other sites and to
-mail addresses are live. See docs/decisions/0108-a-trace-is-read-from-the-records-of-its-runs.md.
+mail addresses are live.
+
+Answers in a chat are rendered by markdown-it-py in the server, with HTML off. It writes only its
+own tags and escapes all text, so there is nothing for a sanitiser to remove. Images become links,
+because a model that has read a hostile text can put secrets into an image's address. The page's
+content security policy forbids such requests too.
 """
 
 import html

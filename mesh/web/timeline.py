@@ -5,6 +5,10 @@ it counts as waiting. The critical path is followed backwards from a task's end:
 that ended last, then the one that ended last before this one began.
 
 The steps of a framework's run stand below its agents, nodes and tools, as their annotations say.
+
+A run's timeline is a table with bars in its cells, not a chart on a canvas. Keyboards, screen
+readers and touch scrolling therefore work without extra code, and a chart library of 1.1 MB is not
+loaded.
 """
 
 import bisect

@@ -1,1 +1,1 @@
-"""Sealed-bid auctions that decide which peers run tasks. See docs/internals/auction.md."""
+"""Sealed-bid auctions that decide which peers run tasks. See docs/design/market.md#the-auction."""

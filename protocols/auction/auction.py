@@ -17,7 +17,7 @@ Invariants:
     bounded-auction-tables: demands, lots, bids, grants, waiting issuers and stories have limits.
 
 Source: a sealed-bid multi-unit auction by commit and reveal; the rules
-are on docs/internals/auction.md.
+are on docs/design/market.md#the-auction.
 """
 
 import random

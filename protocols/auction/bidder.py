@@ -2,7 +2,11 @@
 
 States of a bid: COMMITTED, REVEALED, SETTLED (`BidPhase`), then forgotten.
 Invariant: granted + reserved slots of a skill never exceed its capacity.
-What the rules are, and why: docs/internals/auction.md, "A bid".
+What the rules are, and why: docs/design/market.md#clearing.
+
+A bid lists the expected completion time of each slot. With C slots, q queued tasks and a mean
+duration m, slot i (from 0) completes a task after m · (⌊(q + i) / C⌋ + 1). An agent may state its
+own price, which consists of m, a cost, and its confidence that the task succeeds.
 """
 
 import enum

@@ -18,6 +18,8 @@ Laws (`tests/verification/properties/test_auction_clearing.py`): the order of bi
 irrelevant; min(units, offered) are awarded; a bidder's i-th unit wins only after
 its (i-1)-th; improving a bid never loses units; a lower limit for one bidder
 never takes units from another.
+
+`delay_us` is 0 for the issuer itself, and a fixed 500 microseconds for any other peer.
 """
 
 import hashlib

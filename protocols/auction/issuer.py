@@ -3,7 +3,25 @@
 States of a lot: COMMITTING, REVEALING, AWARDED (`sealed_bids.Phase`), then forgotten. The
 methods stand in the order in which a lot passes them.
 Invariants: at most one open lot per demand; held slots add up; tables are bounded.
-What the rules are, and why: docs/internals/auction.md, "Phases of a lot".
+What the rules are, and why: docs/design/market.md#the-auction.
+
+An issuer opens a lot when it holds fewer slots than it wants for a skill and a set of labels. It
+invites up to eight hosts, including itself, and prefers reliable and lightly loaded ones.
+Committing and revealing each have 50 ms. A candidate whose last bid took longer is *distant*, and a
+lot that has a bid does not wait for it. If nobody has bid, it gets up to 1.5 s, so distant peers
+take the work that nearby ones leave.
+
+The first task follows the award without waiting for `Accept`. A winner holds its slots under a
+*lease* of 3 s, which is renewed every second and does not survive a restart of either side. The
+bids are stored with a task's last eight attempts, for `mesh why`.
+
+A lot takes five message delays, and none if the issuer is the only candidate. For one slot of very
+short tasks, the issuer first tries a *pair* with one other peer. It sends its own commitment with
+the invitation, so the other can reveal at once, which takes three delays.
+`tests/unit/protocols/auction/` has traces of both forms.
+
+If a winner forfeits, is down or stays silent, the next best bids win. If a lot gets no valid bid,
+the issuer opens a new one after a pause.
 """
 
 from collections.abc import Callable

@@ -1,4 +1,12 @@
-"""What issuers and bidders say to each other. Nothing here is signed: CURVE names the sender."""
+"""What issuers and bidders say to each other. Nothing here is signed: CURVE names the sender.
+
+An invitation states the length of the bidding window and of the lease. It also fixes the
+candidates, their reputation multipliers and the seed that breaks ties, so the issuer cannot adjust
+these after it has seen the bids.
+
+A peer is blamed only for behaviour that lost, duplicated or late messages and restarts cannot
+explain.
+"""
 
 from functools import lru_cache
 from typing import Annotated

@@ -2,6 +2,12 @@
 
 Nothing here is gossiped, and nothing is for ever: each kept promise takes a
 lapse back, and a new boot starts clean.
+
+In a lot for slots, the issuer multiplies a peer's claimed duration by its *multiplier*, which is
+the moving average of actual over claimed duration, between ½ and 4. Missing answers, unrevealed
+bids and forfeits can triple it. Agents that state prices are judged by their records.
+
+Bidders in turn decline an issuer as `distrusted` for a while if it sent a wrong award or none.
 """
 
 from protocols.auction.clearing import MILLION

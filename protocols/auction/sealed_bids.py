@@ -9,7 +9,7 @@ B = TypeVar("B")
 
 
 class Phase(enum.Enum):
-    """Where a lot stands; see the picture in docs/internals/auction.md."""
+    """Where a lot stands; see docs/design/market.md#the-auction."""
 
     COMMITTING = enum.auto()
     REVEALING = enum.auto()

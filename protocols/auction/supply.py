@@ -3,6 +3,11 @@
 A skill has separate slots for the peer's own agents and for each group of remote workers.
 
 Invariant, of every skill at all times: granted + reserved <= slots.
+
+A peer also bids for its workers. Those with the same labels form a *group* with its own capacity
+and queue, and the peer bids with the cheapest suitable group that has room. Gossip carries only the
+groups' labels, so other peers hear nothing of a worker that joins an existing group. Multipliers
+and circuit breakers apply to the peer with all its workers.
 """
 
 from collections.abc import Iterator

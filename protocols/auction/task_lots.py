@@ -1,7 +1,23 @@
-"""Lots for single tasks, in which the bids are quotes. See docs/internals/quotes.md.
+"""Lots for single tasks, in which the bids are quotes. See docs/design/market.md#quotes.
 
 They are committed and revealed like lots for slots. But a quote reserves nothing, so such a lot
 ends with its reveals, and the attempt that the leader then sends is its award.
+
+A lot takes these steps:
+
+1. The leader invites a healthy host of every distinct agent, by name and labels, and further hosts
+   up to 16. It sends each only the inputs that its handlers name. If an agent's invited hosts are
+   silent, or nobody bids, it invites the next ones.
+2. A peer asks each agent that has a handler, and one of each group of identical remote workers. It
+   seals all answers in one commitment.
+3. Bidding closes when all have answered or are down, or about a second after the longest handler's
+   timeout, within 61 s.
+
+Each bidder's book has only its own commitment, so a lot's traffic is linear in its hosts. A queue
+has up to 32 lots open, and fewer if one host would have to run more than 512 handlers for them.
+
+A peer remembers its recent answers, so a later lot for the task calls only the handlers that have
+not answered.
 
 Invariants:
     task-lots-end: every lot for a task, and every sealed quote, has a timer.

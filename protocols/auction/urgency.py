@@ -4,6 +4,13 @@ An issuer states the highest priority in its queue when it invites, and when it 
 For one that finds no room, the bidder recalls slots from lower priorities, and keeps free slots
 from them. So that those do not starve, they have a *turn* now and then, which amounts to about one
 part in `AGEING` of the slots' time. Issuers of equal priority are left to `waiting.py`.
+
+Bidders believe the priority that an issuer states. Every busy bidder recalls slots for an urgent
+issuer, although the issuer may need only one slot. Once its lot is filled, the issuer sends the
+others a `Release`, and the lower priorities can buy those slots again at once.
+
+Tasks without a slot (`to=` and `least_loaded`) cannot be recalled. The bidder offers their places
+to higher priorities, and such a place may alternate between the two.
 """
 
 from protocols.auction import messages

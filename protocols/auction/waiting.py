@@ -4,6 +4,12 @@ An issuer that was turned away as busy for `TENURE_NS`, and still asks, makes th
 ask whoever holds most here to give some back (`Recall`). What falls free then is kept
 for the one that waited, for a moment. Slots in which nothing runs go back at once.
 This shares slots between issuers of equal priority; `urgency.py` decides between the others.
+
+The bidder recalls half of the difference between the two issuers, and gets those slots back as
+their tasks end. An issuer gives up its last slot only to one that has none.
+
+Issuers of equal priority thus get equal parts, however many callers each has. One issuer's demands
+for different labels or bands count as different issuers.
 """
 
 from protocols.auction import messages

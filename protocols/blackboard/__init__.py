@@ -1,1 +1,1 @@
-"""The blackboard: one shared memory that every peer holds; docs/internals/blackboard.md."""
+"""The blackboard: one shared memory that every peer holds; docs/design/blackboard.md."""

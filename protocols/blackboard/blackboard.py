@@ -1,4 +1,4 @@
-"""The blackboard: a machine made of the parts of this package. See `docs/internals/blackboard.md`.
+"""The blackboard: a machine made of the parts of this package. See `docs/design/blackboard.md`.
 
     a local write    `local_writes`: `edits` become `ops`, signed as a segment (`segments`) --.
     what peers bring `remote_writes`: verified, checked for forks ----------------------------|

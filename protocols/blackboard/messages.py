@@ -1,4 +1,4 @@
-"""What blackboards say to each other. See docs/internals/blackboard.md, part 2."""
+"""What blackboards say to each other. See docs/design/blackboard.md#spreading-writes."""
 
 from typing import Annotated
 

@@ -19,6 +19,12 @@ A restart compares the store's number with the journal:
 
 In the last two cases the peer is like one on an old copy of its disk, and members supply the rest.
 
+While 32 MiB wait for a slow disk, writes are refused as `OverFull`, which clients retry. If the
+store is begun again, a complete earlier one is kept as `superseded-board.db`.
+
+A single write costs about as much as in memory, because its signature and its messages dominate,
+but each edit of a large batch costs two to three times as much.
+
 Invariants:
     board-record-outlives-write: A record is in every snapshot until a write that covers it has
         ended.

@@ -8,6 +8,18 @@ what it owes is asked of the others; one that lacks the blob or lied is asked no
 
 The number of sources is limited. Further peers wait as candidates, and take the places of
 dropped sources when none of the remaining ones can be asked.
+
+A fetch takes these steps:
+
+1. The peer asks one member after another for the index, starting with the one that the blob's
+   reference names. It fails with `QuotaExceeded` if the blob does not fit.
+2. It requests the chunks from up to 16 sources at once. It replaces a source that lacks the blob or
+   stays silent, and blames one that sends a wrong chunk.
+3. It syncs the file and records it in its journal, and only then reports the blob as fetched.
+
+While a member is unreachable, the peer keeps trying for as long as a client waits. So `NoHolder`
+means that every member has been asked. A source verifies what it reads, and answers `Lacks` if its
+file is damaged.
 """
 
 from itertools import islice

@@ -1,1 +1,1 @@
-"""Membership and failure detection by gossip. See docs/internals/gossip.md."""
+"""Membership and failure detection by gossip. See docs/design/membership.md#gossip."""

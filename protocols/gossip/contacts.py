@@ -6,6 +6,9 @@ before it is heard of.
 
 A member that has stopped without being drained stays on disk too, until it is forgotten. Nobody
 turns to it, but it may come back with tasks that only its disk holds.
+
+A peer stores up to 256 members' records, to find the mesh after a restart and to know whose tasks
+may be missing. When it forgets a member, the other protocols drop what they no longer need.
 """
 
 import random

@@ -3,6 +3,20 @@
 SWIM section 4.1: lambda * log(n) transmissions make it near certain that an
 epidemic reaches everybody. A new rumour leaves at once; the rest of its
 transmissions follow at intervals, and an empty queue causes no wake-up.
+
+News reaches the members in these ways:
+
+- Rumours. A peer sends each new record, accusation or statement to three members at once. It
+  repeats that every 200 ms, until it has sent the rumour about `4 · log₁₀ n` times in a mesh of n
+  peers, and at least eight times.
+- View checksums. An ack carries a checksum of the members and statements that its sender knows. If
+  the receiver's own checksum differs, it sends its digest, so a missed rumour arrives about a
+  second later.
+- Push-pull. Every 15 s, or less often in large meshes, a peer sends its digest to a random member,
+  which answers with whatever the sender lacks.
+- Healing. A peer keeps telling dead members that it considers them dead, at intervals that grow to
+  8 s. A member that is alive refutes that, and so the two sides of a network split find each other
+  again.
 """
 
 import random

@@ -7,6 +7,9 @@ are trusted with all tasks anyway.
 
 Entries are numbered in the order in which drains were noted, like a Lamport clock, and the highest
 numbers are kept. Merging takes maxima, so all members end up with the same entries.
+
+A leaving record says whether its peer was drained. All peers remember the same last 256 drained
+peers, with the boot in which each left.
 """
 
 import hashlib

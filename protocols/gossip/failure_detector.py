@@ -8,6 +8,25 @@ and nobody else probes that peer, or is probed by it.
 The rule of a death (`_conclude`): my own pings unanswered, and three observers'
 accusations or the end of the suspicion timer. With `observers_rule` off, the
 end of the timer alone (SWIM section 4.2).
+
+A failure is detected in these steps:
+
+1. Probe. Every second, a peer pings the next member of a shuffled list. After half a second without
+   an ack, it asks three helpers to try. If only they succeed, it looks for a relay. An
+   outbound-only peer and its relays probe each other only after some seconds of silence, and nobody
+   else probes it while one of them is alive.
+2. Watch. A peer that has reason for doubt, such as an accusation or a refused connection, pings the
+   member about 16 times a second until it answers.
+3. Accuse. An observer accuses the member after 16 unanswered pings, and any other peer after 24 or
+   a failed probe. The member is then a suspect.
+4. Refute. A member that hears of an accusation announces a higher incarnation.
+5. Declare dead. A peer does so when three observers have accused the suspect or the suspicion timer
+   has expired, provided that four of its own pings went unanswered.
+
+The suspicion timer shrinks from 18 s to 3 s as more peers accuse, and is longer in meshes of over
+ten peers. With fewer than four peers, it always has to expire. A peer that seems to be slow or cut
+off itself waits longer, so one that is cut off from a large mesh takes minutes to give up on the
+others.
 """
 
 import random

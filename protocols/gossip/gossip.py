@@ -1,6 +1,6 @@
 """Gossip: who is here. The machine that the parts of this package make up.
 
-See `docs/internals/gossip.md` for the rules.
+See `docs/design/membership.md#gossip` for the rules.
 What happens where: `members` has everybody's state, `failure_detector` pings, accuses
 and concludes, `dissemination` spreads rumours, `anti_entropy` compares, `own_record`
 speaks for this peer, `contacts` are whom it turns to when it is alone, `statements` are

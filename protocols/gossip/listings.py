@@ -4,6 +4,8 @@ Such a record has only the digest of its *listing*. Each peer asks a member that
 once for all members with the same one. Until the answer comes, a member keeps the skills that it
 had before, so that a change to one skill does not hide the others.
 
+A record has room for 128 skills, in 12 KiB with their agents and labels.
+
 Invariants:
     gossip-listing-is-fetched: a live member whose listing is missing here will be asked for it.
 """

@@ -1,4 +1,9 @@
-"""What this peer says of itself: its record, its refutations, its goodbye."""
+"""What this peer says of itself: its record, its refutations, its goodbye.
+
+A member raises its incarnation when it starts, when its record changes, and when it is accused. It
+reserves these numbers on disk. If it has lost them with its disk, the others send it its newest
+record, and it continues above that.
+"""
 
 import msgspec
 

@@ -1,1 +1,1 @@
-"""How a newcomer gets its credential: single-use invitations (docs/internals/admission.md)."""
+"""How a newcomer gets its credential: single-use invitations (docs/design/trust.md#invitations)."""

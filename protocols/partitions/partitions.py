@@ -1,4 +1,4 @@
-"""The partitions of one peer, as one `protocols.machine.Machine`; see docs/internals/partitions.md.
+"""The partitions of one peer, as one `protocols.machine.Machine`; see docs/design/replication.md.
 
 The machine takes commands and messages to the replica that they concern, keeps the routes, and
 gives all replicas one heartbeat. It persists no journal records: all its state is in the store.

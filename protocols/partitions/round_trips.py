@@ -3,6 +3,9 @@
 Each voter measures the way to the voters that share a partition with it, and includes its results
 in its answers. So every voter knows the round trip between any two voters of its partitions.
 A result is the least of the last minute's samples, because load only ever adds to a sample.
+
+Gossip's measurements would not do. It probes each member too rarely in a large mesh, and a leader
+also needs the round trip between its followers.
 """
 
 from collections import deque

@@ -2,6 +2,12 @@
 
 Nothing else tells a laptop from a server. Both dates are stored, so a restart makes no server a
 newcomer. Founders, and peers that joined before mesh version 10, have never been newcomers.
+
+A peer stores its two dates, and reports them in its answer to an announcement. With more than 16
+peers, they take turns to answer the repeats, so that a leader gets about 16 answers every 5 s. A
+new route, a changed answer and a leader's first announcement are always answered, and the peers
+that hold its replicas answer the second one too. A peer that is down counts for another 60 s, and
+for as long as it is a voter, so a restart moves nothing.
 """
 
 import msgspec

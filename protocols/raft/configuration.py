@@ -1,4 +1,21 @@
-"""The members of a group, and the steps of joint consensus (paper section 6, thesis 4.3)."""
+"""The members of a group, and the steps of joint consensus (paper section 6, thesis 4.3).
+
+Changes of voters use joint consensus. One change runs at a time, and a leader starts none before it
+has committed an entry of its term.
+
+A configuration takes effect when it is appended, which has these consequences:
+
+- A replica answers messages from replicas outside its configuration, and a learner votes when
+  asked.
+- A leader that is not a voter in the final configuration refuses proposals, and does not count
+  itself towards a majority. When that configuration is committed, it tells the most up-to-date
+  voter to campaign, and steps down.
+- A replica that is being removed still campaigns until it knows that its removal is committed,
+  because it may be the only one that can win.
+- The leader stops sending to a removed replica when it appends the final configuration, so that
+  replica may never learn of its removal. The host must tell it, and must not delete it before the
+  removal is committed.
+"""
 
 from collections.abc import Iterable
 from itertools import pairwise

@@ -1,1 +1,1 @@
-"""Tasks and workflows, from their submission to their outcome. See docs/internals/tasks.md."""
+"""Tasks and workflows, from their submission to their outcome. See docs/design/tasks.md."""

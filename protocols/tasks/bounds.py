@@ -1,4 +1,4 @@
-"""The limits on a task, and what it has used: the data types of docs/internals/bounds.md."""
+"""The limits on a task, and what it has used: the data types of docs/design/tasks.md#the-gate."""
 
 import hashlib
 import re

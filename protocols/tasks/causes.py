@@ -4,7 +4,28 @@ Each reaction and each delivery is a *hop*, and gets a `Cause` when it is create
 or a post has started has a cause before its first hop, which holds only its `Origin`. `passed_on`
 says what of a cause each way of starting work carries, and `caused` makes the next hop of that.
 Everywhere but here a cause is opaque bytes, and one that cannot be read counts as none. See
-docs/decisions/0057-causes-travel-with-the-data.md.
+docs/design/reactions.md#causes-travel-with-the-data-and-only-peers-stamp-them.
+
+A task that no token, post, message or hop has led to has no cause, and its writes and events carry
+only its id and attempt, by which erasure and feedback find it, and its principal, who gets the
+bill.
+
+A message carries its sender's chain id, hop number and run. When a step receives it, the leader
+stores these as `heard` in the receiver's cause, and the attempt's peer does the same when it is
+told of the step. The next hop follows on from there, unless the receiver's own hop is later. The
+receiver's own fields do not change, because they identify its writes.
+
+A reaction's default limit counts from its own first run in the chain. Counted from the start, it
+would stop an indexer at the 33rd page of somebody else's crawl. A key's row holds the cause of a
+change until its task starts, because the blackboard may collect a delete before then.
+
+A chain's budget is that of a principal named `mesh.chain/…`, and a task may draw from several such
+registers. Because every entry may have one, they are not held in memory, and expire like the ids of
+events.
+
+A run's own budget does not follow its writes, and a reaction's default hop limit does not count
+what a message adds. Both would stop programs that work today, such as a crawler with a coordinator.
+A run's budget does limit the chains that the run posts, which are parts of its work.
 """
 
 from collections.abc import Callable

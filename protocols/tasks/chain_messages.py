@@ -1,4 +1,4 @@
-"""What peers ask and tell each other about posted chains. See docs/internals/chains.md."""
+"""What peers ask and tell each other about posted chains. See docs/design/reactions.md."""
 
 from typing import Annotated, Final, Literal
 

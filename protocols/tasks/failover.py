@@ -3,6 +3,16 @@
 The rows are read in portions, one for each step, so that the peer goes on with its other work.
 Nothing changes them in the meantime, and requests for the partition are told to come again soon.
 The children of large runs are also resumed in portions (`paging/dormant.py`).
+
+The new leader sends `Adopt` to the workers of the running attempts:
+
+- `Adopt` carries the leader's term, so an earlier leader cannot take an attempt back.
+- A worker that lacks the attempt promises never to start it, so the next attempt can start at once.
+- Cancelled and lost attempts are adopted too, because their workers may never have been told to
+  stop.
+- A former leader neither acknowledges nor refuses results and steps until their partition has had a
+  leader for 5 s. It acknowledges a success only once it has learnt that the task has ended or is
+  unknown. So the worker still has the result when it is adopted.
 """
 
 from collections.abc import Callable

@@ -22,6 +22,12 @@ made, because a peer that was drained may come back and accept more work.
 
 A client that numbers its keys gets ids that sort in the same order, in blocks of `BLOCK_KEYS`. The
 rows of a batch then lie together on disk, instead of each changing another page of an index.
+
+Ids of one block always differ. Two ids of different blocks are equal about as rarely as two hashes
+are. Two check characters follow the counter, so one mistyped character never names another task of
+the block. The ids of a block share their first eight characters, so `mesh trace` needs a longer
+prefix for them. For that reason a client numbers its keys only in `submit_many`, and in `submit`
+once more than 1,024 of its tasks are unfinished.
 """
 
 import hashlib

@@ -57,7 +57,7 @@ NIL = msgspec.Raw(b"\xc0")
 TaskId = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
 VersionField = Annotated[str, msgspec.Meta(max_length=32)]
 PlaceField = Annotated[str, msgspec.Meta(max_length=128)]
-"""The position of a step in its handler; see docs/internals/runs.md."""
+"""The position of a step in its handler; see docs/reference/steps.md."""
 DigestField = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
 SpansField = Annotated[bytes, msgspec.Meta(max_length=SPANS_BYTES)]
 HeardField = Annotated[bytes, msgspec.Meta(max_length=128)]
@@ -552,12 +552,12 @@ class CancelTask(Message, frozen=True, array_like=True, tag="tasks.cancel-task")
     """Its caller only stops waiting, so a turn goes on for the calls that it has read."""
 
 
-# The steps that an attempt asks its leader to record: docs/internals/runs.md.
+# The steps that an attempt asks its leader to record: docs/design/workflows.md.
 
 CALL, NOTE, BEGIN, SLEEP, ASK, RECEIVE = "call", "note", "begin", "sleep", "ask", "receive"
 MEMORY, RELEASE, ACQUIRE, STEER = "memory", "release", "acquire", "steer"
 TURN_KINDS = (MEMORY, RELEASE, ACQUIRE, STEER)
-"""The steps that only the turns of actors have: docs/internals/actors.md."""
+"""The steps that only the turns of actors have: docs/reference/steps.md."""
 CLOSE = "close"
 """The step that closes a workflow's mailbox, and takes the messages that are left."""
 REST = "rest"
@@ -568,7 +568,7 @@ WAITING_KINDS = (ASK, SLEEP, RECEIVE, REST)
 """The steps that a timer or something outside their run ends."""
 STEP_KINDS = (CALL, NOTE, BEGIN, *WAITING_KINDS, CLOSE, *TURN_KINDS)
 SPEND, LIMIT = "spend", "limit"
-"""Requested like steps, one at a time, but not part of the history: docs/internals/bounds.md."""
+"""Requested like steps, one at a time, but not part of the history: docs/design/tasks.md."""
 WITHDRAW, AWAIT = "withdraw", "await"
 """Requests about steps that are on record: give them up, or wait for the end of a `BEGIN`."""
 WARN = "warn"
@@ -612,7 +612,7 @@ class Step(msgspec.Struct, frozen=True, array_like=True):
 
 
 class MemoryOperation(msgspec.Struct, frozen=True, array_like=True):
-    """One read or change of an actor's memory; see docs/internals/actors.md."""
+    """One read or change of an actor's memory; see docs/reference/steps.md."""
 
     verb: Annotated[str, msgspec.Meta(max_length=16)]
     name: TextField = ""

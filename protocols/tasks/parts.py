@@ -5,7 +5,26 @@ Parts are called in the order of their registration, and only for the methods th
 
 A part says that it has work by filling one of its `work_lists`, or by setting `due`. Until then
 it is not asked for its deadline, and `phases.py` leaves it out. So the code that adds work has
-nobody to tell, and cannot forget to. See docs/decisions/0102-parts-declare-their-work-lists.md.
+nobody to tell, and cannot forget to. See docs/design/architecture.md#idle-parts-are-not-called.
+
+Two alternatives were rejected:
+
+- Containers that announce themselves would run Python code for each item, and `heapq` bypasses the
+  methods of a list's subclass.
+- One heap of timers for all parts would be changed several times for each task. Most deadlines also
+  depend on something else, such as a commit that is still open.
+
+A part that declares nothing is asked after every input. That costs time, but loses no wake-up.
+Before each wake of a peer, the simulator asks the parts and machines that were left out. Another
+test compares whole runs with runs in which all parts count as busy, which covers the phases too.
+
+The work lists have these costs:
+
+- A work list must be changed in place. The simulator and the engine's unit tests find one that was
+  replaced.
+- An idle part still costs one test for emptiness for each of its lists.
+- A wake still calls `wake` of all parts, because some renew their allowances in it. Wakes are few
+  beside other inputs.
 
 Invariants:
     no-wake-up-is-lost: while the work lists of a part are empty, asking it would give no deadline

@@ -4,6 +4,18 @@ Applying an input changes only the tasks that it names, and leaves notes such as
 `pools.dirty`. The phases work off these notes in a fixed order. So the tasks of one input share
 their commits and messages, and no part is entered again while it is at work. A part whose work
 lists are empty (`parts.py`) is left out.
+
+The machine works in this order:
+
+1. It sends the clients' submissions that are due.
+2. It pages in the tasks whose turn or time has come.
+3. It advances tasks: it expires them, passes ends on to callers and descendants, applies limits,
+   reports results, and assigns queued tasks to slots.
+4. It moves tasks from the local store into their partitions, and advances them again.
+5. It sends what is meant for other partitions.
+6. It writes the changed tasks as rows, pages out idle ones, and commits.
+7. It starts to watch the attempts and tasks that have left.
+8. It releases the effects that wait for no commit, and lets the worker start jobs.
 """
 
 from collections.abc import Callable

@@ -8,6 +8,9 @@
 
 Nothing starves: one in every `AGEING` items is taken from the lower priorities, from each in turn,
 and one in every `AGEING` items of a lane is not a child.
+
+A share is the principal that a submission names, or else the client's process, the schedule or the
+subscriber. A child inherits its parent's share, and its priority unless the call states one.
 """
 
 from bisect import bisect_left, insort

@@ -1,7 +1,8 @@
 """Builds and connects the parts of the leader's side of tasks, from acceptance to their end.
 
 Each part receives the context and the parts that it uses, and none receives the `TaskLeader`.
-`phases.py` has the order in which they work, and docs/internals/architecture.md their folders.
+`phases.py` has the order in which they work, and docs/contribute/make-a-change.md lists their
+folders.
 """
 
 import random

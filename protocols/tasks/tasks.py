@@ -2,7 +2,7 @@
 
 The leader has the tasks of the partitions that the peer leads and of its local store, and the
 worker runs attempts. They know nothing of each other: a peer that runs its own tasks sends messages
-to itself, as it would to any other peer. See docs/internals/tasks.md.
+to itself, as it would to any other peer. See docs/design/tasks.md.
 """
 
 import random

@@ -30,6 +30,11 @@ After k nullified views in a row rules 2 and 3 are dropped: where messages are s
 may break them, and a set must be settled all the same. What is left out is in the open: the margin
 that an outcome needs grows by one with each voter left out (`rules.py`).
 
+A voter whose task waits for a slot sends `Queued` every 2 s, and everybody postpones the close, by
+at most the request's `extension_ms` in all. The voter's own peer cancels the task when it has run
+for the voting time, or if it is still queued after the ballot has ended. Rounds that fail during an
+early close do not relax the conditions of acceptance.
+
 Invariants:
     first-answer-stands: what a voter said first is never replaced, only contradicted.
     bounded-answers: at most two answers of a voter are kept.

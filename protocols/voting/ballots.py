@@ -14,7 +14,16 @@ ballot; both happen within one step.
 What is said to one peer about one ballot in answer to something of its own (what is this? here is
 the certificate) is said at most once in `RETRY_NS`, so that no exchange grows by itself.
 
-The protocol is on docs/internals/voting.md.
+The protocol is on docs/design/voting.md.
+
+After a change of the roll, the former electors of a ballot have 30 s more, or until 30 s after its
+voting time, and then give it up.
+
+An elector takes no question of an earlier epoch, so a ballot that opens during a change may lack
+some of its electors. After a change, its opener therefore asks them every second to show the
+question. If one that it needs has not done so four times in a row, or no panel has been drawn, the
+opener's peer holds the vote again with the new electors, within the caller's deadline. Accepting
+late questions instead would let an opener choose between two electorates.
 
 Invariants:
     one-answer: this elector signs one answer a ballot, and none in a ballot that is over.

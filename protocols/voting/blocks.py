@@ -12,6 +12,10 @@ nearly reached it, and it never runs backwards.
 
 Versions and fencing tokens are numbered by log time. Unlike heights, they therefore keep growing
 when a recovery or a restored backup has lost the end of the log.
+
+An order has up to 64 actions. If more than f clocks are wrong, leases expire early or late, but no
+two holders get the same fencing token. An elector that is over 128 blocks behind starts from a
+finalised *snapshot*, and reports its own skipped order as `unknown`.
 """
 
 import hashlib

@@ -8,7 +8,7 @@ It looks at the ledger and says what is missing there. All of it may be said twi
 kept over a restart: the ballot asks again, and a secret is a hash of a signature, which comes out
 the same. Secrets that a second has not brought into the ledger are not waited for; those that
 stand in orders which no leader has taken are told for their electors, so that nobody who leads
-can choose among them. docs/internals/voting.md#panels
+can choose among them. docs/design/voting.md#panels
 """
 
 import hashlib

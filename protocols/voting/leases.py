@@ -11,6 +11,9 @@ elector may release a lease, or make it end sooner, only if it has acquired that
 
 Nothing here is timed, or kept: whoever asks asks again.
 
+If any peer could release or shorten an inherited lease, a dishonest one could end a lease on which
+an attempt relies.
+
 Invariants:
     bounded-leasing: what is under way for others, and for this peer, has a limit.
 """

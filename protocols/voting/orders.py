@@ -12,6 +12,17 @@ again until then; the ledger carries it out once, and an elector replies from wh
 Where an outsider tells one elector alone, that one would wait for leaders that know of nothing to
 settle; so an order that is not settled soon is passed on to the others.
 
+If n - f electors have answered and no f + 1 of them report the same result, the outcome is
+`unknown`: the order has either been executed already, or never will be.
+
+The ledger permanently keeps the last order number of every submitter, so that no old order can run
+again. An outsider's first order must include its credential, so that nobody can fill this table
+with invented peers. The ledger ignores revocations, because electors learn of them at different
+times. The transport refuses revoked peers instead.
+
+A block is committed in three message delays and two syncs. An outsider's order takes two more
+delays, and is still linearizable.
+
 Invariants:
     one-order: this peer has one order under way, and its numbers grow for ever.
     bounded-orders: what waits has a limit, and one order is kept of each submitter.

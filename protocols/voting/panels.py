@@ -15,7 +15,7 @@ Each ballot of a panel has a lot, made of several electors' secrets:
 
 `Lots` is a part of the ledger, and as deterministic. Neither log time nor what a leader leaves out
 of its blocks decides which secrets count: an honest elector's is told by all that have heard it.
-docs/internals/voting.md#panels says what it is for, and what liars can do.
+docs/design/voting.md#panels says what it is for, and what liars can do.
 
 Invariants:
     bounded-lots: the lots that are being drawn, and those that are remembered, have limits.

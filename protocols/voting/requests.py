@@ -3,6 +3,33 @@
 A request names the electorate's epoch, who asks, which skill answers, and the rule. The
 input that the skill is given and the options travel beside it, and it holds their hashes.
 All that is signed in a ballot names its id, so nothing said in one can be shown in another.
+
+Before mesh version 10, peers open ballots with the first version of the request. Those ballots need
+n - f answers, count invalid and unfinished answers as abstentions, and neither queue nor close
+early.
+
+The second version has these reasons:
+
+- Invalid and unfinished answers count like omitted voters, for whom the rules already assume the
+  worst. An invalid answer also leaves a unanimous vote without a winner, so that a program that
+  reads only `choice` does not act over an objection. Every error is an unfinished answer, because
+  the mesh cannot tell a provider's outage from a wish to abstain. A skill abstains by returning
+  `None`, or the word "abstain", which nobody could take for an objection. One that raises in order
+  to abstain leaves the winner as it was, but may cost it its certification.
+- A blank answer is invalid, because a model that was cut off gives one. A peer stores which skills
+  it has hosted, so that a restart does not turn a broken agent into an abstention. An elector that
+  has never hosted the skill still abstains, or a skill on some of the electors could never be
+  certified.
+- A set needs a quorum of answers instead of n - f. Each omitted voter raises the needed margin, so
+  no proof depended on the higher number.
+- The caller has to permit queueing and closing early. An older client would stop waiting, or may
+  escalate on a dissent that the peer would not wait for.
+- Spellings are signed, so every byte of a certificate is still covered, and every reader of it
+  finds the same `choice`.
+
+Workflows pass decisions to steps, whose arguments are compared in a replay. In a run that began
+before version 10, a `Decision` therefore has its new attributes, but is encoded and printed without
+them.
 """
 
 import hashlib

@@ -24,6 +24,10 @@ voters).
 What was signed is on disk before it is sent, and said again until a set is settled. Who may not
 sign (`readmission.py`) follows only.
 
+A view times out after 1 s, which doubles with each failure up to 16 s. Timeouts also grow while
+many ballots are open, so that busy electors can catch up. An elector nullifies a view at once if
+its leader has recently failed one, or if gossip reports the leader as dead and a quorum as alive.
+
 Invariants:
     one-vote-a-view: one payload is notarised and one finalised in a view by this elector, and
         no view is both nullified and finalised.

@@ -1,6 +1,11 @@
 """Holds a workflow's vote again while its voters cannot reach their provider.
 
-Only the last ballot is recorded. See docs/decisions/0078-runs-wait-for-their-provider.md.
+Only the last ballot is recorded. See docs/design/workflows.md.
+
+A vote waits inside its step, as it does for a quorum, because its handler expects a decision in the
+end and no error. A voter signs that it has met an outage, so any opener knows when another ballot
+can help. That wait holds no slot, begins again after a crash, and does not know a caller's
+`retries=`. A liar can prolong only a vote that is uncertified without it.
 """
 
 import math

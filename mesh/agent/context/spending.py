@@ -1,4 +1,4 @@
-"""The `Context` members for budgets and rate limits. See docs/internals/bounds.md.
+"""The `Context` members for budgets and rate limits. See docs/design/tasks.md#the-gate.
 
 An attempt reports running totals to its task's leader, never increments, so a lost or duplicated
 report does no harm. Spending is not a workflow step: it is reported whenever the code that costs

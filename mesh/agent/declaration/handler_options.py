@@ -1,4 +1,9 @@
-"""The options of skills and workflows, as the decorators take them by keyword."""
+"""The options of skills and workflows, as the decorators take them by keyword.
+
+Options that are passed on are the keys of a `TypedDict`: `HandlerOptions` for decorators, and
+`Changes` for calls. A new limit of a skill is a key of `Bounds` and the lines that read it.
+`inspect.signature` shows `**changes` for `Client.options`. Editors and type checkers show its keys.
+"""
 
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, TypedDict

@@ -4,6 +4,10 @@ A call returns a plain value, which has no room for a confidence. So each call l
 in a context variable, where `gather` and `consult` pick it up, and the lists that `gather` and
 `map` return remember it for each of their values. For a list that a handler builds itself, each
 branch also remembers its recent results. It sees no other branch's, so a replay finds the same.
+
+Confidence changes the inputs of judges and debaters, and tolerating a failed debater changes which
+steps follow. Both therefore apply only to histories that began in mesh version 9, and older runs
+replay as they ran.
 """
 
 from collections import Counter, defaultdict

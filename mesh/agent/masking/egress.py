@@ -6,6 +6,9 @@ reads back, so the message is refused.
 
 Some members of the context also call `refuse_secrets` earlier, before a workflow's step takes its
 place in the history, or before the first part of a large `map` is sent.
+
+The early check is needed because a replay for undo steps sends nothing, and has to meet the same
+refusal. A process that has read no secret skips the search.
 """
 
 import re

@@ -6,6 +6,13 @@ the values that it receives, and tells its children where they are in their inpu
 
 A value is recognised as it is, as JSON, Python and a URL write it, and in base64. What a handler
 derives from it in another way, such as its hash or a half of it, is not.
+
+A replay collects the sensitive values again, so they do not depend on what else a worker has run.
+With each call and each `go_on`, a worker sends the *spans* at which they occur in the input or the
+state (`mesh/sensitive_spans.py`), and the leader stores these with the task. Sending the values
+would be unbounded, and would give them to workers that do not need them. Spans are stored from mesh
+version 9. A worker that gets none finds them itself, if it still remembers the values of the
+parent.
 """
 
 import base64

@@ -13,6 +13,13 @@ in two samples in a row. The last term is the room for growth, as in TCP's slow 
 An attempt that awaits the mesh stays idle for as long as it has been idle before. The steps of a
 burst end together, and wait for a moment to be recorded. If that cost the worker its slots, the
 rest of the burst could start only when the first runs had ended.
+
+Runs that first await a model and then block have already started when they need a thread, so they
+wait for one in the worker, the oldest first.
+
+Before mesh version 9 a worker keeps 16 slots, because older leaders would resume the runs of a
+crashed worker one at a time. `LocalMesh` has no processor time to run short of, and gives such
+workflows 1,000 slots from the start.
 """
 
 from collections.abc import Callable, Set

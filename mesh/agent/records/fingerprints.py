@@ -8,6 +8,9 @@ data, such as clients and connections, count by their type alone.
 Three things can change while the workflow's source does not: how Python compiles a lambda, the
 internals of the standard library, and where our own functions live. A step that involves one of
 them also has a *portable* digest, which leaves them out and decides after an upgrade.
+
+A named function is identified by its name, and a lambda by its names, constants and operators.
+Captured values count for both.
 """
 
 import dataclasses

@@ -2,7 +2,7 @@
 
 A task gets its place when it is created, from its coroutine's name and its creator's position. So
 the order in which tasks reach their steps does not matter, and a task that only some attempts start
-moves no other. docs/decisions/0039-asyncio-tasks-are-branches.md gives the reasons.
+moves no other. docs/design/workflows.md gives the reasons.
 
 asyncio keeps tasks and coroutines in sets, whose order follows their addresses. Therefore these
 tasks have a hash that is the same in every attempt, and `asyncio.as_completed` is wrapped.
@@ -12,6 +12,13 @@ If `wait` or `as_completed` races it against others, it therefore records its en
 
 asyncio has no public way to ask what a task waits for, so that is read from its frames. A wait that
 is not recognised counts as I/O, which only keeps the workflow from being suspended.
+
+Tasks that the mesh or a supported framework creates are left alone. A framework's internal tasks
+change with its releases, so they must not show in a history.
+
+Only a wait for the workflow's own tasks allows a suspension. A lock or a queue may be released by a
+thread or by another run, which would not wake a suspended workflow. A task that has taken no step,
+and for which nobody waits, is ignored.
 """
 
 import asyncio

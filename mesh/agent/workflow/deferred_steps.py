@@ -4,7 +4,12 @@ A new turn comes with a snapshot of its actor's memory, if that is small. Nobody
 memory while the turn holds the key, so the worker knows what the leader would answer. It gives the
 handler that answer at once, and defers the step. If the handler returns without ever waiting, the
 deferred steps are committed together with its result. Otherwise they are recorded as soon as it
-waits, before any other step starts. See docs/decisions/0030-memory-steps-are-deferred.md.
+waits, before any other step starts. See docs/design/workflows.md.
+
+No other step starts before the deferred ones are recorded, so a crash or a cancellation that loses
+them looks like one that came slightly earlier. A handler that blocks its event loop after a write
+delays that write. The late result of an attempt that was given up is discarded if it has deferred
+steps.
 """
 
 import msgspec

@@ -1,7 +1,17 @@
 """Lets a request wait for its provider where it is, while a tool, node or callback is running.
 
 A run that waits by being suspended would begin that unit of work again at each try, and repeat
-whatever it had done before its request. See docs/decisions/0078-runs-wait-for-their-provider.md.
+whatever it had done before its request. See docs/design/workflows.md.
+
+Python cannot both raise an error and keep the code that it unwinds, so the request has to know
+beforehand whether anybody would fall back. It reads that from its callers' frames and their source.
+If it then raises and the error escapes the unit, the run neither waits nor retries. A wrong reading
+therefore delays a fallback or ends a run, but repeats nothing. A framework that turns every error
+of a tool into text is no fallback, unless the application's own function writes that text.
+
+A request that is about to wait inside its attempt first asks the leader whether the run would fall
+back, with a `WARN` step that has the label `held`. If so, it fails the attempt. Before a pause that
+a provider has asked for, any attempt asks in the same way with the label `busy`.
 
 Invariants:
     No unit is begun again because its run waits for a provider.

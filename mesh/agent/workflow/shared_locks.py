@@ -9,6 +9,9 @@ first run had, and keeps those that it has until it gets the rest. Therefore:
 
 Nobody gets a permit that the lock would not give. asyncio does not know who holds a lock, so
 `acquire` and `release` are wrapped.
+
+Letting replays pass without a permit would be faster, but the lock may also protect code between
+steps.
 """
 
 import asyncio

@@ -8,6 +8,8 @@ differs from the one before it, so a run that never meets a stale copy has none.
 
 A look keeps its answer once the handler has gone on to a step. Any other look is answered afresh.
 The places end like those of a function's tries, which workers of earlier releases pass over.
+
+A fresh answer is true if this attempt or any recorded read is stale.
 """
 
 from collections import Counter

@@ -1,6 +1,6 @@
 """The steps of one attempt at a workflow: what is on record answers, and the rest is recorded.
 
-The handler runs from its top in every attempt (docs/internals/runs.md). For each step the runner
+The handler runs from its top in every attempt (docs/design/workflows.md). For each step the runner
 finds its place (`places`), compares it with the record (`history`), does the work where there is
 none, and lets the handler go on in its turn (`scheduler`). A step that the handler stops waiting
 for is withdrawn, so that no replay runs it or is shown its end.

@@ -2,6 +2,8 @@
 
 `.env` is never read unasked, because a deployment may have one beside it that is meant for
 something else. The values reach the peers through a pipe, and are not stored.
+
+The variables go to the peers and not just the workers, since inline skills run there.
 """
 
 import os

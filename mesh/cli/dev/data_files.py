@@ -10,6 +10,9 @@ The agents' own writes must not reload them, or they might never stop reloading:
 - Workers do not see what their subprocesses and C libraries write. So a change during a load, or
   just after one, may be an *echo* of that load. As echoes add up, the file must stay the same for
   longer, which lets a person finish typing. Beyond `ECHOES_LIMIT` in a row, they are ignored.
+
+A file that an agent reads while it loads, and that its own subprocess rewrites long after the load,
+looks like a save.
 """
 
 import os

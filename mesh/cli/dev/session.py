@@ -1,6 +1,26 @@
 """One run of `mesh dev`: it starts the mesh and its servers, reloads the agents, and stops all.
 
 The agents run in ordinary workers of every peer, and a reload is that of `mesh reload`.
+
+An environment variable tells the peers and workers that `mesh dev` has started them, so no setting
+of the mesh folder changes. Each worker opens a second connection, to the command, for output,
+imported files and pdb.
+
+Timeouts stay on, because handlers are developed against them. The command tells the peer when a
+debugger pauses, and the peer's timeouts begin again afterwards. Leaders do not hear of that, so in
+development they leave timeouts to that peer.
+
+An editor attaches to a relay in the command, which repeats its breakpoints to each new worker. With
+debugpy's own port, each save would end the session.
+
+A peer that `mesh dev` has not started cannot be used for it, and an editor debugs one agent file at
+a time.
+
+With `--debug-port` only the first peer hosts the agents, because an editor attaches to one process,
+and a breakpoint that three of four workers ignore would mislead.
+
+`certified` keeps its meaning with fewer than four voters, because programs act on it.
+`Decision.tolerates` is then 0, and `mesh dev` says so when it starts.
 """
 
 import asyncio

@@ -2,5 +2,5 @@
 
 `traffic.py` is what the core uses. It has a `sender.py` and a `receiver.py` for each peer, which
 exchange `messages.py`, and `protocols.line_window` decides how much may be on its way. `chunks.py`
-carries long messages until the mesh version allows those. See docs/internals/bulk.md.
+carries long messages until the mesh version allows those. See docs/design/membership.md#slow-lines.
 """

@@ -6,6 +6,28 @@ again from here. A longer one leaves in pieces, and is kept until the receiver h
 A path keeps its order, so the answer to a mark shows what has become of all that was sent before.
 Only such an answer makes a piece leave again. Silence causes nothing but further marks.
 
+When a message leaves depends on its kind and size:
+
+- Control messages (gossip, auctions, Raft's votes, heartbeats and responses, and workers'
+  heartbeats and their acknowledgements of results): at once.
+- Any other of up to 1 KiB: at once, unless earlier messages wait in its lane.
+- Up to 64 KiB: whole, when the window has room.
+- Longer: in pieces, when the window has room.
+
+Each protocol has a lane for its long messages and one for the others. Each partition has one for
+its appends and snapshots. Only one long message at a time is on its way to a peer.
+
+A message is dropped if an identical one is waiting or on its way in pieces. After a slow delivery,
+copies are dropped for another second, or for as long as a long message took, up to 20 s. So a
+resend timer in effect starts after the last byte.
+
+Each answer gives a round trip and a delivery rate. The window is the highest rate of the last three
+to six seconds, times the least round trip plus 100 ms. It stays between 32 KiB and 1 MiB. A remote
+worker's link uses the same window for its stream.
+
+After a new link or a change of relay, the first answer says where to resume. What waits is dropped
+after 20 s without progress, or when gossip gives the member up.
+
 Invariants:
     bulk-at-most-once: a message is put together once at most, also if the receiver restarts.
     bulk-queue-bounded: the bytes that are kept for one peer have a limit.

@@ -7,6 +7,15 @@ holds nothing and is a candidate of every search: its item is sensitive, or does
 A key names one version of its item, so a late or repeated write overwrites nothing newer. It ends
 with a hash. The actor keeps the sum of those hashes for each prefix, and a search uses a peer's
 copy only if that has the same `Checksum`.
+
+LangGraph's store promises that a read sees every committed write, takes items of 1 MiB, and masks
+sensitive ones. The blackboard does none of these, so the items themselves stay in their actor.
+
+One statement returns a search's candidates and the checksum of the peer's copy. If that differs,
+the search takes the actor's key, waits, and then repairs the entries. One check covers a lagging
+peer, a cancelled write, lost entries and the items of earlier releases, so the store needs no
+migration. A write to the store costs a blackboard write more, and a search adds up the keys below
+its prefix.
 """
 
 import hashlib

@@ -1,7 +1,7 @@
 """The strongly consistent part of the blackboard, for coroutines.
 
 A write with `board.put` reaches all peers eventually. A write here is committed by a quorum of the
-electors before the call returns, in the same order for all peers (docs/internals/log.md). Each
+electors before the call returns, in the same order for all peers (docs/design/voting.md). Each
 call costs a few messages and needs a live quorum, so use it for few keys. These keys are separate
 from those of the ordinary blackboard.
 """

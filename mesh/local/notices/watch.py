@@ -11,6 +11,18 @@ Nothing has changed                                    After `IDLE_S`, for other
 =====================================================  =========================================
 
 While look after look finds something, the pause between them doubles, so a flood is summed up.
+
+Lists of tasks are already masked, so a notice shows nothing that `mesh tasks` would hide. A worker
+tells its peer whether a single slot is only the default. Somebody who wrote `slots=1` has chosen
+the queue.
+
+The watch has these costs and limits:
+
+- While work is going on, the checks run every five seconds in each watching process, and once more
+  when it leaves. An idle mesh is checked once a minute.
+- A look reads the newest 200 dead letters, runs with warnings and suspended runs. Further dead
+  letters are counted, and an older suspended run is found stranded when it wakes.
+- Nothing records what was reported, so each start reports again what is still there.
 """
 
 import contextlib

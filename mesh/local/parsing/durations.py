@@ -2,6 +2,16 @@
 
 Every option of the Python API, the command line and the configuration file is read by `seconds_of`,
 as soon as it is given. So what is sent, recorded or compared is a number, whatever the spelling.
+
+A text is summed in whole picoseconds, because a rounding error would add a millisecond. A number in
+a text, such as `"60"`, is seconds. The HTTP API and the local protocol take numbers.
+
+`Backoff`, `Bid` and `Escalate` take a `Duration` and hold seconds. Their fields stay declared as
+numbers, because msgspec cannot convert a union of a text and a `timedelta`, and a skill may take or
+return them.
+
+A query's timeout is the only duration that a step's fingerprint has in seconds. Histories have it
+as `2` or `2.0`, so a replay accepts both.
 """
 
 import re

@@ -1,4 +1,10 @@
-"""Turns the tasks of a chain into a tree of entries, topics and the runs between them."""
+"""Turns the tasks of a chain into a tree of entries, topics and the runs between them.
+
+A trace stores nothing. This module makes the tree from one list of tasks.
+`mesh/client/async_trace_facts.py` then asks for the facts of one node at a time, so the web UI
+reads only the page that it shows. The command line uses the blocking version of the same module,
+and both take their words from `mesh/local/wording/traces.py`.
+"""
 
 from collections.abc import Iterable, Mapping
 from types import MappingProxyType

@@ -2,7 +2,14 @@
 
 The blackboard keeps no earlier values. So an entry's value comes from the input of a run that it
 has caused, or else from the blackboard, together with the run that has written it. Each value says
-which of these it is. See docs/decisions/0108-a-trace-is-read-from-the-records-of-its-runs.md.
+which of these it is. See docs/design/architecture.md#views-are-computed-from-what-is-stored-anyway.
+
+Bids come from the awards of attempts, and votes from the steps that recorded them.
+
+The peer at which a task holds a vote logs `tasks.voted`, by which a decision finds its run. A link
+from a run names the step, whose certificate is verified if no elector remembers the decision. A
+decision finds its run only while the event log has that event, and a vote outside a step of its own
+is in no trace. A page costs a few requests for each run.
 """
 
 from typing import Any

@@ -2,6 +2,8 @@
 
 A token owns what it posts, but gains no rights through that. So a report names only the keys that
 the token may read or write, and does not repeat the reasons for which other agents' tasks wait.
+
+Those reasons could quote another agent's question.
 """
 
 from typing import Any

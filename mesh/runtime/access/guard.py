@@ -3,6 +3,22 @@
 Every message passes through here in both directions, and the services never see the connection
 itself. Messages that arrive while the token is being checked wait in order. After that, submissions
 keep their order among themselves, and other requests run side by side, as they do without a token.
+
+The guard uses the ordinary services. It looks a task up before it passes on a request about it, and
+remembers the result if that id can never belong to another principal. Four checks happen elsewhere,
+because the guard lacks the data for them:
+
+- The core checks an actor's key in the step in which it finds that key, so a deployment cannot come
+  between the two.
+- Leaders select a caller's questions and actors, so those of others cannot fill its page.
+- A question's leader verifies the issuer's signature on a role, so a member cannot make one up.
+- A principal's partition records the blobs that it may read, so every peer gives the same answer.
+
+A caller's keys get a prefix. Giving each principal a key space of its own would also have split
+actors, and the keys with which handlers make a payment happen once.
+
+Forks, forced cancellations and cancelling or redriving single children need a token for all runs.
+Each would let a caller repeat or skip a part of a workflow.
 """
 
 from collections import deque

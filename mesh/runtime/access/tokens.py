@@ -2,7 +2,7 @@
 
 A token works only while its partition keeps confirming it. Each confirmation counts from when it
 was asked for, so no delay or pause lets a token work for longer than `LEASE_NS` after its
-revocation was committed. See docs/internals/tokens.md.
+revocation was committed. See docs/design/trust.md#access-tokens.
 """
 
 from collections.abc import Callable, Coroutine

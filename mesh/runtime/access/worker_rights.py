@@ -1,6 +1,25 @@
 """What a worker's token lets it declare, record, call and be given. There is no I/O here.
 
-Its requests have the rules of `worker_requests`. See docs/internals/workers.md.
+Its requests have the rules of `worker_requests`. See docs/design/trust.md.
+
+For a restricted worker, the principal and the owner come from the task, and the token's budget is
+added to the task's. The token's own principal scopes its keys, blobs and rate limits.
+
+The parts of a restricted worker's traffic are checked in these places:
+
+- Declarations, each kind of step, and the jobs that it is sent: `access/worker_rights.py`, from the
+  guard of every worker.
+- Calls and requests: `access/worker_requests.py`. They reach the services on a `TokenLink`.
+- The actors that a call addresses: The parent's leader, which gets them in `StepsWanted` with the
+  token's budget.
+- References to blobs in its calls, steps, parts and results: `access/worker_requests.py`. Later
+  messages wait while one is looked up.
+- The chains that it follows: The end of a chain's id is a hash of the rest and of the poster's
+  principal.
+- Quotes, for any token with a hosting limit: `remote/limited_quotes.py`.
+
+Each table refuses what it does not list. `tests/behaviour/access/test_restricted_workers.py` fails
+until a new message, verb, kind of step or field of a call has been classified.
 """
 
 from collections.abc import Callable

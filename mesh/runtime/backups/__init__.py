@@ -1,1 +1,1 @@
-"""What a running peer does for `mesh backup`; docs/internals/backups.md describes it."""
+"""What a running peer does for `mesh backup`; docs/design/replication.md#backups describes it."""

@@ -1,6 +1,30 @@
 """Answers the local requests of `mesh backup`: makes a cut of all peers, and relays reads of it.
 
 It keeps nothing between requests, so the command may continue at another peer.
+
+The coordinator asks each live peer for these actions, in order:
+
+- `members`: It names the peers that it sees. The coordinator goes on only if all have answered, and
+  none names a live peer that it does not see. It leaves out the peers that have withdrawn for lack
+  of disk space, which count as absent.
+- `capture`: It starts to hold back its messages, except those of gossip, the partitions and the
+  backup. In the same turn of its event loop it captures the partitions that it leads, its local
+  store, its blackboard, its strong keys and its list of blobs.
+- `release`: It sends the held messages. This is asked once all peers have captured. The peer
+  refuses if its hold has already timed out, which spoils the cut.
+- `status`: It says whether it has copied its capture to a *spool*, a temporary folder on its disk.
+- `read`: It returns a piece of its spool or of a blob.
+- `end`: It deletes the spool.
+
+A peer answers only those that may hold replicas, and partitions are taken only from such peers.
+
+A partition is captured as a snapshot of SQLite with the leader's pending commits on top. Exactly
+one peer must claim each partition. That peer then has a majority confirm the same leadership, which
+proves that those commits have succeeded and that no newer leader had acknowledged more.
+
+The strong keys come from the peer whose log is furthest. Each differing blackboard is stored, and a
+restore merges them. Blobs are hard-linked into the spool, so they are neither copied nor deleted
+meanwhile.
 """
 
 import secrets

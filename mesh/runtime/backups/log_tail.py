@@ -1,6 +1,12 @@
 """The changes that turn a follower's rows into those that its leader has captured.
 
 Entries only set and delete rows, so it does no harm if the follower has some of them already.
+
+If a leader cannot read its rows, the next cut asks the followers to copy that partition too. The
+leader adds the changes at the end of its log, up to 16 MiB, and its pending commits. They turn the
+rows of a follower into exactly what the leader has captured, provided that the follower's applied
+index lies within that part of the log. Without a majority no replica is known to be current, so
+none is read.
 """
 
 import contextlib

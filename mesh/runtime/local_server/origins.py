@@ -1,7 +1,24 @@
 """Stamps each request that starts work with its cause, from the sender's token or attempt.
 
 This happens behind all guards, and replaces whatever a handler has said. Calls are not stamped
-here, because their parent's leader has the cause. See docs/internals/origins.md.
+here, because their parent's leader has the cause. See docs/design/reactions.md#causes-and-origins.
+
+The sender's peer stamps writes, events, posts, messages and votes. Leaders stamp calls and quotes.
+A client without a token is not looked at, so its writes cost no more. A request for an attempt that
+has ended keeps the cause that a local worker gives it. From a remote worker it is refused if that
+cause has an origin.
+
+For a vote, the opener's peer sends the cause and the budgets with the ballot's question. They are
+signed apart from the request, so a certificate does not show them. An elector that passes the
+question on can leave them out, but cannot give honest voters a budget that silences them.
+
+If the attempt has budgets, its peer first asks the leader for them with a `SPEND` request.
+Registers are passed on as they are, and each run's own budget becomes one. Voters report what they
+spend to the task that has asked.
+
+The peer of a task that posts asks for its budgets in the same way, and adds those that the cause
+lacks to the origin. So the chain draws from the same registers as the task's voters. A voter's post
+takes on only the voter's cause.
 """
 
 from collections.abc import Callable

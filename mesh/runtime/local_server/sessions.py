@@ -3,6 +3,10 @@
 A *session*, as in Bayou, is a version vector and the requests that share it. Each attempt has one,
 whose vector is its task's. All the clients of a peer share another, so that it covers commands and
 HTTP requests too, which have a connection each. Services find a request's session in `SESSION`.
+
+After five seconds, a peer marks the missing entries of a vector, and nobody waits for those again.
+An entry expires after ten minutes. In a vector of over 2 KiB, the oldest entries give way to a
+marker that causes a warning.
 """
 
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""Makes the newcomer of an invitation an elector or an issuer (docs/internals/admission.md).
+"""Makes the newcomer of an invitation an elector or an issuer (docs/design/trust.md#invitations).
 
 Both need the root's signature over the newcomer's key, which does not exist yet when the invitation
 is created. So the inviting peer stores the promise with the path of the root key, and signs later:

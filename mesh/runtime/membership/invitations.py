@@ -1,4 +1,4 @@
-"""Invitations between the local socket, the door and the core (docs/internals/admission.md).
+"""Invitations between the local socket, the door and the core (docs/design/trust.md#invitations).
 
 `mesh invite` asks by the local socket; newcomers come by the door. The core's machine
 decides and writes; what it tells once that is durable is answered here, and the

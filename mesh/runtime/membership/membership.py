@@ -1,6 +1,6 @@
 """A peer's membership: its own credential, and what becomes of others'.
 
-Hears what authorities stated (docs/internals/trust.md) as events of the core, and acts:
+Hears what authorities stated (docs/design/trust.md) as events of the core, and acts:
 links of whoever was revoked end; this peer's credential is renewed in time; and when it
 is this peer that was revoked, its process ends and says so.
 """

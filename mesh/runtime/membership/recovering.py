@@ -2,6 +2,17 @@
 
 A peer refuses to recover a partition whose leader it has heard lately. So the survey and the
 requests are repeated until every partition has a majority again, or the time is up.
+
+`mesh recover` takes these steps:
+
+1. The command asks every running member that may hold replicas what it has (`SurveyWanted`), and
+   stops if one does not answer. A peer refuses to recover a partition whose leader it may have
+   heard in the last 7 s.
+2. The peers read their leaderless replicas through, and report each as sound or damaged.
+3. The command chooses the sound and complete replica with the highest generation, last term and
+   last index, in that order.
+4. Replicas of older generations retire when they hear of the new one, and are deleted once it has a
+   second copy.
 """
 
 import contextlib

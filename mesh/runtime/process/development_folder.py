@@ -4,6 +4,9 @@ A *development mesh* is one in which `mesh dev` has run, and which has no other 
 become electors, as they would in a new mesh. That needs running peers, so the wish is noted before
 they are enrolled, and outlasts a start that fails. A restored mesh gets the electors that its votes
 wait for in the same way.
+
+New peers do not become electors if one of the earlier peers is none, which shows that somebody has
+chosen. Other meshes keep their electors. That includes embedded ones, whose agents are at one peer.
 """
 
 import fcntl

@@ -3,6 +3,10 @@
 This is what a running peer does in time (`protocols/blackboard/write_behind.py`), in the same
 order: a mark in the journal, the write to the store, and then a checkpoint. So it can be
 interrupted anywhere. All other records stay as they are, and nothing is signed.
+
+`mesh compact` opens a stopped peer's blackboard, writes it to its store, and replaces its records
+in the journal. It then rewrites the three databases, and deletes the search index. It names what it
+may not remove: tombstones that other peers need, tasks, and the operator's recordings and logs.
 """
 
 import random

@@ -5,6 +5,10 @@
 `mesh.local.ownership` describes the locks. DESCRIPTOR is the turn of the owner that runs this. A
 new mesh has one peer without agents. This process ends with its peers, and on Linux they end with
 it.
+
+A supervisor process forks the peers, and waits for an exclusive lock on a file that every owner has
+locked in shared mode. When it gets the lock, it stops them. There are no heartbeats or counts that
+a crash could leave wrong.
 """
 
 import contextlib

@@ -1,4 +1,10 @@
-"""A worker's end of its link to one peer. A link is used by one thread at a time."""
+"""A worker's end of its link to one peer. A link is used by one thread at a time.
+
+A worker gives a link up before its peer does. It ends the link 10 s after it sent the last
+heartbeat that was answered, and the peer after 15 s of silence. For an exclusive attempt, the peer
+shortens the worker's time so that it ends one second after the attempt must stop. None of this
+depends on the worker's wall clock.
+"""
 
 import contextlib
 import math

@@ -9,6 +9,22 @@ A *plain* attempt is no workflow, turn, delivery or reaction, and has no exclusi
 on concurrency. Nothing relies on its end, so it may outlast its link, and need not be killed.
 
 There is no I/O here.
+
+A move to another peer takes these steps:
+
+1. A stopping peer sends `move`. If it dies instead, the worker and the leaders notice that
+   themselves.
+2. The leaders keep the attempts current for 5 s, or for 10 s unless they know that the link has
+   ended.
+3. The supervisor sends `bring` for each attempt to its standby, which tells all members
+   (`MoveJobs`).
+4. A leader that still waits for the attempt stores the new peer, and answers with `JobMoved`.
+   Otherwise the worker cancels the attempt.
+5. The supervisor repeats unanswered steps and reads, the calls of children, and the parts of
+   streams. Then the handlers go on.
+
+A stopping worker suspends a workflow at a step that has no record yet, as a pause does. The leader
+queues such a run at once and counts no retry, so this needs no new format.
 """
 
 import math

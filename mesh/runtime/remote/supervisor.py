@@ -8,6 +8,24 @@ they do not run beside new ones. `handover` replaces a process in which a handle
 A worker with attempts and without a standby is *searching*: it dials other peers for as long as the
 lease of its last link would have lasted. After that it is *cut off*: only its plain attempts go on,
 until it finds a peer or the time for an outage is over.
+
+An outage, in which no peer is in reach, goes through these steps:
+
+1. From three seconds after the last answered heartbeat, the supervisor holds the handlers'
+   messages. It also keeps the end of each plain attempt that took a second or more, until a later
+   heartbeat is answered.
+2. When the lease ends, it stops the attempts that are not plain. It stops a plain one at its
+   timeout or deadline, or at the end of `--outage`, and refuses its held writes.
+3. The peer does not count the silence against their timeouts, because they may have ended in time.
+   It reports the attempts as lost, and their tasks are queued as usual.
+4. Back at any peer, the worker declares its agents as sick, so that it gets no new attempt at those
+   tasks, and brings its attempts as in a move. Their leaders adopt them again.
+5. It reports its true health, and passes on the held messages.
+
+An attempt that was stopped during the outage is brought together with its end, so it counts as
+refused. When a refused attempt ends, the peer tells all members once what it has spent
+(`SpentLate`), and its leader charges what is not paid yet. A plain attempt that was refused and
+does not stop makes the process retire, so that the others can finish.
 """
 
 import math

@@ -8,6 +8,9 @@ Every attempt ends in a `Connection` whose CURVE handshake is complete, or in
 TCP connection, which means that no process listens; a stopped process, a lost
 packet or a broken route are *unreachable*. A name stands for all its addresses: the peer is at the
 one that proves its key, and has refused only if all of them have.
+
+If a name has several addresses, they are tried 16 at a time. A dial fails, and says why, if the
+name has more than 256.
 """
 
 import contextlib

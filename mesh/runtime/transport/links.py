@@ -16,6 +16,13 @@ is never closed for being quiet.
 What the core hears: `LinkOpened` once the handshake is complete, `LinkClosed`
 when a connection broke, `LinkClosed(refused=True)` when nobody listens at
 the peer's door any more, and `LinkUnanswered` when a dial got no answer.
+
+While a link is down, up to 4,096 messages or 8 MiB are queued for it. The oldest are dropped when
+the queue is full, as is any message that has waited for five seconds.
+
+A broken connection is dialled again at once, and then with a backoff of up to 2 s. A paused process
+still listens, so it is never reported with `refused=True`. Each step of a dial has 7 s, and the
+longest takes five round trips, so hosts can be a second of round trip apart.
 """
 
 import random

@@ -10,6 +10,10 @@
 The core decides whom to ask (`mesh.core.two_way_links`). Each end becomes the connection of an
 ordinary link, with its queue, and what arrives is attributed by the table of admitted peers, as at
 the data port. So expiry and revocation end such a link too.
+
+The relay sends a heartbeat every five seconds, which also keeps a router's entry alive. The peer
+gives a connection up when its data has not been acknowledged for eight seconds. Where the system
+cannot do that, as on macOS, it takes up to 45 s, or until gossip declares the member dead.
 """
 
 import contextlib

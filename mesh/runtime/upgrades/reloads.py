@@ -2,6 +2,9 @@
 
 Messages may be lost, so a request is repeated until the reply says that the reload has ended. It
 carries no code and no path: the member loads the files that it is configured with.
+
+The request has a random id and the member's boot number. The member runs one reload at a time,
+remembers the last 16 replies, and obeys only peers that may hold replicas.
 """
 
 import secrets

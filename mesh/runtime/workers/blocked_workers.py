@@ -2,6 +2,11 @@
 
 Such a worker is passed over where another one of its group can run the skill. If no worker of this
 peer can, the core is told, which leaves the skill to other peers if there are any.
+
+To do so, the peer advertises the skill as sick, but only while a peer that has no blocked worker
+and has not withdrawn offers it. Peers know that from each other's troubles, so two of them do not
+keep leaving a skill to each other. A leader reclaims the attempts that wait at a sick host if there
+is a healthy one, unless they name their peer.
 """
 
 from collections.abc import Callable

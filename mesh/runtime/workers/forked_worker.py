@@ -8,6 +8,13 @@ than Linux, whose libraries do not bear a fork.
 An agent must not notice the difference. So the worker forgets the modules that only a peer has,
 and where a module of the agent's has the name of one that is imported here, it becomes a new
 interpreter after all.
+
+`ps` shows a forked worker as `python -P -m mesh.agent.worker`, without its agent file. The memory
+pages that it inherited do not count against its `memory` limit, so it may hold 15 to 35 MB more
+than a worker that replaces it.
+
+Forking saves little memory, about 2 MB for each worker. That is because Python writes reference
+counts into the pages that hold its objects, and the kernel then has to copy each such page.
 """
 
 import gc

@@ -9,6 +9,22 @@ A *round* asks the members for their version vectors, fixes a *target* from the 
 until anti-entropy has fetched that. A member that is current itself is a *witness*. The target is
 what f + 1 witnesses hold, or all of them if they are fewer. Without a witness, as when a whole mesh
 starts, any single member may be the only one with the data, so the target is what anybody holds.
+
+A round stops asking when all have answered, after 0.5 s if it has f + 1 witnesses, and otherwise
+after 5 s. Without a witness, a starting peer also waits for the contacts that it has not met yet.
+If the peer has missed collected deletes, it reaches the target only once it has dropped those
+entries.
+
+A copy is also stale while half of the members or more are suspected or dead, except at the voter of
+a pair. After a stall, fewer than f + 1 witnesses may all be liars, so a peer that is not new then
+takes what f + 1 members hold. Before mesh version 10, ordinary digests serve as the answers, and
+nobody is a witness.
+
+A held request is answered with `CatchingUp` after five seconds, and clients repeat it. This uses
+the retry that older workers already have, keeps the clients' timeout for dead peers, and drops
+abandoned deletes.
+
+Later writes do not move a target. Without a witness, a liar can cause one wait in vain.
 """
 
 from collections.abc import Callable, Iterable

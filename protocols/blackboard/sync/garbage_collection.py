@@ -13,6 +13,8 @@ as one may be readmitted, enough have to be here to reset all that ever were.
 A member that stopped politely counts in no majority, but tombstones wait for it for the horizon,
 unless it was drained. Expired ops do not, because they expire in its copy too.
 
+If expired ops waited too, a week of claims and receipts would be kept for each stopped host.
+
 Invariants:
     board-floor-is-known: what was collected is within this peer's own vector.
     board-statements-bounded: one statement of each member is kept.

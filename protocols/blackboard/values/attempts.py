@@ -4,6 +4,14 @@ A cut-off attempt goes on writing after its leader has replaced it. So an op nam
 has made it, and the retries whose ops it has superseded. As with `turns`, a peer that knows of a
 later attempt in a cell leaves the cell alone, and readers leave out an op that was made without
 knowing. The leader in turn takes no result from a replaced attempt that has put anything.
+
+An op in a register, a multivalue or a map names the attempt that has made it, and inherits the last
+four retries of other tasks. It is late in a cell that shows an attempt at the same task with a
+higher number and no earlier start.
+
+When a leader hears of a replaced attempt, it tells that attempt's peer, which then refuses its
+`put`, `delete`, `set` and `unset` as `Superseded`. Other writes overwrite nothing and still count,
+so that a handler can take back an increment in a `finally` block.
 """
 
 from collections.abc import Iterable

@@ -14,6 +14,13 @@ Such sums are kept in a *tally*, a cell that is named after its first op like an
 writer begins a new tally when its previous one was deleted, so a receipt that outlives a delete
 never reduces what was added later.
 
+A workflow records the beginning of such a step before it writes. Without that, a new attempt could
+not tell a retry from a first try. Every receipt would then have to stay for a day, and a run that
+is redriven after a week would get `OutcomeUnknown` for writes that it never made.
+
+The number of receipts follows the number of concurrent and interrupted steps, and not the rate of
+writes. Each increment that two peers really applied leaves one small op until its key is deleted.
+
 Invariants:
     board-surplus-outlasts-receipts: Receipts are not collected while a reading depends on them.
 """

@@ -12,6 +12,15 @@ value still depends only on the set of live ops. An amount of a sum has no turn:
 A workflow's step has no number, so it leaves a *mark* among the earlier turns. That hides no op. It
 only lets a peer that has seen one try of the step leave the cell alone at the next.
 
+A forged number cannot mute a client, which continues as a new source, and it hides a reaction's
+writes for about a minute at most. The sources of a token are scoped to its principal. A dishonest
+peer that may write a key can forge a turn there, so writes do not yield to a number that their
+source cannot have reached.
+
+An op grows by about 20 bytes for each of up to five sources, and a write needs no further message.
+
+A write is also late in a cell in which another try of it has been superseded.
+
 Invariants:
     board-late-stays-hidden: An op is not collected while it hides a late put.
 """

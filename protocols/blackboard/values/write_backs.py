@@ -3,7 +3,28 @@
 The writing peer refuses a write-back if it knows of such an edit (`key_versions`). This module is
 for the edits that it does not know of yet. A write-back's op names the ordinary write that it
 derives from, and stands in for that write wherever it meets a concurrent op. So a reaction never
-changes which edit wins. See docs/decisions/0074-a-write-back-stands-in-for-its-edit.md.
+changes which edit wins. See docs/design/blackboard.md.
+
+In a register or a multivalue, readers leave a write-back out beside a concurrent op of these kinds:
+
+- A later ordinary write, or a write-back of one.
+- Another task's write-back that is more steps from the same write, or as many and a delete.
+
+A tombstone or an expiring put counts here only if it has replaced that ordinary write.
+
+An equal value keeps the timestamp and the cause of the one before, and so has the same digest. That
+brings several reactions on one key to rest too, and can still renew a time to live.
+
+An embedding and the fields that a handler's type leaves out are parts of the edit that the handler
+never saw, so a write-back keeps them unless it states otherwise. The peer supplies the embedding.
+The worker supplies the fields, because only it knows the type. It does not do so inside a list that
+the handler has changed, because items have no identity, and a guess could give one item the price
+of another. Neither is among a step's arguments, so recorded runs replay. An expiry is not kept,
+because released programs confirm an expiring entry with a plain `put`, and would lose it.
+
+Each call carries the version that its caller has seen last, because the reaction's first version
+would make a child yield to an edit that its parent has read. A sum is deleted without yielding, or
+a busy one could never be reset.
 """
 
 from protocols.blackboard.log.ops import Ancestry, Op, WriteBackOp

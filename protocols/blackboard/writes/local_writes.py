@@ -10,6 +10,11 @@ cannot be sure it begins a new generation, which is always safe.
 Ops are pushed before they are synced. After a power cut, a lost one may survive where nobody can be
 asked, such as in a backup. So a generation also ends with the epoch of the disk.
 
+After a restart, a writer asks the members which of its ops they have seen, and refuses writes as
+`Starting` for up to two seconds. It begins a new *generation* of op numbers if a member has seen
+more or does not answer, if its store was lost, and on Linux also if its host has rebooted or its
+folder is a copy. It can still fork if its lost ops reached only a peer that it does not know of.
+
 Invariants:
     board-number-once: a peer signs one op for each of its numbers.
     board-written-when-stored: a write is told as replicated once another peer said so.

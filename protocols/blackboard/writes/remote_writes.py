@@ -3,6 +3,8 @@
 Nothing is kept that its writer did not sign, of whoever brings it. A writer that is
 known to have forked adds nothing any more: its ops are taken from others alone, which
 took them before they knew, so that both branches end up everywhere.
+
+The two segments of a fork are evidence, which all members store.
 """
 
 from protocols.blackboard.events import WRITER_OVER_QUOTA, WriterForked

@@ -9,6 +9,11 @@ one that applies makes the only change:
 
 Rule 3 has a stricter form for a placement with a sole voter and a standby. A sole voter commits
 alone, so nothing but that rule makes sure that a second peer has what was committed before.
+
+A rule's conditions must hold at two successive heartbeats, so a change never relies on a peer that
+has been silent since the previous one. A change to a single voter also waits until the learner that
+keeps the second copy has caught up. If that voter dies during the change, the partition has no
+leader until it returns or the partition is recovered.
 """
 
 from collections.abc import Mapping, Sequence

@@ -8,7 +8,17 @@ if it would leave too few for a majority:
    stop here: no zone gets a majority, so any one can be lost.
 3. Leave out the newcomers, except on as many of the oldest hosts as a partition has voters.
 
-This is a pure function of what all leaders are told, so they agree. See decision 95.
+This is a pure function of what all leaders are told, so they agree.
+See docs/design/replication.md#sites.
+
+The rules have these reasons:
+
+- Without labels, only age and sleep tell a laptop from a server. The peer stores both, because
+  uptime would make a restarted server the youngest, and a credential's date changes with each
+  renewal.
+- A newcomer gets a minority and may lead at once, so a mesh that grows can use it on the first day.
+- A named home zone wins over the rule for three zones. Otherwise two laptops with zones of their
+  own would hold a majority of every partition.
 """
 
 from collections import Counter

@@ -2,6 +2,9 @@
 
 Such a peer has no rows to lose, but a moved mesh and a restored backup look alike to it. So it
 waits until its own founding has fallen silent, and until all holders that it knew have moved.
+
+A peer without replicas switches to another founding of its mesh when its own has been silent for
+7 s, and the new routes include every replica's peer that it has heard of since it started.
 """
 
 from collections.abc import Iterable

@@ -7,6 +7,13 @@ that origin, it returns to the mesh's founding. Its replicas then rank below eve
 they are retired and deleted like those of a partition that was recovered elsewhere. The store is
 copied first, because it may be the only record of what this peer acknowledged in between.
 
+The peer rejoins when it receives a route that meets all of these conditions:
+
+- The route's founding descends from the same mesh as its own.
+- The route's generation, term and configuration index are later than the origin's.
+- The route has the origin's founding, or has replicas at several peers. This keeps two single-peer
+  copies from each giving up its data for the other.
+
 Invariants:
     only-lone-copies-give-way: a peer with replicas changes its founding only if its store was
         refounded as a copy, and no other peer has held a replica since.

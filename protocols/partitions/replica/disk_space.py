@@ -11,6 +11,14 @@ also reports every measurement, because leaders delete history and start tasks a
 This follows etcd's NOSPACE alarm, with three differences. The level is not committed to a log,
 because no safety rule depends on it. It concerns only the partitions that have a replica at that
 peer. And it clears by itself, because it counts the pages in use and not the size of the file.
+
+A leader refuses and holds tasks according to the worst level among its replicas, including
+learners, but leaves out the peers that have withdrawn. It moves no healthy replica to a peer that
+is short of space, and a full peer offers none.
+
+A peer *withdraws* when its disk has no room for its store or for others' writes to the blackboard,
+and each of its partitions has a majority of other voters that are up and not short of disk space.
+It decides that anew with each heartbeat.
 """
 
 from protocols.identity import text_id

@@ -3,6 +3,10 @@
 The disk is slow from the moment that `SYNCS` syncs in a row have each taken more than `SLOW_NS`. It
 stays so until a sync is quick, and no such series has been seen for `RECOVERY_NS`. A peer that
 leads nothing may have nothing to write, so it makes syncs of its own while there is any doubt.
+
+Syncs also count while the peer seems starved of processor time, because its journal syncs on its
+event loop, so a slow disk causes just that. The simulator checks the handling of slow disks as
+`slow-disks-lead-nothing` and `slow-disks-are-named`.
 """
 
 from protocols.machine import MILLISECOND_NS, NEVER, SECOND_NS, Instant

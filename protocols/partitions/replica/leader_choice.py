@@ -10,6 +10,10 @@ should lead. They are narrowed down, and a step is skipped if it would leave nob
 
 A voter must be *near* to be given the leadership, but loses it only if it is *far*. Round trips
 that vary between those two limits therefore move nothing.
+
+Voters on different hosts measure their round trips every 5 s, keep the least of a minute, and tell
+each other. A voter is given the leadership only if its round trip to a majority is at most 1.5
+times the best one plus 5 ms, and loses it only above twice the best one plus 10 ms.
 """
 
 from collections.abc import Sequence

@@ -5,6 +5,8 @@ newer than others, as in ZooKeeper's fuzzy snapshots (Hunt et al. 2010, section 
 the changes of all entries that it applied in the meantime. Entries only set and delete rows, so
 this gives exactly its state at the last of them, and only that is installed. No read transaction
 stays open, and neither side holds more than a chunk in memory.
+
+The follower switches from its old rows to the new ones in one write.
 """
 
 import msgspec

@@ -1,4 +1,8 @@
-"""A replica's Raft log in the store. This is the `LogStore` that Raft reads."""
+"""A replica's Raft log in the store. This is the `LogStore` that Raft reads.
+
+A log is compacted by age as well as by length, so that erased runs do not stay in a quiet one. A
+leader keeps the entries that an answering follower still needs.
+"""
 
 from collections import deque
 from collections.abc import Sequence

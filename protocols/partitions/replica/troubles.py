@@ -7,6 +7,21 @@ depends on these reports. Kinds that a peer does not know are shown, and have no
 
 A peer whose disk has no room *withdraws* while each of its partitions has a majority of other
 voters that are up and have room. It reports that as the trouble `WITHDRAWN`.
+
+Troubles are reported from mesh version 11. A peer with a slow disk leads rather than one that has
+withdrawn.
+
+The following holds for a peer that has withdrawn:
+
+- It is unfit to lead, and is not ready.
+- If its store is full, leaders send it only heartbeats, so it acknowledges nothing. Each leader
+  resumes the entries as soon as the followers that answer are no majority without it. The follower
+  does not refuse them itself, because it cannot tell when it is needed: another peer may be up and
+  have lost its replica.
+- A replica that has had no entries for 60 s is replaced like a silent one.
+- It advertises as sick each skill whose calls other peers can take, whatever version and labels
+  they ask for. It keeps the rest, and still runs the tasks that name it, such as its own answers in
+  votes. Refusing those would spread its trouble to work that nobody else can do.
 """
 
 from collections.abc import Collection, Mapping

@@ -1,4 +1,4 @@
-"""Actors: keys that run one task at a time and have a memory. See docs/internals/actors.md.
+"""Actors: keys that run one task at a time and have a memory. See docs/design/workflows.md#actors.
 
 mailboxes.py    which turn holds an actor's key
 memory.py       reading and changing an actor's memory

@@ -11,6 +11,30 @@ channels between their partitions, so both can be paged out while they wait.
 after its stand-in has ended, for example after a redrive, sends `Charge` instead. In a posted
 chain it also sends `EndedAlone`, because the chain takes a turn's cost and failure from its
 stand-in.
+
+The messages mean the following:
+
+- `Start`: Accept this turn unless it exists, and report its end.
+- `Check`: The stand-in still waits. It says so at long intervals, because `mesh recover` can lose
+  acknowledged messages. The call of a lost turn fails as `LostTrack`.
+- `Cancel`: The caller has stopped waiting. The turn is cancelled unless it has an idempotency key,
+  or steering calls still wait for it.
+- `Awaited`: A caller that holds up an actor has waited for a minute for a turn that it submitted or
+  joined by key, and may be deadlocked.
+- `Reserve`, `Granted`, `Denied`: The turn needs more of the budget of its caller's run, and the
+  stand-in has reserved it or cannot.
+- `Charge`, `Charged`: The same for a turn that outlives its stand-in. What it reserves counts as
+  spent at once. If the caller is itself paid for through another turn, this is refused, and needs
+  `mesh redrive --raise-budget`.
+- `Ended`: The outcome, the version that gave it, and what the turn has spent. If a stand-in ends
+  without this message, what it had reserved counts as spent.
+- `EndedAlone`: A turn of a posted chain was redriven without its caller, and has ended again. The
+  ended stand-in is charged with what the turn has spent, and is no longer listed as failed if the
+  turn has succeeded. After a success, the stand-ins that had joined the turn by its key or by
+  steering get this message too, and pay nothing.
+
+A stand-in does not expire by itself, because its turn may have succeeded. The turn has the deadline
+of the call that started it. `ctx.submit` does not pass on the keys that its caller holds.
 """
 
 from typing import Protocol

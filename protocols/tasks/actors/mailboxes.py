@@ -10,6 +10,20 @@
 A turn and its actor are in one partition, so each transition is one commit, and needs no lease. A
 queued turn only waits, and is paged out like any other such task.
 
+A turn *arrives* in the commit that accepts it, or when its delay ends. A query never takes the key.
+What a call does if it finds the key taken depends on `busy`:
+
+- `queue`: waits.
+- `reject`: fails as `ActorBusy`.
+- `interrupt`: waits, and cancels the holder as `Interrupted` unless that is the delivery of an
+  event. It also cancels the previous interrupting call if that has not started.
+- `steer`: waits. If the holder reads it with a `steer` step, it leaves the mailbox and ends as the
+  holder does. It can be redriven only once that turn has succeeded, and then takes its result.
+
+A turn without a history takes the newest version when it gets the key, unless its caller named one.
+A redriven turn arrives again, and fails as `MemoryChanged` if it had read the memory and that has
+changed since.
+
 Invariants:
     one-key-holder: a turn holds an actor's key exactly if the actor's row names it.
 """

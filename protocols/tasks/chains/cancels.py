@@ -1,4 +1,17 @@
-"""Stops the tasks of cancelled chains, in portions. The gate stops those that come later."""
+"""Stops the tasks of cancelled chains, in portions. The gate stops those that come later.
+
+Waves carry a cancellation to each partition as a *mark*. It is complete when two waves find the
+mark everywhere, and no open task or running handler.
+
+A chain that was not posted has no counts, and is unknown unless one of its tasks is stored. Its
+mark stops the tasks in memory, which are searched in portions, and all others at the gate.
+
+After a post without a key, a task records a `rest` step that ends at once and says that the chain
+is its own. The commit that cancels or expires the task, or makes its undo steps due for that
+reason, also stores a row for each such chain, unless the task's last wait for it has ended. While
+that row exists, the partition's leader runs a waiter that cancels the chain. A failure of the task
+or of an ancestor cancels no chain, because a redrive could not resume it.
+"""
 
 from collections import deque
 

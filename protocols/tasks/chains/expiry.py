@@ -3,6 +3,10 @@
 A partition cannot judge that alone, because a chain may wait elsewhere for months. So it asks with
 a wave. The home partition forgets a chain first, and the others once it is unknown there. No report
 is therefore ever made from some of the rows.
+
+An erasure leaves only the digest of the key at the home partition, which refuses a repeated post
+until that row expires in the same way. To erase an owner's chains, a peer pages through the posts
+of every partition.
 """
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now

@@ -1,4 +1,32 @@
-"""Describes what is still open of a chain in one partition, and closes what has ended silently."""
+"""Describes what is still open of a chain in one partition, and closes what has ended silently.
+
+A partition counts these things as open:
+
+- A task, from its acceptance or redrive until its end.
+- A handler that was told to stop, from the end of its task until its worker reports that it has
+  stopped, or no longer lists it.
+- A call of an actor that has ended without its turn's result, from its end until the turn's
+  partition has accepted the turn.
+- A turn that was redriven without its caller, from its end until its stand-in's partition has heard
+  of that end.
+- A reaction's key, from when the leader finds it due, or cannot judge it yet until it has its task,
+  or is no longer due.
+- An event, from when it is appended until every subscription has started or missed it.
+
+Reactions and subscriptions with `principal=` pay for themselves, and are not counted. Work in a
+nested chain is counted in the enclosing ones too.
+
+A partition's tally of a chain also has the version vector of the chain's known writes. With each
+step and each outcome, a worker's peer reports how far it has got with its own writes. So a write is
+known even if the next attempt replays its step at another peer. A voter's task is in no partition,
+so its peer tells the home partition of each write before it acknowledges it.
+
+A task that becomes a dead letter is listed as failed until it is redriven, and so is a child that
+fails after its caller has ended. An actor's turn is listed by the partition of its stand-in, until
+a redrive has completed it. The bill is the sum of the partitions' totals in the ledger. After a
+decision, each elector cancels its voter if that is still at work. Voters are left out of the count
+of tasks, because only the slower ones reach a partition.
+"""
 
 from hashlib import blake2b
 from typing import Literal, NamedTuple

@@ -7,6 +7,14 @@ answer, and its count is still the same, none of them has started anything.
 
 Only the second wave has to be confirmed: a deposed leader's old count cannot equal a newer one.
 See F. Mattern, "Algorithms for distributed termination detection", 1987, section 4.
+
+The waves have messages of their own, instead of the scatter-gather of task lists. That one pages
+through tasks and waits for elections, for one request at a time. A wave has to be cheap, serve many
+chains, and give up early.
+
+In the second wave, a partition agrees only if its copy includes the first wave's vectors, and its
+reactions have looked at every change that they had noted by then. Later changes do not count, so a
+busy mesh does not hold up a chain.
 """
 
 from collections.abc import Iterable

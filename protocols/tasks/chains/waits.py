@@ -7,6 +7,25 @@ or its busy partitions have all announced an end, and otherwise after a growing 
 No wait is stored. A client asks again at another peer, and a new leader finds the open steps, and
 the rows of the chains whose posters were stopped.
 
+A wave asks each leader once, for up to 64 waiters. With many waiters, waves that are not full keep
+a distance of up to 250 ms. A partition that does not answer within two seconds means "not yet". A
+partition with open work tells the waiter when its last task has ended. The next wave begins when
+all of them have done so, or else after a pause that grows from 1 to 30 seconds, and is longer from
+the start if there are many waiters.
+
+If the waiter's peer has found for 30 seconds that no leader has some known write, the write counts
+as lost and the chain as failed. While a peer is away or a leader is fetching ops, that takes ten
+minutes.
+
+A workflow waits in a step of the kind `rest`. Its waves also carry the keys, turns and permits that
+its run holds. A permit counts only under a concurrency limit of 1, where no other would do. If
+every open thing needs one of them, is that run itself, or only waits for other tasks, the wait ends
+at once and the report lists what is pending. A partition with more than 32 open things is not
+examined for that.
+
+When a wave ends a step, the leader adds the chain's vector to the cause of the step's task. Its
+later children inherit that, and wait for those writes as a hop does.
+
 Invariants:
     waiter-has-a-wave: each waiter is in a wave, or has a time for its next one.
 """

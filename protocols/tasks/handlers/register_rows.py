@@ -7,6 +7,13 @@ Besides the registers, a partition has two kinds of rows in the same table:
 A receipt is committed together with its swap. A swap that is sent again, to this leader or to a
 later one, therefore gets the same answer and changes nothing.
 
+A receipt is kept for at least two minutes. After a longer outage the sender assumes the safer case:
+it may take an amount twice, but never gives one back twice.
+
+*A partition's time* is its leader's date, except that it never goes back. If a leader whose clock
+is ahead takes over, one window of each rate limit is shorter by the difference. The senders' clocks
+have no effect.
+
 Invariants:
     time-goes-on: the time of a partition never goes back, and no requester's clock moves it.
     swapped-once: a swap takes effect at most once while its receipt is kept.

@@ -7,6 +7,15 @@ attempt ran under a lease or the task's undo steps are due.
 An attempt that a remote worker may be running is not lost with its peer, but *adrift* for a few
 seconds. It stays current, and moves to the peer at which a fitting worker turns up with it.
 After that it is lost, but `readoption.py` may still take it back.
+
+The leader's term, the leader and the attempt's number tell a current attempt from an outdated one.
+Only exclusive tasks get a fencing token, and `ctx.fencing_token` is 0 for all others.
+
+The worker enforces an attempt's timeout. The leader has a slightly longer one, for workers that
+send heartbeats but never finish.
+
+A result that does not match the skill's schema, or is nested too deeply, counts as `rejected`, and
+its task fails without a retry.
 """
 
 from collections.abc import Callable, Collection, Iterable

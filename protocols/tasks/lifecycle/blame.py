@@ -13,6 +13,22 @@ One that its caller has cut short still shows that its agent is slow.
 
 Dollars count however the work ends: a skill's with each attempt, and a workflow's when the run ends
 or goes to another agent, because a retry only continues it.
+
+If an attempt that its caller has cut short, or a cancelled attempt of a plain skill, has run for
+longer than expected, it counts as a duration of twice that time. A quote whose expected duration
+exceeds the time until the deadline is doubted, as is one whose dollars exceed a budget.
+
+A workflow's duration is the union of its last attempt, its calls and its functions. Hosts measure
+only the time in a slot, so the usual duration of a workflow comes from the leader's sums for single
+hosts.
+
+Unfinished work can show that a quote was too low, but not that it was too high. The leader
+remembers how much of a task's spending it has counted. A later leader that cannot tell counts only
+what a plain attempt reports. Only attempts that report dollars correct a quote. A workflow's
+children count too, unless it has had a failed attempt.
+
+An invalid output is an error. A rejection is `NoRetry`, an invalid input, or a step or child that
+has used up its retries. Under standing prices it does not open a circuit breaker either.
 """
 
 from collections.abc import Iterator

@@ -9,7 +9,48 @@
     any other workflow that declares ``fallback=True``    the same, after its undo steps
 
 The rivals are those in the attempt's award, so a new leader decides alike. See
-docs/internals/runs.md, "Falling back".
+docs/design/workflows.md#falling-back.
+
+A run falls back in these steps:
+
+1. If the run may have undo steps, or has effects and children or posted chains, it winds down as if
+   it had failed for good. Its status has `falls_back`, which a cancel or an expiry clears.
+2. The leader returns the received messages to the mailbox, and deletes the history as in a
+   continue-as-new. After effects or undo steps, it also raises the count in the run's state, from
+   which workers derive keys and receipts.
+3. The task is queued. Without steps it is bound to no agent, and the ranking puts those that have
+   failed last. An outage counts half, so the run returns to wait for it if the other agents fail
+   for good.
+
+The failed attempt keeps its status. A result of an attempt from before the undo steps no longer
+counts.
+
+A provider's fault is recognised in the errors of `Model` and of the frameworks, by the status 401,
+402, 403 or 404, a spent quota, or an outage. It may be wrapped with `raise … from`, except in
+`NoRetry` or `RetryAfter`.
+
+A reservation of more dollars than a whole budget has is no spent budget. The task falls back, which
+uses a retry and does not count against the agent, unless a child has made the reservation or the
+leader has just changed.
+
+`RetryAfter`, or a pause of more than 2 s that a provider asks of `Model` or of a step without its
+own `retries`, leaves a task without effects to a rival at once. Otherwise the pause is waited for,
+as it is before a retry once the rivals have failed, unless the leader has changed. A framework's
+client first makes its own retries.
+
+The details have these reasons:
+
+- A provider's fault travels in the last line of an error's message, as an outage does. It is thus
+  recorded with a step, and needs no new field in the outcome of every task.
+- Beginning again uses continue-as-new, whose count is already part of keys, receipts and the ids of
+  questions.
+- A run without effects keeps its keys. A step that raised may have had its effect all the same, and
+  the next agent's try is then recognised as a repetition.
+- A provider's fault uses no retry, because many agents may share one provider.
+
+A pause counts like a provider's outage, but moves only work without effects, because a handler may
+be waiting for something that it has started. A plain skill that meets a rate limit begins again at
+a rival, and repeats what it has done outside the mesh, as in a retry.
 
 Invariants:
     few-fallbacks: a task falls back only with a retry, or for the first failure of an agent's

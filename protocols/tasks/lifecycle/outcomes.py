@@ -10,8 +10,21 @@ steps and callers.
 
 A task that crashes the processes that run it is stopped. A *suspicion* is one attempt that may have
 crashed its host, and two at different peers make a task poison. A crash that could as well have had
-another cause raises no suspicion, or does not convict. The rule and its limits are in
-docs/internals/tasks.md, "Poison".
+another cause raises no suspicion, or does not convict. See
+docs/design/tasks.md#poison.
+
+Which tasks become suspects depends on what has ended:
+
+- A worker process: All that it was running. If several of them were already suspects elsewhere,
+  none is declared poison.
+- A worker process with more than 16 runs of one workflow: None at first. Tasks that allow retries
+  count as lost. After a second crash they run 16 at a time, and a third makes those suspects.
+- A peer's process: The leader's only task there, if its attempt was under two seconds old and had
+  recorded no step, and no other peer has crashed without it in the last minute.
+- A peer that left, was paused or was cut off, or the task's own leader: None.
+
+Recording a new step clears a workflow's suspicions and losses. A poison workflow gets one more try
+to find its undo steps.
 """
 
 import random

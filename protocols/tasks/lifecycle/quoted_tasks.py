@@ -1,4 +1,4 @@
-"""Places the tasks of skills that have quotes, one lot for each. See docs/internals/quotes.md.
+"""Places the tasks of skills that have quotes, one lot for each. See docs/design/market.md#quotes.
 
 Tasks leave the head of their pool's queue for its *window*, where they wait until they start:
 
@@ -7,6 +7,19 @@ Tasks leave the head of their pool's queue for its *window*, where they wait unt
                 └────a pause─────┘
 
 Nothing here is stored. A new leader opens new lots, and the agents' peers have kept the quotes.
+
+A quote carries its agent's slots, mean duration and load, from which the leader estimates the wait.
+A task whose winner is full waits at the leader, in that agent's *line*. An urgent task is sent
+ahead instead, and takes the host's next free slot from the tasks of all leaders. Each second, the
+leader ranks these tasks again, and repeats one lot to learn of loads and new agents.
+
+While all agents are busy, 32 tasks of a queue are in lots and lines. While one has a free slot, the
+leader goes on through the queue, also on disk, up to a limit, because that agent's work may be
+further back. It then ranks only the oldest 256 tasks again each second, and 256 of the others in
+turn. Under a rate limit, one that waits for a busy winner also holds up those behind it.
+
+An agent whose quote handler fails five times in a row for one task no longer keeps that task from
+ending as `NoBidder`, because a caller would otherwise wait for ever on a bug.
 
 Invariants:
     quoted-aside: a task in a window is accepted, is in no pool's queue, and is in at most one line.

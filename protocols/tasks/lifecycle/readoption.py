@@ -11,6 +11,15 @@ As long as no later attempt has begun, the lost one can still be adopted again:
 
 This needs no timer, and no state but the task's history, so a new leader can do it too. It is for
 plain tasks only: see `may_outlast`.
+
+The task's account remembers what the lost attempt was charged, because its next report is a total.
+That includes its open reservations, which pay for later spending once they are closed. If the
+attempt is not adopted again, its outcome is still charged, as far as it exceeds that amount. The
+account remembers only the last such attempt. Whatever was reserved for the next attempt is given
+back.
+
+A task that names its peer waits five minutes for it, instead of 30 seconds, if it may be running
+there. An attempt that is adopted again does not count as a loss.
 """
 
 from collections.abc import Callable

@@ -6,6 +6,11 @@ has one queue for all lots and leaders, and a new leader does not know the slots
 that it inherits. So heartbeats also say which attempts have not started.
 
 A worker returns only attempts that have not started, so a wrong guess never stops a handler.
+
+Each move doubles the time for which heartbeats must show the task waiting before it moves again.
+Reclaiming uses no retry, and never makes a task run twice. A worker returns only attempts that have
+not started, and remembers them in case their `Assign` arrives again. The leader sends the task
+elsewhere only after that. It asks for an attempt back only once its own queue is empty.
 """
 
 from collections.abc import Iterable

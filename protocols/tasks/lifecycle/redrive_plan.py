@@ -5,6 +5,15 @@ names those steps in its last report. A child that is a workflow itself goes on 
 that its finished steps do not run again. A child in another partition has to go on there first
 (`requests/redrive_rounds.py`). Nothing is changed here.
 
+A failed child is redriven if it is a workflow, has an idempotency key or was only cancelled. Any
+other child, and any with `fresh=True`, is replaced.
+
+If shared children are in other partitions, the leader names them, and the requesting peer redrives
+them first. The client then counts as their caller, so they run to their end even if the workflow
+stops again.
+
+A redrive is also refused if work may have been undone in a child that it would redrive.
+
 Invariants:
     caught-stays: a redrive keeps every step that the handler has acted on.
     undone-stays: a run never goes forward again once one of its undo steps may have run.

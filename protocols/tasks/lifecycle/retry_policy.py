@@ -1,6 +1,25 @@
 """The retry policy: how often a failed task is attempted again, and after what backoff.
 
 A task's own policy is in its envelope, and the default backoff is in `TaskParameters`.
+
+Retries do not multiply. A failed child or step has had its own, so if its error ends the handler,
+the attempt ends as `spent` and the caller is not retried.
+
+The worker decides which other errors are retryable. The leader waits for the first of these delays
+that is given:
+
+1. The delay that the handler asked for (`Outcome.retry_after_ms`).
+2. The backoff of the call.
+3. The backoff of the skill, which its input schema declares as in
+   `"x-mesh": {"backoff": [1000, 2000, 60000]}`.
+4. The default backoff.
+
+The three numbers are the first delay in milliseconds, the growth factor in thousandths, and the
+longest delay. The leader adds up to 10 % of jitter to such a backoff, and none to a handler's own
+delay.
+
+The default backoff starts at 50 ms and doubles up to 5 s, with jitter of 50 % either way. When its
+retries are used up, a task is `dead`, or `failed` if it allowed none.
 """
 
 import random

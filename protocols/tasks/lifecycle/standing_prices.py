@@ -2,7 +2,23 @@
 
 The pool is given a `Tiers` for the task at the head of its queue. It fills only the slots of that
 ranking's shortlist, and the auction buys no others. So a changed price applies to the very next
-task, also in slots that are already held. docs/internals/auction.md has the rules.
+task, also in slots that are already held. See docs/design/market.md#standing-prices.
+
+A *seller* is a set of slots with one price: an agent file of a peer, or a remote worker.
+
+1. While the leader has tasks, it asks the hosts for their sellers once a second, and they report
+   changes at once.
+2. It ranks the sellers for the first task of the queue. It leaves out those beyond the caller's
+   limits, and puts last those at which the task has failed.
+3. Sellers whose scores are within an eighth, or differ only in measured speed, form a *tier*. The
+   best tier is the *shortlist*, and only its sellers are invited and given tasks. So a changed
+   price applies to the next task, even under a running lease.
+4. If the queue neither empties nor gains slots, the next tier joins after 50 to 250 ms, and all
+   have joined within 1 s. A tier that costs more dollars, or more wrong answers at a stated price,
+   joins only after the time that the difference is worth. An empty queue resets the shortlist.
+
+Tasks with similar limits form a *band* with its own queue, so those that wait for a cheap host do
+not hold up the others.
 """
 
 from dataclasses import dataclass

@@ -1,6 +1,6 @@
 """Stops the descendants of a task once they have no asker left.
 
-Every step and client that refers to a child is one of its askers; see docs/internals/runs.md.
+Every step and client that refers to a child is one of its askers; see docs/design/workflows.md.
 
 Invariants:
     nothing-below: no descendant of a cancelled, expired or failed task keeps running, except those

@@ -2,6 +2,25 @@
 
 An attempt at a workflow also sends a report with its outcome. This module stores what the report
 says, so that people see its warnings and a redrive knows which steps to run again.
+
+A workflow with undo steps ends as follows:
+
+1. A workflow that may have undo steps records an open `BEGIN` at the place `undo`.
+2. When the task is about to end without a result, the leader stores that outcome, and ends the step
+   `undo` instead. It withdraws the open steps, cancels the descendants, and refuses new steps. It
+   still accepts the results of running functions.
+3. A running attempt gives its functions 2 s to finish, or 10 s on a thread, and is suspended. After
+   15 s the leader cancels it.
+4. The leader waits for the children to end, and up to five minutes for stopped handlers that
+   heartbeats still list.
+5. A new attempt replays the history without starting anything, which registers the undo steps. It
+   runs them in reverse order, at `undo.N`, and ends as `compensated`. The workflow has three extra
+   attempts for this.
+6. The task ends with the stored outcome, and names any undo steps that failed.
+
+A forced cancellation, poison and a replay that blocks the event loop skip to step 6, and leave the
+remaining undo steps to a redrive. A run that the mesh fails as `WorkflowChanged`, `InvalidInput` or
+`PeerGone` cannot be replayed, and ends without its undo steps.
 """
 
 from collections.abc import Callable

@@ -4,7 +4,7 @@ A run lives in one partition, so its budget is an account that is stored with it
 principal's budget is a register, and is drawn from before a reservation is recorded
 (`principals.py`). A reservation that does not fit waits as long as others may still settle for less
 than they reserved. After that it is refused, or people are asked to raise the budget. See
-docs/internals/bounds.md. A chain's budget (`causes.py`) works as a principal's does, so a task may
+docs/design/tasks.md. A chain's budget (`causes.py`) works as a principal's does, so a task may
 draw from several registers, one after the other. So does a run's budget for its voters and its
 posted chains (`shared_budgets.py`).
 
@@ -13,6 +13,18 @@ one budget share it, and what they spend is charged like anything else.
 
 An actor's turn is in another partition than its caller. Its stand-in reserves for it there, as if
 the turn were an attempt of the stand-in (`actors/calls.py`).
+
+A reservation belongs to its attempt, so a workflow is not suspended while it holds one.
+
+A waiting reservation can deadlock when its own task or an ancestor holds one, so in that case it is
+refused after a minute without progress. A lost leader can leave an amount reserved in a register,
+so other requests wait there for 15 minutes without progress. Both refusals name the reservations as
+the cause. An exhausted budget refuses reservations, or asks people for more with one question for
+all tasks that wait at a leader.
+
+A spent budget refuses new runs. A run that has begun, and has spent nothing in the exhausted unit,
+may still make calls (`state/exemptions.py`). A reaction to a delete has the allowance of an undo
+step.
 
 Invariants:
     within-budget: an amount is reserved only if it fits in addition to everything that is already

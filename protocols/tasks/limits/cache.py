@@ -8,6 +8,9 @@ waited for long, so the cache never blocks work.
 A key is in one of three states: asking, waiting (for another peer), or leading (a task here
 computes it). Leading a key has nothing to do with leading a partition.
 
+A result whose handlers have read `ctx.principal` is stored under a key that includes the principal.
+The common key then holds a marker, which sends other tasks to their own keys.
+
 Invariants:
     one-leader: among peers that can reach each other, at most one leads a key.
     bounded-cache: the results take at most `CACHE_BYTES`.

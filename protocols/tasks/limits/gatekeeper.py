@@ -1,9 +1,12 @@
-"""Admits tasks through the gate. See docs/internals/bounds.md.
+"""Admits tasks through the gate. See docs/design/tasks.md#the-gate.
 
 The checks run in this order: the task's start time has come, it holds its actor's key, it is not
 part of a loop, no equal task has or is computing its result, it has a permit under its concurrency
 limit, it fits into its budgets, and it has a turn under its rate limit. A task that has to wait is
 touched when the wait may be over, and then goes through all checks again.
+
+Loop detection, which limits the number of identical calls in a run, is off unless a skill or a call
+sets `repeats=`. Programs that poll, or that sample one prompt many times, must keep working.
 """
 
 import heapq

@@ -1,8 +1,26 @@
-"""Records what tasks spend, whether or not a budget limits it. See docs/internals/ledger.md.
+"""Records what tasks spend, whether or not a budget limits it. See docs/design/tasks.md#the-ledger.
 
 An amount is entered once, in the account of the task that has spent it, and is added to the sums of
 that task's ancestors. It reaches the totals of principals and chains when the task's rows are
 written (`rows/bill_rows.py`), or in a report (`spending_reports.py`).
+
+These sums are kept:
+
+- A task alone, for each agent: `Account.by_agent`, which the map and the `own_` columns of the
+  history read.
+- A run: `Account.spent_by` of the task and of each ancestor.
+- A posted chain: The chain's tally in each partition.
+- A principal: The row `B/DIGEST` in each partition.
+
+The sums of a task and a run expire with them, and a chain's with its runs. A principal's is kept
+for ever. Those of chains and principals are *booked* when the task's row is written, in the same
+commit. A call in a local store has no row, so it is replicated as soon as it has spent tokens or
+dollars for somebody. An actor's turn books its own spending. Its stand-in adds that to the caller's
+run, and books nothing.
+
+If a model request ends without its usage, limits keep the reservation and the bill gets an
+estimate. Reports and accounts carry the difference as `unbilled`. A cancelled attempt is charged
+its reservations at once, and that difference is refunded on the bill when its worker reports it.
 """
 
 from protocols.tasks.bounds import LEDGER, NOTHING, Amounts, plus

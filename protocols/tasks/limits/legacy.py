@@ -4,6 +4,12 @@ A voter's task is at its own peer, so it can reach only budgets that are registe
 budget is not one. It is therefore mirrored in an account whose limit is what the rest of the run
 has left. A further account, the *meter*, counts what the voters of one attempt spend. The
 attempt's peer reads it after each vote, and reports it to the leader, which charges the run.
+
+The three modules named `legacy` in `limits/`, `rows/` and `local_server/data/` keep the earlier
+mechanism: mirrors of a run's budget, a meter for its voters, and a chain's bill from its register.
+A chain that was posted before the finalisation keeps it until it expires, because its turns and
+voters may have spent something that their runs have yet to hear of. Each cause says which of its
+chains are in the ledger.
 """
 
 from collections.abc import Iterable

@@ -1,4 +1,4 @@
-r"""Concurrency limits across the mesh. See docs/internals/bounds.md.
+r"""Concurrency limits across the mesh. See docs/design/tasks.md#the-gate.
 
 A task's permit is stored in its own partition, in its account and as the row `P/SCOPE\0ID`. So it
 fails over with the task, and needs no renewal while the task is suspended or paged out. The limit's
@@ -13,6 +13,10 @@ A task lends its permit to one descendant at a time, because recursion would dea
 
 A task that has not begun, and waits for a host, a bid or its exclusive key, does so without a
 permit. `Gate.may_run` sends it back for one when it could start.
+
+A limit's *scope* is its skill and the value of its `per` input. Each count carries a term, so an
+earlier leader cannot change it. Each leader also enters its next 16 waiters into the register, so
+that all serve them in the same order.
 
 Invariants:
     permits-are-counted: the register counts every permit that a partition has or may recover.

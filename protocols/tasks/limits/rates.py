@@ -8,6 +8,10 @@ more urgent tasks.
 A turn is booked again if it is not used in time, or if a worker returns its attempt unstarted. It
 keeps its place before later turns, unless one of those counts on its expiry.
 
+A leader books about a sixteenth of a window at a time, so its backlog does not block the others.
+Work starts slightly after its turn, so a turn stays in the window 5 % longer, but at most 250 ms.
+If a turn that is booked again loses its place, the window stays one short.
+
 Invariants:
     within-rate: the turns in any window add up to no more than the rate.
 """

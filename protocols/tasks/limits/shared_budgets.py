@@ -3,6 +3,11 @@
 The register is a row in the run's own partition. It opens with what the run has used and reserved,
 and the run's tasks go on changing it in their own commits. Tasks elsewhere draw from it as from a
 principal's budget. So there is one balance, and no moment at which it is on its way.
+
+When a run first holds a vote or posts a chain, its budget becomes the register
+`mesh/budgets/mesh.chain/runs/PARTITION/TASK/TIME`. Voters and chains draw from it as from a
+principal's budget, except that voters are not charged calls. Reserving all that is left instead
+would stop the rest of the run during every vote, even a free one.
 """
 
 from msgspec.structs import replace

@@ -4,6 +4,14 @@ A report has running totals, and is repeated until it is acknowledged. Its sende
 until then, and its account says what is still owed, so a restart or a failover loses nothing. The
 payer's partition commits the last totals of each sender together with the charge, and so counts a
 repetition once. While the payer is running, a report waits briefly to share its next commit.
+
+A voter is a task at its own peer, and reports to the task that holds the vote. A run in a posted
+chain reports to the innermost run whose budget it shares, if there is one.
+
+A voter's report leaves with its answer, in a message of its own, because a ballot's messages are
+signed evidence and go to the electors. While the asking task runs, its leader holds the report for
+up to 250 ms. It then usually shares the commit that records the decision. The receiver also books
+what voters report, so a vote replicates no voter.
 """
 
 from operator import sub

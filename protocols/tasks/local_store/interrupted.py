@@ -21,6 +21,9 @@ a call that is waiting. Each call counts only once, which bounds the wait.
 
 A cancel stops this peer's copy at once. But it is repeated instead of answered until it can reach
 the twin, which may still be running or may have a result.
+
+The only voter of a partition confirms the cancel after 5 s even if its learner is away, and a
+result that the learner has by then replaces the cancel.
 """
 
 from collections.abc import Iterable

@@ -6,6 +6,9 @@ the commit, so a request that is repeated at the next leader is not counted agai
 
 A result may be another task's, passed on by the cache or by a caller. The leader names that task,
 and the client's peer takes the score there (`mesh/runtime/local_server/tasks/market.py`).
+
+A workflow passes on a result only if exactly one of its calls gave the same value. Sharing a score
+among several calls would be a guess, so the caller is told instead.
 """
 
 from msgspec.structs import replace

@@ -1,4 +1,4 @@
-"""Pauses work and sets current versions for an operator. See docs/internals/pauses.md.
+"""Pauses work and sets current versions for an operator. See docs/design/tasks.md#pauses.
 
 1. The leader of partition `HOME` changes the table, if it still has the revision that the request
    expects. So a repeated or late request changes nothing.
@@ -9,6 +9,9 @@
 
 A new leader finds the table in its partition, before it starts any task. The copy in the journal
 serves the local store, which works without a leader.
+
+The operator's peer answers once every partition and every live member has the table, or else after
+a few seconds with those that are missing.
 
 Invariants:
     partitions-have-pauses: no partition that is led here has an older table than this peer.

@@ -2,9 +2,29 @@
 
 The failed request is removed from the history as in a redrive, but the run never ends. It is
 suspended until its next try, so it keeps its children, its keys and its deadline, and no undo step
-runs. See docs/decisions/0078-runs-wait-for-their-provider.md.
+runs. See docs/design/workflows.md#a-run-waits-for-its-provider-while-suspended.
 
 A read from a stale blackboard is removed in the same way, but the run is then retried as usual.
+
+If nothing but a provider's passing error has escaped the handler, the report also has an `Outage`,
+and the worker does not withdraw the steps that this error cancelled. The leader applies a redrive's
+plan to the open run, ends the attempt as `away`, and sets a retry timer. The run's status stores
+the tries and the time so far.
+
+The last line of the step's error message says that it was an outage. So an attempt that only
+replays the failure waits too, and older workers can read the history. The leader adds up the pauses
+and the failed attempts' durations, instead of comparing dates. A failover or a wrong clock
+therefore does not shorten the wait.
+
+Waiting has these costs and limits:
+
+- A request that waits where it is keeps its run in memory. A crash, or a drain that runs out of
+  time, begins its unit again.
+- After a wait, replays are checked like those of a redriven run.
+- A reaction's entry may be withdrawn during the wait. The leader compares the two again only if the
+  run has had no effect, because it would otherwise abandon work that is half done.
+- A run does not wait where a redrive would be refused, as when its handler has reacted to the error
+  with a side effect.
 """
 
 from contextlib import suppress

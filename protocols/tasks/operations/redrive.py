@@ -6,6 +6,10 @@ tombstone. Its retry count is reset, but attempt numbers keep rising, because th
 
 A task stores the nonce of its last redrive. So a request that reaches two successive leaders, or
 that a client repeats at another peer, takes effect once.
+
+A redriven task's failures, losses and suspicions are reset, and it gets as much time until its
+deadline as it had at first. Only the last nonce is kept, so a repetition still runs the task if
+another redrive of it or its parent came in between.
 """
 
 from collections import deque

@@ -4,6 +4,9 @@ A move is a compare-and-set. The caller has replayed the history against the new
 revision that it replayed. The answer leaves once the new version is committed. A request that
 comes twice is harmless.
 
+The leader refuses a move if the history has changed, an attempt is running, undo steps are due, the
+run has ended, or its result will be cached.
+
 Invariants:
     moved-as-replayed: a run changes its version on request only while no attempt at it is out, and
         only if its history is still the one that was replayed.

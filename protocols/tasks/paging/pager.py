@@ -4,6 +4,25 @@ Paging a task out writes only its entries in the index, because its rows are alw
 family is paged in when a request names one of its members (`LedPartitions.page_in`), when one of
 its timers ends, or when its lane of the queue has room. One step does a bounded amount of this
 work, and what is not urgent waits until the previous portion has been committed.
+
+Families are paged as follows:
+
+- One that has ended is paged out after a minute, or when more than 512 ended tasks are in memory.
+  It is paged in for a request that names a member, such as a repeated key, a cancel or a redrive.
+- One that waits for a delay, a retry, a sleep, a message or an answer is paged out when more than
+  512 such tasks are in memory. It is paged in for such a request, or when its first timer or
+  deadline ends.
+- One that has a top-level task that waits for a slot, a rate limit or a budget is paged out when
+  512 tasks of its lane are ahead of it. It is paged in for such a request, at its deadline, or when
+  its lane has room.
+- One that has children that wait in the same way is paged out like a family that waits for a
+  message, if 512 tasks of their lanes are ahead of them. It is paged in for such a request, at its
+  first deadline, or when one of these lanes has room.
+
+Lookups, lists, questions, streams and waiting for a result read the rows without paging anything
+in. Paging in deletes a task's index rows and marks it as being in memory, in the same commit as the
+change that follows. A new leader loads only the marked tasks. A family can be paged out only while
+none of its members is running or among the first of its lane.
 """
 
 from collections import OrderedDict

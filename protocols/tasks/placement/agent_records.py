@@ -1,8 +1,13 @@
-"""The record of each agent at each skill, which all leaders share. See docs/internals/market.md.
+"""The record of each agent at each skill, which all leaders share. See docs/design/market.md.
 
 A leader adds what it sees to its own `Share` of a record, and writes that to the blackboard in
 batches. A record is the sum of all shares, so it outlasts any leader. What is known of an agent's
 single hosts stays in this leader's memory.
+
+A share is written within a second, or at once after a failure or a score. A leader loads a record
+when it first ranks its agent, and reads a share again after it has changed. The counts of attempts
+and scores are Lamport clocks, which travel in the shares. Shares of peers with a hosting limit are
+ignored.
 """
 
 from hashlib import blake2b

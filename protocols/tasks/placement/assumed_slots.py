@@ -3,6 +3,10 @@
 They hold no auction, so a leader starts by assuming a few. While tasks are queued and a heartbeat
 shows that all attempts at the host have started, it doubles that number. Once some wait there, it
 assumes one more than have started.
+
+With `direct` and `least_loaded`, the leader only assumes that it has slots, and its attempts wait
+in the host's queue beside those of other leaders. So it sends up to four more if they outrank those
+that it has sent, and a full queue takes 16 more that outrank some of its own.
 """
 
 from protocols.tasks.messages import BATCH_LIMIT, Beat

@@ -14,6 +14,20 @@ A task that turns out to wait for something that the rest of its lane does not, 
 its customer, is *diverted* to a side lane for that cause. Side lanes work like the others, but
 their windows share a smaller allowance of their own.
 
+Windows shrink as lanes become more numerous, down to four tasks. Tasks that could hold each other
+up never share a lane. Resumed and retried tasks have their own, and so do those for a named peer. A
+task that waits for a concurrency limit, for the rate of its `per` value or for a pause moves to a
+*side lane* for that cause. One that waits for an equal task's cached result or for its run's budget
+gives up its place in the window, and stays in memory.
+
+A child whose family is busy waits in memory, in the same order as those on disk, because otherwise
+running workflows would fill the part of the lane that is in memory (its *window*) and starve the
+suspended ones.
+
+Exclusive tasks are not paged out. In a shared lane, the tasks of one busy key would fill the window
+and hold up all other keys. A lane for each key would keep a window for each key in memory, which
+saves nothing when keys are many.
+
 Invariants:
     windows-add-up: a window or an overflow has exactly the accepted tasks that refer to it.
 """

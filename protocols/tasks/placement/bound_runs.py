@@ -1,4 +1,9 @@
-"""Says which agent has recorded a workflow's steps. Its rivals may have quite different code."""
+"""Says which agent has recorded a workflow's steps. Its rivals may have quite different code.
+
+Agents without a quote handler count as one agent. When none of them is left and no host is away,
+their runs go to the best bid, because the agent may have gained a handler. Likewise, they take over
+the runs of a quoting agent that has gone, unless they were its rivals in the last lot.
+"""
 
 from protocols.quotes import QUOTED, bidder_id, is_same_agent
 from protocols.tasks.awards import ScoredBid, decoded_award

@@ -15,6 +15,9 @@ counts.
 
 This follows M. Nygard, "Release It!". The comparison between peers is our addition.
 
+Under standing prices, a failure counts for both the breaker and the agent's record, and an open
+breaker bars all of that peer's sellers of the skill.
+
 Invariants:
     breakers-end: a barred peer is tried again after a while, and the number of breakers is bounded.
 """

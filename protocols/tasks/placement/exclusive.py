@@ -18,6 +18,27 @@ The workflow is then reported as *overtaken*.
 An attempt's outcome says how far its peer's copy of the blackboard was. The next renewal or the
 release puts that version vector into the log, from where the key's next attempt inherits it.
 
+A lease goes through these steps:
+
+1. The leader *acquires* the lease `tasks/KEY` before the task joins its queue, so waiting for a key
+   occupies no slot. Each attempt gets a new lease with a higher *fencing token*.
+2. The leader *renews* the lease for 10 s every 3 s, and a new leader continues that. If a renewal
+   does not succeed in time, the attempt is lost.
+3. The worker *stops* the attempt 2 s before its lease ends. One second allows for the log's clock
+   being ahead, and one for clock skew.
+4. The leader *confirms* a result by renewing the lease once more, which proves that no later
+   attempt has started. If the lease has ended, the result does not count.
+5. The leader *releases* the lease once it knows that the attempt has stopped. Otherwise it lets the
+   lease expire, so a lost peer delays the key's next task by up to 10 s.
+
+A suspended workflow keeps its lease and its token if its caller named the key, and the lease then
+lasts 60 s at a time. A workflow gives it up before a retry, at continue-as-new, and for a
+descendant that needs the same key.
+
+Each grant of a lease says whether another task has held the key in between. If one has, the
+workflow gets a warning, and a strict one fails as `ExclusiveKeyLost`. Electors that have restarted
+may report a holder that never existed, but they never miss one.
+
 Invariants:
     one-holder: at most one task of a key holds or requests its lease.
     bounded-leases: the number of leases that are requested or held is bounded.

@@ -9,7 +9,7 @@ takes the task. This is the power of two choices (M. Mitzenmacher, 2001): the re
 even as if every peer were asked, and slightly stale loads do not send all tasks to the same peer.
 
 With ``board``, work is offered and claimed through entries on the blackboard. This module has the
-leader's side; see docs/internals/tasks.md, "The board strategy". A pool has one offer,
+leader's side; see docs/design/market.md#strategies-without-an-auction. A pool has one offer,
 which has a number and says how many places are wanted in total under that number. Each claim says
 how many places its peer has claimed in total under that number. Because these are totals, lost or
 duplicated entries do no harm. If an offer gets no result, it is posted again under a new number.

@@ -2,6 +2,12 @@
 
 The reservation is a hold in the tab of the task's next attempt, under a negative number. So it is
 stored and replicated like any other, and counts as spent if its handler is never heard of again.
+
+A handler's reservation goes to the leader as `ReserveForQuote`, and is stored as a hold in the
+task's account before `QuoteReserved` lets the handler go on. A lost request ends in the handler's
+timeout. When the lot ends, the reported costs replace the holds, and a hold without a report counts
+as spent. Quotes carry running totals, so a kept quote is paid for once. Spending that was not
+reserved is not charged if its quote never arrives.
 """
 
 from hashlib import blake2b

@@ -8,6 +8,24 @@ upper confidence bound of its fading scores, as in discounted UCB (Garivier and 
 is Wilson's, and its width is that of MOSS (Audibert and Bubeck), which is 0 for an agent that has
 had its share of the scores. So without feedback nothing is explored, and a ranking that is repeated
 for a waiting task gives the same answer.
+
+An agent that quotes no dollars is charged what it usually spends, if any rival quotes some or a
+worth is stated. If `usd_per_second` is stated, an agent without a measured duration is taken to
+need half of the usual time, so that it is tried where that would pay. `usd_per_second=0` counts as
+a billionth of a dollar.
+
+The chance of a good result is called p. Without feedback, p is the claim times (successes + 3) /
+(the sum of the claims + 3), but at most the claim. It is divided by one plus the provider's recent
+refusals.
+
+With feedback, p is the chance of a result times an upper confidence bound of the mean score, in
+which the claim counts as two scores. The bound's z² is ¼ · ln(the rivals' mean count of scores /
+the agent's own count), as in MOSS, and at least 0. `min_confidence` goes by the mean, without the
+bound.
+
+An agent that a limit rules out gets no further samples. So scores and dollars are also summed with
+a half-life of 30 minutes, and a limit rules an agent out only while both sums agree, or while the
+scores miss it by two standard deviations. Failures only put an agent last.
 """
 
 from math import inf, log, sqrt

@@ -4,6 +4,19 @@ A `Pool` holds the queue of one skill (or of one skill at one peer, for the stra
 the slots that are held for it. It only decides; `lifecycle/attempts.py` carries out the decisions.
 The tail rule keeps the last tasks of a queue away from slow slots.
 
+The leader prefers the slot from which a result would return soonest, so a single short call runs
+locally. Near the end of a queue, a slow slot gets no task if the faster ones would finish all
+remaining tasks sooner. The leader returns a slot that has been idle for 200 ms, or that the auction
+has recalled and whose tasks have ended.
+
+A slot should not be idle during a round trip, so the leader keeps about
+`(4 ms + round trip) / mean duration` attempts outstanding in it. Short tasks therefore travel in
+batches, and long ones singly. If a batch turns out slow, urgent tasks are still sent, and the host
+returns those that would start before them.
+
+A task requires the labels of its skill and those of its call. If no live host has them all, it is
+refused as `MissingLabel`.
+
 Invariants:
     slots-add-up: every attempt that occupies a slot is counted at that slot, and at no other.
 """

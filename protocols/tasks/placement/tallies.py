@@ -3,6 +3,27 @@
 Evidence has to fade, because an agent that has lost all its work could never show that it has
 improved. Most of it fades by a skill's `Clocks`, which need both work and time to advance. So a
 quiet skill forgets nothing overnight, and a flood of tasks erases nothing at once.
+
+A record has a track for each category. Each sum fades with its own samples, and also halves in the
+following time:
+
+- Successes and claims: 5 minutes, and also in 88 attempts at the skill.
+- The provider's refusals, at most 8: 1 minute, and ends with a success.
+- Durations, and real over claimed duration: 4 attempts at the skill, but at least 2 minutes.
+- Real over quoted dollars: 64 attempts, but at least 32 minutes.
+- Scores: 128 scores of the skill, but at least about 10 minutes.
+
+The last three need both work and time, and otherwise halve in a week. So a quiet skill remembers,
+and a flood of tasks or scores cannot erase the past at once. One duration counts as at most four
+times the usual one. Tasks that end because feedback has ruled out every bidder age the scores too.
+
+Successes, scores, durations and dollars are summed for each principal. In their mean, a principal
+weighs at most as much as all others together, or as four samples. The highest mean of durations or
+dollars counts as four times the others' at most. A task counts for the owner in its cause, if it
+has one. Refusals that only one principal has met are left out while the others' outcomes weigh at
+least one, because a provider may refuse certain inputs. Likewise, a quote is ranked without the
+outcomes of the principal with the most failures, if that is not the task's own and the agent then
+looks better.
 """
 
 from collections.abc import Iterable

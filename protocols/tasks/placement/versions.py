@@ -5,6 +5,17 @@ version and has recorded no step finds its version replaced: nobody hosts it any
 operator has made another one current. An actor's turn and the delivery of an event take the newest
 version when they start. A delivery whose skill is gone follows its subscription to the skill that
 declares it now. After `renamed_from=`, so does a run that has begun, which keeps its version.
+
+Each version of a skill has its own queue and slots. A task that names no version gets the highest
+one that is hosted when it is accepted, passing over those that are sick everywhere if it can. If an
+operator has set a current version, only that one counts. Queued tasks move at once, and the others
+when they next pass the gate.
+
+Otherwise a task keeps its skill's version, and waits while no peer hosts it. A workflow can change
+its version when it continues as new or is moved.
+
+A workflow's call is accepted without a live host if the leader has stored the skill's spec before.
+If the call named no version and has recorded no step, it takes the highest version that comes up.
 """
 
 from collections.abc import Iterable

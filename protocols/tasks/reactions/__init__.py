@@ -1,4 +1,4 @@
-"""Reactions: rules that turn changes of the blackboard into tasks. See docs/internals/reactions.md.
+"""Reactions: rules that turn changes of the blackboard into tasks. See docs/design/reactions.md.
 
 key_state.py     what is recorded about one key, and whether its present version needs a task
 key_rows.py      how that is stored
@@ -10,4 +10,12 @@ start.py         which entries a reaction with start="now" skips
 failures.py      the entries whose latest state has failed
 reactions.py     looking at keys, and starting and ending their tasks
 requests.py      listing and removing reactions, and retrying their failed entries
+
+A reaction's attempt waits for two version vectors, for five seconds each: that in its cause, and
+that with which the last attempt for its key has ended. An attempt may be lost, so each step that it
+records also adds the writes of its peer to that vector. The key's row holds it, and whether the
+last write-back has yielded. An attempt that gives up waiting names the missing writes in the causes
+of its own. For ten minutes, a hop that follows is then told if it lacks them too. Each op of a
+chain, and the row of each key whose handler writes, grows by about 50 bytes for each writer of the
+blackboard.
 """

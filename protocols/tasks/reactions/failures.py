@@ -1,4 +1,15 @@
-"""Entries whose latest state has failed. They are listed in rows, which outlast dead letters."""
+"""Entries whose latest state has failed. They are listed in rows, which outlast dead letters.
+
+A key whose last task became a dead letter has a second row for as long as it keeps that version, or
+a value that this task has written. `mesh reactions retry` reads these rows in pages, redrives the
+dead letters that exist, and makes the other keys due.
+
+A redriven task takes its key again before it runs, or is cancelled if the key has had a later task
+or somebody else has changed it. At the gate, it and its redriven descendants take the declared
+budget in each unit where that is larger. A fork, and a redrive that only finishes undo steps, hold
+no key. A fork's write-back yields to a change that its peer knows of, unless its original has made
+that.
+"""
 
 from msgspec.structs import replace
 

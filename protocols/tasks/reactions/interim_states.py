@@ -3,6 +3,11 @@
 If somebody edits the entry and keeps that state, the run's last write-back yields, and the reaction
 does not select the edit. A state is what a value has in the fields that fail the filter, so an edit
 that cancels the order has another one.
+
+A stranded key is listed like a failed one. A key's row has a digest of each state that the last
+task wrote, taken over the fields that fail the filter. The key is stranded if somebody else's
+version has one of these states, the task did not finish in it, and no other reaction's filter
+selects it.
 """
 
 from hashlib import blake2b

@@ -6,6 +6,9 @@ states get their tasks in order. A failed one stays until the next task, so that
 
 The leader cannot overlook such a state: a write-back waits until it has looked
 (`requests.LookAtEntry`), and an expired value stays readable for a minute.
+
+For a reaction with `keep_state=True`, another one's write-back always waits, so that no edit is
+overlooked either. That takes a round trip, and a commit only if the leader had not looked yet.
 """
 
 from collections.abc import Callable

@@ -14,6 +14,34 @@ Four small machines describe a key. Only `Run` and `Need` decide whether a task 
                any -> STANDS                          the next task is told, or the key is gone
 
 A due key that has no task, and finds no room or no host, waits in a queue with a ticket.
+
+A key's row records two things about its version:
+
+- The *digest* is made of the value and its newest timestamp; for a pheromone, the timestamps of its
+  deposits. It decides whether the key needs a task.
+- The *extent* is made of a version vector of its live ops, tombstones included, and the latest
+  expiry that had passed. It decides whether this leader's copy is recent enough to judge.
+
+With `above=`, the row also holds the time at which the pheromone will have decayed to the
+threshold. An earlier deposit moves that time, and a later one can start a new task, so no timer is
+needed. A leader that has missed deposits may assume a fall that did not happen.
+
+A run reports how much it has subtracted from its own counter. If the level that it was given, less
+that amount, is not above the threshold, the leader arms the alarm again as soon as its copy has the
+subtraction.
+
+A counter's op holds its writer's total, so a later one hides a fall. A leader therefore goes on
+looking at levels while its copy waits to catch up, except during a fetch, although it starts no
+task then. It leaves a key pending if its copy lacks recorded ops or what has superseded them, or if
+decay would end the alarm.
+
+A delete can arrive together with the next rise, or after it. So the row keeps `alarm_clock`, the
+version vector with which a counter last fired, and the level has fallen once nothing from that
+vector counts any more. The vector moves up to the present if one request deletes and increments the
+counter, or if a part of it expires or is lost, because the level may have stayed high. For a
+pheromone, and for an alarm from before mesh version 10 or a restore, the vector of the last look
+takes its place. Either vector must have fewer than 256 writers, where each generation of a peer
+counts as one.
 """
 
 from collections.abc import Iterable

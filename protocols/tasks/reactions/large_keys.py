@@ -1,4 +1,8 @@
-"""Reading a key takes time in proportion to its parts, so a large one is read at intervals."""
+"""Reading a key takes time in proportion to its parts, so a large one is read at intervals.
+
+A key with over 256 live ops is not read while it is queued or has a task. Otherwise it is read at
+intervals of 0.1 ms for each op, and of a second at most.
+"""
 
 from protocols.machine import MICROSECOND_NS, SECOND_NS
 

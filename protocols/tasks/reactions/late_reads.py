@@ -17,7 +17,19 @@ redrive, and after a wait for a provider or a stale read if it has had no effect
 A key that changes all the time could lose its place for ever. After `MISSES_LIMIT` such losses in a
 row, its task keeps the bid, limit or budget, and goes back only if the entry is withdrawn. If the
 posted chains differ, it keeps its state too, so that no owner pays for another's entry.
-See docs/decisions/0073-reactions-read-late.md.
+See docs/design/reactions.md#a-waiting-task-takes-the-newest-value.
+
+A worker's peer that has a newer state gives the attempt back as `entry-replaced`, which uses no
+retry.
+
+A run that was rewound for a provider's outage or a stale read is compared again before it goes on,
+if its history has only reads, waits, votes, questions and model requests (`state/effects.py`). A
+step that runs the application's own function is an effect, even if that asks a model. Any change
+then ends it as `Superseded`, and its state counts as unhandled.
+
+Only the leader changes an input, because a replay needs the one that was committed, so a worker's
+peer gives an outdated job back. Unstarted reactions wait at the peer, and are not sent ahead to
+worker processes.
 """
 
 from typing import Protocol

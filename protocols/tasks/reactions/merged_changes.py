@@ -4,6 +4,9 @@ The task belongs to the chain of the newest change, which pays for it. The other
 ended, and fail with it. If that chain is cancelled, the key becomes due again in one of the others,
 so that their changes are not dropped. A put or a delete replaces the earlier changes, and their
 chains go on. `overflow` stores the chains for which the key's row has no room.
+
+A task never moves to another chain. If its entry is replaced by another chain before it begins, it
+ends as superseded, and that chain gets a task of its own.
 """
 
 from collections.abc import Callable

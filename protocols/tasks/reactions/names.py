@@ -3,6 +3,13 @@
 Keys are dealt to partitions by a reaction's first name, its *origin*, so a rename moves no rows. A
 reaction keeps all the names that it has had until it is removed. Code that is rolled back therefore
 continues the same reaction, although it knows nothing of the rename.
+
+An unknown `renamed_from=` is normal on a fresh mesh. It is refused only if a stored reaction on the
+same keys looks replaced: nobody declares it, or only a copy of the same agent does. The declaration
+lists its agent's other reactions, because old and new workers overlap in a reload.
+
+Reactions with options that an older leader does not know have their own key in the schema, because
+it would ignore them and handle every entry.
 """
 
 from collections.abc import Mapping, Sequence

@@ -3,6 +3,19 @@
 The task is created in the commit that records its version, and its end is committed together with
 the release of its key. From the gate on, it is a delivery like those of topics.
 
+A skill declares its reactions in its schema, and each leader stores what the newest hosted version
+declares. A stored reaction keeps noting changes while it is paused or has no host, but creates no
+tasks.
+
+A task can go to any host of its skill. While hosts declare that skill differently, a leader starts
+only the keys that all of them select, and scans again when that changes. A peer gives a job to a
+remote worker that selects it, and the worker checks it once more against its own declaration.
+Subscriptions follow the same rules by topic. A reaction's task also records its agent. Once it has
+begun, it waits at the gate while another agent that does not select its entry hosts the skill.
+
+A reaction's task is a topic's delivery with a `change` in its event, and the reaction's name is its
+skill's, so retries, quotes, budgets and deployments apply unchanged.
+
 Invariants:
     one-task-a-key: a reaction has at most one task that holds each key.
 """

@@ -9,6 +9,21 @@ r"""One partition's share of a reaction: the keys that hash to that partition.
     V/NUMBER qTICKET    a key that is due, and waits for room or for a host
 
 Memory only says where to look. If that is lost or overflows, a scan compares all rows and keys.
+
+The version vector in a key's row is its *extent*. A leader gives up ops of it that do not arrive.
+Ops that return merge with what was written meanwhile, which makes a new version. It gets a task if
+it reads differently from the last handled one, even if that value had a task before.
+
+An expiry counts only once it has passed by more than half of the clocks that the leader hears, so
+one fast clock cannot invent a delete while a peer is down.
+
+An attempt carries the extent's version vector, and its worker's peer starts it only once its own
+copy includes that. After five seconds it gives the attempt back, which uses no retry. If the leader
+has given those ops up, the task runs with the value that it was given.
+
+A restore signs all ops again under new writers, and keeps their timestamps. So the digests still
+match, and the restore replaces each extent with the version vector of the new blackboard. What was
+handled after the backup may be handled again.
 """
 
 from collections import OrderedDict

@@ -2,6 +2,9 @@
 
 A time alone would skip a new entry whose writer's clock is a little slow. A version vector alone
 would handle all the old entries that a lagging copy lacked. So a start has both.
+
+`start="now"` skips a key if the leader's version vector covered it, or if it was written more than
+five seconds before.
 """
 
 import msgspec

@@ -6,6 +6,8 @@ ends when all members and partitions have answered, or when its time is up, and 
 have not. A partition also counts as missing in a round in which a member is sending tasks to it. A
 redrive is asked for again only if all members have answered, and only for the tasks that it names
 and that none of them had. If an answer is missing, no refusal of a redrive is certain.
+
+The peer repeats a read for up to 5 s while a partition is missing or tasks are on their way to it.
 """
 
 import heapq

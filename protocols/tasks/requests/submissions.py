@@ -15,6 +15,11 @@ awaited. If a real one has gone unanswered, or one part has been accepted, the o
 submission is in doubt already, and has to learn which task is refused. So it gets the plain refusal
 whenever no other part of this submission can have been accepted.
 
+A *dry run*, in which leaders validate without accepting, keeps `Unconfirmed` rare. The peer makes
+one first if a submission has several parts, or if it has not heard in the last 250 ms that the
+leader is working. A leader answers a dry run only if a majority has confirmed it within that time.
+Steady work is its own confirmation, and needs no extra message.
+
 Invariants:
     answered-once: a submission is answered once, and then nothing of it is left here.
 """

@@ -3,6 +3,12 @@
 A list is read newest first from the narrowest facet that its filters allow. Each candidate is then
 read and checked against all filters, so a search that neither a facet nor a text index serves is a
 scan. One request reads a bounded number of candidates, and says how far it got.
+
+A paged-out task is listed under its state and skill, its caller's key, its principal, its actor,
+its chain and each of its tags, and in one more list if it has warnings. A leader reads the
+narrowest list that a request allows, newest first, and says how far it got. The asking peer
+requests pages for up to 10 s, or 3 s in a search for text. It returns only the tasks down to the
+position that every leader has reached, so the result has no gaps.
 """
 
 import heapq

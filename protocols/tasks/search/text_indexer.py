@@ -4,6 +4,10 @@ A partition has an index for a skill while it has ended tasks of it on disk, and
 version of the skill asks for one. A *backfill* goes through the tasks that were stored before the
 index existed, and makes them pending. One step does a bounded amount of work, and the next one
 waits until that has been committed. A new leader goes on from what the rows say.
+
+The newest tasks of each partition are scanned until there are enough for a segment. Signatures are
+computed in Python, on the leader's event loop. An expired task's bits and id stay for up to ten
+minutes, because clearing them rewrites its segment. After an erasure, they are cleared at once.
 """
 
 from itertools import islice

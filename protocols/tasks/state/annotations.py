@@ -3,7 +3,15 @@
 A worker sends all messages of a request with its step. The leader numbers the distinct messages of
 a history, and stores each with the first step that has it, so a growing transcript takes space only
 once. It does not interpret them. No replay reads an annotation, and no step is refused for one:
-what does not fit is left out. See docs/decisions/0070-steps-carry-annotations.md.
+what does not fit is left out. See docs/design/workflows.md#prompts-are-annotations-of-steps.
+
+The leader numbers the messages, because a worker that takes over a run does not know what is
+stored. A request is shown only once its step is recorded. If a redrive or a fork drops a successful
+step, the messages that it stored are shown as missing in the steps that remain.
+
+Work that is not a step itself, such as a LangGraph node, is described in the annotation of the
+framework's next step. Spans come from a separate event without any messages, because erasing a run
+does not reach a tracing system.
 """
 
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""Who pays for a task, and what its own line in the ledger is. See docs/internals/ledger.md."""
+"""Who pays for a task, and what its own line in the ledger is. See docs/design/tasks.md."""
 
 from mesh.limits import VOTER_PRINCIPAL
 from protocols.tasks.bounds import NOTHING, UNBOUND, Account, Amounts, Bills, LedgerLine, plus

@@ -1,6 +1,21 @@
 """One peer's counts of the tasks of its most recent chains, which are kept only in memory.
 
 They spare small chains the wait for their limit on tasks, and report large ones that have none.
+
+Each posted chain has the account `mesh.chain/ID`. Its limit on `calls` is the limit on tasks, and
+asks people even if the rest of the budget does not. Each peer starts a hundredth of that limit
+without reserving it, and charges those tasks afterwards. Under a budget, they wait only for a read
+of the account. Without one, they wait for nothing and are charged only when that head start is used
+up, so most chains never get a register. With `max_chain_tasks`, a chain without a post gets such an
+account too. Otherwise each peer counts in memory the hops that it starts for its 4,096 most recent
+chains, only to raise an alert.
+
+The account's register says which partition asks people, and whether they have refused. Tasks in
+other partitions look again every ten seconds. If no task of the asking partition has looked for a
+minute, another partition takes over.
+
+Waiting for a chain's account would triple the time of a hop, so a chain's first tasks do not, and
+the limit is exact only to a hundredth for each peer.
 """
 
 from collections import OrderedDict

@@ -24,6 +24,29 @@ anyway. It is postponed until another step has something to commit or to say, so
 round of Raft. That halves the syncs of a busy actor. If the call is short, its acknowledgement
 also *lingers* after the commit, and leaves with the next message for that peer, such as the result.
 
+Messages and events rest on these partitions:
+
+- One about a task, such as an attempt, a step, an end or the release of its exclusive key: the
+  partition that stores the task. Batches are split by partition.
+- One that answers a request to one partition: that partition, and any other that the request has
+  read or changed, as for a keyed child.
+- One that acknowledges a worker's batch of results: the partitions of all its tasks, or all
+  partitions if it has an exclusive task's result or a task that is not in memory.
+- One of any other kind, such as the answer to a list or a redrive: all partitions that the peer
+  leads. This is the default in the code.
+
+A single awaited call with a caller's key, or of an actor, may wait up to 10 ms to share its commit
+with the next one. If its skill is very short, its acknowledgement then waits up to 25 ms to travel
+with its result.
+
+A partition without a majority does not hold up what its leader says about the others. It can still
+occupy slots and delay paging, until the leader steps down after 2 to 4 s. While 64 MiB of rows or
+65,536 messages wait, each partition with at least an equal share of them refuses new work as
+`Busy`.
+
+Before an answer that must not be stale, such as "this task does not exist", the leader makes an
+empty commit to confirm that it still leads.
+
 Invariants:
     nothing-early: an effect leaves only after the commits of the partitions that it rests on, and
         effects that rest on the same partitions leave in order for each receiver.

@@ -1,7 +1,7 @@
 """Keeps apart what each agent has spent on a task and has written for it.
 
 A task's account belongs to all agents that have quoted for it or attempted it. No limit depends on
-these parts, which only views read. See docs/decisions/0107-the-map-is-read-from-stored-tasks.md.
+these parts, which only views read. See docs/design/architecture.md.
 """
 
 from collections.abc import Iterable

@@ -1,4 +1,26 @@
-"""Which of an operator's pauses holds a task. `operations/pause.py` keeps the table current."""
+"""Which of an operator's pauses holds a task. `operations/pause.py` keeps the table current.
+
+The gate looks up a task's skill, actor, subscription, reaction and ancestors in the table, when the
+task becomes ready and again just before it gets a slot. While the table is empty, that costs one
+test.
+
+The pause of a skill holds whole lanes of the backlog. Any other pause moves its tasks to a side
+lane, so that the rest of their lane can pass. After a change of the table, the tasks at the gate
+are checked again in portions, oldest first.
+
+A call of an actor waits in its paused caller's partition, where it blocks no mailbox. The result of
+a call tells a workflow nothing about pauses, so the gate also holds the children that a paused
+workflow has made since its pause began.
+
+The leader marks its answers to the steps of a paused workflow. The worker then treats the next step
+as a long wait, which suspends the workflow once all its branches wait. A workflow that stays in
+memory repeats a recorded step's request every two seconds, until the answer has no mark.
+
+A call that has been sent to an actor is outside its caller's pause, because holding it would block
+the actor for everybody. A leader cannot see whether a chain of actor calls ends at a paused skill,
+so it reports no deadlock during such a pause: a real deadlock then lasts longer, but no paused work
+is lost.
+"""
 
 from collections.abc import Callable, Iterator
 

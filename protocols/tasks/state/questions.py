@@ -4,6 +4,9 @@ A question is a step of kind `ASK` (`steps.py`). It is open until somebody answe
 `workflows/`), it times out, or its task ends. This module finds and shows questions, and remembers
 which ones people have been notified of.
 
+A question's id is a hash that also tells a later question at the same place from an earlier one, so
+an answer cannot reach the wrong question.
+
 Invariants:
     open-questions: every open question of an undecided task here is indexed by its id, and no other
         question is listed as open.

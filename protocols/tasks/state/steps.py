@@ -1,4 +1,4 @@
-"""The steps that a task's attempts have recorded, by place. See docs/internals/runs.md.
+"""The steps that a task's attempts have recorded, by place. See docs/design/workflows.md.
 
 Invariants:
     one-step-a-place: a place holds one step, which ends once.

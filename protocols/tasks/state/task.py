@@ -5,6 +5,22 @@ disk or over a link is in `records.py` and `messages.py`.
 
 States: accepted, running, waiting; then settled: done, failed, dead, cancelled, expired.
 
+The states mean the following:
+
+- `accepted`: The task is stored and has no slot yet. It may also be waiting for its bounds or its
+  exclusive key.
+- `running`: An attempt has been sent to a worker.
+- `waiting`: The task waits for a retry, its start time, a workflow step, a person's answer or a
+  shared task.
+- `done`: A valid result is stored.
+- `failed`: The handler failed and a retry is not allowed or cannot help, or the task exceeded one
+  of its bounds.
+- `dead`: The task is a dead letter. Its retries are used up, it is poison, it has no acceptable
+  bid, or the peer that it must run on is gone. The task of a subscription or a reaction has no
+  caller, so it ends here instead of in `failed`.
+- `cancelled`: Somebody cancelled the task.
+- `expired`: The task's deadline passed before it had a result.
+
 Invariants:
     settled-stays: a task is settled once, and once more each time it is redriven;
         its state changes only along the table of transitions.

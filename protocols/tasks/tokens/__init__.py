@@ -1,1 +1,1 @@
-"""The registry of access tokens; see docs/internals/tokens.md."""
+"""The registry of access tokens; see docs/design/trust.md#access-tokens."""

@@ -6,6 +6,10 @@
 
 Each write names its tokens by id, and nothing leads out of ``revoked``. So a request that arrives
 late or twice can neither bring a token back nor end a newer one of the same name.
+
+The leader records a token only with a valid proof. A name is revoked by listing its tokens and
+revoking their ids. So a delayed request cannot end a later token of that name, but a token that is
+created meanwhile may be missed.
 """
 
 from typing import Annotated

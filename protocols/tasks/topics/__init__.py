@@ -1,4 +1,4 @@
-"""Topics: logs of events, which subscriptions turn into tasks. See docs/internals/topics.md.
+"""Topics: logs of events, which subscriptions turn into tasks. See docs/design/reactions.md#topics.
 
 log.py            a topic's events and their ids, as rows
 subscription.py   a subscription's cursor, and the events that wait behind their keys

@@ -4,6 +4,19 @@ A delivery lives in its topic's partition. It is created in the commit that mark
 started, and its end is committed together with the release of its key. A delivery to an actor is a
 stand-in without a parent (`actors/calls.py`). The tasks of reactions pass the same gate.
 
+Held events are a linked list of small rows for each key. They are not tasks, so they cost no
+memory, are bounded by the retention, and take the version that is deployed when their turn comes.
+
+A subscription starts up to 256 deliveries at once. If they are all still unfinished after a second,
+it starts more, because those deliveries may be waiting for people or for retries. That stops at
+10,000 unfinished deliveries, and while a replica is short of disk space.
+
+At the gate, a delivery without recorded steps moves to the newest version, or to the skill that
+declares its subscription now if nobody hosts its own. Its input is reduced to the fields that this
+version takes, and that input is checked. If it does not fit, the task is dead without an attempt.
+
+For a delivery to an actor, the turn is the task that is listed and redriven.
+
 Invariants:
     one-delivery-a-key: a subscription has at most one unfinished delivery for each key, not
         counting redriven ones.

@@ -2,6 +2,10 @@
 
 A skill declares its subscriptions in its schema. The leader of a topic's partition stores one when
 it first sees a peer host that skill, and keeps it until somebody removes it.
+
+The leader starts deliveries only while the newest hosted version of some skill declares the
+subscription. If two skills do, the first by name gets them. `mesh up` and `mesh reload` wait until
+the leaders have stored the subscriptions, so starting at the end does not depend on clocks.
 """
 
 from collections.abc import Iterator

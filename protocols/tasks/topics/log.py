@@ -6,6 +6,13 @@ r"""The log of one topic; see docs/reference/formats.md.
     X/TIME HASH        the hashes of the ids that are forgotten at that time
 
 Ids are kept apart from events, so a short retention does not let a retry publish again.
+
+With each id the leader stores a digest of the key and the data, to tell a retry from a mistake.
+
+`ctx.publish` sends its request, and then records the answer as a step. If the attempt is lost in
+between, the next one repeats the request under the same id. That is why the ids of handlers are
+remembered for at least 90 days. A caller's idempotency key, and with it a task's id, can be used
+again sooner, so the ids that such a task generates include the time of its acceptance.
 """
 
 from bisect import bisect_left

@@ -1,4 +1,12 @@
-"""Deletes the events that are too old or do not fit their topic's size, and forgets old ids."""
+"""Deletes the events that are too old or do not fit their topic's size, and forgets old ids.
+
+The leader deletes the oldest events in portions, about a second after they have become too old or
+the log too large. In the same commit, each subscription that has not started to deliver such an
+event counts it as missed. Age is measured by the date that a majority of clocks confirms.
+
+A topic without events, subscriptions or a retention of its own is forgotten, and its offsets then
+begin at 0 again. An idle topic causes no commits and no messages.
+"""
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.context import LeaderContext

@@ -3,6 +3,10 @@
 Nothing here is stored on disk. If a result is lost with this process, the leader runs the task
 again. The kept results are bounded, and the oldest are dropped first.
 
+A leader acknowledges a result only after its commit, which may cross slower lines than the
+worker's. So a worker waits longer before it repeats a result above 64 KiB: as long as it would take
+at 1 Mbit/s, and up to 8 s in all. Each further pause is twice as long, up to eight times the first.
+
 Invariants:
     results-until-acknowledged: a result is kept and retransmitted until its leader acknowledges it,
         and the recorded count and size match the kept results.

@@ -1,7 +1,7 @@
 """Asks this peer's agents for their quotes, and keeps the answers.
 
 A bid or an abstention is kept, so a later lot for the same task costs the agent nothing, even if
-another leader opens it. Only the agent's load is read again. See docs/internals/quotes.md.
+another leader opens it. Only the agent's load is read again. See docs/design/market.md#quotes.
 """
 
 import heapq

@@ -2,7 +2,7 @@
 
 A request goes to the leader of the job's task, and is repeated until it is answered. That is
 safe, because each place in a task's history holds one step, however often it is requested. Nothing
-here is stored on disk: a new attempt requests the same places again. See docs/internals/runs.md.
+here is stored on disk: a new attempt requests the same places again. See docs/design/workflows.md.
 
 Invariants:
     requests-end-with-their-attempt: no request is sent, and no answer is awaited, for an attempt

@@ -6,6 +6,10 @@ partition, or the peer whose local store holds the task. Both are called the lea
 The worker stores nothing, so it never waits for a disk. If an attempt is lost with this process,
 its leader still has the task and runs it again.
 
+A draining peer refuses new attempts and its clients' submissions, but serves its running handlers
+and the partitions that it still leads. It is drained when nothing runs there and no member waits
+for one of its results.
+
 Invariants:
     held-once: a worker holds an attempt at most once for each leader, and keeps its result until
         that is acknowledged or is dropped because of a named limit.

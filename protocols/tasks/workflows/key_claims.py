@@ -9,6 +9,9 @@ A forwarding row is deleted when the claimant confirms that it has neither the t
 under way. Each claim writes a new nonce, and a row is deleted only if it still has the nonce that
 the claimant was asked about, so a later claim is never lost.
 
+The key's partition asks every minute whether its claims are still in use (`VerifyClaims`), and
+deletes the rows of those that are not (`ClaimsUnused`).
+
 Invariants:
     claimed-first: a partition accepts a foreign id only while its claim has been granted.
 """

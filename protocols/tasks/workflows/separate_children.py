@@ -10,6 +10,23 @@ Only the child's parent keeps it in this way. Another caller, which has joined i
 takes the copy. A redrive ties a child to its parent again.
 
 Before mesh version 9, only successful calls without a key or a failure below them are stored apart.
+
+A finished child is *stored apart* if its caller has at least 256 steps, or if it would make the
+family too large. A family of more than 1,024 tasks is never paged out whole, and a long history is
+read in portions. The rule looks only at the length of the caller's history and at what is tied to
+the child, so it needs no counter that a failover would have to restore. It applies in the commit
+that ends the call, which writes both rows anyway.
+
+The step's row is the only record that the child is still needed. Expiry and erasure read it.
+Continue-as-new and redrives can therefore drop steps without loading or changing their children. If
+a child's retention ends while the step still exists, the leader checks again at growing intervals.
+Deleting the step makes it expire at once.
+
+When the parent is deleted, a key still stays for its 24 hours, and a family that was shared or
+redriven keeps its own retention. Two ended families that only keep each other expire.
+
+An earlier release would misread such rows, so until an upgrade is finalised, a large family stays
+in memory instead of being split, and is stopped or redriven in one step.
 """
 
 from itertools import islice

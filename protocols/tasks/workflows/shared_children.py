@@ -6,6 +6,8 @@ one of its askers, and goes on for as long as any asker is left.
 
 Both sides follow the other's task, and both know that from their own rows. So neither needs an
 outbox: after a failover the new leader simply follows again.
+
+The shared task is charged to the caller that started it, and is stopped when no caller is left.
 """
 
 from collections.abc import Iterable

@@ -2,7 +2,23 @@
 
 An attempt requests steps by place. They are recorded all or none, and the answer leaves once they
 are stored durably. A request for a place that already has a step joins that step. See
-docs/internals/runs.md.
+docs/design/workflows.md.
+
+The leader can refuse steps for these reasons:
+
+- `Superseded`: The request is not from the task's current attempt, or the task has ended. The
+  handler gets an error. An earlier copy of the request may have been accepted, so the outcome is
+  unknown. If the attempt then fails and a slow new leader still adopts it, it counts as lost, and
+  the task runs again.
+- `Busy`, `Draining`: The leader cannot accept the step now. The worker asks again after `retry_ms`.
+- `UnknownStep`: The leader has no record of a step that the peer polled for. The peer sends the
+  attempt's open steps again in full.
+- `Compensating`: The workflow's undo steps are due. The step never starts, and the handler sees no
+  error.
+- `Withdrawn`: The workflow has already stopped waiting for this call. The handler sees no error. If
+  the call had started a child, that child has been stopped, unless it has other callers.
+- `WorkflowChanged`, `TooLong`, `InvalidStep`, or any refusal of a submission: The step at `index`
+  cannot be recorded. The handler gets the error.
 
 Invariants:
     few-wait: at most `WANTED_LIMIT` requests wait for the spec of a skill.

@@ -4,6 +4,9 @@ A withdrawn step stays in the history, so that a replay neither runs it nor sees
 is closed, a child is stopped unless it has another asker, and a message that the step had received
 goes back to the front of the mailbox.
 
+A handler also stops waiting when an error is about to end it, and its retry should find those steps
+open. The worker therefore delays a withdrawal until the handler continues, for two seconds at most.
+
 Invariants:
     no-message-swallowed: a message that a withdrawn step received is available to another step.
 """

@@ -21,7 +21,7 @@ class NobodyHonestIsBlamed:
     """Blame is for liars only; what liars say of others does not count.
 
     Who lost what its disk had synced may sign against that where all that had heard it have
-    started again, too: `docs/internals/voting.md` says so, and nobody can tell it from a liar.
+    started again, too: `docs/design/voting.md` says so, and nobody can tell it from a liar.
     """
 
     hears = (Accuse, DiskForgot)

@@ -1,4 +1,4 @@
-"""Tantivy and SQLite's FTS5 in this process, for `real_text` and decision 98.
+"""Tantivy and SQLite's FTS5 in this process, for `real_text` and docs/design/blackboard.md.
 
 python -m tests.benchmarks.other_systems.text_engines FOLDER 30000
 """

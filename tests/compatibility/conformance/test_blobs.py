@@ -8,7 +8,7 @@ from protocols.blobs.naming import CHUNK_BYTES, hashes_of, name_of
 
 
 def name_in_another_language(content: bytes) -> str:
-    """By the page alone (docs/internals/blobs.md, "Names")."""
+    """By the page alone (docs/reference/formats.md#the-names-of-blobs)."""
     chunks = [content[at : at + 65_536] for at in range(0, len(content), 65_536)]
     hashes = b"".join(hashlib.sha256(chunk).digest() for chunk in chunks)
     begun = b"stigmesh/blob/1\0" + len(content).to_bytes(8, "big")

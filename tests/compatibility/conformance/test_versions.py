@@ -50,7 +50,7 @@ def unversioned(frozen, current, introduced):
 def test_every_new_format_has_a_version():
     lines = (line.partition(":") for line in FROZEN.read_text().splitlines())
     frozen = {name: fields.split() for name, _, fields in lines}
-    assert unversioned(frozen, formats(), INTRODUCED) == [], "see docs/internals/upgrades.md"
+    assert unversioned(frozen, formats(), INTRODUCED) == [], "see docs/contribute/make-a-change.md"
     assert all(FIRST_VERSION < version <= NEWEST_VERSION for version in INTRODUCED.values())
 
 

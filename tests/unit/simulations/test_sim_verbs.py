@@ -364,7 +364,7 @@ def test_other_verbs_do_not_load_the_simulator() -> None:
 
 
 def test_the_scenario_of_the_how_to_page_holds(mesh: Mesh) -> None:
-    page = ROOT / "docs" / "internals" / "simulate.md"
+    page = ROOT / "docs" / "contribute" / "simulate.md"
     [toml] = re.findall(r"```toml\n(.*?)```", page.read_text(encoding="utf-8"), re.DOTALL)
     Path("two-of-five.toml").write_text(toml, encoding="utf-8")
     ended = mesh("run", "two-of-five.toml", "--duration", "9", "--json")

@@ -11,7 +11,7 @@ its record would be incomplete   a replay calls it again, and says so; its first
 
 A *wrapper* is given a `handler` that does the framework's work. Its record has one part for each
 call of the handler, and a replay makes those calls itself, because the work has its own steps.
-docs/decisions/0079-callbacks-are-steps.md gives the reasons.
+docs/design/workflows.md#a-frameworks-callbacks-are-steps gives the reasons.
 """
 
 import copy

@@ -1,7 +1,23 @@
 """The verbs that post entries as a chain, wait for it, and cancel it.
 
 A post claims the chain's row, writes the entries, and then commits what it has written. Each of
-these may be repeated at any peer. See docs/internals/chains.md.
+these may be repeated at any peer. See docs/design/reactions.md#posted-chains.
+
+A chain's id names its *home* partition, which stores its owner and its key. A post takes these
+steps:
+
+1. The client's peer claims the key at the home partition. A key that has a finished post returns
+   that chain.
+2. It writes the entries to its own blackboard.
+3. It commits their keys and its version vector at the home partition.
+
+A repetition waits five seconds for a claim of another peer. A post that has not reached the third
+step after a minute counts as interrupted, and fails its chain until it is repeated.
+
+Every post has a name that is the same in all tries: the caller's key, or else a nonce from the
+client's numbering or the handler's place. The peer first rehearses the write, so that a refusal
+does not use up the key. The entries carry the chain as their step mark. A post takes two commits
+and encodes its entries twice.
 """
 
 import math

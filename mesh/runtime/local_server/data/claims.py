@@ -9,6 +9,9 @@ claim, the write-back does not yield at once, because that run may never write:
     the holder has written or ended, but what it has        it yields
         written does not arrive
     otherwise                                               it waits
+
+A claim expires after an hour, and a run can repeat its own. A waiting write-back looks the holder
+up about once a second, and gives the holder's writes five seconds to arrive.
 """
 
 from collections.abc import Callable

@@ -5,6 +5,12 @@
     over      the number was reached once, or an operator has accepted fewer
 
 A mesh whose partitions are in their first generation was never restored, and pays nothing.
+
+A backup's manifest has the number of electors. A restore writes it to the strong key
+`mesh/restore/electors`, and the first peer adds the end of the wait when it starts.
+
+The number is not in the partitions, because votes work without those. It is not in the roll either,
+because a restored mesh has its backup's mesh version, which allows no new format.
 """
 
 import contextlib

@@ -2,6 +2,17 @@
 
 Earlier releases kept registers on the strong board, and their clients still look for them there.
 So a ``strong`` transaction that names one register and nothing else is answered here too.
+
+`mesh budget` adds up the totals of all partitions, and is refused if one does not answer. The
+principal's register supplies two corrections:
+
+- *The opening balance* is what the register had counted before mesh version 11. Later settlements
+  add to both `spent` and `booked`, so the difference stays the same, however the finalisation falls
+  among running attempts.
+- *The baseline* is the ledger's sum at the last reset. A reset is one swap of the register, so each
+  amount is in exactly one period.
+
+Calls and seconds are counted only under a budget, and come from the register.
 """
 
 import re

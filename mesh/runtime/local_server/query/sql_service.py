@@ -3,6 +3,11 @@
 Entries and search results come from one instant of the search index. Strong keys, and then tasks,
 are gathered before that instant, so a statement sees the entries that this peer had by then. A
 statement that is not answered soon makes room for others, and begins again where long ones wait.
+
+A statement's searches are given beside its text. They run at the instant at which its read
+transaction on the index begins, and become temporary tables. If the replica has only a part of a
+group of edits then, the statement waits for the rest. After two seconds it answers and says so,
+because a network split or a dishonest writer must not stop all queries.
 """
 
 import threading

@@ -4,6 +4,13 @@ Vectors of two models cannot be compared. A model is known by the length of its 
 name if an entry's value has one. Different spaces may use models of different lengths, and a search
 across them skips those that do not fit. Within a space, that may hide entries. It is refused if a
 policy or a `MeshStore` says that there is one model, and otherwise gives a warning.
+
+Refusing a write without a policy would depend on what each peer has received, and would leave no
+way to migrate. Released programs mix lengths in one space on purpose, so without a policy that only
+gives a warning.
+
+An older release ignores a whole policy that has an unknown field, including its roles. So the
+settings for search need mesh version 10.
 """
 
 from collections.abc import Iterator

@@ -3,6 +3,16 @@
 A segment has a *row* for each of its entries, in the order of their keys. So a prefix is a range of
 rows, and also one slice of each term's postings. A *posting* is a row's number and a count in 32
 bits. Nothing is synced: a file has a checksum, and the entries of a lost one are read again.
+
+Segments are not committed with SQLite. Its table of keys has a digest of each entry's key and
+terms, and opening the index matches the segments' rows with these. A row without a match is dead,
+and an entry without a row is read again. So a kill, a lost file and a damaged file need no code of
+their own. The terms' format is part of the index's, so another release rebuilds the index in either
+direction.
+
+Every installation has numpy and tantivy, which a peer imports when it first has an index. A search
+scores all postings within its prefixes except those of its lightest words, where block-max WAND
+would skip more. Splitting text into words holds the interpreter's lock.
 """
 
 import mmap

@@ -1,4 +1,10 @@
-"""Erases what runs have left outside their tasks: their ballots, and their events."""
+"""Erases what runs have left outside their tasks: their ballots, and their events.
+
+Ballots and events are found by *marks*, which are digests of a task, an owner or a chain. They are
+erased before the tasks, through which a repetition finds them. An erased ballot keeps its hashes
+and signatures, which still show an elector that its disk is an older copy. An erased event keeps
+its offset and its time.
+"""
 
 from collections.abc import Sequence
 

@@ -1,4 +1,18 @@
-"""The requests with which results are scored, and the agents' records are read."""
+"""The requests with which results are scored, and the agents' records are read.
+
+The client's peer first asks the task's leader whom a score would be about, and how often its source
+has scored before. For a handler it also looks up the reviewing attempt, and refuses the same agent.
+It then sends the score with that count, so a late copy cannot undo a correction.
+
+If no bid has placed the task, its leader names the task whose result it has passed on, and the peer
+follows that. A cached result carries the id of the task that has computed it. The score is stored
+with each task on the way, and a bad one has all members drop that task's cached result, which a
+restart then does not bring back. If that leads to no bid, the peer searches the task's calls, its
+ancestors and the earlier hops of its chain for one, and names it in the refusal.
+
+A handler's writes name its task and attempt in front of their cause, which is how `entry=` finds
+them.
+"""
 
 from collections.abc import Callable
 from typing import Annotated, Any

@@ -2,6 +2,10 @@
 
 A run has caused the turns that it started, the reactions to its writes, the deliveries of its
 events, its voters, and all that these have caused. One listing serves many runs.
+
+Each hop's cause has the hop before it as `after`, and the first hop has the task that wrote or
+published. First hops are indexed by that task, and later ones by their chain. A turn is found
+through its stand-in. All runs are planned first, and those that were caused go before their causes.
 """
 
 import re
