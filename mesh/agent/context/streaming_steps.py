@@ -160,7 +160,8 @@ class StreamingSteps(Steps):
                 collector.is_left = True
                 raise
             step = feed.value
-        for part in read((decode_value(step.value) or [])[count:]):
+        recorded = decode_value(step.value)  # A failure without parts may have `NO_RETRY` here.
+        for part in read(recorded[count:] if isinstance(recorded, list) else []):
             await reading.before_item(part if isinstance(part, str) else None)
             yield part
         reading.end()

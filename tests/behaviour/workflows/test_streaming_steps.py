@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from mesh import Agent, Context, StepFailed, TaskFailed
+from mesh import Agent, Context, NoRetry, StepFailed, TaskFailed
 from mesh.agent import current_context
 from mesh.agent.context import streaming_steps
 from mesh.agent.context.live_feeds import live
@@ -160,6 +160,22 @@ async def censor(ctx: Context):
         yield part
 
 
+async def refusing(parts: str) -> AsyncIterator[str]:
+    for part in parts:
+        yield part
+    raise NoRetry("wrong key")
+
+
+@agent.workflow(strict=True)
+async def give_up(ctx: Context, parts: str):
+    try:
+        async for part in ctx.stream_step(refusing, parts):
+            yield part
+    except StepFailed as error:
+        yield error.kind
+    await ctx.sleep(20)
+
+
 @pytest.fixture
 def mesh():
     started.clear()
@@ -209,6 +225,11 @@ def test_no_step_acts_on_a_part_that_is_not_recorded(mesh, how):
     handle = mesh.client.submit(talk, how=how, saves=True)
     kill_at(mesh, handle, "b1.0")
     assert handle.result() == saved == answer("a1", "b2")
+
+
+@pytest.mark.parametrize("parts", ["", "ab"])
+def test_a_final_error_is_raised_with_or_without_parts_before_it(mesh, parts):
+    assert mesh.client.call(give_up, parts=parts) == [*parts, "NoRetry"]
 
 
 def test_a_step_inside_a_run_waits_for_the_streamed_request_too(mesh):
