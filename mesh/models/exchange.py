@@ -131,6 +131,7 @@ class Exchange:
         # The conventions name a provider after the API that the client speaks.
         seen = Observation(MODEL, self._body["model"], lambda: self._body["messages"], "openai")
         seen.answer = lambda: {"role": "assistant", "content": "".join(answer.parts)}
+        self.meter.follow(lambda: answer.billing, seen)
         with seen.running():
             try:
                 yield

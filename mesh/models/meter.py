@@ -8,17 +8,18 @@ Under a budget, a try reserves the most that it can cost. That is a bound, and n
     has no such usage, as when it is        an estimate of its prompt    the reservation
     stopped, lost or timed out              and of what has arrived
 
-The limit keeps the reservation because the provider may have charged for hidden reasoning.
+The limit keeps the reservation because the provider may have charged for hidden reasoning. A try
+that is still under way when its attempt ends counts as stopped at that moment.
 """
 
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, contextmanager
-from functools import cache
+from functools import cache, partial
 from typing import NamedTuple
 
 from mesh.agent import Context
 from mesh.agent.context.observing import Observation
-from mesh.agent.context.spending import Reservation
+from mesh.agent.context.spending import Amounts, Reservation
 from mesh.agent.workflow.step_positions import STEP
 from mesh.local.amounts import amounts_of
 from mesh.models.billing import Billing
@@ -41,6 +42,11 @@ class Cost(NamedTuple):
     written: int = 0
     usd: float = 0.0
     is_estimate: bool = False
+
+    @property
+    def amounts(self) -> Amounts:
+        """The same in the units of budgets."""
+        return amounts_of({"tokens": self.read + self.written, "usd": self.usd})
 
 
 def is_limited(ctx: Context | None) -> bool:
@@ -83,6 +89,7 @@ class Meter:
         self._answers, self._terms = answers, terms or {}
         self._most = Cost()
         self._reservation: Reservation | None = None
+        self._cost_so_far: Callable[[], Cost] = Cost
         self.is_limited, self.limit, self.lacks_price = is_limited(ctx), max_tokens, False
         self.cost: Cost | None = None
         if ctx is None or not self.is_limited:
@@ -111,7 +118,7 @@ class Meter:
             BudgetExceeded: The budget does not cover the reservation.
         """
         async with AsyncExitStack() as stack:
-            if reservation := self._begin_try():
+            if reservation := stack.enter_context(self._one_try()):
                 # A request that is no step is sent again in a replay, so this is not recorded.
                 reset = STEP.set(STEP.get() or "request")
                 try:
@@ -124,16 +131,21 @@ class Meter:
     def reserved_sync(self) -> Iterator[None]:
         """Is `reserved` for a ``with`` block. It blocks only if the meter `is_limited`."""
         with ExitStack() as stack:
-            if (reservation := self._begin_try()) and self.is_limited:
+            if (reservation := stack.enter_context(self._one_try())) and self.is_limited:
                 stack.enter_context(reservation)
             elif reservation:
                 stack.push(reservation)
             yield
 
+    def follow(self, billing: Callable[[], Billing], observation: Observation) -> None:
+        """Notes that a try is being sent. `billing` returns what its response has shown so far."""
+        self._cost_so_far = lambda: self._price(billing(), observation)
+
     def charge(self, billing: Billing, observation: Observation) -> Cost:
         """Charges a try by what its response has shown, unless it has been charged already."""
-        if self.cost is not None:
-            return self.cost
+        return self.cost or self._pay(self._price(billing, observation))
+
+    def _price(self, billing: Billing, observation: Observation) -> Cost:
         counts = {INPUT: 0, OUTPUT: 0} | billing.counts
         is_estimate = not billing.is_reported
         if is_estimate:
@@ -145,7 +157,7 @@ class Meter:
         stored = counts[CACHE_WRITE] = min(counts.get(CACHE_WRITE, 0), read - cached)
         usd = self._tariff(counts, billing.terms or (self._terms if is_estimate else {}))
         observation.used(read, written, usd, cached, stored, is_estimate=is_estimate)
-        return self._pay(Cost(read, written, usd or 0.0, is_estimate))
+        return Cost(read, written, usd or 0.0, is_estimate)
 
     def waive(self, *, is_certain: bool = True) -> None:
         """Bills nothing for a try that no model has worked on, unless it is charged already."""
@@ -160,17 +172,28 @@ class Meter:
             return False
         return cost.read + cost.written > most.read + most.written or cost.usd > most.usd
 
-    def _begin_try(self) -> Reservation | None:
-        self.cost, most = None, self._most
-        if self._ctx is not None:
-            self._reservation = self._ctx.reserve(tokens=most.read + most.written, usd=most.usd)
-        return self._reservation
+    @contextmanager
+    def _one_try(self) -> Iterator[Reservation | None]:
+        self.cost, ctx, most = None, self._ctx, self._most
+        if ctx is None:
+            yield None
+            return
+        reservation = self._reservation = ctx.reserve(tokens=most.read + most.written, usd=most.usd)
+        under_way = ctx._meter.under_way  # noqa: SLF001
+        under_way[reservation] = partial(self._settle_early, reservation)
+        try:
+            yield reservation
+        finally:
+            del under_way[reservation]
+            self._cost_so_far = Cost
+
+    def _settle_early(self, reservation: Reservation) -> None:
+        cost = self.cost or self._cost_so_far()
+        reservation.settle(cost.amounts, is_estimate=cost.is_estimate)
 
     def _pay(self, cost: Cost) -> Cost:
         self.cost = cost
         if self._reservation is not None:
-            self._reservation.take(
-                amounts_of({"tokens": cost.read + cost.written, "usd": cost.usd})
-            )
+            self._reservation.take(cost.amounts)
             self._reservation.is_estimate = cost.is_estimate
         return cost

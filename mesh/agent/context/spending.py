@@ -7,6 +7,7 @@ something runs.
 
 import threading
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Sequence
+from contextlib import suppress
 from contextvars import ContextVar
 from functools import partial
 from operator import gt, sub
@@ -72,6 +73,7 @@ class Meter:
         unbilled: The part of `spent` that is on no bill: what reservations have kept beyond the
             estimates that they were settled with.
         open: The reservations that are not settled yet, by their number.
+        under_way: What settles each unfinished model request for its cost so far.
     """
 
     def __init__(self, allowed: Amounts | None = None) -> None:
@@ -81,6 +83,7 @@ class Meter:
         self.spent: Amounts | None = None
         self.unbilled: Amounts = NOTHING
         self.open: dict[int, Reservation] = {}
+        self.under_way: dict[Reservation, Callable[[], None]] = {}
         self._number = 0
 
     def report(
@@ -121,6 +124,15 @@ class Meter:
         since_s = self._overdrawn_at = self._overdrawn_at or now_s
         return now_s - since_s >= SILENCE_S
 
+    def settle_requests(self) -> None:
+        """Settles the model requests that are still under way when the attempt ends.
+
+        One in another task or thread, or in an unclosed generator, would report its cost too late.
+        """
+        for settle in self.under_way.copy().values():
+            with suppress(Exception):  # Measuring a prompt runs users' code. The reservation stays.
+                settle()
+
     def total(self) -> Amounts | None:
         """Returns the attempt's final cost, in which open reservations count as fully spent."""
         if self.spent is None:
@@ -141,6 +153,7 @@ class Reservation:
         self.most = most
         self.spent: Amounts | None = None
         self.number = 0
+        self._is_settled = False
         self.is_open = self.is_estimate = False
         self.is_apart = not ((within := _RESERVED.get()) and within.is_open)
 
@@ -162,11 +175,19 @@ class Reservation:
         self.is_open = False
         if _RESERVED.get() is self:  # a generator may be closed from elsewhere
             _RESERVED.set(self._outer)
-        if self.is_estimate and self.spent is not None:
-            kept = tuple(map(max, self.most, self.spent))
-            self._context._settle(kept, self.number, self.spent)  # noqa: SLF001
-        elif self.number or self.spent is not None:
-            spent = self.most if self.spent is None else self.spent
+        self.settle(self.spent, is_estimate=self.is_estimate)
+
+    def settle(self, spent: Amounts | None, *, is_estimate: bool) -> None:
+        """Reports the block's cost, or without one all that is reserved. The first call counts."""
+        with _lock:
+            if self._is_settled:
+                return
+            self._is_settled = True
+        if is_estimate and spent is not None:
+            kept = tuple(map(max, self.most, spent))
+            self._context._settle(kept, self.number, spent)  # noqa: SLF001
+        elif self.number or spent is not None:
+            spent = self.most if spent is None else spent
             self._context._settle(spent, self.number)  # noqa: SLF001
 
     def take(self, spent: Amounts) -> Amounts:
@@ -183,7 +204,7 @@ class Reservation:
             return tuple(map(sub, whole, self.spent))
 
     def _open(self) -> None:
-        self.is_open, self._outer = True, _RESERVED.get()
+        self.is_open, self._is_settled, self._outer = True, False, _RESERVED.get()
         _RESERVED.set(self)
 
 

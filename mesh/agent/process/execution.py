@@ -206,6 +206,8 @@ def _said(error: BaseException, name: str) -> Any:
 
 def metered(end: JobEnd, context: Context | None) -> JobEnd:
     """An end as it is sent: with a workflow's report and what was spent, and without secrets."""
+    if context is not None:
+        context._meter.settle_requests()  # noqa: SLF001
     if context is not None and (report := report_of(context, end)) is not None:
         # A retry would only be shown the recorded failure again.
         is_on_record = end.status == "failed" and end.error_kind == "StepFailed" and report.causes

@@ -203,9 +203,15 @@ class MeteredRequest:
         billing.arrived, billing.has_ended = likely_tokens(self.observation.answer()), True
         return billing
 
+    def _uncounted(self) -> Billing:
+        billing = self._billing()
+        billing.has_ended &= self._answers == 1  # It is only that of the last response.
+        return billing
+
     @contextmanager
     def _charging(self) -> Iterator[None]:
         """Charges a request that ends before the framework has counted its tokens."""
+        self._meter.follow(self._uncounted, self.observation)
         try:
             yield
         except Exception as error:
@@ -219,9 +225,7 @@ class MeteredRequest:
             raise
         finally:
             if self._meter.cost is None:
-                billing = self._billing()
-                billing.has_ended &= self._answers == 1  # It is only that of the last response.
-                self._meter.charge(billing, self.observation)
+                self._meter.charge(self._uncounted(), self.observation)
 
     @contextmanager
     def _settling(self) -> Iterator[None]:

@@ -17,8 +17,10 @@ from pydantic_ai.providers.openai import OpenAIProvider
 import mesh.integrations.langgraph
 import mesh.integrations.openai_agents
 from mesh import Context
+from mesh.agent import current_context
 from mesh.agent.context.observing import Observation
 from mesh.agent.failures.outages import outage_of
+from mesh.agent.process.execution import end_stopped, metered
 from mesh.integrations.durable.clients import lengths_of
 from mesh.integrations.pydantic_ai import MeshDurability
 from mesh.local.amounts import by_unit
@@ -155,6 +157,36 @@ def test_without_a_usage_the_bill_is_an_estimate_and_the_limit_keeps_the_reserva
     assert attempt.is_estimate
     assert attempt.bill["tokens"] == pytest.approx(model.tokens, rel=0.1)
     assert attempt.limit["tokens"] > 4096 if budget else attempt.limit == attempt.bill
+
+
+@each_client
+@each_way
+def test_a_request_that_outlives_its_attempt_is_billed_once_as_stopped(model, budget, ask, way):
+    is_streamed, parts, ends = way == "streamed", [], []
+    pause = Hold(None) if is_streamed else model.hold(lambda _: True)
+    model.script = [Reply(ANSWER, pause=pause) if is_streamed else ANSWER]
+
+    async def request():
+        async with openai.DefaultAsyncHttpxClient(verify=False, trust_env=False) as http:
+            client = openai.AsyncOpenAI(base_url=model.url, api_key="x", http_client=http)
+            task = asyncio.create_task(ask(client, http, is_streamed and parts.append))
+            while not ("turn" in "".join(parts) if is_streamed else pause.arrived.is_set()):
+                assert not (await asyncio.wait([task], timeout=0.01))[0]
+            ends.append(metered(end_stopped(1, 0, "cancelled"), current_context()))
+            task.cancel()
+            await asyncio.wait([task])
+
+    async def body(ctx):
+        await ctx.step(request)
+        return ctx._meter  # noqa: SLF001
+
+    meter = Workflow(body).run()
+    pause.release()
+    (end,) = ends
+    assert end.spent == meter.total()
+    limit, unbilled = end.spent[0], (end.unbilled or [0])[0]
+    assert limit - unbilled == pytest.approx(len(PROMPT + ANSWER * is_streamed) / 4, abs=6)
+    assert limit > 4096 if budget else not unbilled
 
 
 def refusal(status, advice="", **error):
