@@ -1133,8 +1133,10 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
             all: Redrives all dead letters, instead of `tasks`.
             everywhere: Has no effect. A redrive always covers the whole mesh.
             failed: With `skill` or `all`, also redrives the workflows that ended ``failed``.
-            raise_budget: Lets each task spend its original budget once more. A token's work also
-                adopts the largest limit among the live tokens of its principal.
+            raise_budget: Lets each task spend its own budget once more. A token's work also
+                adopts the largest limit among the live tokens of its principal. It does not raise
+                the budget of a chain, or of a principal without a token: submit or post that work
+                again with a larger one.
 
         Returns:
             A dict. ``redriven`` has the ids of the tasks that run again. ``refused`` says why the

@@ -480,7 +480,12 @@ def redrive(
         bool, typer.Option("--failed", help="With --skill or --all, also redrive failed workflows.")
     ] = False,
     raise_budget: Annotated[
-        bool, typer.Option("--raise-budget", help="Let each task spend its full budget once more.")
+        bool,
+        typer.Option(
+            "--raise-budget",
+            help="Let each task spend its own budget once more, or adopt a larger token's limit. "
+            "It does not raise the budget of a chain, or of a principal without a token.",
+        ),
     ] = False,
     folder: DirOption = None,
     as_json: JsonOption = False,
@@ -522,6 +527,8 @@ def redrive(
         for task in redriven:
             print(task)
         say(f"{len(redriven)} redriven")
+        if raise_budget and redriven:
+            say(NOT_RAISED)
     for task, refusal in refused.items():
         verdict = "" if refusal.get("outcome_unknown") else " is not redriven"
         say(f"mesh: task {task}{verdict}: {refusal['reason']}")
@@ -534,5 +541,9 @@ def redrive(
         raise SystemExit(TIMED_OUT)
 
 
+NOT_RAISED = (
+    "--raise-budget does not raise the budget of a chain, or of a principal without a token. If "
+    "such a budget has stopped a task, submit or post the work again with a larger one."
+)
 UNKNOWN = "not known here"
 """What a peer says of a task that it does not have."""

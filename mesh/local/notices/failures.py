@@ -26,9 +26,9 @@ FIRST_STEPS = {
 }
 """What has to precede a redrive, by the reason of a dead letter."""
 MAKE_ROOM = (
-    "a task keeps its limit, so a larger budget or a new token helps only new work. If this one "
+    "a task keeps its limit, so a larger budget helps only new work. If this one "
     "fits that limit, free the budget (`mesh budget NAME --reset` for a principal or a chain, or "
-    "--raise-budget on the redrive for a run's own)"
+    "--raise-budget on the redrive for a run's own, or to adopt a larger token's limit)"
 )
 
 IsLogged = Callable[[str, str], bool]

@@ -42,7 +42,7 @@ from operator import neg, sub
 import msgspec
 from msgspec.structs import replace
 
-from mesh.limits import AMOUNT_LIMIT, BUDGETS_PREFIX, USD, VOTER_PRINCIPAL
+from mesh.limits import AMOUNT_LIMIT, BUDGETS_PREFIX, USD
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.actors.calls import OUT_OF_REACH, ActorCalls
@@ -74,6 +74,7 @@ from protocols.tasks.lifecycle.attempts import GIVEN_UP, Attempts
 from protocols.tasks.lifecycle.readoption import may_outlast
 from protocols.tasks.lifecycle.submission import Submissions
 from protocols.tasks.limits import legacy
+from protocols.tasks.limits.advice import advice_for
 from protocols.tasks.limits.balances import ABANDONED_MS, DEADLOCK_MS, Balance, Change
 from protocols.tasks.limits.ledger import Ledger
 from protocols.tasks.limits.principals import Draw, Principal, Settlement
@@ -110,7 +111,6 @@ from protocols.tasks.state.task import (
 )
 from protocols.wire import encode
 
-ADVICE = "set a larger budget"
 STUCK = (
     "none of them has been settled for a long time, so they may be waiting for this one, or were "
     "left by a peer that failed; do not reserve inside a reservation, or set a larger budget"
@@ -461,20 +461,7 @@ class Budgets:
         """
         task, unit = want.task, short.unit
         name = self._name(budget, task, short)
-        advice = ADVICE if budget.principal else f"{ADVICE}, or `mesh redrive --raise-budget`"
-        if budget.run or budget.principal.startswith(VOTE_ACCOUNTS):
-            advice = f"{ADVICE} for the run that holds the vote, or has posted the chain"
-        elif budget.is_of_chain and need[unit] > budget.limit(unit, 0):
-            advice = (
-                "that is more than the whole budget, so reserve less (a model's max_tokens), or "
-                "start the chain again with a larger budget"
-            )
-        elif budget.is_of_chain and task.envelope.principal == VOTER_PRINCIPAL:
-            advice = "the vote goes on without this voter; start the chain with a larger budget"
-        elif budget.is_of_chain:
-            advice = f"run `mesh budget {budget.principal} --reset`, and redrive this task"
-        elif budget.principal and not task.envelope.principal:
-            advice = f"{ADVICE}, or declare principal= on the reaction or subscription"
+        advice = advice_for(budget, task, can_fit=need[unit] <= budget.limit(unit, 0))
         register = self._principal(budget.principal) if budget.asks_for_calls else None
         shared = register.balance.asking or None if register else None
         if shared and shared.is_refused and budget.asks_for(unit):
@@ -637,7 +624,7 @@ class Budgets:
                 budget, has.raised, _counted(budget, has), has.held, need, False
             ):
                 name = self._name(budget, stand_in, short)
-                return f"{name} is used up: {ADVICE}, or `mesh redrive --raise-budget`"
+                return f"{name} is used up: {advice_for(budget, stand_in)}"
         self.charge_spent(stand_in, total, NOTHING)
         return ""
 
@@ -971,8 +958,8 @@ class Budgets:
                 yield _with_ceiling(budget, payer), self._shared.balance(payer)
 
     def _stop(self, task: Task, budget: Budget, short: Shortage, now: Now) -> None:
-        spent = in_words(short.unit, short.spent)
-        text = f"{self._name(budget, task, short)} is used up ({spent} spent): {ADVICE}"
+        spent, advice = in_words(short.unit, short.spent), advice_for(budget, task)
+        text = f"{self._name(budget, task, short)} is used up ({spent} spent): {advice}"
         if budget.is_undoing and _runs_undo_steps(task):
             self._attempts.skip_undo(task, now, f"because {text}")
         else:

@@ -225,9 +225,38 @@ def test_a_redrive_that_raises_the_budget_adopts_the_limit_of_a_newer_token(mesh
     for is_raised in (False, True):
         mesh.run(15)
         assert "is used up" in mesh.client.task(run.id)["error"]["message"]
+        assert "in a new token" in mesh.client.task(run.id)["error"]["message"]
         mesh.client.redrive(run.id, raise_budget=is_raised)
     assert mesh.client.handle(run.id).result() == "yes"
     assert mesh.client.task(run.id)["budget"] == {"usd": 5}
+
+
+@agent.workflow
+async def twice(ctx: Context) -> str:
+    await ctx.call(ask)
+    return await ctx.call(ask)
+
+
+def test_a_limit_that_no_redrive_raises_names_a_way_that_keeps_the_bill(mesh):
+    run = mesh.client.options(principal="ada", budget={"usd": 1.5}).submit(twice)
+    run.outcome()
+    mesh.client.redrive(run.id, raise_budget=True)
+    with pytest.raises(TaskFailed, match=r"does not raise that limit.*submit the work again"):
+        mesh.client.handle(run.id).result()
+    assert mesh.client.options(principal="ada", budget={"usd": 5}).call(twice) == "yes"
+    assert bill(mesh) == sum(paid) == 3
+
+
+def test_a_chain_goes_on_after_a_reset_and_not_by_raising_its_budget(mesh):
+    chain = mesh.client.board.post({"jobs/1": "twice"}, budget={"usd": 1.5})
+    task = chain.wait().failed[0].task
+    mesh.client.redrive(task, raise_budget=True)
+    with pytest.raises(TaskFailed, match=r"--reset.*does not raise that limit"):
+        mesh.client.handle(task).result()
+    mesh.client.budget(f"mesh.chain/{chain.id}", reset=True)
+    mesh.client.redrive(task)
+    mesh.client.handle(task).result()
+    assert chain.wait().spent["usd"] == sum(paid) == 2
 
 
 @agent.skill(timeout=600)

@@ -1,0 +1,40 @@
+"""Says how work can go on once a budget is used up, which depends on whose budget it is."""
+
+from mesh.limits import VOTER_PRINCIPAL
+from protocols.tasks.bounds import VOTE_ACCOUNTS, Budget
+from protocols.tasks.causes import is_shared, owner_in
+from protocols.tasks.state.task import Task
+
+NOT_RAISED = "--raise-budget on this task does not raise that limit"
+
+
+def advice_for(budget: Budget, task: Task, *, can_fit: bool = True) -> str:
+    """Return what to do for a refused task. Unless it `can_fit`, it wants more than the limit."""
+    name, envelope = budget.principal, task.envelope
+    if not name:
+        return "set a larger budget, or `mesh redrive --raise-budget`"
+    if budget.run or name.startswith(VOTE_ACCOUNTS):
+        return (
+            "set a larger budget for the run that holds the vote, or has posted the chain, and "
+            f"submit that run again; {NOT_RAISED}"
+        )
+    if budget.is_of_chain:
+        return _for_chain(name, task, can_fit)
+    if is_shared(budget, envelope.cause) and owner_in(envelope.cause) == name:
+        advice = "set a larger budget in a new token, and then `mesh redrive --raise-budget`"
+    else:
+        advice = f"{NOT_RAISED}, so set a larger budget and submit the work again"
+    if not envelope.principal:
+        return f"{advice}, or declare principal= on the reaction or subscription"
+    return advice
+
+
+def _for_chain(account: str, task: Task, can_fit: bool) -> str:
+    if not can_fit:
+        return (
+            "that is more than the whole budget, so reserve less (a model's max_tokens), or "
+            "start the chain again with a larger budget"
+        )
+    if task.envelope.principal == VOTER_PRINCIPAL:
+        return "the vote goes on without this voter; start the chain with a larger budget"
+    return f"run `mesh budget {account} --reset`, and redrive this task; {NOT_RAISED}"
