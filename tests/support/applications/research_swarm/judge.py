@@ -116,7 +116,8 @@ def _of(posting, asked):
 def _fair_cost(posting, requests, uses, killed):
     """Return the least and the most tokens that a posting may be charged.
 
-    An interrupted request may be charged its reservation. A kill may also lose its charge.
+    An interrupted request is billed an estimate, from that of its prompt up to its reservation. A
+    kill may also lose its charge.
     """
     cancel = posting.cancelled, posting.ended
     stopped = [] if posting.cancelled is None else [it for it in uses if it.is_during(*cancel)]
@@ -124,7 +125,9 @@ def _fair_cost(posting, requests, uses, killed):
     for request in requests:
         earlier = [it for it in uses if it.prompt == request.prompt and it.began <= request.began]
         use = max(earlier, key=lambda it: it.began)
-        least += 0 if use in killed else request.tokens
+        if use not in killed:
+            for_prompt = min(request.tokens, len(request.prompt) // 5)
+            least += for_prompt if request.was_cut_off or use in stopped else request.tokens
         if request.was_cut_off:
             most += use.reserved
         elif use not in killed and use not in stopped:

@@ -14,7 +14,12 @@ def watched(note, run=Model._run):  # noqa: SLF001
     """Return a `Model._run` that calls `note` with the fields of a `Use`, before and after."""
 
     async def run_watched(model, exchange):
-        use = time.monotonic(), exchange.request["messages"][-1]["content"], exchange.most["tokens"]
+        most = exchange.meter._most  # noqa: SLF001
+        use = (
+            time.monotonic(),
+            exchange.request["messages"][-1]["content"],
+            most.read + most.written,
+        )
         note(*use)
         async with aclosing(run(model, exchange)) as texts:
             async for text in texts:

@@ -39,6 +39,7 @@ def test_right_days_have_no_faults():
         ("it ended as cancelled", {"report": report("cancelled")}),
         ("work began after the end", {"ended": 0.5}),
         ("a chain's cost is wrong", {"report": report(tokens=31)}),
+        ("a chain's cost is wrong", {"report": report(tokens=0), "cancelled": 1}),
         ("a tenant's bill is wrong", {"bill": 29}),
         ("a tenant's bill is wrong", {"bill": 300, "cancelled": 1}),
         ("a tenant's bill is wrong", {"bill": 301, "kills": DURING}),

@@ -100,14 +100,14 @@ def test_a_budget_of_money_needs_a_price(client, model):
     assert [body["max_completion_tokens"] for body in model.requests] == [7]
 
 
-def test_an_answer_without_usage_costs_its_most_and_a_refusal_nothing(client, model):
+def test_an_answer_without_usage_is_estimated_and_a_refusal_costs_nothing(client, model):
     limited = client.options(budget={"tokens": 4000})
     model.script = [Reply("no", status=400)]
     refused = limited.submit("ask_model", model="any")
     with pytest.raises(TaskFailed):
         refused.result()
     model.script = [Reply("fine", usage=False)]
-    assert spent(client, limited.submit("ask_model", model="any"), 1000)["tokens"] < 2000
+    assert spent(client, limited.submit("ask_model", model="any"), 1)["tokens"] < 1000
     assert client.task(refused.id)["spent"]["tokens"] == 0
 
 
