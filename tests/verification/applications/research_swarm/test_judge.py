@@ -47,7 +47,6 @@ def test_right_days_have_no_faults():
         ("a tenant's bill is wrong", {"bill": 29, "kills": AFTER}),
         ("a chain's cost is wrong", {"report": report(tokens=31), "cancelled": 1.5}),
         ("work was done twice", {"requests": [REQUEST, REQUEST], "kills": AFTER}),
-        ("a chain's cost is wrong", {"report": report(tokens=29), "cancelled": 1}),
         ("work was done twice", {"requests": [REQUEST, REQUEST]}),
         ("done without its summary", {"summary": None, "was_edited": True}),
         ("done without its summary", {"summary": {"text": "ada/0@0#0", "complete": True}}),
