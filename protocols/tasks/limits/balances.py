@@ -19,9 +19,10 @@ from protocols.tasks.bounds import (
 from protocols.tasks.routing.registers import decoded
 
 DEADLOCK_MS = 60_000
-"""If nothing is settled for this long, a draw gives up if a reservation may be waiting for it."""
+"""If nothing is settled for this long, a draw gives up if a reservation may be waiting for it. So
+it does if nothing was renewed either, because a lost leader can leave an amount reserved."""
 ABANDONED_MS = 900_000
-"""Any other draw does after this long, because a lost leader can leave an amount reserved."""
+"""Any other draw does after this long. A run's own tasks do not renew what they hold of it."""
 ASKING_MS = 60_000
 """If no task of the asking partition has drawn for this long, another partition may ask."""
 DRAWS_LIMIT = 1024
@@ -53,7 +54,7 @@ class Balance(msgspec.Struct, frozen=True):
     `changed_ms` says for each unit when an amount was last reserved or settled. `undo_spent` is the
     part of `spent` that undo steps have caused. `booked` is the part for which the ledger has the
     bill, so the rest is the balance from before the ledger. `baseline` is the ledger's sum at the
-    last reset.
+    last reset. At `renewed_ms`, some task still held a reservation.
     """
 
     spent: Amounts = NOTHING
@@ -65,6 +66,7 @@ class Balance(msgspec.Struct, frozen=True):
     asking: Asking | msgspec.UnsetType = msgspec.UNSET
     booked: Amounts | msgspec.UnsetType = msgspec.UNSET
     baseline: Amounts | msgspec.UnsetType = msgspec.UNSET
+    renewed_ms: Amount | msgspec.UnsetType = msgspec.UNSET
 
 
 class Demand(NamedTuple):
@@ -94,6 +96,7 @@ class Change(msgspec.Struct, frozen=True, omit_defaults=True):
     raised: Amount = 0
     refusal: Asking | None = None
     demands: Annotated[tuple[tuple[Demand, Amount], ...], msgspec.Meta(max_length=DRAWS_LIMIT)] = ()
+    renews: bool = False
 
     @property
     def only_reads(self) -> bool:
@@ -114,6 +117,8 @@ def applied(before: Balance, change: Change, time_ms: int) -> tuple[Balance, lis
     changed_ms = stamped(before.changed_ms, minus(before.held, held), time_ms)
     asking = change.refusal or before.asking or None
     asking = asking if asking and asking.raised == raised else None
+    renewed_ms = time_ms if change.renews and held != NOTHING else before.renewed_ms
+    is_in_use = time_ms - (renewed_ms or 0) <= DEADLOCK_MS
     verdicts, room = [], DRAWS_LIMIT
     for (budget, need, is_new, may_block, partition), count in change.demands:
         counted, granted, short = budget.counted(raised, spent, undone), 0, None
@@ -123,7 +128,7 @@ def applied(before: Balance, change: Change, time_ms: int) -> tuple[Balance, lis
             held, changed_ms = plus(held, need), stamped(changed_ms, need, time_ms)
             granted += 1
         room -= granted
-        patience_ms = DEADLOCK_MS if may_block else ABANDONED_MS
+        patience_ms = ABANDONED_MS if (is_in_use or budget.run) and not may_block else DEADLOCK_MS
         if short and not short.is_final and time_ms - changed_ms[short.unit] <= patience_ms:
             short = None
         if short and budget.asks_for_calls and budget.asks_for(short.unit):
@@ -131,7 +136,7 @@ def applied(before: Balance, change: Change, time_ms: int) -> tuple[Balance, lis
         verdicts.append(Verdict(granted, short))
     after = replace(
         before, spent=spent, held=held, raised=raised, changed_ms=changed_ms, undo_spent=undone,
-        asking=asking or msgspec.UNSET,
+        asking=asking or msgspec.UNSET, renewed_ms=renewed_ms,
     )  # fmt: skip
     if change.booked != NOTHING:
         after = replace(after, booked=plus(before.booked or NOTHING, change.booked))

@@ -18,9 +18,10 @@ A reservation belongs to its attempt, so a workflow is not suspended while it ho
 
 A waiting reservation can deadlock when its own task or an ancestor holds one, so in that case it is
 refused after a minute without progress. A lost leader can leave an amount reserved in a register,
-so other requests wait there for 15 minutes without progress. Both refusals name the reservations as
-the cause. An exhausted budget refuses reservations, or asks people for more with one question for
-all tasks that wait at a leader.
+so leaders renew what their tasks hold. Other requests wait for a minute if nobody does, and for 15
+minutes without progress otherwise. These refusals name the reservations as the cause. An exhausted
+budget refuses reservations, or asks people for more with one question for all that wait at a
+leader.
 
 A spent budget refuses new runs. A run that has begun, and has spent nothing in the exhausted unit,
 may still make calls (`state/exemptions.py`). A reaction to a delete has the allowance of an undo
@@ -118,6 +119,8 @@ STUCK = (
 NOT_APPROVED = "an increase was asked for, and not approved"
 LOOK_NS = 10 * SECOND_NS
 """How often all waiting reservations are tried again, even if nothing has changed here."""
+RENEW_NS = DEADLOCK_MS * MILLISECOND_NS // 4
+"""How often a register is told that reservations are still in use."""
 TICK_LEAST_NS, TICK_MOST_NS = 10 * MILLISECOND_NS, SECOND_NS
 """The range of intervals at which a budget of seconds is charged. The less is left, the shorter."""
 YES = msgspec.Raw(encode("yes"))
@@ -204,7 +207,9 @@ class Budgets:
         """The attempts that hold a slot, and the time up to which they have been charged."""
         self._metered_ms: dict[Task, int] = {}
         """How many milliseconds each current attempt has been charged so far."""
-        self._look_at = self._tick_at = NEVER
+        self._holders: dict[Task, None] = {}
+        """The tasks that hold reservations."""
+        self._look_at = self._tick_at = self._renew_at = NEVER
 
     # Reservations.
 
@@ -391,6 +396,7 @@ class Budgets:
         drawn, want.drawn = want.drawn, {}
         self._drop(want)
         self._put(task, tab, call, drawn)
+        self._note_holder(task, now)
         if want.request is None:
             self._gate.note(task, is_charged=True)
             self._gate.touch(task)
@@ -705,6 +711,23 @@ class Budgets:
         self._registers.want(principal)
         return principal
 
+    def _note_holder(self, task: Task, now: Now) -> None:
+        if task.state == LEFT or _tab_of(task).held == NOTHING:
+            self._holders.pop(task, None)
+        elif any(each.principal for each in task.bounds.budgets):
+            if not self._holders:
+                self._renew_at = now.monotonic_ns + RENEW_NS
+            self._holders[task] = None
+
+    def _renew(self, now: Now) -> None:
+        """Let registers tell a long reservation from one that a lost leader has left behind."""
+        self._renew_at, tasks = now.monotonic_ns + RENEW_NS, self._store.tasks
+        self._holders = {it: None for it in self._holders if tasks.get(it.id) is it}
+        for task in self._holders if self._version.allows(LEDGER) else ():
+            for budget in task.bounds.budgets:
+                if budget.principal and not (budget.only_counts or budget.run):
+                    self._principal(budget.principal).renews = True
+
     def _balance(self, name: str, spender: _Spender | None) -> Balance:
         """Return the latest balance that is known here, and have the register read again."""
         known = principal = self._principal(name)
@@ -760,6 +783,8 @@ class Budgets:
         before = _tab_of(task)
         spent = minus(tab.spent, before.spent)
         self._gate.note(task, tab=tab)
+        if tab.held == NOTHING:
+            self._holders.pop(task, None)
         unbilled = _part_of(spent, tab.unbilled, before.unbilled)
         self._ledger.attribute(task, tab.attempt, minus(spent, unbilled))
         self._charge(task, plus(spent, more), before.held, tab.held, drawn, unbilled)
@@ -816,6 +841,8 @@ class Budgets:
             self._changed[task.id] = None
         if task.current is None:
             self._spenders.pop(task, None)
+        if task.account.tab is not None:
+            self._note_holder(task, now)  # It may have reserved under an earlier leader.
         if task.state == LEFT:
             self._running.pop(task, None)
             self._metered_ms.pop(task, None)
@@ -975,6 +1002,8 @@ class Budgets:
         self._uncommitted.ready.clear()
         if self._tick_at <= now.monotonic_ns:
             self._tick(now)
+        if self._holders and self._renew_at <= now.monotonic_ns:
+            self._renew(now)
         if self._look_at <= now.monotonic_ns:
             waiting, self._waiting, self._look_at = self._waiting, {}, NEVER
             for wants in waiting.values():
@@ -995,7 +1024,9 @@ class Budgets:
 
     def deadline(self) -> int:
         """Return when `follow` should be called next."""
-        return 0 if self._changed or self._answered else min(self._look_at, self._tick_at)
+        if self._changed or self._answered:
+            return 0
+        return min(self._look_at, self._tick_at, self._renew_at if self._holders else NEVER)
 
     def check(self) -> None:
         """Check the invariant tabs-close."""

@@ -72,6 +72,7 @@ class Principal(Register):
     Attributes:
         raised: How many times people have raised the budget, according to the answers seen here.
         refusal: A question that people have refused here, until the register has that.
+        renews: The register is to be told that a task here still holds a reservation.
     """
 
     def __init__(self, name: str, answered: list[Draw], version: ActiveVersion) -> None:
@@ -82,6 +83,7 @@ class Principal(Register):
         self.settlements: list[Settlement] = []
         self.raised = 0
         self.refusal: Asking | None = None
+        self.renews = False
         self._version = version
         self._asked: list[list[Draw]] = []
         """The draws in the last change, for each of its demands."""
@@ -121,13 +123,14 @@ class Principal(Register):
             booked=plus(*[each.spent for each in settled if each.is_booked]),
             raised=self.raised,
             refusal=self.refusal,
+            renews=self.renews,
             demands=tuple([(demand, len(draws)) for demand, draws in equal.items()]),
         )
 
     def agreed(self, now: int) -> None:
         """Answer the draws that the swap has decided."""
         del self.settlements[: self._settled]
-        self._settled = 0
+        self._settled, self.renews = 0, False
         if self.balance.raised >= self.raised:
             self.raised = 0
         if self.refusal and (

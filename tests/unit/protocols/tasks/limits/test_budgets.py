@@ -5,6 +5,7 @@ import pytest
 from mesh import Agent, BudgetExceeded, Context, TaskFailed
 from mesh.testing import LocalMesh
 from protocols.tasks.limits import balances, principals
+from protocols.tasks.limits.budgets import Budgets
 
 agent = Agent("spenders")
 paid = []
@@ -328,3 +329,15 @@ def test_a_request_waits_for_a_long_reservation_but_not_for_ever(mesh, monkeypat
         client.call(think, most=0, used=0, takes=20)
     error = waiting.outcome().error
     assert "is held by other reservations" in error.message if is_abandoned else error is None
+
+
+def test_a_request_gives_up_soon_on_a_reservation_whose_settlement_was_lost(mesh, monkeypatch):
+    client = mesh.client.options(budget={"tokens": 100}, principal="lost")
+    with monkeypatch.context() as patch:
+        patch.setattr(Budgets, "_give_back", lambda *_: None)
+        client.call(think, most=80, used=1, takes=20)
+        mesh.run(1)
+    waiting = client.submit(think, most=80, used=1)
+    mesh.run(70)
+    assert waiting.state == "failed"
+    assert "is held by other reservations" in waiting.outcome().error.message
