@@ -12,6 +12,8 @@ REPLICAS_LIMIT = 16
 """Voters and learners of one partition together, while replicas are being replaced."""
 COMMIT_BYTES_LIMIT = 8 * 1024 * 1024
 """Bytes in the changes of one commit. Its log entry has to fit into one message."""
+LOG_AGE_LEAST_NS = 300 * SECOND_NS
+"""A short retention lowers `log_age_ns`, but not so far that a restart would need snapshots."""
 
 
 class PartitionParameters(msgspec.Struct, frozen=True, kw_only=True):

@@ -166,6 +166,7 @@ from protocols.gossip.commands import Contact, Join
 from protocols.identity import Ed25519Keyring, peer_of_text, text_id
 from protocols.invitations.messages import Seed
 from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.partitions.parameters import LOG_AGE_LEAST_NS, PartitionParameters
 from protocols.partitions.storage.store import Write
 from protocols.tasks.messages import MOVES, READOPTION
 from protocols.tasks.parameters import TaskParameters
@@ -995,7 +996,9 @@ def core_settings(entry: PeerEntry, has_temporary_disk: bool = False) -> CoreSet
         tasks = msgspec.structs.replace(tasks, runs_age_ns=entry.retention_ms * MILLISECOND_NS)
     blobs = BlobParameters(quota_bytes=entry.blob_quota, is_temporary=has_temporary_disk)
     board = BoardParameters(total_bytes=entry.board_quota or BOARD_QUOTA)
-    return CoreSettings(tasks=tasks, board=board, blobs=blobs)
+    log_age_ns = min(PartitionParameters().log_age_ns, max(tasks.runs_age_ns, LOG_AGE_LEAST_NS))
+    partitions = PartitionParameters(log_age_ns=log_age_ns)
+    return CoreSettings(tasks=tasks, board=board, blobs=blobs, partitions=partitions)
 
 
 def bind(serving: Serving, transport: Transport, known: str) -> tuple[str, str]:

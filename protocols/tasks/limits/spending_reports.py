@@ -14,6 +14,7 @@ up to 250 ms. It then usually shares the commit that records the decision. The r
 what voters report, so a vote replicates no voter.
 """
 
+from hashlib import blake2b
 from operator import sub
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
@@ -26,6 +27,7 @@ from protocols.tasks.parts import Part, WorkLists
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.routing.registers import decoded
 from protocols.tasks.routing.resender import Pace, Request, Resender
+from protocols.tasks.rows.chain_rows import VOTERS, detail_key
 from protocols.tasks.state.bills import bills_of, owes_report, payer_of, totals_of
 from protocols.tasks.state.contributions import cost_in
 from protocols.tasks.state.task import FINISHED, LEFT, WAITING, Task
@@ -36,7 +38,8 @@ PACE = Pace(500 * MILLISECOND_NS, 4 * SECOND_NS)
 HELD_NS = 250 * MILLISECOND_NS
 """How long a report waits for a commit that it can share."""
 RECEIPT_LEAST_NS = 3600 * SECOND_NS
-"""A sender's last totals are kept as long as runs are, but at least for this long."""
+"""A sender's last totals are kept as long as runs are, but at least for this long. Those of a
+voter in a posted chain go with that chain instead, unless they have tokens or dollars."""
 
 Totals = tuple[Amounts, Amounts]
 NO_TOTALS: Totals = (NOTHING, NOTHING)
@@ -152,10 +155,16 @@ class SpendingReports(Part):
         number, name = report.partition, f"spent by {report.spender}"
         if not self._partitions.page_in_ancestors(report.payer, number, now, can_wait=True):
             return
-        stored = decoded(self._retention.remembered(number, name), Totals, NO_TOTALS)
-        before = _larger(stored, report.known)
+        stored, row = self._retention.remembered(number, name), self._row_in_chain(report)
+        is_remembered = stored is not None
+        if row and not is_remembered:
+            stored = self._partitions.by_number[number].rows.get(row)
+        before = _larger(decoded(stored, Totals, NO_TOTALS), report.known)
         if (after := _larger(before, report.totals)) != before:
-            self._retention.remember(number, name, encode(after), self._receipt_ns, now)
+            if row and cost_in(after[0]) == NOTHING and not is_remembered:
+                self._partitions.change(number).rows.changes[row] = encode(after)
+            else:
+                self._retention.remember(number, name, encode(after), self._receipt_ns, now)
             counted, unbilled = map(minus, after, before)
             spent = tuple(map(sub, counted, unbilled))
             if report.bills is not None:
@@ -165,6 +174,16 @@ class SpendingReports(Part):
                 if report.bills is not None:
                     self._gate.note(payer, polled=plus(payer.account.polled, spent))
         self._outbox.send_for(number, link, SpendingAck(number, report.spender, report.totals))
+
+    def _row_in_chain(self, report: SpendingReport) -> bytes:
+        """Return the key for a voter's totals among the rows of its chain, if it has one."""
+        if report.bills is None or not report.bills.chains:
+            return b""
+        chain = report.bills.chains[0]
+        if self._partitions.by_number[report.partition].chains.get(chain) is None:
+            return b""
+        name = blake2b(report.spender.encode(), digest_size=12).hexdigest()
+        return detail_key(chain, VOTERS + name.encode())
 
 
 def _is_due(task: Task) -> bool:

@@ -3,6 +3,9 @@
 There are three shelves, each with its own limits: dead letters, workflows, and all others. A child
 that a step refers to is on none, and is retained with its caller. Replicated tasks are on none
 either, because they are paged out (`paging/`).
+
+If runs are kept for less time than calls, voters have a fourth shelf, and go when runs do. A voter
+whose spending has not been acknowledged by then moves to the shelf of the calls.
 """
 
 from collections import OrderedDict
@@ -11,6 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import OPEN
 from protocols.tasks.parameters import TaskParameters
+from protocols.tasks.state.bills import is_voting, owes_report
 from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.task import DEAD, FINISHED, Task
 
@@ -77,7 +81,7 @@ class Shelf:
 
 
 class Shelves:
-    """The three shelves of one peer. This is the `Retention` of its `ResidentTasks`."""
+    """The shelves of one peer. This is the `Retention` of its `ResidentTasks`."""
 
     def __init__(self, parameters: TaskParameters) -> None:
         self._ended = Shelf(
@@ -85,6 +89,9 @@ class Shelves:
         )
         self._dead = Shelf(parameters.dead_tasks, parameters.dead_bytes, parameters.dead_age_ns)
         self._runs = Shelf(parameters.runs_tasks, parameters.runs_bytes, parameters.runs_age_ns)
+        voters_ns = max(parameters.runs_age_ns, parameters.least_age_ns)
+        self._voters = Shelf(parameters.settled_tasks, parameters.settled_bytes, voters_ns)
+        self._voters_go_early = voters_ns < parameters.settled_age_ns
 
     def retain(self, task: Task, tasks: Mapping[str, Task], now: int) -> Iterable[Task]:
         """Shelve a task if it is local, and return the oldest ones that no longer fit."""
@@ -92,7 +99,8 @@ class Shelves:
             return ()
         if task.steps is None and task.state != DEAD and not task.envelope.is_workflow:
             # This shortcut handles nearly all tasks.
-            shelf = self._ended
+            goes_early = self._voters_go_early and is_voting(task.envelope)
+            shelf = self._voters if goes_early else self._ended
             shelf.since[task] = now
             shelf.tasks += 1
             shelf.bytes += task.size
@@ -111,6 +119,8 @@ class Shelves:
             shelf.take(task)
 
     def _shelf_of(self, task: Task) -> Shelf:
+        if task in self._voters.since:
+            return self._voters
         if task.state == DEAD:
             return self._dead
         return self._runs if task.envelope.is_workflow else self._ended
@@ -126,13 +136,18 @@ class Shelves:
 
     def pop_expired(self, now: int) -> Iterator[Task]:
         """Remove and yield the tasks whose retention time has passed."""
+        while self._voters.is_over(now):
+            if owes_report(task := self._voters.pop()) and not self._ended.is_crowded:
+                self._ended.put(task, now, (0, 0))
+            else:
+                yield task
         for shelf in (self._ended, self._dead, self._runs):
             while shelf.is_over(now):
                 yield shelf.pop()
 
     def check(self, store: ResidentTasks) -> None:
         """Check the totals, and that each task is on a shelf if and only if it should be."""
-        shelves = (self._ended, self._dead, self._runs)
+        shelves = (self._ended, self._dead, self._runs, self._voters)
         for shelf in shelves:
             shelf.check()
         loose = [

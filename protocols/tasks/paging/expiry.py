@@ -15,6 +15,7 @@ from protocols.tasks.parameters import CLOCK_LOOK_NS
 from protocols.tasks.rows.deletion import AT_ONCE
 from protocols.tasks.rows.index import ENDED, PagedOut, entry_key, parsed
 from protocols.tasks.rows.partition import Partition
+from protocols.tasks.state.bills import is_voting
 from protocols.tasks.state.task import DEAD, FINISHED, Task
 from protocols.tasks.workflows.separate_children import ANY_CHILD_APART
 
@@ -73,6 +74,8 @@ class Expiry:
         envelope = task.envelope
         if envelope.retention_ms:
             return b"%d" % envelope.retention_ms
+        if is_voting(envelope) and self._parameters.runs_age_ns < self._parameters.settled_age_ns:
+            return DEFAULT  # A voter is kept no longer than the run that asked it.
         is_call = task.is_awaited and not envelope.is_workflow and task.state != DEAD
         return CALL if is_call else DEFAULT
 

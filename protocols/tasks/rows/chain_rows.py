@@ -6,6 +6,7 @@
     C/rID fTASK   a `ChainFailure`
     C/rID nNAME   a `ChainFailure` that does not fail the chain: a missed entry, or a child's
     C/rID wKNAME  an entry or a topic that was written
+    C/rID vNAME   the last report of a voter that has cost nothing
     C/kKEY        at the home partition, the id of a key's chain
     C/mID         the `ChainMark` of a cancelled chain that was not posted
     C/sID         a chain whose poster was stopped here, until its cancellation is complete
@@ -45,6 +46,7 @@ from protocols.wire import encode
 TALLIES, DETAILS, KEYS, MARKS, EXPIRIES = b"C/c", b"C/r", b"C/k", b"C/m", b"C/x"
 ORPHANS = b"C/s"
 OPEN, TASKS, FAILURES, WRITTEN = b"o", b"t", b"f", b"w"
+VOTERS = b"v"
 NOTICES, MISSED, CHILD = b"n", b"m", b"t"
 TASK: Final = "a"
 STOPPING: Final = "b"

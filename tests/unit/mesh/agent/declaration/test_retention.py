@@ -39,3 +39,9 @@ def test_an_invalid_retention_in_a_handwritten_schema_means_the_default(written)
 def test_the_setting_of_a_peer_is_the_age_of_its_runs(retention_ms, days):
     entry = PeerEntry(name="p", id="", pid_file="", socket="", retention_ms=retention_ms)
     assert core_settings(entry).tasks.runs_age_ns == days * 86400 * SECOND_NS
+
+
+@pytest.mark.parametrize(("retention_s", "age_s"), [(0, 3600), (7200, 3600), (900, 900), (60, 300)])
+def test_a_short_retention_also_shortens_the_logs(retention_s, age_s):
+    entry = PeerEntry(name="p", id="", pid_file="", socket="", retention_ms=retention_s * 1000)
+    assert core_settings(entry).partitions.log_age_ns == age_s * SECOND_NS
