@@ -21,6 +21,8 @@ REPLICAS_LABEL = "holds-replicas"
 """Asks for replicas at a peer although nobody can dial it."""
 TENANT_MARK = "#"
 """In the name of a lease's holder, this comes before the task for which the lease is held."""
+LENDER_MARK = "<"
+"""After that task, this comes before its nearest ancestor with the same exclusive key, if any."""
 
 DigestField = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
 VECTOR_BYTES_LIMIT = 2048

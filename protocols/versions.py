@@ -104,6 +104,7 @@ INTRODUCED: dict[str, int] = {
     "tasks.steps-told:vector": 11,
     "tasks.message:vector": 11,
     "claims.claim": 11,
+    "lenders of leases": 11,
     "tasks.replaced": 11,
     "protocols.tasks.messages.Job:began_ms": 11,
     "protocols.blackboard.log.ops.AttemptOp": 11,

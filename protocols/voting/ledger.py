@@ -16,6 +16,7 @@ it. Its holder stops by its own clock, counted from before it asked.
 A holder's name may end with `#` and a *tenant*, such as a task, that takes a lease again and again.
 The ledger remembers since when a lease has had no other tenant. That is no part of the agreed
 state: a ledger that was restored, or has forgotten, knows of a shorter time, never of a longer one.
+A tenant may be followed by `<` and its *lender*, whose tenancy it then does not interrupt.
 
 A renewal or a release may leave a version vector of the blackboard, which the ledger passes on to
 the lease's next holder. Where there is none, actions, results and the state keep their old bytes.
@@ -31,7 +32,7 @@ from typing import Annotated, ClassVar
 
 import msgspec
 
-from protocols.signals import TENANT_MARK, VectorField
+from protocols.signals import LENDER_MARK, TENANT_MARK, VectorField
 from protocols.voting.panels import Lots, LotsState, Pledge, Reveal
 from protocols.wire import CountField, encode
 
@@ -40,6 +41,8 @@ KEY_LIMIT = 256
 VALUE_LIMIT = 8 * 1024
 KEYS_LIMIT = 10_000
 LEASES_LIMIT = 10_000
+LENDERS_LIMIT = 16
+"""If a lease is lent on more often than this, its first lenders are forgotten."""
 BYTES_LIMIT = 8 * 1024 * 1024
 """Bytes of all keys and values."""
 VECTORS_LIMIT, VECTORS_BYTES_LIMIT = 4096, 1024 * 1024
@@ -192,8 +195,8 @@ class Ledger:
         self._bytes = 0
         self._vectors: dict[str, bytes] = {}
         self._vector_bytes = 0
-        self._tenancies: dict[str, tuple[str, int]] = {}
-        """By lease: its last tenant, and the first of that tenant's unbroken run of tokens."""
+        self._tenancies: dict[str, list[tuple[str, int]]] = {}
+        """By lease: its lenders and its last tenant, each with the first token of its tenancy."""
 
     # Who has been heard.
 
@@ -215,12 +218,17 @@ class Ledger:
 
     def tenant_since(self, name: str, token: int) -> int:
         """Return the earliest token from which on a lease is known to have had one tenant."""
-        return min(self._tenancies.get(name, ("", token))[1], token)
+        return min(self._tenancies.get(name, [("", token)])[-1][1], token)
 
     def _note_tenant(self, name: str, holder: str, token: int) -> None:
-        tenant = holder.partition(TENANT_MARK)[2]
-        last, since = self._tenancies.pop(name, ("", token))
-        self._tenancies[name] = (tenant, since if tenant and tenant == last else token)
+        tenant, _, lender = holder.partition(TENANT_MARK)[2].partition(LENDER_MARK)
+        known = self._tenancies.pop(name, [])
+        ends = {each: end for end, (each, _) in enumerate(known, 1) if each}
+        if tenant in ends:
+            self._tenancies[name] = known[: ends[tenant]]
+        else:
+            lenders = known[: ends.get(lender, 0)][-LENDERS_LIMIT:]
+            self._tenancies[name] = [*lenders, (tenant, token)]
         if len(self._tenancies) > LEASES_LIMIT:
             del self._tenancies[next(iter(self._tenancies))]
 

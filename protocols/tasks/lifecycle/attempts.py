@@ -632,7 +632,7 @@ class Attempts:
         """Handle the log's answer on a lease: accept a pending result, or give up the attempt."""
         lease = self._exclusion.told(command, now)
         while self._exclusion.overtaken:
-            self._overtaken(self._exclusion.overtaken.pop(), now)
+            self._overtaken(*self._exclusion.overtaken.pop(), now)
         if lease is None or lease.task.current is None:
             return
         if has_result(lease.task) and lease.until:
@@ -643,15 +643,16 @@ class Attempts:
         else:
             self._lease_over(lease.task, now)
 
-    def _overtaken(self, task: Task, now: Now) -> None:
-        """Warn that a workflow has lost its exclusive key for a while, and stop a strict one."""
+    def _overtaken(self, task: Task, has_lent: bool, now: Now) -> None:
+        """Warn that a workflow was without its key, and stop a strict one that had not lent it."""
         envelope = task.envelope
+        how = "was released for a descendant" if has_lent else "expired during an outage"
         text = (
-            f"its exclusive key {envelope.exclusive!r} expired during an outage, and another task "
+            f"its exclusive key {envelope.exclusive!r} {how}, and another task "
             "may have had it since, so what its recorded steps have read may be out of date"
         )
         self._outcomes.warn(task, (text,), now)
-        if self._catalogue.is_strict(envelope.skill, envelope.version):
+        if not has_lent and self._catalogue.is_strict(envelope.skill, envelope.version):
             advice = "submit it as a new task, or redrive it if those steps still hold"
             self.stop(task, FAILED, "ExclusiveKeyLost", f"{text}; {advice}", now)
 

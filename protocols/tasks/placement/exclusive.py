@@ -37,7 +37,9 @@ descendant that needs the same key.
 
 Each grant of a lease says whether another task has held the key in between. If one has, the
 workflow gets a warning, and a strict one fails as `ExclusiveKeyLost`. Electors that have restarted
-may report a holder that never existed, but they never miss one.
+may report a holder that never existed, but they never miss one. A descendant that borrows the key
+is not another task in this sense. A workflow that has lent its key is only warned, even a strict
+one, because it gave up the key by its own call.
 
 Invariants:
     one-holder: at most one task of a key holds or requests its lease.
@@ -50,7 +52,7 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 
 from protocols.machine import SECOND_NS, Now
-from protocols.signals import TENANT_MARK
+from protocols.signals import LENDER_MARK, TENANT_MARK
 from protocols.tasks.commands import LeaseTold
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.events import LeaseAsked
@@ -95,6 +97,8 @@ The log has no queue, so other leaders would never get the key otherwise."""
 HANDOVER_MS = 2_900
 """If the end of a lease moves by less than a renewal would move it, it has another holder."""
 LEASE_PREFIX = "tasks/"
+LENDERS = "lenders of leases"
+"""The entry in `protocols/versions.py` for holders that name their lender."""
 RELEASES_LIMIT = 1024
 RELEASE_TRIES = 5
 
@@ -115,7 +119,8 @@ class Exclusion(TimedPart):
 
     Attributes:
         due: When `tend_leases` should be called next.
-        overtaken: The workflows that have just got their key back after another task had it.
+        overtaken: The workflows that have just got their key back after another task had it,
+            each with whether it had lent the key to a descendant.
     """
 
     def __init__(
@@ -150,7 +155,7 @@ class Exclusion(TimedPart):
         self._unsure: dict[tuple[bytes, int], int] = {}
         """For each batch of results, how many of its results the log has not confirmed yet."""
         self.due = NEVER
-        self.overtaken: list[Task] = []
+        self.overtaken: list[tuple[Task, bool]] = []
 
     # Tasks.
 
@@ -451,13 +456,20 @@ class Exclusion(TimedPart):
     def _acquire(self, lease: Lease, now: Now, must_yield: bool = False) -> None:
         self._counter += 1
         lease.state, lease.token = ASKING, 0
-        lease.holder = f"{self._whose}.{self._counter}{TENANT_MARK}{lease.task.id}"
+        lease.holder = f"{self._whose}.{self._counter}{TENANT_MARK}{self._tenant_of(lease)}"
         if must_yield:
             del self._streaks[lease.name]
             lease.due = now.monotonic_ns + HELD_FIRST_NS
             self.due = min(self.due, lease.due)
         else:
             self._ask(lease, ACQUIRE, now)
+
+    def _tenant_of(self, lease: Lease) -> str:
+        """Name the task of a lease, and the ancestor from which it borrows the key, if any."""
+        if not self._store.version.allows(LENDERS):
+            return lease.task.id
+        sharing = [it.id for it in self._store.lineage(lease.task) if lease_name(it) == lease.name]
+        return LENDER_MARK.join(sharing[:2])
 
     def _give_back(self, now: Now) -> None:
         for request, (release, task, due, tries) in tuple(self._releases.items()):
@@ -548,18 +560,20 @@ class Exclusion(TimedPart):
             lease.token, lease.due = 0, now.monotonic_ns + HELD_MOST_NS
             return
         self._streaks.setdefault(lease.name, now.monotonic_ns)
-        if self._was_overtaken(lease.task, command.since or command.token):
-            self.overtaken.append(lease.task)
+        self._note_overtaking(lease.task, command.since or command.token)
         self._admit(lease)
 
-    def _was_overtaken(self, task: Task, since: int) -> bool:
-        """Return whether a workflow has lost its key to another task in the middle of its work."""
+    def _note_overtaking(self, task: Task, since: int) -> None:
+        """Note whether a workflow has lost its key to another task in the middle of its work."""
         if not relies_on_key(task):
-            return False
+            return
         last = next((each for each in reversed(task.history) if each.status != REFUSED), None)
         if last is None or last.status not in (AWAY, LOST, CRASHED) or last.token >= since:
-            return False
-        return last.started_wall > task.redriven_wall and not self._has_lent(task, last)
+            return
+        if last.started_wall > task.redriven_wall:
+            has_lent = self._has_lent(task, last)
+            if not has_lent or self._store.version.allows(LENDERS):
+                self.overtaken.append((task, has_lent))
 
     def _has_lent(self, task: Task, last: Attempt) -> bool:
         """Return whether a descendant has needed a workflow's key since an attempt began."""

@@ -95,3 +95,28 @@ def is_overtaken(agent, is_strict, seed, holders):
         warnings = mesh.client.task(run.id)["warnings"]
         assert ["another task may have had it" in each for each in warnings] == [True] * has_lost
     return has_run
+
+
+@pytest.mark.parametrize("has_rival", [True, False])
+@pytest.mark.parametrize("depth", [1, 2])
+def test_a_run_that_has_lent_its_key_goes_on_and_is_warned_of_a_rival(agent, depth, has_rival):
+    host(agent, is_strict=True)
+
+    @agent.workflow(strict=True)
+    async def lend(ctx: Context, levels: int) -> None:
+        await ctx.step(do, f"read {levels}")
+        if levels == depth:
+            await ctx.receive("go")
+        if levels:
+            await ctx.options(exclusive="ledger").call("lend", levels=levels - 1)
+        await ctx.step(do, f"write {levels}")
+
+    with local_mesh(agent) as mesh:
+        run = mesh.client.options(exclusive="ledger").submit("lend", levels=depth)
+        mesh.run_until(effects)
+        if has_rival:
+            mesh.client.options(exclusive="ledger").submit("rival")
+        mesh.client.send(run.id, "go")
+        told = ended(mesh, run)
+        assert (told["state"], "rival" in effects()[:-1]) == ("done", has_rival)
+        assert ["for a descendant" in each for each in told["warnings"]] == [True] * has_rival

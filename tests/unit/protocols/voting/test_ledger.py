@@ -11,6 +11,7 @@ from protocols.voting.ledger import (
     KEY_LIMIT,
     KEYS_LIMIT,
     LEASES_LIMIT,
+    LENDERS_LIMIT,
     Acquire,
     Action,
     Ledger,
@@ -176,3 +177,27 @@ def test_the_latest_vectors_pass_to_the_next_holders_also_through_a_state(monkey
         book.ledger.restore(state)
     grants = book.do(*(Acquire(name, "two", 500) for name in "aabc"))
     assert [each.vector for each in grants] == [b"seen", b"seen", b"seen", b""]
+
+
+@pytest.mark.parametrize(
+    ("tenants", "is_unbroken"),
+    [
+        (["run", "child<run", "grandchild<child", "sibling<run", "run"], True),
+        (["run", "rival", "child<run", "run"], False),
+        (["run", "child<run", "other<rival", "run"], False),
+        (["run", "child<run", "sibling<run", "child<run"], False),
+        (["run", "child<run", "run", "child<run"], False),
+        (["", ""], False),
+        (["0", *(f"{n + 1}<{n}" for n in range(LENDERS_LIMIT)), "0"], True),
+        (["0", *(f"{n + 1}<{n}" for n in range(LENDERS_LIMIT + 1)), "0"], False),
+    ],
+)
+def test_only_its_borrowers_leave_a_tenancy_unbroken(tenants: list[str], is_unbroken: bool) -> None:
+    ledger, tokens = Ledger(), []
+    for number, tenant in enumerate(tenants, 1):
+        order = (b"peer", number, [Acquire("key", f"{number}#{tenant}", 1000)])
+        ((result,),) = ledger.apply([order], range(number, number + 1), number * 5000, 1, 1)
+        tokens.append(result.version)
+    first = tokens[tenants.index(tenants[-1])]
+    assert first < tokens[-1]
+    assert ledger.tenant_since("key", tokens[-1]) == (first if is_unbroken else tokens[-1])
