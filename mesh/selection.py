@@ -112,6 +112,15 @@ def common_prefix(one: str, other: str) -> str:
     return one if one.startswith(other) else other if other.startswith(one) else ""
 
 
+def undeclared_rename(name: str, former: str) -> str:
+    """Return the warning for a new reaction on the keys of one that is no longer declared."""
+    return (
+        f"it seems to replace {former}, whose entries it handles again because it was first loaded "
+        f'without renamed_from="{former}" or start="now"; `mesh queue pause --reaction {name}` '
+        f"stops it, and `mesh reactions rm {former}` ends this warning"
+    )
+
+
 def unknown_rename(unknown: str, replaced: str) -> str:
     """Return why a reaction is refused whose ``renamed_from=`` looks like a mistake."""
     return (

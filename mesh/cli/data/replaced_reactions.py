@@ -1,5 +1,6 @@
 """Finds new reactions that would repeat the work of ones that are no longer declared."""
 
+import time
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress
 from itertools import islice
@@ -13,6 +14,8 @@ if TYPE_CHECKING:
 
 Row = dict[str, Any]
 ASK_S = 10.0
+STORED_S, POLL_S = 2.0, 0.05
+"""How long a start waits for the leaders to store new reactions, and how often it asks."""
 COUNTED_LIMIT = 20_000
 """How many entries are read for a count. Beyond that, the old reaction's tasks are the bound."""
 
@@ -22,6 +25,25 @@ def stored_reactions(socket: Path) -> list[Row]:
     from mesh.local.ipc.one_shot_request import ask
 
     return list(ask(socket, "reactions", None, ASK_S)["reactions"])
+
+
+def report_warnings(socket: Path) -> None:
+    """After a start, print the reactions' warnings, such as that of an undeclared rename."""
+    from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
+
+    rows: list[Row] = []
+    deadline = time.monotonic() + STORED_S
+    with suppress(NoAnswer, QuestionRefused):  # `mesh doctor` has the same warnings.
+        awaited = {
+            each["name"] for each in ask(socket, "reactions.declared", None, STORED_S)["mesh"]
+        }
+        while awaited and time.monotonic() < deadline:
+            time.sleep(POLL_S)
+            rows = ask(socket, "reactions", None, STORED_S)["reactions"]
+            awaited -= {row["reaction"] for row in rows}
+    for row in rows:
+        if warning := row.get("warning"):
+            say(line_of(f"the reaction {row['reaction']}: {warning}"))
 
 
 def replacements(

@@ -23,7 +23,7 @@ def of_reaction(row: Row) -> Iterator[Finding]:
         )  # fmt: skip
     if warning := row.get("warning"):
         what, _, advice = warning.rpartition("; ")
-        yield Finding("reactions", name, "warning", what, "other entries are handled", advice)
+        yield Finding("reactions", name, "warning", what, "the reaction keeps running", advice)
     if count := row.get("failed_entries"):
         yield Finding(
             "reactions", name, "warning",

@@ -8,11 +8,14 @@ An unknown `renamed_from=` is normal on a fresh mesh. It is refused only if a st
 same keys looks replaced: nobody declares it, or only a copy of the same agent does. The declaration
 lists its agent's other reactions, because old and new workers overlap in a reload.
 
+A new reaction without `renamed_from=` is never refused. If it covers the keys of one that nobody
+declares, it has a warning until that one is declared again or removed.
+
 Reactions with options that an older leader does not know have their own key in the schema, because
 it would ignore them and handle every entry.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 
 from mesh.selection import common_prefix, unknown_rename
 from protocols.tasks.bounds import ReactionTerms
@@ -58,6 +61,15 @@ def match_names(
                 f"gets all its tasks; reload the remaining hosts, or {remedy}"
             )
     return chosen, refusals
+
+
+def repeated_by(new: ReactionTerms, shares: Sequence[Share], declared: Container[str]) -> str:
+    """Return the origin of an undeclared reaction whose entries a new one handles again, or ""."""
+    if new.start == "now":
+        return ""
+    gone = (it for it in shares if it.progress.turn and it.origin not in declared)
+    overlapping = [it for it in gone if common_prefix(it.terms.prefix, new.prefix)]
+    return max(overlapping, key=lambda it: it.progress.turn).origin if overlapping else ""
 
 
 def _replaced_by(

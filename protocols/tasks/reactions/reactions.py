@@ -88,7 +88,7 @@ from protocols.tasks.reactions.late_reads import (
     is_as_if_unbegun,
 )
 from protocols.tasks.reactions.merged_changes import hand_on, note_merged, note_unjudged
-from protocols.tasks.reactions.names import match_names
+from protocols.tasks.reactions.names import match_names, repeated_by
 from protocols.tasks.reactions.share import REACTIONS, ReactionProgress, Share, partition_of_key
 from protocols.tasks.reactions.start import ALWAYS, Start, start_at
 from protocols.tasks.rows.chain_rows import failure_of
@@ -251,10 +251,14 @@ class Reactions(Feeder[Share]):
         if not self._store.version.allows(KEPT_STATES):
             usable = [replace(terms, keep_state=False) for terms in usable]
         agents = self._catalogue.reacting_agents
-        chosen, refusals = match_names(usable, self.of_partition(partition), agents)
+        stored = self.of_partition(partition)
+        chosen, refusals = match_names(usable, stored, agents)
         for origin, terms in chosen.items():
             if origin in self.shares or len(self.shares) < REACTIONS_LIMIT:
+                is_new = partition not in self.shares.get(origin, ())
                 self._store_terms(partition, origin, terms, now)
+                if is_new:
+                    self.shares[origin][partition].set_replaced(repeated_by(terms, stored, chosen))
             else:
                 refusals[terms.name] = (
                     f"there are {REACTIONS_LIMIT} reactions already; remove some with `mesh "
@@ -264,6 +268,9 @@ class Reactions(Feeder[Share]):
             if share.where and share.history.filter_since is None and self.has_history:
                 self._partitions.change(partition)
                 share.set_filter_since(start_at(self._board, now.own_wall_ns // MILLISECOND_NS))
+            if share.history.replaces in chosen:
+                self._partitions.change(partition)
+                share.set_replaced("")
             share.is_declared = share.origin in chosen
             share.set_clash(self._catalogue.clashes.get(share.terms.name, NO_CLASH))
             self._gate.recheck(filter(None, map(self._store.tasks.get, share.held_runs)))

@@ -5,6 +5,7 @@ from typing import Annotated
 import msgspec
 from msgspec.structs import replace
 
+from mesh.selection import undeclared_rename
 from mesh.topic_format import Count, EventKey, Name
 from protocols.errors import Refused
 from protocols.machine import Now
@@ -99,7 +100,7 @@ class ShareView(msgspec.Struct, frozen=True, array_like=True):
     Attributes:
         undecided: How many keys have changed or are behind or withheld, and may need a task.
         stalled: Why it or one of its keys cannot go on, or "".
-        warning: What is wrong with one of its keys although nothing waits (`dropped_work`), or "".
+        warning: What is wrong with it although nothing waits (`dropped_work`, `names`), or "".
     """
 
     name: str
@@ -222,10 +223,12 @@ class ReactionRequests:
     def _view(self, share: Share, dead_letters: int, stalled: str) -> ShareView:
         # The stored count still includes the dead letters that have expired or were erased.
         progress = replace(share.progress, failed=min(share.progress.failed, dead_letters))
+        old = self._reactions.shares.get(share.history.replaces, {}).get(share.partition)
+        warning = undeclared_rename(share.terms.name, old.terms.name) if old else ""
         return ShareView(
             share.terms.name, share.terms.prefix, progress,
             len({*share.changed, *share.behind, *share.withheld, *share.large.postponed}),
             share.is_scanning, stalled,
             replace(share.history, start=None) if self._reactions.has_history else None,
-            trouble_of(share),
+            trouble_of(share) or warning,
         )  # fmt: skip

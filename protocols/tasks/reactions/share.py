@@ -97,6 +97,7 @@ class ShareHistory(msgspec.Struct, array_like=True):
         last_missed: The time in milliseconds, the key and the other reaction of the latest one.
         filter_since: When its filter got the meaning of mesh version 10, if it has yet.
         dropped: For the other kinds of `dropped_work`, the count and the latest time and key.
+        replaces: The origin of a reaction whose work it repeats, as after an undeclared rename.
     """
 
     names: tuple[str, ...] = ()
@@ -106,6 +107,7 @@ class ShareHistory(msgspec.Struct, array_like=True):
     last_missed: tuple[int, str, str] | None = None
     filter_since: Start | None = None
     dropped: dict[DropKind, tuple[int, int, str]] = {}
+    replaces: str = ""
 
 
 _history = msgspec.msgpack.Decoder(ShareHistory)
@@ -252,6 +254,12 @@ class Share:
         """Store from when on writes are judged only by the present meaning of its filter."""
         self.history.filter_since = since
         self._save_history()
+
+    def set_replaced(self, origin: str) -> None:
+        """Store which reaction it seems to replace, or "" for none."""
+        if origin != self.history.replaces and self._version.allows(KEPT_STATES):
+            self.history.replaces = origin
+            self._save_history()
 
     def _save_history(self) -> None:
         self._rows.changes[self.prefix + b"h"] = encode(self.history)

@@ -13,6 +13,7 @@ from protocols.tasks.reactions import names
 from protocols.tasks.reactions.share import Share
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.versions import Software
+from simulations.executor.hosted_agents import HandlerSkill
 from tests.support.local_mesh.token_mesh import TokenMesh
 from tests.support.local_mesh.watchers import deploy, settled, watching
 
@@ -379,3 +380,41 @@ def test_a_rename_to_another_prefix_follows_once_the_old_code_is_gone():
             deploy(mesh, new, peer)
             mesh.run(3)
         assert (settled(mesh)["reaction"], len(seen)) == ("b", len(KEYS))
+
+
+def restart_with(mesh, agent):
+    """Returns the reactions' warnings after a restart of all peers with another agent."""
+    hosted = mesh.world.peers[0].workers.agents
+    for name in mesh.peers:
+        mesh.kill(name)
+    for peer in mesh.world.peers:
+        skills = tuple(HandlerSkill(agent, skill) for skill in agent.skills.values())
+        peer.skills = hosted.skills[peer.name] = skills
+        mesh.restart(peer.name)
+    mesh.run(30)
+    return [row["warning"] for row in mesh.client.reactions() if row["warning"]]
+
+
+@pytest.mark.parametrize(
+    "options", [{}, {"renamed_from": "charge"}, {"start": "now"}, {"prefix": "other/"}], ids=str
+)
+def test_a_rename_at_a_restart_is_warned_of_if_entries_are_handled_again(options):
+    (old, _), (new, seen) = watching("charge"), watching("bill", **options)
+    with TokenMesh(agents=old) as mesh:
+        put(mesh, 1)
+        settled(mesh)
+        warnings = restart_with(mesh, new)
+        assert bool(seen) == (not options)
+        assert ['renamed_from="charge"' in each for each in warnings] == [True] * bool(seen)
+        assert restart_with(mesh, new) == warnings
+
+
+def test_a_reaction_that_has_run_beside_an_absent_one_is_no_rename():
+    (old, _), (new, _) = watching("charge"), watching("bill")
+    with TokenMesh(agents=old) as mesh:
+        put(mesh, 1)
+        settled(mesh)
+        assert restart_with(mesh, new)
+        deploy(mesh, old, "peer-1")
+        settled(mesh)
+        assert restart_with(mesh, new) == []

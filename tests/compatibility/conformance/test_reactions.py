@@ -47,4 +47,4 @@ def test_names_a_start_and_failed_entries_have_their_frozen_rows():
     share.set_failed("a/k", is_failed=True)
     assert b"U/r" in rows.changes
     assert rows.changes[b"V/0000000000000001fa/k"] == b"\x01"
-    assert rows.changes[b"V/0000000000000001h"].hex() == "9792a172a16e9207c401760100c0c080"
+    assert rows.changes[b"V/0000000000000001h"].hex() == "9892a172a16e9207c401760100c0c080a0"

@@ -145,6 +145,21 @@ def test_an_operator_is_told_of_failed_entries_repeated_work_and_stalls(tmp_path
         assert client.reactions()[3]["done"] == 1
 
 
+def test_mesh_up_warns_of_a_reaction_that_was_renamed_while_the_mesh_was_down(tmp_path):
+    file = tmp_path / "billing.py"
+    file.write_text(BILLING)
+    with local_mesh(tmp_path, 1, [str(file)]) as mesh:
+        with mesh.client() as client:
+            client.board.put("jobs/1", 1)
+            handled(client, 1)
+        mesh.cli("down")
+        file.write_text(BILLING.replace("charge", "bill"))
+        assert "bill: it seems to replace charge" in mesh.cli("up", "--detach").err
+        assert any("replace charge" in each.found for each in examine(mesh.path))
+        mesh.cli("reactions", "rm", "charge")
+        assert not any("replace charge" in each.found for each in examine(mesh.path))
+
+
 def test_mesh_dev_asks_before_a_renamed_reaction_handles_entries_again(tmp_path):
     question = r"(?s)up to 2 entries will be handled again.*\[y/N\] "
     (tmp_path / "app.py").write_text(BILLING)
