@@ -39,6 +39,8 @@ from uuid import UUID
 import msgspec
 from msgspec.structs import astuple
 
+from mesh.quantities import size_text
+
 CONDITIONS_LIMIT = 32
 DEPTH_LIMIT = 8
 """The most names in the path of a field."""
@@ -112,7 +114,10 @@ def parse(where: Any) -> Where:
     except UnicodeError:
         raise InvalidWhere("where contains text that is not valid Unicode") from None
     if size > BYTES_LIMIT:
-        raise InvalidWhere(f"where can have at most {BYTES_LIMIT} bytes, but has {size}")
+        raise InvalidWhere(
+            f"where can have at most {size_text(BYTES_LIMIT)}, but has "
+            f"{size_text(size, BYTES_LIMIT)}"
+        )
     return found
 
 

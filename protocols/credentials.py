@@ -13,6 +13,7 @@ from typing import Annotated
 
 import msgspec
 
+from mesh.quantities import size_text
 from protocols.errors import Malformed, MeshError
 from protocols.identity import Keyring
 from protocols.wire import NameField, PeerIdField, SignatureField, encode
@@ -138,7 +139,10 @@ def decode_chain(encoded: bytes) -> tuple[CredentialChain, Credential, Credentia
         Malformed: too long, or not a chain.
     """
     if len(encoded) > CHAIN_LIMIT:
-        raise Malformed(f"a credential of {len(encoded)} bytes is over the limit of {CHAIN_LIMIT}")
+        raise Malformed(
+            f"a credential of {size_text(len(encoded), CHAIN_LIMIT)} is over the limit of "
+            f"{size_text(CHAIN_LIMIT)}"
+        )
     try:
         chain = _chain_decoder.decode(encoded)
         issuer = _credential_decoder.decode(chain.issuer.body)

@@ -15,6 +15,7 @@ from typing import Annotated, Any, Generic, TypeVar
 
 import msgspec
 
+from mesh.quantities import size_text
 from protocols.errors import Malformed
 from protocols.identity import Keyring
 
@@ -113,7 +114,10 @@ def decode_frame(data: bytes) -> Frame:
         Malformed: too long, too many messages, or not a frame.
     """
     if len(data) > FRAME_LIMIT:
-        raise Malformed(f"a frame of {len(data)} bytes is over the limit of {FRAME_LIMIT}")
+        raise Malformed(
+            f"a frame of {size_text(len(data), FRAME_LIMIT)} is over the limit of "
+            f"{size_text(FRAME_LIMIT)}"
+        )
     return decode_as(_frame_decoder, data, "a frame")
 
 
@@ -140,7 +144,10 @@ class Codec:
             Malformed: too long, or not what its kind should hold.
         """
         if len(data) > limit:
-            raise Malformed(f"a message of {len(data)} bytes is over the limit of {limit}")
+            raise Malformed(
+                f"a message of {size_text(len(data), limit)} is over the limit of "
+                f"{size_text(limit)}"
+            )
         try:
             return self._decoder.decode(data)
         except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError) as error:

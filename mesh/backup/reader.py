@@ -15,6 +15,7 @@ from mesh.backup import format as layout
 from mesh.backup.format import BackupDamaged, BackupError, Manifest, ManifestFile, Part
 from mesh.core.records import sort_records
 from mesh.core.routing import RECORD_KINDS
+from mesh.quantities import size_text
 from protocols.identity import peer_of_text
 from protocols.machine import SECOND_NS
 from protocols.partitions.storage.store import Row
@@ -160,7 +161,7 @@ class Backup:
                 if path is None:
                     raise self.damaged(f"{name} is missing")
                 if path.stat().st_size > limit:
-                    raise self.damaged(f"{name} is over the limit of {limit} bytes")
+                    raise self.damaged(f"{name} is over the limit of {size_text(limit)}")
                 return path.read_bytes()
         except OSError as error:
             raise BackupError(f"{name} cannot be read: {error}. Check its permissions") from None

@@ -11,6 +11,7 @@ import msgspec
 from mesh.archive.stores import Store
 from mesh.backup import format as layout
 from mesh.backup.format import BackupError, Manifest, ManifestFile, Part
+from mesh.quantities import size_text
 from protocols.machine import MILLISECOND_NS
 from protocols.partitions.storage.store import Row
 
@@ -68,7 +69,7 @@ class BackupWriter:
         plain = msgspec.msgpack.encode(rows)
         data = zlib.compress(plain, 1)
         if max(len(plain), len(data)) > layout.PART_LIMIT:
-            raise BackupError(f"a record is over the limit of {layout.PART_LIMIT} bytes")
+            raise BackupError(f"a record is over the limit of {size_text(layout.PART_LIMIT)}")
         number = len(self._names)
         self._create(name := layout.part_name(self._id, number), data)
         self._names.append(name)

@@ -8,6 +8,8 @@ from pathlib import Path
 
 import msgspec
 
+from mesh.quantities import size_text
+
 NOT_SOURCES = frozenset({
     "__pycache__", "site-packages", "dist-packages", "node_modules",
     "test", "tests", "idle_test", "build", "dist", "venv",
@@ -94,5 +96,5 @@ def read_bytes(root: Path, path: str) -> bytes:
     except OSError as error:
         raise Unreadable(error.strerror or type(error).__name__) from None
     if len(data) > FILE_BYTES_LIMIT:
-        raise Unreadable(f"longer than {FILE_BYTES_LIMIT // 1024} KiB")
+        raise Unreadable(f"longer than {size_text(FILE_BYTES_LIMIT)}")
     return data

@@ -16,6 +16,7 @@ from mesh.gateway.json_bodies import SMALL_BYTES, decode
 from mesh.gateway.problems import as_refusal, response_for
 from mesh.gateway.state import gateway_of
 from mesh.local.errors import MeshError, Refused, Unauthorized
+from mesh.quantities import size_text
 
 TOKEN_PARAMETER = "access_token"  # noqa: S105
 
@@ -105,7 +106,7 @@ class Caller:
 
 def _check_size(size: float, limit: int) -> None:
     if size > limit:
-        raise Refused("TooLarge", f"the body of this request can have at most {limit} bytes")
+        raise Refused("TooLarge", f"the body of this request can have at most {size_text(limit)}")
 
 
 class Authenticated:

@@ -21,6 +21,7 @@ from uvicorn.protocols.http.httptools_impl import (
 from mesh.gateway import limits
 from mesh.gateway.problems import response_for
 from mesh.local.errors import Refused
+from mesh.quantities import size_text
 
 CHECK_S = 1.0
 SLICE_BYTES = 128 * 1024
@@ -217,7 +218,7 @@ class LimitedConnection(HttpToolsProtocol):
         elif now > self._due:
             text = (
                 f"the request arrives too slowly: its headers may take {limits.ARRIVAL_S:g} s, and "
-                f"its body needs {limits.BODY_BYTES_PER_S} bytes a second"
+                f"its body needs {size_text(limits.BODY_BYTES_PER_S)} a second"
             )
             self.refuse(Refused("RequestTimeout", text))
 
@@ -230,5 +231,5 @@ def _head_too_large() -> Refused:
     return Refused(
         "HeadersTooLarge",
         f"a request can have at most {limits.HEADERS_LIMIT} headers, and "
-        f"{limits.HEAD_BYTES_LIMIT} bytes in them and its URL",
+        f"{size_text(limits.HEAD_BYTES_LIMIT)} in them and its URL",
     )

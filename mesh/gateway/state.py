@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import msgspec
@@ -13,6 +13,7 @@ from starlette.requests import HTTPConnection
 from mesh.client.pool import ClientPool
 from mesh.gateway import limits
 from mesh.local.errors import RateLimited, Refused
+from mesh.quantities import size_text
 
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True):
@@ -36,7 +37,10 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
 class Quota:
     """Limits how much of something all callers hold at once, and how much one token does."""
 
-    def __init__(self, what: str, limit: int, token_limit: int) -> None:
+    def __init__(
+        self, what: str, limit: int, token_limit: int, worded: Callable[[int], str] = str
+    ) -> None:
+        self._worded = worded
         self._what, self._limit, self._token_limit = what, limit, token_limit
         self._total = 0
         self._held: dict[str, int] = {}
@@ -49,9 +53,10 @@ class Quota:
         """
         held = self._held.get(token, 0) + amount
         if held > self._token_limit:
-            text = f"one token can have at most {self._token_limit} {self._what} at a gateway"
+            most = self._worded(self._token_limit)
+            text = f"one token can have at most {most} {self._what} at a gateway"
         elif self._total + amount > self._limit:
-            text = f"this gateway has reached its limit of {self._limit} {self._what}"
+            text = f"this gateway has reached its limit of {self._worded(self._limit)} {self._what}"
         else:
             self._held[token] = held
             self._total += amount
@@ -105,7 +110,10 @@ class Gateway:
         self.requests = Quota("open requests", limits.REQUESTS_LIMIT, limits.TOKEN_REQUESTS_LIMIT)
         self.streams = Quota("open streams", limits.STREAMS_LIMIT, limits.TOKEN_STREAMS_LIMIT)
         self.bodies = Quota(
-            "bytes in open requests", limits.BODIES_BYTES_LIMIT, limits.TOKEN_BODIES_BYTES_LIMIT
+            "in open requests",
+            limits.BODIES_BYTES_LIMIT,
+            limits.TOKEN_BODIES_BYTES_LIMIT,
+            size_text,
         )
         self.reads = ReadRate()
         self.decoding = asyncio.Lock()

@@ -15,6 +15,7 @@ import msgspec
 from mesh.local.errors import Refused
 from mesh.local.parsing.durations import Duration, seconds_of
 from mesh.local.requests.board_requests import BoardAsked
+from mesh.quantities import size_text
 
 
 class IdleTimeout(float):
@@ -128,8 +129,8 @@ def _put(pieces: Callable[[], Iterator[bytes]], size: int) -> Steps:
     if size > BLOB_LIMIT:
         raise Refused(
             "TooLarge",
-            f"a blob has at most {BLOB_LIMIT // 1024**2} MiB ({BLOB_LIMIT} bytes), "
-            f"and this has {size}: split it",
+            f"a blob has at most {size_text(BLOB_LIMIT)}, and this has "
+            f"{size_text(size, BLOB_LIMIT)}: split it",
         )
     for attempt in range(1, PUTS_LIMIT + 1):
         try:
@@ -204,9 +205,10 @@ def _fetched(ref: BlobRef, until: float, wait: float, progress: Progress | None)
         if isinstance(wait, IdleTimeout) and answer["have"] > most:
             most, until = answer["have"], time.monotonic() + wait
         elif left <= 0:
+            whole = size_text(answer["size"]) if answer["size"] else "an unknown size"
             raise TimeoutError(
-                f"blob {ref.blob[:16]}… did not arrive within {wait:g} s ({answer['have']} of "
-                f"{answer['size'] or 'unknown'} bytes); ask again to continue the download"
+                f"blob {ref.blob[:16]}… did not arrive within {wait:g} s "
+                f"({size_text(answer['have'])} of {whole}); ask again to continue the download"
             )
 
 

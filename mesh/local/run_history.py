@@ -17,6 +17,7 @@ import msgspec
 from mesh.limits import VALUE_LIMIT, check_value
 from mesh.local.errors import MeshError
 from mesh.local.messages import NIL, Amounts, KeptStep
+from mesh.quantities import size_text
 from mesh.topic_format import TopicEvent
 
 FORMAT = "mesh-history"
@@ -199,7 +200,7 @@ class RunHistory(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
             while len(data) <= FILE_LIMIT and (piece := file.read(1024 * 1024)):
                 data += piece
         if len(data) > FILE_LIMIT:
-            raise BadHistory(f"{path} is larger than any history: over {FILE_LIMIT} bytes")
+            raise BadHistory(f"{path} is larger than any history: over {size_text(FILE_LIMIT)}")
         try:
             header = msgspec.json.decode(data, type=_Header)
             if header.format != FORMAT:
@@ -252,7 +253,7 @@ def read_value(kind: type, given: Any) -> Value:
                     'a value in a history must be written as {"json": …} or {"msgpack": …}'
                 )
         if len(encoded) > VALUE_LIMIT:
-            raise ValueError(f"a value is larger than {VALUE_LIMIT} bytes")
+            raise ValueError(f"a value is larger than {size_text(VALUE_LIMIT)}")
         check_value(encoded)
         msgspec.msgpack.decode(encoded)
     except (msgspec.MsgspecError, OverflowError, RecursionError) as error:

@@ -7,6 +7,7 @@ connection, so the events are read here.
 from codecs import BOM_UTF8
 
 from mesh.models.failures import Failure
+from mesh.quantities import size_text
 
 DONE = "[DONE]"
 """The last event of a chat completion."""
@@ -33,7 +34,9 @@ class EventReader:
             self._is_after_return = piece.endswith(b"\r")
             self._line += piece.rstrip(b"\r\n")
             if len(self._line) + len(self._data) > EVENT_LIMIT:
-                raise Failure(f"an event of its stream is over {EVENT_LIMIT} bytes", is_final=True)
+                raise Failure(
+                    f"an event of its stream is over {size_text(EVENT_LIMIT)}", is_final=True
+                )
             if ends_previous or not piece.endswith((b"\r", b"\n")):
                 continue
             line, self._line = self._line.removeprefix(BOM_UTF8), bytearray()

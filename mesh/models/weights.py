@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from mesh.models.errors import NoModel
+from mesh.quantities import size_text
 
 Tell = Callable[[str], None]
 
@@ -117,6 +118,6 @@ def _progress(name: str, tell: Tell) -> Any:
         def display(self, *_: Any, **__: Any) -> None:
             if self.total:
                 percent = 10 * int(10 * self.n / self.total)
-                tell(f"downloading {name}: {percent}% of {self.total / 1e6:.0f} MB")
+                tell(f"downloading {name}: {percent}% of {size_text(self.total)}")
 
     return Progress

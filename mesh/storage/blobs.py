@@ -12,6 +12,7 @@ from pathlib import Path
 
 import msgspec
 
+from mesh.quantities import size_text
 from mesh.storage.files import make_private_folder, sync_file
 from protocols.blobs import commands, jobs
 from protocols.blobs.naming import CHUNK_BYTES, SIZE_LIMIT, Index, chunk_hash, name_of
@@ -47,7 +48,7 @@ class Upload:
         """
         self.size += len(piece)
         if self.size > SIZE_LIMIT:
-            raise ValueError(f"a blob has at most {SIZE_LIMIT} bytes")
+            raise ValueError(f"a blob has at most {size_text(SIZE_LIMIT)}")
         self._rest += piece
         whole = len(self._rest) - len(self._rest) % CHUNK_BYTES
         for start in range(0, whole, CHUNK_BYTES):

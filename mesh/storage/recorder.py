@@ -33,6 +33,7 @@ from typing import TypeVar
 import msgspec
 
 from mesh.core.recording import MAGIC, framed, framed_image
+from mesh.quantities import size_text
 from mesh.storage.capture import Capture, Serialise
 from mesh.storage.files import PRIVATE_FILE, make_private_folder
 from protocols.errors import MeshError
@@ -68,8 +69,9 @@ def steps_bytes_for(image_bytes: int, limit: int) -> int:
     """
     if image_bytes > limit // IMAGE_SHARE:
         raise MeshError(
-            f"the peer's state takes {image_bytes} bytes, which is over a quarter of the flight "
-            f"recording's limit of {limit} bytes: raise the limit with `mesh up --recording MIB`"
+            f"the peer's state takes {size_text(image_bytes)}, which is over a quarter of the "
+            f"flight recording's limit of {size_text(limit)}: raise the limit with `mesh up "
+            "--recording MIB`"
         )
     return min(limit // 2 - image_bytes, max(limit // SEGMENTS, STEPS_PER_IMAGE * image_bytes))
 
@@ -145,7 +147,8 @@ class Recorder:
         size, waiting = _size(item), self._given - self._written
         if waiting and waiting + size > BACKLOG_LIMIT:
             self.failure = (
-                self.failure or f"the disk is too slow: {waiting} bytes are waiting to be written"
+                self.failure
+                or f"the disk is too slow: {size_text(waiting)} are waiting to be written"
             )
         if not self.failure:
             self._given += size
@@ -222,7 +225,7 @@ class Recorder:
         room = os.fstatvfs(self._file)
         if room.f_bavail * room.f_frsize < RESERVE_BYTES + len(data):
             raise MeshError(
-                f"less than {RESERVE_BYTES >> 20} MiB are free in {self._folder}: free some "
+                f"less than {size_text(RESERVE_BYTES)} are free in {self._folder}: free some "
                 "space, then start the peer again"
             )
         view = memoryview(data)

@@ -34,8 +34,3 @@ def tokens_of(operation: Operation) -> str:
     cached = f" ({operation['cached_tokens']:,} cached)" if operation["cached_tokens"] else ""
     about = "about " if operation.get("estimated") else ""
     return "" if None in (read, written) else f"{about}{read:,} in{cached}, {written:,} out"
-
-
-def dollars(usd: float | None) -> str:
-    """Returns a cost with enough digits for a single request, or "" if there is none."""
-    return f"${usd:,.{2 if usd >= 0.1 else 4 if usd >= 0.001 else 6}f}" if usd else ""

@@ -14,6 +14,7 @@ import msgspec
 from mesh.limits import VOTER_PRINCIPAL, WRITTEN_LIMIT
 from mesh.local.requests.board_requests import full_prefix
 from mesh.local.requests.chain_trace import spent_by_hop
+from mesh.quantities import usd_text
 
 Row = dict[str, Any]
 Kind = Literal["prefix", "agent", "topic"]
@@ -245,7 +246,7 @@ class _Builder:
         ]
         nodes = [self._nodes[each] for each in sorted(self._nodes)]
         usd, tokens = round(self._nobody.usd, 9), self._nobody.tokens
-        gap = f"No agent is known for {usd:g} dollars and {tokens:,} tokens that were spent."
+        gap = f"No agent is known for {usd_text(usd)} and {tokens:,} tokens that were spent."
         return SwarmMap(nodes, arrows, tasks=len(self._counted), gaps=[gap] * bool(usd or tokens))
 
     def _node(self, kind: Kind, name: str) -> Node:

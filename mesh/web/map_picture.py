@@ -17,6 +17,7 @@ from collections.abc import Iterable
 from typing import Any
 from urllib.parse import urlencode
 
+from mesh.quantities import usd_text
 from mesh.telemetry.swarm_map import OTHER_PREFIXES, Arrow, Node, SwarmMap
 from mesh.web.wording import amounts, counted, line
 
@@ -52,16 +53,11 @@ def name_of(node_id: str) -> str:
     return "other prefixes" if node_id == f"prefix:{OTHER_PREFIXES}" else node_id.partition(":")[2]
 
 
-def dollars(usd: float) -> str:
-    """Return an amount in whole cents, or to two digits if it is less than one; "" for nothing."""
-    if usd >= 0.01:
-        return f"${usd:,.2f}"
-    return f"${usd:.{1 - math.floor(math.log10(usd))}f}" if usd > 0 else ""
-
-
 def cost_of(node: Node) -> str:
     """Return a node's dollars and tokens, or "" if it has spent neither."""
-    return " · ".join(filter(None, (dollars(node.usd), amounts({"tokens": node.tokens}))))
+    return " · ".join(
+        filter(None, (usd_text(node.usd) if node.usd else "", amounts({"tokens": node.tokens})))
+    )
 
 
 def tasks_along(arrow: Arrow) -> str:
@@ -151,7 +147,7 @@ def _card(node: Node, arrows: list[Arrow]) -> Part:
         is_heard = any(arrow.source == node.id for arrow in arrows) or node.tasks or node.trouble
         unheard = "no reaction" if node.kind == "prefix" else "no subscriber"
         work = counted(node.tasks, "run") if is_heard else unheard
-    cost = dollars(node.usd) or amounts({"tokens": node.tokens})
+    cost = amounts({"usd": node.usd}) or amounts({"tokens": node.tokens})
     return {
         "id": node.id,
         "kind": node.kind,

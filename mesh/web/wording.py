@@ -6,6 +6,7 @@ from typing import Any
 import msgspec
 
 from mesh.local.values.json_values import json_bytes
+from mesh.quantities import usd_text
 
 LINE_LIMIT = 200
 TEXT_LIMIT = 50_000
@@ -87,7 +88,7 @@ def amounts(spent: Mapping[str, Any] | None) -> str:
     spent = spent or {}
     words = [
         spent.get("tokens") and counted(spent["tokens"], "token"),
-        spent.get("usd") and f"${spent['usd']:,.{2 if spent['usd'] >= 0.1 else 4}f}",
+        spent.get("usd") and usd_text(spent["usd"]),
         spent.get("calls") and counted(spent["calls"], "call"),
         spent.get("seconds") and duration(spent["seconds"]),
     ]

@@ -24,6 +24,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 
 import msgspec
 
+from mesh.quantities import size_text
 from protocols.blobs import commands, events, jobs
 from protocols.blobs.commands import ChunkRead
 from protocols.blobs.fetch import CHUNKS_WANTED, CLOSING, INDEX_WANTED, PLACE_WANTED, Fetch
@@ -645,6 +646,8 @@ def refuse_too_large(size: int) -> None:
         Refused: TooLarge.
     """
     if size > SIZE_LIMIT:
-        mib = SIZE_LIMIT // 1024**2
-        text = f"a blob has at most {mib} MiB ({SIZE_LIMIT} bytes), and this has {size}: split it"
+        text = (
+            f"a blob has at most {size_text(SIZE_LIMIT)}, and this has "
+            f"{size_text(size, SIZE_LIMIT)}: split it"
+        )
         raise Refused("TooLarge", text)

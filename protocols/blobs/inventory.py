@@ -10,6 +10,7 @@ from typing import Protocol
 
 import msgspec
 
+from mesh.quantities import size_text
 from protocols.blobs.naming import Index
 from protocols.blobs.parameters import BlobParameters
 from protocols.blobs.records import DroppedBlob, HeldBlob, ReleasedBlob, ShelvedBlob
@@ -132,9 +133,9 @@ class Inventory:
         if free < size or places <= 0:
             raise Refused(
                 "QuotaExceeded",
-                f"this peer has no room for a blob of {size} bytes: it holds {used} of {quota} "
-                f"bytes in {count} of {shelved} blobs, and evicting "
-                "unused blobs would not free enough; remove some with `mesh blob rm`",
+                f"this peer has no room for a blob of {size_text(size)}: it holds "
+                f"{size_text(used)} of {size_text(quota)} in {count} of {shelved} blobs, and "
+                "evicting unused blobs would not free enough; remove some with `mesh blob rm`",
             )
         return going
 

@@ -7,6 +7,7 @@ record, and it continues above that.
 
 import msgspec
 
+from mesh.quantities import size_text
 from protocols.errors import Refused
 from protocols.gossip.commands import Advertise
 from protocols.gossip.failure_detector import LocalHealth
@@ -111,7 +112,7 @@ class OwnRecord:
             raise Refused("TooLarge", excess)
         draft = self._draft(command, incarnation=2**62)
         body = encode(draft)
-        why = f"{len(body)} bytes" if len(body) > SIGNED_BODY_LIMIT else ""
+        why = size_text(len(body), SIGNED_BODY_LIMIT) if len(body) > SIGNED_BODY_LIMIT else ""
         try:
             # As all others will: what they cannot decode would cost this peer its place.
             _record_decoder.decode(body)
@@ -123,7 +124,7 @@ class OwnRecord:
             raise Refused(
                 "TooLarge",
                 f"this peer's member record is too large ({why}): the limits are "
-                f"{SIGNED_BODY_LIMIT} bytes, {RECORD_SKILLS_LIMIT} skills until `mesh upgrade "
+                f"{size_text(SIGNED_BODY_LIMIT)}, {RECORD_SKILLS_LIMIT} skills until `mesh upgrade "
                 "finalize`, and a maximum length of names and versions; host fewer skills here, "
                 "or shorten their names",
             )

@@ -6,6 +6,7 @@ from typing import NamedTuple
 import msgspec
 
 from mesh.limits import CATEGORY_LIMIT
+from mesh.quantities import usd_text
 from protocols.scores import MILLION
 from protocols.scores import score_of as score_of
 from protocols.signals import LotResult
@@ -158,7 +159,7 @@ def award_of_lot(lot: LotResult, winner: bytes, name_of: Callable[[bytes], str])
 
 
 def _price_in_words(bid: ScoredBid) -> str:
-    return f"cost {bid.cost / MILLION:g}" + f", ${bid.usd / 1e9:g}" * bool(bid.usd)
+    return f"cost {bid.cost / MILLION:g}" + f", {usd_text(bid.usd / 1e9)}" * bool(bid.usd)
 
 
 def _correction_in_words(bid: ScoredBid) -> str:
@@ -166,7 +167,7 @@ def _correction_in_words(bid: ScoredBid) -> str:
         confidence = max(0, bid.confidence * bid.correction // MILLION - bid.bonus)
         return f", which its record corrects to a confidence of {confidence / MILLION:.3g}"
     is_told = bid.outcome == OVERSPENDS and bid.expected_usd > 0
-    return f", which its record corrects to ${bid.expected_usd / 1e9:.3g}" * is_told
+    return f", which its record corrects to {usd_text(bid.expected_usd / 1e9)}" * is_told
 
 
 def no_bidder_text(skill: str, bids: Sequence[ScoredBid]) -> str:

@@ -17,6 +17,7 @@ from mesh.limits import (
     UNITS,
     WRITTEN_LIMIT,
 )
+from mesh.quantities import amounts_text
 from mesh.topic_format import Name, TopicEvent
 from mesh.where import has_junction
 from protocols.scores import MILLION
@@ -67,9 +68,9 @@ def only(unit: int, amount: int) -> Amounts:
 
 
 def in_words(unit: int, amount: int) -> str:
-    """Format an amount, such as ``20,000 tokens`` or ``1.5 usd``."""
+    """Format an amount, such as ``20,000 tokens`` or ``$1.50``."""
     name, scale = tuple(UNITS.items())[unit]
-    return f"{amount / scale:,.9f}".rstrip("0").rstrip(".") + f" {name}"
+    return amounts_text({name: amount / scale})
 
 
 def call_digest(space: str, skill: str, version: str, task_input: msgspec.Raw) -> bytes:

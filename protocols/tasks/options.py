@@ -16,6 +16,7 @@ from typing import Annotated, Any, TypeVar
 import msgspec
 
 from mesh.limits import DURATION_LIMIT_MS, Tags, fault_of_tags
+from mesh.quantities import size_text
 from mesh.sensitive_spans import SPANS_BYTES
 from protocols.quotes import MARKET_FORMAT
 from protocols.signals import VectorField
@@ -348,7 +349,7 @@ def fault_of_options(spec: TaskSpec) -> tuple[str, str] | None:
             f"the key of an exclusive task is over the limit of {EXCLUSIVE_LIMIT} bytes",
         )
     if len(spec.sensitive) > SPANS_BYTES:
-        return "TooLarge", f"the spans of an input are over the limit of {SPANS_BYTES} bytes"
+        return "TooLarge", f"the spans of an input are over the limit of {size_text(SPANS_BYTES)}"
     if spec.backoff and (fault := fault_of_backoff(spec.backoff)):
         return "InvalidInput", fault
     if spec.tags and (bad_tags := fault_of_tags(spec.tags)):

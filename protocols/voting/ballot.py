@@ -44,6 +44,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 
 import msgspec
 
+from mesh.quantities import size_text
 from protocols.errors import Refused
 from protocols.identity import Keyring
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
@@ -778,8 +779,8 @@ def question_of(
     if len(command.question) > requests.QUESTION_LIMIT:
         raise Refused(
             "TooLarge",
-            f"the input of a decision is over the limit of {requests.QUESTION_LIMIT} bytes: store "
-            "it as a blob, and pass the reference",
+            f"the input of a decision is over the limit of {size_text(requests.QUESTION_LIMIT)}: "
+            "store it as a blob, and pass the reference",
         )
     panel = command.voters if command.voters < count else 0
     folding = normalising.newest(command.folding)

@@ -6,6 +6,7 @@ from typing import NamedTuple
 import msgspec
 
 from mesh.limits import UNDECODABLE
+from mesh.quantities import size_text
 from protocols.voting import normalising
 from protocols.voting.answers import INVALID, UNANSWERED, UNAVAILABLE
 from protocols.voting.commands import CastAnswer
@@ -60,7 +61,10 @@ def _cast_of(folding: str, options: Sequence[bytes], command: CastAnswer) -> Cas
 
 def _vote_for(value: bytes, folding: str, options: Sequence[bytes]) -> Cast:
     if len(value) > normalising.SAID_LIMIT:
-        raise NoAnswer(f"an answer of {len(value)} bytes is over the limit of {ANSWER_LIMIT} bytes")
+        raise NoAnswer(
+            f"an answer of {size_text(len(value), ANSWER_LIMIT)} is over the limit of "
+            f"{size_text(ANSWER_LIMIT)}"
+        )
     try:
         answer = msgspec.msgpack.decode(value)
     except UNDECODABLE as error:

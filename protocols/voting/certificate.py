@@ -20,6 +20,7 @@ from typing import Annotated, TypeVar
 
 import msgspec
 
+from mesh.quantities import size_text
 from protocols.errors import MeshError
 from protocols.identity import Keyring
 from protocols.quorum import tolerated
@@ -169,7 +170,8 @@ def verify(data: bytes, mesh: bytes, keyring: Keyring) -> Decision:
     """
     if len(data) > FILE_LIMIT:
         raise CertificateRefused(
-            f"a file of {len(data)} bytes is over the limit of {FILE_LIMIT} bytes"
+            f"a file of {size_text(len(data), FILE_LIMIT)} is over the limit of "
+            f"{size_text(FILE_LIMIT)}"
         )
     file = _decode(_file_decoder, data, "the file")
     found = _decode(_certificate_decoder, file.certificate, "the certificate")

@@ -49,6 +49,7 @@ from fractions import Fraction
 import msgspec
 
 from mesh.limits import UNDECODABLE
+from mesh.quantities import size_text
 from protocols.voting.rules import MICRO, MICRO_BYTES, micro_choice, number_choice, number_of
 from protocols.wire import encode
 
@@ -116,7 +117,8 @@ def normalised(answer: object, folding: str = TEXT) -> bytes:
     encoded = encode(_plain(answer, folding, 0))
     if len(encoded) > ANSWER_LIMIT:
         raise NoAnswer(
-            f"an answer of {len(encoded)} bytes is over the limit of {ANSWER_LIMIT} bytes"
+            f"an answer of {size_text(len(encoded), ANSWER_LIMIT)} is over the limit of "
+            f"{size_text(ANSWER_LIMIT)}"
         )
     return encoded
 
@@ -221,7 +223,7 @@ def _text(value: str, folding: str) -> str:
     if len(value) > SAID_LIMIT:
         raise NoAnswer(
             f"an answer with a text of {len(value)} characters is over the limit of "
-            f"{ANSWER_LIMIT} bytes"
+            f"{size_text(ANSWER_LIMIT)}"
         )
     if folding == EXACT:
         return value

@@ -35,6 +35,7 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 
+from mesh.quantities import size_text
 from protocols.credentials import CHAIN_LIMIT
 from protocols.errors import Refused
 from protocols.identity import Keyring
@@ -165,8 +166,8 @@ class Orders:
         size = len(encoded)
         if not command.actions or len(command.actions) > ACTIONS_LIMIT or size > REQUEST_LIMIT:
             text = (
-                f"a request must have 1 to {ACTIONS_LIMIT} actions and at most {REQUEST_LIMIT} "
-                f"bytes, and this one has {size} bytes"
+                f"a request must have 1 to {ACTIONS_LIMIT} actions and at most "
+                f"{size_text(REQUEST_LIMIT)}, and this one has {size_text(size, REQUEST_LIMIT)}"
             )
             raise Refused("TooLarge", text)
         if not are_readable(encoded):

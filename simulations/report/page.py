@@ -12,6 +12,7 @@ from statistics import median
 
 import msgspec
 
+from mesh.quantities import size_text
 from simulations.report.charts import AXIS_HEIGHT, Axis, area, dot, scale, svg
 from simulations.report.story import BIN_S, PROTOCOLS, Story, TaskStory
 from simulations.report.timelines import (
@@ -81,7 +82,7 @@ def _heading(facts: Facts, story: Story, axis: Axis) -> str:
         ("peers", str(len(story.peers)), _peers_told(story)),
         ("tasks", f"{len(tasks):,}", told),
         ("attempts", f"{len(story.attempts):,}", _share_told(story)),
-        ("sent", _size(sent), f"{_count(story):,} messages"),
+        ("sent", size_text(sent), f"{_count(story):,} messages"),
     ]
     boxes = "".join(
         f"<div><dt>{escape(name)}</dt><dd>{escape(value)}<small>{escape(note)}</small></dd></div>"
@@ -117,10 +118,6 @@ def _share_told(story: Story) -> str:
 
 def _count(story: Story) -> int:
     return sum(sum(bins.values()) for bins in story.messages.values())
-
-
-def _size(count: float) -> str:
-    return f"{count / 1e6:.1f} MB" if count >= 1e6 else f"{count / 1e3:.1f} kB"
 
 
 def _undecided(axis: Axis, story: Story) -> str:
@@ -197,7 +194,7 @@ def _messages(axis: Axis, story: Story) -> str:
 def _bandwidth_words(story: Story) -> str:
     seconds = max(story.end, 1e-9)
     told = sorted(((size / seconds, peer) for peer, size in story.sent.items()), reverse=True)
-    most = ", ".join(f"{peer} {_size(rate)}/s" for rate, peer in told[:3])
+    most = ", ".join(f"{peer} {size_text(rate)}/s" for rate, peer in told[:3])
     note = f"Encoded messages, before encryption and framing. The most on average: {most}."
     return f'<p class="note">{escape(note)}</p>{_traffic_legend()}'
 

@@ -26,6 +26,7 @@ from mesh.local.ipc.value_encoding import decode_value
 from mesh.local.options import Options, typed
 from mesh.local.values.conversion import read_sent
 from mesh.local.values.sensitive import Marks, holds_any, is_marked
+from mesh.quantities import size_text
 from mesh.sensitive_spans import bytes_of, leaves_of, values_at
 
 NAME_BYTES = 256
@@ -335,8 +336,9 @@ def _body_of(steps: TurnSteps, operations: list[_Operation]) -> msgspec.Raw:
     if len(body) > VALUE_LIMIT:
         raise Refused(
             "TooLarge",
-            f"a change of {len(body)} bytes is over the limit of {VALUE_LIMIT} bytes for one "
-            "step: store large values as blobs, and keep their references in the memory",
+            f"a change of {size_text(len(body), VALUE_LIMIT)} is over the limit of "
+            f"{size_text(VALUE_LIMIT)} for one step: store large values as blobs, and keep their "
+            "references in the memory",
         )
     try:
         check_value(body)  # The peer would refuse a deferred step only after the handler went on.

@@ -9,11 +9,12 @@ from typing import Any
 
 from mesh.limits import PARTIAL_TEXT_BYTES
 from mesh.local.values.chat_messages import messages_of
+from mesh.quantities import size_text
 
 PARTIAL_SINCE = 9
 """The mesh version whose leaders keep partial answers."""
 CUT_ANSWER = (
-    f"only the first {PARTIAL_TEXT_BYTES >> 10} KiB of this turn's answer are kept if it is "
+    f"only the first {size_text(PARTIAL_TEXT_BYTES)} of this turn's answer are kept if it is "
     "stopped: append long answers to the memory in parts"
 )
 

@@ -102,6 +102,7 @@ from mesh.local.requests.board_requests import PART_EXPIRY_VERSION, BoardAsked, 
 from mesh.local.requests.strong_requests import Grant
 from mesh.local.values.conversion import SENT, read_sent
 from mesh.local.values.sensitive import is_marked
+from mesh.quantities import size_text
 from mesh.sensitive_spans import SPANS_SINCE
 
 if TYPE_CHECKING:
@@ -831,8 +832,9 @@ class Steps(Shared):
         if size > INPUT_LIMIT:
             raise Refused(
                 "TooLarge",
-                f"a state of {size} bytes is over the limit of {INPUT_LIMIT} bytes: store large "
-                "values as blobs, and keep only their references in the state",
+                f"a state of {size_text(size, INPUT_LIMIT)} is over the limit of "
+                f"{size_text(INPUT_LIMIT)}: store large values as blobs, and keep only their "
+                "references in the state",
             )
         return raw
 

@@ -26,6 +26,7 @@ from mesh.agent.workflow.stream_checks import Reading
 from mesh.local.ipc.codec import encode_value
 from mesh.local.ipc.value_encoding import decode_value
 from mesh.local.messages import INPUT_LIMIT, KeptStep
+from mesh.quantities import size_text
 
 T = TypeVar("T")
 P = ParamSpec("P")
@@ -61,8 +62,8 @@ class StepParts:
         self._size += len(noted.value)
         if self._size > PARTS_LIMIT:
             raise NoRetry(
-                f"the parts of one step are over the limit of {PARTS_LIMIT} bytes: store large "
-                "parts as blobs, and yield their references"
+                f"the parts of one step are over the limit of {size_text(PARTS_LIMIT)}: store "
+                "large parts as blobs, and yield their references"
             )
         self.encoded += parts_in(noted.value)
 

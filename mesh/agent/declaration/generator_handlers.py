@@ -14,6 +14,7 @@ from mesh.agent.signatures.signature import InvalidOutput, Signature
 from mesh.local.ipc.value_encoding import decode_value
 from mesh.local.messages import INPUT_LIMIT
 from mesh.local.requests.streams import Restart
+from mesh.quantities import size_text
 
 STREAMS = "__mesh_streams__"
 """The attribute of a handler that is no generator, but streams with `Context._begin_stream`."""
@@ -78,7 +79,7 @@ class _Parts:
             )
         if self._yielded.size + len(raw) > INPUT_LIMIT:
             raise NoRetry(
-                f"the yielded parts are over the limit of {INPUT_LIMIT} bytes in total: store "
+                f"the yielded parts are over the limit of {size_text(INPUT_LIMIT)} in total: store "
                 "large parts as blobs, and yield their references"
             )
         self._yielded.add(parts_in(raw)[0])

@@ -14,6 +14,7 @@ from mesh.local.messages import NIL
 from mesh.local.options import timeout_ms, typed
 from mesh.local.parsing.durations import Duration
 from mesh.local.values.conversion import SENT, read_sent, schema_of
+from mesh.quantities import size_text
 
 TEXT_LIMIT = 4096
 OPTIONS_LIMIT = 64
@@ -89,7 +90,10 @@ def question_of(
     ):
         size = memoryview(part).nbytes
         if size > limit:
-            raise Refused("TooLarge", f"{name} has {size} bytes, over the limit of {limit}")
+            raise Refused(
+                "TooLarge",
+                f"{name} has {size_text(size, limit)}, over the limit of {size_text(limit)}",
+            )
     found = redactor.found_in(raw_about, but_inputs=True)
     if found:
         raise Refused(

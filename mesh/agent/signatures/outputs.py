@@ -24,6 +24,7 @@ from mesh.local.values.differences import Changed, Comparison
 from mesh.local.values.plain import SECRET_MASK, HoldsSecret, Style, plain_of
 from mesh.local.values.repairs import holds_zones, without_zones
 from mesh.local.values.sensitive import INTERNAL, Marks, is_marked
+from mesh.quantities import size_text
 
 WriteOutput = Callable[[Any], msgspec.Raw]
 ReadOutput = Callable[[Any], Any]
@@ -151,8 +152,8 @@ def _writer(encode: WriteOutput) -> WriteOutput:
             size = len(raw)
             if size > INPUT_LIMIT:
                 raise NotAValue(
-                    f"a result of {size} bytes is over the limit of {INPUT_LIMIT} bytes: store it "
-                    "as a blob, and return the reference"
+                    f"a result of {size_text(size, INPUT_LIMIT)} is over the limit of "
+                    f"{size_text(INPUT_LIMIT)}: store it as a blob, and return the reference"
                 )
             check_value(raw)
         except Changed as changed:

@@ -21,6 +21,7 @@ from mesh.cli.terminal.output import (
     say,
     say_if_slow,
 )
+from mesh.quantities import size_text
 
 if TYPE_CHECKING:
     from mesh.backup.format import Manifest
@@ -149,7 +150,7 @@ def _take(target: str, keep: int | None, wait_s: float, folder: Path | None, as_
         print_json({**row, "deleted": deleted})
     else:
         older = f", and deleted {', '.join(deleted)}" if deleted else ""
-        stored = f"{row['bytes']:,} bytes in {target}"
+        stored = f"{size_text(row['bytes'])} in {target}"
         print(f"took the backup {manifest.backup} ({stored}){older}", flush=True)
     _warn_of_gaps(manifest)
 
@@ -193,8 +194,11 @@ def _list(target: str, max_age: float | None, as_json: bool) -> None:
         for row in rows:
             print_json(row)
     elif rows:
-        shown = [{**row, "absent": ", ".join(row["absent"])} for row in rows]
-        print_table(shown, ["backup", "taken", "bytes", "release", "absent"])
+        shown = [
+            {**row, "absent": ", ".join(row["absent"]), "size": size_text(row["bytes"])}
+            for row in rows
+        ]
+        print_table(shown, ["backup", "taken", "size", "release", "absent"])
     elif not errors:
         say(f"{target} has no backups")
     if errors:

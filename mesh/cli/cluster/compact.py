@@ -9,6 +9,7 @@ import typer
 from mesh.cli.terminal.local_peers import open_folder
 from mesh.cli.terminal.options import DirOption, JsonOption
 from mesh.cli.terminal.output import FAILED, fail, line_of, print_json, say
+from mesh.quantities import size_text
 
 if TYPE_CHECKING:
     from mesh.runtime.process.journal_purge import Uncollected
@@ -54,7 +55,7 @@ def compact(
     from mesh.storage.board_file import BOARD_STORE
     from mesh.storage.journal import JOURNAL
     from mesh.storage.lock import FolderLock
-    from mesh.storage.store.compaction import MIB, compact_store
+    from mesh.storage.store.compaction import compact_store
     from mesh.storage.store.tables import STORE
 
     folder = open_folder(at)
@@ -81,9 +82,7 @@ def compact(
                 {"peer": name, "before_bytes": before, "after_bytes": after, "remains": rows}
             )
             continue
-        print(
-            f"compacted {name} from {before / MIB:,.1f} MiB to {after / MIB:,.1f} MiB", flush=True
-        )
+        print(f"compacted {name} from {size_text(before)} to {size_text(after)}", flush=True)
         say(line_of(f"deleted entries are in no file of {place.path}, except perhaps in these:"))
         for names, holds, until in remains:
             say(line_of(f"  {', '.join(names)}: {holds}, until {until}"))

@@ -22,6 +22,7 @@ from mesh.cli.terminal.output import (
     say,
 )
 from mesh.cli.terminal.target import connect
+from mesh.quantities import size_text
 
 PAGE, LONG_PAGE = 100, 1000
 """How many actors are listed by default, and how many `--all` requests at a time."""
@@ -88,10 +89,12 @@ def _print_page(page: list[dict[str, Any]], as_json: bool) -> None:
             print_json(row)
         return
     rows = [
-        row | {"busy": "yes" if row["busy"] else "no", "used": f"{age(row['used'])} ago"}
+        row
+        | {"busy": "yes" if row["busy"] else "no", "used": f"{age(row['used'])} ago"}
+        | {"memory": size_text(row["bytes"])}
         for row in page
     ]
-    print_table(rows, ["actor", "key", "busy", "queued", "bytes", "used"])
+    print_table(rows, ["actor", "key", "busy", "queued", "memory", "used"])
 
 
 def show(
@@ -141,7 +144,7 @@ def _state_lines(actor: dict[str, Any]) -> Iterator[str]:
 
 
 def _memory_lines(actor: dict[str, Any]) -> Iterator[str]:
-    yield f"memory: {actor['bytes']:,} bytes"
+    yield f"memory: {size_text(actor['bytes'])}"
     for entry in actor["memory"]:
         if entry["kind"] == "value":
             yield f"  {entry['name']} = {json_text(entry['value'])}"
@@ -169,7 +172,7 @@ def rm(
     with connect(folder) as client:
         if sys.stdin.isatty() and not yes:
             actor = client.actor(kind, key)
-            question = f"Delete {_name(actor)} and its {actor['bytes']:,} bytes of memory?"
+            question = f"Delete {_name(actor)} and its {size_text(actor['bytes'])} of memory?"
             if not typer.confirm(f"{question} This cannot be undone.", err=True):
                 fail("nothing was deleted")
         actor = client.delete_actor(kind, key)

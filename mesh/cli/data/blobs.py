@@ -10,6 +10,7 @@ import typer
 from mesh.cli.terminal.options import DirOption, JsonOption, duration_option
 from mesh.cli.terminal.output import FAILED, USAGE, fail, print_json, print_table, say
 from mesh.cli.terminal.target import connect, is_remote
+from mesh.quantities import size_text
 
 if TYPE_CHECKING:
     from mesh.client import Client
@@ -80,7 +81,7 @@ def _content(file: str) -> Any:
             return read_at_most(pipe, BLOB_LIMIT)
     except ValueError:
         fail(
-            f"the input exceeds the limit of {BLOB_LIMIT // 1024**2} MiB for a blob: split it",
+            f"the input exceeds the limit of {size_text(BLOB_LIMIT)} for a blob: split it",
             FAILED,
         )
 
@@ -128,7 +129,7 @@ def get(
     if as_json:
         print_json({"blob": wanted.blob, "size": size, "file": str(output)})
     else:
-        say(f"{size} bytes in {output}")
+        say(f"{size_text(size)} in {output}")
 
 
 def ls(peer: PeerOption = "", at: DirOption = None, as_json: JsonOption = False) -> None:
@@ -143,7 +144,7 @@ def ls(peer: PeerOption = "", at: DirOption = None, as_json: JsonOption = False)
     for name, client in _running(at, peer):
         with client:
             use = client.blobs.ls()
-        uses.append(f"{name}: {use.used} of {use.quota} bytes")
+        uses.append(f"{name}: {size_text(use.used)} of {size_text(use.quota)}")
         rows += [
             {"peer": name, "blob": row.blob, "size": row.size, "kept": row.kept}
             for row in use.blobs
@@ -152,7 +153,14 @@ def ls(peer: PeerOption = "", at: DirOption = None, as_json: JsonOption = False)
         for told in rows:
             print_json(told)
         return
-    shown = [{**told, "kept": "until removed" if told["kept"] else "cached"} for told in rows]
+    shown = [
+        {
+            **told,
+            "kept": "until removed" if told["kept"] else "cached",
+            "size": size_text(told["size"]),
+        }
+        for told in rows
+    ]
     print_table(shown, ["peer", "blob", "size", "kept"])
     for line in uses:
         say(line)
@@ -250,5 +258,5 @@ def _ref(text: str) -> "BlobRef":
 def _shown(have: int, size: int) -> None:
     """Progress, for a terminal."""
     end = "\n" if have == size and size else ""
-    sys.stderr.write(f"\r{have // 1024} of {size // 1024} KiB{end}")
+    sys.stderr.write(f"\r{size_text(have):>9} of {size_text(size)}{end}")
     sys.stderr.flush()

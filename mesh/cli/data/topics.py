@@ -21,6 +21,7 @@ from mesh.cli.terminal.output import (
     say_if_slow,
 )
 from mesh.cli.terminal.target import connect
+from mesh.quantities import size_text
 
 if TYPE_CHECKING:
     from mesh.client import Client
@@ -135,13 +136,12 @@ def retain(
 
         `events` and `bytes` are what it keeps now.
     """
-    from mesh.cli.tasks import why
     from mesh.web.wording import exact_duration
 
     with client_of(folder) as client:
         told = client.set_retention(topic, age=age, size=size)
     duration = exact_duration(told["retention_seconds"])
-    kept = f"{duration}, up to {why.size(told['retention_bytes'])}"
+    kept = f"{duration}, up to {size_text(told['retention_bytes'])}"
     _print(told, f"{topic} keeps its events for {kept}", as_json)
 
 

@@ -8,9 +8,10 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from mesh.cli.doctor.finding import MIB, Finding, size
+from mesh.cli.doctor.finding import MIB, Finding
 from mesh.cli.terminal.hosting_limits import limit_words
 from mesh.local.ipc.discovery import RECORDING_MB
+from mesh.quantities import size_text
 
 DAY_S = 86_400
 LIFE_LITTLE_S = 30 * DAY_S
@@ -132,7 +133,7 @@ def _sizes(folder: Any) -> Iterator[Finding]:
         journal = sum(_bytes_of(each) for each in place.path.glob("journal.db*"))
         if journal > JOURNAL_MUCH:
             yield Finding(
-                "size", entry.name, "warning", f"a journal of {size(journal)}",
+                "size", entry.name, "warning", f"a journal of {size_text(journal)}",
                 "the peer reads the whole journal when it starts",
                 "check `mesh tasks` for tasks that never finish",
             )  # fmt: skip
@@ -140,11 +141,11 @@ def _sizes(folder: Any) -> Iterator[Finding]:
         is_strict = entry.recording_mb != RECORDING_MB  # The default grows with the peer's state.
         if is_strict and recording > entry.recording_mb * MIB * RECORDING_SLACK + MIB:
             yield Finding(
-                "size", entry.name, "warning", f"a recording of {size(recording)}",
-                f"the limit is {entry.recording_mb} MiB",
+                "size", entry.name, "warning", f"a recording of {size_text(recording)}",
+                f"the limit is {size_text(entry.recording_mb * MIB)}",
                 f"`mesh up --recording {entry.recording_mb}` trims it at the next start",
             )  # fmt: skip
-    yield Finding("size", str(folder.path), "ok", f"{size(total)} in all peers' folders")
+    yield Finding("size", str(folder.path), "ok", f"{size_text(total)} in all peers' folders")
 
 
 def _bytes_of(path: Path) -> int:

@@ -11,7 +11,8 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from mesh.cli.doctor.finding import MIB, Finding, Level, size
+from mesh.cli.doctor.finding import MIB, Finding, Level
+from mesh.quantities import size_text
 
 FREE_LEAST, FREE_LITTLE = 256 * MIB, 2048 * MIB
 FSYNC_SLOW_S, FSYNC_TOO_SLOW_S = 0.020, 0.5
@@ -168,7 +169,7 @@ def _free(place: Path, subject: str) -> Finding:
     free = shutil.disk_usage(place).free
     level: Level = "problem" if free < FREE_LEAST else "warning" if free < FREE_LITTLE else "ok"
     return Finding(
-        "disk", subject, level, size(free),
+        "disk", subject, level, size_text(free),
         "" if level == "ok" else "a peer that cannot write its journal stops",
         "" if level == "ok" else "make room, or move the mesh folder",
     )  # fmt: skip

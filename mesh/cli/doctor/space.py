@@ -3,9 +3,10 @@
 from collections.abc import Iterator
 from typing import Any
 
-from mesh.cli.doctor.finding import Finding, size
+from mesh.cli.doctor.finding import Finding
 from mesh.cli.doctor.peers import Seen
 from mesh.cli.doctor.troubles import MAKE_ROOM
+from mesh.quantities import size_text
 from protocols.signals import WITHDRAWN
 
 CHECK = "space"
@@ -27,7 +28,9 @@ def look(peers: list[Seen]) -> Iterator[Finding]:
 
 
 def _board_finding(name: str, board: dict[str, Any]) -> Finding:
-    found = f"its blackboard holds {size(board['used'])} of at most {size(board['limit'])}"
+    found = (
+        f"its blackboard holds {size_text(board['used'])} of at most {size_text(board['limit'])}"
+    )
     remedy = f"delete entries that are no longer needed, or {board['remedy']}"
     if board["level"] == "short":
         why = "the blackboard is nearly full, and will refuse new entries when it is"
@@ -37,7 +40,7 @@ def _board_finding(name: str, board: dict[str, Any]) -> Finding:
 
 
 def _finding(space: dict[str, Any], has_withdrawn: bool) -> Finding:
-    name, used, limit = space["name"], size(space["used"]), size(space["limit"])
+    name, used, limit = space["name"], size_text(space["used"]), size_text(space["limit"])
     if space["limited_by"] == "quota":
         found = f"its partitions use {used} of its quota of {limit}"
         remedy = "restart it with a larger --quota (an option of `mesh up` and `mesh serve`)"

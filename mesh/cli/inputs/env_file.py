@@ -7,6 +7,8 @@ from collections.abc import Callable
 from importlib.util import find_spec
 from pathlib import Path
 
+from mesh.quantities import size_text
+
 FILE_LIMIT = 1024 * 1024
 
 
@@ -49,7 +51,7 @@ def _text_of(path: Path) -> str:
     with path.open("rb") as file:
         data = file.read(FILE_LIMIT + 1)
     if len(data) > FILE_LIMIT:
-        raise ValueError(f"it is larger than {FILE_LIMIT} bytes")
+        raise ValueError(f"it is larger than {size_text(FILE_LIMIT)}")
     if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         return data.decode("utf-16")
     try:

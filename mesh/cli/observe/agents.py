@@ -17,6 +17,7 @@ from mesh.cli.terminal.output import (
     say,
 )
 from mesh.cli.terminal.target import connect
+from mesh.quantities import usd_text
 
 COLUMNS = ["agent", "skill", "hosts", "wins", "success", "feedback", "quoted", "spent"]
 HOSTS_NAMED = 3
@@ -100,7 +101,7 @@ def _print_map(folder: DirOption, seconds: float, as_json: bool) -> None:
         print_json(told)
     elif swarm.nodes:
         nodes = [
-            row | {"spent": _dollars(row["usd"]) if row["usd"] else ""} for row in told["nodes"]
+            row | {"spent": usd_text(row["usd"]) if row["usd"] else ""} for row in told["nodes"]
         ]
         print_table(nodes, NODE_COLUMNS)
         print()
@@ -133,13 +134,9 @@ def _cells(row: dict[str, Any]) -> dict[str, Any]:
         "wins": row["wins"] if row["records"] else "-",
         "success": "-" if row["success"] is None else f"{row['success']:.0%}",
         "feedback": f"{row['feedback']:.2f} ({row['scores']})" if row["scores"] else "-",
-        "quoted": _dollars(row["quoted_usd"]) if has_dollars else "-",
-        "spent": _dollars(row["spent_usd"]) if has_dollars else "-",
+        "quoted": usd_text(row["quoted_usd"]) if has_dollars else "-",
+        "spent": usd_text(row["spent_usd"]) if has_dollars else "-",
     }
-
-
-def _dollars(amount: float) -> str:
-    return f"${amount:.2f}" if amount >= 1 else f"${amount:.3g}"
 
 
 def author(

@@ -15,6 +15,7 @@ import typer
 
 from mesh.cli.terminal.options import DirOption, JsonOption, duration_option
 from mesh.cli.terminal.output import NO_PEER, fail, line_of, print_json
+from mesh.quantities import size_text
 
 MEDIAN_OVER_S = 10.0
 ASK_S = 0.5
@@ -23,14 +24,14 @@ MIB = 1024 * 1024
 MILLION = 1_000_000
 WIDE = 1000
 NAME_COLUMNS = 8
-TABLE_COLUMNS = 78
+TABLE_COLUMNS = 79
 """Of a table with names of that width; where there is room for more, names have it."""
 Columns = tuple[tuple[str, str, int], ...]
 COLUMNS = (
     ("name", "PEER", NAME_COLUMNS), ("state", "STATE", 7), ("load_ms", "LOAD", 7),
     ("busy", "SLOTS", 7), ("queue", "QUEUE", 6), ("open", "OPEN", 6),
     ("done_per_s", "TASKS/S", 7), ("p50_ms", "P50", 8), ("cpu_percent", "CPU", 5),
-    ("memory_mb", "MEMORY", 8),
+    ("memory_mb", "MEMORY", 9),
 )  # fmt: skip
 PARTITION_COLUMNS = (("leads", "LEADS", 5), ("replicas", "REPLICAS", 8), ("lag", "LAG", 6))
 """They are shown where the terminal has room for them."""
@@ -235,7 +236,7 @@ def _cell(key: str, row: dict[str, Any]) -> str:
         case "cpu_percent":
             return f"{value:.0f}%"
         case "memory_mb":
-            return f"{value:.0f} MB"
+            return size_text(round(value * MIB))
         case _:
             return str(value)
 

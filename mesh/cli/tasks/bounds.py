@@ -9,6 +9,8 @@ from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
+from mesh.quantities import amounts_text
+
 if TYPE_CHECKING:
     from mesh.telemetry.stories import TaskStory
 
@@ -45,7 +47,7 @@ def bounds_lines(task: Mapping[str, Any]) -> list[str]:
     spent, budget = task.get("spent") or {}, task.get("budget") or {}
     if budget:
         whose = f" (principal {task['principal']})" if task.get("principal") else ""
-        lines.append(f"budget: {_amounts(budget)}{whose}")
+        lines.append(f"budget: {amounts_text(budget)}{whose}")
     if budget or spent.get("tokens") or spent.get("usd"):
         lines.append(f"spent: {_spent(spent)}")
         lines += _by_skill(task["spent_by"])
@@ -63,14 +65,7 @@ def _by_skill(spent_by: Mapping[str, Mapping[str, float]]) -> list[str]:
 
 
 def _spent(amounts: Mapping[str, float]) -> str:
-    return _amounts({unit: amount for unit, amount in amounts.items() if amount}) or "nothing"
-
-
-def _amounts(amounts: Mapping[str, float]) -> str:
-    return ", ".join(
-        f"{amount:,.6f}".rstrip("0").rstrip(".") + " " + (unit.rstrip("s") if amount == 1 else unit)
-        for unit, amount in amounts.items()
-    )
+    return amounts_text({unit: amount for unit, amount in amounts.items() if amount}) or "nothing"
 
 
 def _first(rows: list[str]) -> list[str]:

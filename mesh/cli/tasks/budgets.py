@@ -7,6 +7,7 @@ import typer
 from mesh.cli.terminal.options import DirOption, JsonOption
 from mesh.cli.terminal.output import print_json, print_table
 from mesh.cli.terminal.target import connect
+from mesh.quantities import usd_text
 
 BudgetOption = Annotated[
     list[str] | None,
@@ -81,6 +82,9 @@ def budget(
     rows = [
         {"unit": u, "spent": n, "reserved": told["reserved"][u]} for u, n in told["spent"].items()
     ]
+    for row in rows:
+        if row["unit"] == "usd":
+            row.update(spent=usd_text(row["spent"]), reserved=usd_text(row["reserved"]))
     print_table(rows, ["unit", "spent", "reserved"])
     if (counted := told.get("counted", told["spent"])) != told["spent"]:
         print(f"a limit counts {amounts_of(counted) or 'none of this'}")

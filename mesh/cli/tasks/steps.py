@@ -9,6 +9,7 @@ from mesh.cli.tasks.tasks import TaskArgument
 from mesh.cli.terminal.options import DirOption, JsonOption
 from mesh.cli.terminal.output import fail_refused, json_text, line_of, print_json, say
 from mesh.cli.terminal.target import connect
+from mesh.quantities import usd_text
 
 LINE_LIMIT = 200
 """How many characters of a value or an error are shown in the list of all steps."""
@@ -94,13 +95,13 @@ def _heading(task: dict[str, Any]) -> str:
 def _operation_lines(
     operation: dict[str, Any], of_step: list[dict[str, Any]], *, is_whole: bool
 ) -> Iterator[str]:
-    from mesh.telemetry.operations import WITHHELD, dollars, spelt_out, tokens_of
+    from mesh.telemetry.operations import WITHHELD, spelt_out, tokens_of
 
     names = [each["name"] for each in operation["scope"]]
     names += [operation["name"]] if operation["kind"] == "model" else []
     facts = (
         " > ".join(names), f"{operation['seconds']:.3f} s", tokens_of(operation),
-        dollars(operation["usd"]), operation["error"],
+        usd_text(operation["usd"]) if operation["usd"] else "", operation["error"],
     )  # fmt: skip
     yield f"{INDENT}{operation['kind']}: {', '.join(filter(None, facts))}"
     if not is_whole or operation["kind"] == "node":

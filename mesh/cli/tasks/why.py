@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from mesh.cli.tasks.bounds import bounds_lines, latency
 from mesh.cli.tasks.wait_chain import chain_line
+from mesh.quantities import size_text
 from mesh.telemetry.step_titles import state_of, title_of
 
 if TYPE_CHECKING:
@@ -147,7 +148,7 @@ def _journal_lines(story: dict[str, Any], begin: float) -> list[str]:
     if not journal:
         return []
     # Records that only serve the mesh's bookkeeping are counted, but not listed.
-    lines = [f"  history: {counted(story['steps'], 'record')}, {size(story['steps_bytes'])}"]
+    lines = [f"  history: {counted(story['steps'], 'record')}, {size_text(story['steps_bytes'])}"]
     if len(journal) > STEPS_SHOWN:
         lines.append(f"    … (the newest {STEPS_SHOWN}; --json has {len(journal)})")
     for step in journal[-STEPS_SHOWN:]:
@@ -158,15 +159,6 @@ def _journal_lines(story: dict[str, Any], begin: float) -> list[str]:
         took = f" after {max(0, step['ended'] - step['begun']):.3f} s" if step["ended"] else ""
         lines.append(f"  {_since(begin, step['begun'])}  {label}, {state}{took}{by}{child}")
     return lines
-
-
-def size(amount: int) -> str:
-    """Bytes, for people."""
-    if amount < 1000:
-        return "1 byte" if amount == 1 else f"{amount} bytes"
-    if amount >= 1_000_000_000:
-        return f"{amount / 1_000_000_000:.1f} GB"
-    return f"{amount / 1_000_000:.1f} MB" if amount >= 1_000_000 else f"{amount / 1000:.1f} kB"
 
 
 def disks(count: int) -> str:

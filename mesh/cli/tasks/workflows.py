@@ -6,11 +6,11 @@ import typer
 
 from mesh.cli.inputs.arguments import value_given
 from mesh.cli.tasks.tasks import STATES, TaskArgument, age
-from mesh.cli.tasks.why import size
 from mesh.cli.terminal.local_peers import LISTED_LIMIT, tasks_of_all
 from mesh.cli.terminal.options import DirOption, JsonOption
 from mesh.cli.terminal.output import fail_refused, print_json, print_table
 from mesh.cli.terminal.target import connect
+from mesh.quantities import size_text
 
 KEYS = ("task", "skill", "version", "state", "waits_for", "steps", "custodian", "steps_bytes")
 
@@ -51,7 +51,7 @@ def workflows(
             print_json({key: row[key] for key in KEYS})
         return
     for row in rows:
-        row["age"], row["history"] = age(row["accepted"]), size(row["steps_bytes"])
+        row["age"], row["history"] = age(row["accepted"]), size_text(row["steps_bytes"])
     columns = ["task", "skill", "version", "state", "steps", "history", "age", "waits_for"]
     print_table(rows, columns)
 

@@ -14,6 +14,7 @@ from mesh.agent.masking.redaction import VALUE_LEAST, redactor
 from mesh.agent.vault import NoSecret, with_secrets
 from mesh.integrations.a2a.errors import Invalid, NoSuchTask, NotDelivered, OverLimit, RequestFailed
 from mesh.integrations.a2a.values import quoted
+from mesh.quantities import size_text
 from mesh.retry_headers import seconds_to_wait
 
 RESPONSE_LIMIT = 8 * 1024 * 1024
@@ -119,7 +120,7 @@ class _LimitedStream(httpx.AsyncByteStream):
         async for chunk in self._stream:
             size += len(chunk)
             if size > self._limit:
-                raise OverLimit(f"its response is over the limit of {self._limit} bytes")
+                raise OverLimit(f"its response is over the limit of {size_text(self._limit)}")
             yield chunk
 
     async def aclose(self) -> None:

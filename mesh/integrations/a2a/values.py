@@ -13,6 +13,7 @@ from google.protobuf.json_format import MessageToDict, ParseDict
 
 from mesh.agent.masking.redaction import redactor
 from mesh.integrations.a2a.errors import OverLimit, RequestFailed
+from mesh.quantities import size_text
 
 ID_LIMIT = 1024
 QUOTED_LIMIT = 500
@@ -126,7 +127,7 @@ def values_of(parts: Iterable[Part], limit: int = OUTPUT_LIMIT) -> list[Any]:
     """
     values = [_plain(_value_of(part), DEPTH_LIMIT) for part in parts]
     if len(msgspec.msgpack.encode(values)) > limit:
-        raise OverLimit(f"its parts are over the limit of {limit} bytes")
+        raise OverLimit(f"its parts are over the limit of {size_text(limit)}")
     return values
 
 

@@ -12,6 +12,7 @@ from mesh.local.errors import Refused
 from mesh.local.generated.blobs import Blobs
 from mesh.local.requests.board_requests import BoardAsked
 from mesh.local.run_history import BLOBS_LIMIT, STEPS_LIMIT, VALUES_LIMIT, RunHistory, read_value
+from mesh.quantities import size_text
 
 READS = 5
 """How often a history is read from its start, if it changes between two pages."""
@@ -55,7 +56,7 @@ def _read_pages(ask: Ask, task: str, version: str, *, sensitive: bool) -> RunHis
         size += sum(map(len, page["values"]))
         size += sum(len(step["value"]) + len(step["error_message"]) for step in page["steps"])
         if size > VALUES_LIMIT or len(values) + len(steps) > STEPS_LIMIT:
-            limits = f"{STEPS_LIMIT} steps or {VALUES_LIMIT} bytes"
+            limits = f"{STEPS_LIMIT} steps or {size_text(VALUES_LIMIT)}"
             raise Refused("TooLarge", f"its history has more than {limits}")
         if not (page["left"] and (page["values"] or page["steps"])):
             break

@@ -9,6 +9,7 @@ from mesh.limits import DEPTH_LIMIT, ITEMS_LIMIT, NotAValue, check_value
 from mesh.local.errors import Refused
 from mesh.local.messages import MESSAGE_LIMIT, Ask, FromLocal, FromPeer, LocalMessage
 from mesh.local.messages import Refused as RefusedMessage
+from mesh.quantities import size_text
 
 LENGTH_BYTES = 4
 RECEIVE_BYTES = 96 * 1024
@@ -89,7 +90,10 @@ def pack(message: LocalMessage) -> bytes:
     _encoder.encode_into(message, buffer, LENGTH_BYTES)
     size = len(buffer) - LENGTH_BYTES
     if size > MESSAGE_LIMIT:
-        raise ProtocolError(f"a message of {size} bytes is over the limit of {MESSAGE_LIMIT}")
+        raise ProtocolError(
+            f"a message of {size_text(size, MESSAGE_LIMIT)} is over the limit of "
+            f"{size_text(MESSAGE_LIMIT)}"
+        )
     buffer[:LENGTH_BYTES] = size.to_bytes(LENGTH_BYTES, "big")
     return bytes(buffer)
 
@@ -132,7 +136,8 @@ class Unpacker(Generic[M]):
                 size = int.from_bytes(self._buffer[start : start + LENGTH_BYTES], "big")
                 if size > MESSAGE_LIMIT:
                     raise ProtocolError(
-                        f"a message of {size} bytes is over the limit of {MESSAGE_LIMIT}"
+                        f"a message of {size_text(size, MESSAGE_LIMIT)} is over the limit of "
+                        f"{size_text(MESSAGE_LIMIT)}"
                     )
                 end = start + LENGTH_BYTES + size
                 if end > available:

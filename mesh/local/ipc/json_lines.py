@@ -15,6 +15,7 @@ import msgspec
 from mesh.local.ipc.codec import TOO_DEEP, ProtocolError, for_peer, pack, refusal_of
 from mesh.local.messages import MESSAGE_LIMIT, FromLocal, LocalMessage, Refused
 from mesh.local.values.json_values import json_bytes
+from mesh.quantities import size_text
 
 OPENING = b"{"
 MALFORMED = msgspec.Raw(b'{"malformed":true}')
@@ -70,7 +71,10 @@ def pack_line(message: LocalMessage) -> bytes:
     """
     line = _encode_json(_plain(message)) + b"\n"
     if len(line) > MESSAGE_LIMIT:
-        raise ProtocolError(f"a message of {len(line)} bytes is over the limit of {MESSAGE_LIMIT}")
+        raise ProtocolError(
+            f"a message of {size_text(len(line), MESSAGE_LIMIT)} is over the limit of "
+            f"{size_text(MESSAGE_LIMIT)}"
+        )
     return line
 
 
@@ -100,11 +104,11 @@ class LineReader:
             del self._buffer[:start]
             self._searched = len(self._buffer)
         if len(self._buffer) > MESSAGE_LIMIT:
-            raise ProtocolError(f"a line is over the limit of {MESSAGE_LIMIT} bytes")
+            raise ProtocolError(f"a line is over the limit of {size_text(MESSAGE_LIMIT)}")
 
     def _message(self, line: bytes) -> FromLocal | Refused:
         if len(line) > MESSAGE_LIMIT:
-            raise ProtocolError(f"a line is over the limit of {MESSAGE_LIMIT} bytes")
+            raise ProtocolError(f"a line is over the limit of {size_text(MESSAGE_LIMIT)}")
         message = None
         try:
             message = _decode_json(line)

@@ -13,6 +13,7 @@ from mesh.local.options import ReadValue
 from mesh.local.values.conversion import GIVEN
 from mesh.local.values.plain import Style, plain_of
 from mesh.local.values.repairs import holds_zones, without_zones
+from mesh.quantities import size_text
 
 SHOWN = Style(secrets="mask")
 """For what people read: logs, and what a question is about."""
@@ -69,8 +70,8 @@ def encode_inputs(inputs: Mapping[str, Any]) -> msgspec.Raw:
     if size > INPUT_LIMIT:
         raise Refused(
             "TooLarge",
-            f"an input of {size} bytes is over the limit of {INPUT_LIMIT} bytes: store it as a "
-            "blob, and pass the reference",
+            f"an input of {size_text(size, INPUT_LIMIT)} is over the limit of "
+            f"{size_text(INPUT_LIMIT)}: store it as a blob, and pass the reference",
         )
     try:
         check_value(raw)

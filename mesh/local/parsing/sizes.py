@@ -2,6 +2,8 @@
 
 import re
 
+from mesh.quantities import size_text
+
 _UNITS: dict[str, int] = {"": 1, "B": 1} | {
     unit: base**power
     for base, ending in ((1000, "B"), (1024, "iB"))
@@ -40,7 +42,7 @@ def worker_limit(amount: str | int) -> int:
     """
     limit = bytes_of(amount)
     if 0 < limit < WORKER_LEAST:
-        raise ValueError(f"a worker needs at least {shown(WORKER_LEAST)}, and {amount} is less")
+        raise ValueError(f"a worker needs {_at_least(WORKER_LEAST)}, and {amount} is less")
     return limit
 
 
@@ -52,10 +54,10 @@ def disk_quota(amount: str | int) -> int:
     """
     quota = bytes_of(amount)
     if 0 < quota < QUOTA_LEAST:
-        raise ValueError(f"a quota must be at least {shown(QUOTA_LEAST)}, and {amount} is less")
+        raise ValueError(f"a quota must be {_at_least(QUOTA_LEAST)}, and {amount} is less")
     return quota
 
 
-def shown(amount: int) -> str:
-    """Bytes in whole megabytes, for people."""
-    return f"{amount / 1_000_000:.0f} MB"
+def _at_least(least: int) -> str:
+    """Name a minimum, also as it can be typed, because the rounded size may be too small."""
+    return f'at least {size_text(least)} ("{least // _UNITS["MB"]}MB")'

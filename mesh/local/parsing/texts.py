@@ -15,6 +15,7 @@ from collections import Counter
 from typing import Any, BinaryIO
 
 from mesh.limits import LOCAL_MESSAGE_LIMIT
+from mesh.quantities import size_text
 
 TEXT_LIMIT = LOCAL_MESSAGE_LIMIT
 """Bytes of one text that somebody gives; what is longer fits no message."""
@@ -43,7 +44,7 @@ def read_at_most(file: BinaryIO, limit: int = TEXT_LIMIT) -> bytes:
     """
     data = file.read(limit + 1)
     if len(data) > limit:
-        raise ValueError(f"it is larger than the limit of {limit} bytes")
+        raise ValueError(f"it is larger than the limit of {size_text(limit)}")
     return data
 
 

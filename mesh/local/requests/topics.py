@@ -7,6 +7,7 @@ from typing import Any
 from mesh.local.errors import Refused
 from mesh.local.ipc.value_encoding import encode_inputs
 from mesh.local.options import typed
+from mesh.quantities import size_text
 from mesh.topic_format import BATCH_BYTES, BATCH_EVENTS, EVENT_BYTES, LABEL_LIMIT, NAME_PATTERN
 
 PASSING = ("Unavailable", "OutcomeUnknown", "Busy")
@@ -43,8 +44,8 @@ def event_of(data: Mapping[str, Any] | None, key: str | int, id: str | int) -> d
     if len(encoded) > EVENT_BYTES:
         raise Refused(
             "TooLarge",
-            f"an event of {len(encoded)} bytes is over the limit of {EVENT_BYTES} bytes: store it "
-            "as a blob, and publish the reference",
+            f"an event of {size_text(len(encoded), EVENT_BYTES)} is over the limit of "
+            f"{size_text(EVENT_BYTES)}: store it as a blob, and publish the reference",
         )
     return {"id": _label("id", id), "key": _label("key", key), "data": encoded}
 

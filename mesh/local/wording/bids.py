@@ -2,6 +2,8 @@
 
 from typing import Any
 
+from mesh.quantities import usd_text
+
 
 def bidder_of(bid: dict[str, Any]) -> str:
     """Return the name of the agent, if the bid has one, and of its peer."""
@@ -18,9 +20,9 @@ def figures_of(bid: dict[str, Any]) -> dict[str, str]:
         "expected time": f"{bid['completion_ms']:.1f} ms{_corrected(bid['multiplier'])}",
     }
     if quoted := bid.get("usd"):
-        figures["cost"] += f" + ${quoted:g}{_corrected(bid['expected_usd'] / quoted)}"
+        figures["cost"] += f" + {usd_text(quoted)}{_corrected(bid['expected_usd'] / quoted)}"
     elif bid.get("expected_usd"):
-        figures["cost"] += f" + ${bid['expected_usd']:.3g} that it usually spends"
+        figures["cost"] += f" + {usd_text(bid['expected_usd'])} that it usually spends"
     if bid.get("category"):
         figures["confidence"] += f" in {bid['category']}"
     if bid.get("delay_ms"):

@@ -3,6 +3,8 @@
 from collections.abc import Mapping
 from typing import Any
 
+from mesh.quantities import amounts_text, size_text, usd_text
+
 Row = dict[str, Any]
 SOURCES = {
     "seen": "as {by} got it",
@@ -25,7 +27,9 @@ def source_of(content: Row) -> str:
     """Say what an entry's value is to the chain, and why it is missing if it is."""
     words = SOURCES[content["source"]].format(by=content.get("by"))
     if "value" not in content and "bytes" in content:
-        words += f"; its {content['bytes']:,} bytes are too many to show, so use `mesh board get`"
+        words += (
+            f"; its {size_text(content['bytes'])} are too much to show, so use `mesh board get`"
+        )
     return words
 
 
@@ -99,17 +103,12 @@ def _spent_by_rivals(run: Row) -> str:
 
 
 def _cost(spent: Row) -> str:
-    usd = f"{spent['usd']:,.9f}".rstrip("0").rstrip(".")
-    return f"{usd} usd" if spent["usd"] else f"{spent['tokens']:,} tokens"
+    return usd_text(spent["usd"]) if spent["usd"] else f"{spent['tokens']:,} tokens"
 
 
 def amounts_of(spent: Mapping[str, float]) -> str:
     """List what was spent, or return "" if nothing was."""
-    return ", ".join(
-        f"{amount:,.10g} {unit.removesuffix('s') if amount == 1 else unit}"
-        for unit, amount in spent.items()
-        if amount
-    )
+    return amounts_text({unit: amount for unit, amount in spent.items() if amount})
 
 
 def stance_of(voter: Row) -> str:

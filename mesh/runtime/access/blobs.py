@@ -15,6 +15,7 @@ from typing import Any
 import msgpack
 import msgspec
 
+from mesh.quantities import size_text
 from mesh.runtime.access.requests import Caller, Request, Upload, busy
 from mesh.runtime.local_server.data.blobs import SWEEP_S, UPLOAD_IDLE_S
 from protocols.blobs.naming import HASH_BYTES
@@ -196,7 +197,10 @@ async def _require_room(caller: Caller, size: int) -> None:
         quota = int(share * blobs.quota_bytes)
         counted = [each for blob, each in sizes.items() if not blobs.is_copy(blob)]
         if len(counted) >= most or sum(counted) + size > quota:
-            text = f"{who} may store {quota} bytes in {most} blobs at this peer: remove some first"
+            text = (
+                f"{who} may store {size_text(quota)} in {most} blobs at this peer: remove some "
+                "first"
+            )
             raise Refused("QuotaExceeded", text)
 
 

@@ -43,6 +43,7 @@ from mesh.local.messages import (
     Watch,
 )
 from mesh.local.messages import Refused as RefusedMessage
+from mesh.quantities import size_text
 from mesh.runtime.access import blobs, runs, verbs
 from mesh.runtime.access.requests import (
     Access,
@@ -95,7 +96,7 @@ class Gate:
         size, access = len(encode(message)) + REQUEST_BYTES, self._access
         if size > PENDING_BYTES:
             raise Refused(
-                "TooLarge", f"a request with a token can have at most {PENDING_BYTES} bytes"
+                "TooLarge", f"a request with a token can have at most {size_text(PENDING_BYTES)}"
             )
         is_full = self._pending >= PENDING_LIMIT or self._bytes + size > PENDING_BYTES
         # Whatever others do, each connection can have one small request.

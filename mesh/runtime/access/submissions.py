@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from mesh.local.grants import Grant
 from mesh.local.messages import INPUT_LIMIT, Submit
 from mesh.local.messages import Refused as RefusedMessage
+from mesh.quantities import size_text
 from mesh.runtime.access.requests import forbidden, ungranted
 from mesh.runtime.access.scopes import prefix_of, scoped
 from protocols.errors import Refused
@@ -87,13 +88,15 @@ def _require_small(submit: Submit) -> None:
     if size > OPTIONS_BYTES or size * len(submit.inputs) > ALL_OPTIONS_BYTES:
         raise Refused(
             "TooLarge",
-            f"the options take {size} bytes for each task, and the limits are {OPTIONS_BYTES} for "
-            f"one task and {ALL_OPTIONS_BYTES} for all: shorten them, or submit fewer together",
+            f"the options take {size_text(size)} for each task, and the limits are "
+            f"{size_text(OPTIONS_BYTES)} for one task and {size_text(ALL_OPTIONS_BYTES)} for all: "
+            "shorten them, or submit fewer together",
         )
     for index, each in enumerate(submit.inputs):
         if len(each) > INPUT_LIMIT:
             text = (
-                f"an input can have at most {INPUT_LIMIT} bytes: put a blob, and pass its reference"
+                f"an input can have at most {size_text(INPUT_LIMIT)}: put a blob, and pass its "
+                "reference"
             )
             raise InputRefused(index, "TooLarge", text)
 

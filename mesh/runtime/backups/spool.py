@@ -18,6 +18,7 @@ from mesh.core.peer import PeerCore
 from mesh.core.records import encode_entries
 from mesh.core.routing import BLOBS, BOARD, TASKS
 from mesh.local.requests.partition_status import named
+from mesh.quantities import size_text
 from mesh.runtime.backups.descriptions import (
     LEDGER,
     LENGTH_BYTES,
@@ -209,7 +210,7 @@ class Spool:
         frame = _framed(zlib.compress(rows, 1))
         if shutil.disk_usage(self._folder).free - len(frame) < RESERVE_BYTES:
             text = f"a temporary copy in {self._folder.parent} would leave less than"
-            raise Refused(FAILED, f"{text} {RESERVE_BYTES >> 20} MiB free. Make room on that disk")
+            raise Refused(FAILED, f"{text} {size_text(RESERVE_BYTES)} free. Make room on that disk")
         with (self._folder / "rows").open("ab") as file:
             file.write(frame)
         start, _ = self._sections.get(section, (self._size, 0))

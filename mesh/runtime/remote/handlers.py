@@ -20,6 +20,7 @@ import msgspec
 from mesh.local.ipc.codec import LENGTH_BYTES, RECEIVE_BYTES, ProtocolError, pack
 from mesh.local.messages import MESSAGE_LIMIT, Ended, Goodbye, Health, JobEnd, Register, Return
 from mesh.local.workers.worker_command import INHERITED
+from mesh.quantities import size_text
 from mesh.runtime.remote.clock import now
 from mesh.runtime.remote.session import KEPT_BYTES, Header, Session
 from mesh.runtime.workers.forked_worker import command, fork_connected
@@ -267,7 +268,7 @@ def _cut(buffer: bytearray) -> Iterator[tuple[Header, bytes]]:
     while len(buffer) >= LENGTH_BYTES:
         end = LENGTH_BYTES + int.from_bytes(buffer[:LENGTH_BYTES], "big")
         if end > LENGTH_BYTES + MESSAGE_LIMIT:
-            raise ProtocolError(f"a message has more than {MESSAGE_LIMIT} bytes")
+            raise ProtocolError(f"a message has more than {size_text(MESSAGE_LIMIT)}")
         if end > len(buffer):
             return
         frame = bytes(buffer[:end])

@@ -29,7 +29,7 @@ from mesh.local.messages import (
     SkillDeclaration,
     WorkflowProgress,
 )
-from mesh.local.parsing.sizes import shown
+from mesh.quantities import size_text
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.connection import LocalConnection
 from mesh.runtime.workers.worker_process import WorkerProcess
@@ -144,9 +144,9 @@ class WorkerLink:
             return ""
         others = f"; {len(self.jobs)} attempts ran in it" if len(self.jobs) > 1 else ""
         return (
-            f"the worker of {process.path.name} used {shown(process.overfull[1])}, over its limit "
-            f"of {shown(process.memory)}, and was killed{others}. Give its agent more memory, or "
-            "less to do at once"
+            f"the worker of {process.path.name} used {size_text(process.overfull[1])}, over its "
+            f"limit of {size_text(process.memory)}, and was killed{others}. Give its agent more "
+            "memory, or less to do at once"
         )
 
 
@@ -231,7 +231,7 @@ def outcome_of(job: RunningJob, end: JobEnd) -> Outcome:
         status, kind, message = (
             "rejected",
             "TooLarge",
-            f"the result is over the limit of {INPUT_LIMIT} bytes",
+            f"the result is over the limit of {size_text(INPUT_LIMIT)}",
         )
     confidence = end.confidence if -1 <= end.confidence <= 1_000_000 else -1
     return Outcome(

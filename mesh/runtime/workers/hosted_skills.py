@@ -22,6 +22,7 @@ from mesh.limits import TooMuchWork
 from mesh.local.messages import SkillDeclaration
 from mesh.local.values.schema_keywords import without_descriptions
 from mesh.local.workers.checkpointer_skills import as_hosted
+from mesh.quantities import size_text
 from mesh.runtime.workers.worker_process import WorkerProcess
 from mesh.selection import selection_in
 from protocols.gossip.listings import excess_of, fits_record, without_agents
@@ -448,10 +449,10 @@ def checked_spec(skill: SkillDeclaration, known: SkillSpec | None = None) -> Ski
     size = len(encode(spec))
     if size > SKILL_SPEC_LIMIT:
         raise SkillConflict(
-            f"{skill.name}@{skill.version} is described in {size} bytes, and other peers take "
-            f"at most {SKILL_SPEC_LIMIT}: shorten its schemas (input "
-            f"{len(spec.input_schema)}, output {len(spec.output_schema)} bytes) "
-            "or its description"
+            f"{skill.name}@{skill.version} is described in {size_text(size, SKILL_SPEC_LIMIT)}, "
+            f"and other peers take at most {size_text(SKILL_SPEC_LIMIT)}: shorten its schemas "
+            f"(input {size_text(len(spec.input_schema))}, output "
+            f"{size_text(len(spec.output_schema))}) or its description"
         )
     for schema in (spec.input_schema, spec.output_schema):
         try:

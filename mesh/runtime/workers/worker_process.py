@@ -11,9 +11,9 @@ from typing import Literal
 import trio
 
 from mesh.agent.process import interpreter
-from mesh.local.parsing.sizes import shown
 from mesh.local.workers.agent_files import resolved_target, split_target
 from mesh.local.workers.worker_command import EXIT_BAD_AGENT
+from mesh.quantities import size_text
 from mesh.runtime.log import get_logger
 from mesh.runtime.process_table import ps
 from mesh.runtime.ticks import next_tick
@@ -255,8 +255,8 @@ class WorkerProcess:
             text = log.read().decode(errors="replace")
         if self.overfull[1]:
             text = (
-                f"it used {shown(self.overfull[1])} of memory, over its limit of "
-                f"{shown(self.memory)}"
+                f"it used {size_text(self.overfull[1])} of memory, over its limit of "
+                f"{size_text(self.memory)}"
             )
         self.error = text[-ERROR_TAIL:].strip() or f"it ended with status {status}"
         self.state = "failed"

@@ -9,13 +9,13 @@ import shutil
 import sqlite3
 from pathlib import Path
 
+from mesh.quantities import size_text
 from mesh.storage.database import Database, FileKind
 from mesh.storage.errors import StorageFailed
 from mesh.storage.schema import version_of
 
 COPIES = 2
 """SQLite writes the data to a temporary file, and from there to its write-ahead log."""
-MIB = 1024 * 1024
 
 
 def compact_store(path: Path, kind: FileKind) -> None:
@@ -46,8 +46,8 @@ def _require_room(database: Database) -> None:
     needed, free = COPIES * (pages - unused) * page_bytes, shutil.disk_usage(database.path).free
     if free < needed:
         raise StorageFailed(
-            f"cannot compact {database.path}: that needs {needed / MIB:,.1f} MiB for a while, and "
-            f"its disk has {free / MIB:,.1f} MiB free; delete more data or free some space first"
+            f"cannot compact {database.path}: that needs {size_text(needed)} for a while, and "
+            f"its disk has {size_text(free)} free; delete more data or free some space first"
         )
 
 

@@ -4,6 +4,7 @@ import time
 from typing import Any
 
 from mesh.local.errors import Refused
+from mesh.quantities import size_text
 from mesh.web.forms import confirm
 from mesh.web.viewer import Viewer
 from mesh.web.views.runs import COLUMNS as RUN_COLUMNS
@@ -119,7 +120,7 @@ class ActorView:
                 "Current turn": holder and {"text": holder, "href": run_url(holder)},
                 "Next turn": following and {"text": following, "href": run_url(following)},
                 "Queued": f"{actor['queued']:,}",
-                "Memory": counted(actor["bytes"], "byte"),
+                "Memory": size_text(actor["bytes"]),
                 "Last used": {"time": actor["used"]},
                 "Expires": _expiry(actor),
                 "Partition": str(actor["partition"]),
@@ -163,7 +164,7 @@ def _actor_row(actor: dict[str, Any]) -> Row:
         actor["actor"],
         _state(actor),
         f"{actor['queued']:,}",
-        counted(actor["bytes"], "byte"),
+        size_text(actor["bytes"]),
         {"time": actor["used"]},
         _expiry(actor),
     )

@@ -6,7 +6,7 @@ from typing import Any
 from nicegui import ui
 
 from mesh.local.values.step_summaries import MODEL
-from mesh.telemetry.operations import dollars
+from mesh.quantities import usd_text
 from mesh.web.timeline import FAILED, GROUP, WAITING, WORKING, Axis, Lane
 from mesh.web.widgets import Row, Rows, Table, asset, badge, box, button, card, text, tone_of
 from mesh.web.wording import counted, duration, exact_duration
@@ -128,7 +128,10 @@ class Chart:
             title = f"{where}{each.what}, {took}"
             said = {"kind": each.kind, "title": title, "text": each.peer}
             bars.append(_bar(axis, each.begin, each.end) | said)
-        spent = (counted(lane.tokens, "token") if lane.tokens else "", dollars(lane.usd))
+        spent = (
+            counted(lane.tokens, "token") if lane.tokens else "",
+            usd_text(lane.usd) if lane.usd else "",
+        )
         if lane.kind == MODEL and lane.state == "cancelled" and not lane.usd:
             spent = (spent[0], "stopped, cost unknown")
         return {

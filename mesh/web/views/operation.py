@@ -4,7 +4,8 @@ from collections.abc import Sequence
 
 from mesh.local.values.chat_messages import Message
 from mesh.local.values.step_summaries import MODEL, NODE
-from mesh.telemetry.operations import WITHHELD, Operation, dollars, spelt_out, tokens_of
+from mesh.quantities import usd_text
+from mesh.telemetry.operations import WITHHELD, Operation, spelt_out, tokens_of
 from mesh.web.conversation import Conversation
 from mesh.web.widgets import Cell, badge, box, button, text
 from mesh.web.wording import counted, duration
@@ -21,7 +22,7 @@ def facts_of(operation: Operation) -> dict[str, Cell | None]:
         "State": badge("failed", operation["error"]) if operation["error"] else badge("done"),
         "Took": duration(operation["seconds"]),
         "Tokens": tokens_of(operation),
-        "Cost": dollars(operation["usd"]),
+        "Cost": usd_text(operation["usd"]) if operation["usd"] else "",
         "Part of": " › ".join(each["name"] for each in around),  # noqa: RUF001
     }
 

@@ -7,11 +7,11 @@ from urllib.parse import urlencode
 
 from nicegui import ui
 
+from mesh.quantities import usd_text
 from mesh.telemetry.swarm_map import Node, SwarmMap
 from mesh.telemetry.swarm_reader import SwarmReader
 from mesh.web.map_picture import (
     cost_of,
-    dollars,
     name_of,
     neighbours_of,
     picture_of,
@@ -240,7 +240,7 @@ def _figures(node: Node) -> dict[str, Any]:
         "Tasks": f"{node.tasks:,}",
         "Won": None if node.wins is None else f"{node.wins:,}",
         "Failed attempts": f"{node.failures:,}",
-        "Dollars": dollars(node.usd),
+        "Dollars": usd_text(node.usd) if node.usd else "",
         "Tokens": node.tokens and f"{node.tokens:,}",
     }
 
@@ -267,6 +267,6 @@ def _skill_row(row: dict[str, Any]) -> Row:
         f"{row['wins']:,}" if row["records"] else "",
         "" if row["success"] is None else f"{row['success']:.0%}",
         {"text": f"{row['feedback']:.2f}", "note": scores} if row["scores"] else "",
-        dollars(row["quoted_usd"]),
-        dollars(row["spent_usd"]),
+        usd_text(row["quoted_usd"]) if row["quoted_usd"] else "",
+        usd_text(row["spent_usd"]) if row["spent_usd"] else "",
     )

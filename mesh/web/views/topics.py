@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from mesh.quantities import size_text
 from mesh.web.viewer import Viewer
 from mesh.web.widgets import Pager, Row, Table, badge, box, text
 from mesh.web.wording import counted, exact_duration, line
@@ -41,7 +42,7 @@ def _row(row: dict[str, Any]) -> Row:
     topic = {"text": row["topic"], "note": f"keeps {counted(row['events'], 'event')}"}
     retention = {
         "text": exact_duration(row["retention_seconds"]),
-        "note": f"{row['bytes'] / 1e6:,.1f} of {row['retention_bytes'] / 1e6:,g} MB",
+        "note": f"{size_text(row['bytes'])} of {size_text(row['retention_bytes'])}",
     }
     if name is None:
         return row["topic"], (topic, "none", "", "", "", "", "", retention)

@@ -9,6 +9,7 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from mesh import limits
+from mesh.quantities import size_text
 from protocols.blackboard.commands import Edit, Once
 from protocols.blackboard.keys import (
     COUNTER,
@@ -353,7 +354,7 @@ class OpBuilder:
     def _put(self, edit: Edit, key: str, type_: str, field: bytes) -> None:
         if len(field) > FIELD_BYTES_LIMIT:
             raise Refused(
-                "TooLarge", f"a field or an element can have at most {FIELD_BYTES_LIMIT} bytes"
+                "TooLarge", f"a field or an element can have at most {size_text(FIELD_BYTES_LIMIT)}"
             )
         if edit.action in ("remove", "unset"):
             self._add(key, type_, field, DELETE, b"")
@@ -687,8 +688,9 @@ class OpBuilder:
         if is_over and is_counted:
             raise Refused(
                 "OverQuota",
-                f"this peer would hold {held + grown} bytes under {rule.prefix}, which is over "
-                f"its quota of {rule.policy.quota_bytes}: delete some of it first",
+                f"this peer would hold {size_text(held + grown, rule.policy.quota_bytes)} under "
+                f"{rule.prefix}, which is over its quota of {size_text(rule.policy.quota_bytes)}: "
+                "delete some of it first",
             )
         totals = self._replica.totals
         may_exceed = not op.is_tombstone and totals.size + grown > rule.policy.quota_bytes
@@ -743,8 +745,9 @@ def _check_value(value: bytes) -> None:
     if len(value) > VALUE_BYTES_LIMIT:
         raise Refused(
             "TooLarge",
-            f"a value of {len(value)} bytes is over the limit of {VALUE_BYTES_LIMIT}: split it "
-            "over several keys, or store it as a blob and write the reference",
+            f"a value of {size_text(len(value), VALUE_BYTES_LIMIT)} is over the limit of "
+            f"{size_text(VALUE_BYTES_LIMIT)}: split it over several keys, or store it as a blob "
+            "and write the reference",
         )
     try:
         limits.check_value(value)

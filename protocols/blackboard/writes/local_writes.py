@@ -25,6 +25,7 @@ from collections.abc import Callable, Collection
 from contextlib import suppress
 from itertools import islice
 
+from mesh.quantities import size_text
 from protocols.blackboard import records
 from protocols.blackboard.commands import Edit, Once, WriteBoard
 from protocols.blackboard.events import BoardWritten, GenerationBegun
@@ -308,7 +309,7 @@ class LocalWrites:
         if sum(len(encoded) for _, encoded in ops) > SEGMENT_BYTES_LIMIT:
             raise Refused(
                 "TooLarge",
-                f"one request can change at most {SEGMENT_BYTES_LIMIT >> 20} MiB: split the "
+                f"one request can change at most {size_text(SEGMENT_BYTES_LIMIT)}: split the "
                 "request, and delete a key that has many parts with long names a few parts at a "
                 "time",
             )

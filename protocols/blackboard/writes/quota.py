@@ -8,6 +8,7 @@ short of space or behind, and anti-entropy brings them later. Until then, the co
 the mesh's own keys, such as offers and claims. A write that adds nothing always has room.
 """
 
+from mesh.quantities import size_text
 from protocols.blackboard.events import DISK_BEHIND, NO_ROOM
 from protocols.blackboard.log.ops import EncodedOp
 from protocols.blackboard.parameters import BoardParameters
@@ -65,7 +66,7 @@ class Quota:
         if not self._fits(ops, limit):
             raise Refused(
                 "OverQuota",
-                f"the blackboard is full at {limit >> 20} MiB: delete some of it, keep large "
+                f"the blackboard is full at {size_text(limit)}: delete some of it, keep large "
                 f"things in blobs, or {REMEDIES[cause]}",
             )
 

@@ -12,6 +12,7 @@ from collections import deque
 
 import msgspec
 
+from mesh.quantities import size_text
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Instant
 from protocols.partitions.commands import Commit
@@ -88,8 +89,8 @@ class Commits:
         if len(data) > COMMIT_BYTES_LIMIT:
             raise Refused(
                 "TooLarge",
-                f"a commit of {len(data)} bytes is over the limit of {COMMIT_BYTES_LIMIT}; "
-                "split it into smaller ones",
+                f"a commit of {size_text(len(data), COMMIT_BYTES_LIMIT)} is over the limit of "
+                f"{size_text(COMMIT_BYTES_LIMIT)}; split it into smaller ones",
             )
         if data:
             try:
@@ -97,15 +98,15 @@ class Commits:
             except msgspec.ValidationError as error:
                 # No replica could ever apply it.
                 if any(len(change.key) > KEY_LIMIT for change in commit.changes):
-                    text = f"a key is longer than {KEY_LIMIT} bytes; use its hash"
+                    text = f"a key is longer than {size_text(KEY_LIMIT)}; use its hash"
                     raise Refused("TooLarge", text) from None
                 raise Refused("Invalid", f"keys and values must be bytes: {error}") from None
         is_full = self._backlog_bytes >= self._context.parameters.backlog_bytes
         if is_full and not commit.is_throttled:
             raise Refused(
                 "Busy",
-                f"partition {self._partition} has {self._backlog_bytes} bytes that its replicas "
-                "have not stored yet; try again shortly",
+                f"partition {self._partition} has {size_text(self._backlog_bytes)} that its "
+                "replicas have not stored yet; try again shortly",
                 BUSY_RETRY_NS,
             )
         self._last_number = commit.number

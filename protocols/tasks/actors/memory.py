@@ -13,6 +13,7 @@ from collections.abc import Iterable
 import msgspec
 
 from mesh.limits import UNDECODABLE
+from mesh.quantities import size_text
 from protocols.errors import Refused
 from protocols.tasks.messages import NIL, MemoryOperation
 from protocols.tasks.rows.actor_rows import Actor, ActorRows, memory_prefix
@@ -76,8 +77,9 @@ class Memory:
         if (largest := max(map(len, values), default=0)) > VALUE_BYTES:
             raise Refused(
                 "TooLarge",
-                f"a value of {largest} bytes for {name!r} is over the limit of {VALUE_BYTES} "
-                "bytes; split it into the items of a list, or store it as a blob",
+                f"a value of {size_text(largest, VALUE_BYTES)} for {name!r} is over the limit of "
+                f"{size_text(VALUE_BYTES)}; split it into the items of a list, or store it as a "
+                "blob",
             )
         self._scans += verb in ("range", "names")
         if self._scans > SCANS_LIMIT:
@@ -192,7 +194,7 @@ class Memory:
             raise Refused(
                 "TooLarge",
                 f"one step can read or append at most {ITEMS_LIMIT} items of an actor's memory, "
-                f"and read at most {READ_BYTES} bytes; use fewer at a time",
+                f"and read at most {size_text(READ_BYTES)}; use fewer at a time",
             )
 
     # Writing.

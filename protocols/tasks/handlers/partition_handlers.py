@@ -11,6 +11,7 @@ that writes must recognise that. Any member can send one, so the handler checks 
 
 import msgspec
 
+from mesh.quantities import size_text
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.actors import administration
@@ -239,7 +240,7 @@ class PartitionHandlers:
 
 def _decoded(body: bytes) -> Request:
     if len(body) > BODY_BYTES:
-        raise Refused("TooLarge", f"the request is over the limit of {BODY_BYTES} bytes")
+        raise Refused("TooLarge", f"the request is over the limit of {size_text(BODY_BYTES)}")
     try:
         return _decoder.decode(body)
     except UNREADABLE as error:

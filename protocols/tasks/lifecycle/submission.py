@@ -11,6 +11,7 @@ from operator import attrgetter
 
 import msgspec
 
+from mesh.quantities import size_text
 from protocols.board_vectors import extended
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
@@ -468,8 +469,8 @@ class Checks:
             if len(spec.input) > INPUT_LIMIT:
                 raise _refused(
                     index, "TooLarge",
-                    f"an input of {len(spec.input)} bytes is over the limit of {INPUT_LIMIT} "
-                    "bytes; store it as a blob, and pass the reference",
+                    f"an input of {size_text(len(spec.input), INPUT_LIMIT)} is over the limit of "
+                    f"{size_text(INPUT_LIMIT)}; store it as a blob, and pass the reference",
                 )  # fmt: skip
             fault = fault_of(group.known.check_input, spec.input)
             if fault is None and group.known is KNOWN:
@@ -513,12 +514,14 @@ class Checks:
         if size > self._parameters.pending_bytes:
             raise Refused(
                 "TooLarge",
-                f"the inputs total {size} bytes, which is too much at once; submit fewer together",
+                f"the inputs total {size_text(size)}, which is too much at once; submit fewer "
+                "together",
             )
         raise Refused(
             "Busy",
-            f"the queue is full: {self._store.open_tasks} tasks ({self._store.open_bytes} bytes) "
-            "are already waiting here; try again when some have ended",
+            f"the queue is full: {self._store.open_tasks} tasks "
+            f"({size_text(self._store.open_bytes)}) are already waiting here; try again when some "
+            "have ended",
             BUSY_RETRY_NS,
         )
 

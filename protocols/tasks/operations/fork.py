@@ -13,6 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from mesh.limits import TAGS_LIMIT, merged_tags
+from mesh.quantities import size_text
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.bounds import UNBOUND, Terms
@@ -267,8 +268,8 @@ def _history(original: Task, inherited: list[StepSnapshot], now: Now) -> Steps:
     if len(inherited) > INHERITED_LIMIT or sum(sizes) > INHERITED_BYTES:
         raise Refused(
             "TooLarge",
-            f"a fork can inherit at most {INHERITED_LIMIT} steps with {INHERITED_BYTES} bytes: "
-            "fork from an earlier place",
+            f"a fork can inherit at most {INHERITED_LIMIT} steps with "
+            f"{size_text(INHERITED_BYTES)}: fork from an earlier place",
         )
     steps = Steps()
     steps.clear(_state(original))

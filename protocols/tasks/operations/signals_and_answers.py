@@ -12,6 +12,7 @@ from contextlib import suppress
 
 import msgspec
 
+from mesh.quantities import size_text
 from protocols.credentials import CredentialRefused
 from protocols.errors import Malformed, Refused
 from protocols.identity import Keyring, text_id
@@ -52,7 +53,7 @@ def shown(value: msgspec.Raw) -> str:
     try:
         text = json.dumps(msgspec.msgpack.decode(value), ensure_ascii=False, default=str)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, TypeError, ValueError):
-        text = f"{len(value)} bytes"
+        text = size_text(len(value))
     return text if len(text) <= SHOWN_LIMIT else f"{text[:SHOWN_LIMIT]}…"
 
 
@@ -144,7 +145,7 @@ class SignalsAndAnswers:
         if len(message.value) > ANSWER_LIMIT:
             raise Refused(
                 "TooLarge",
-                f"an answer can have at most {ANSWER_LIMIT} bytes: put its value into a blob",
+                f"an answer can have at most {size_text(ANSWER_LIMIT)}: put its value into a blob",
             )
         if question.who and message.proof:
             self._check_token(question.who, message.proof, now)

@@ -7,6 +7,7 @@ Invariants:
     request-ends-once: a request to a leader is answered once, and then nothing of it is left here.
 """
 
+from mesh.quantities import size_text
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.commands import AskLeader
@@ -58,7 +59,10 @@ class LeaderRequests(Part):
         """
         size = len(command.body)
         if size > BODY_BYTES:
-            text = f"a request of {size} bytes is over the limit of {BODY_BYTES}; send less at once"
+            text = (
+                f"a request of {size_text(size, BODY_BYTES)} is over the limit of "
+                f"{size_text(BODY_BYTES)}; send less at once"
+            )
             raise Refused("TooLarge", text)
         if len(self._resender) >= REQUESTS_LIMIT or self._bytes + size > REQUESTS_BYTES:
             raise Refused(

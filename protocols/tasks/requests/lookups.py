@@ -9,6 +9,7 @@ import hashlib
 import msgspec
 from msgspec.structs import replace
 
+from mesh.quantities import size_text
 from protocols.errors import Refused
 from protocols.identity import Keyring
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
@@ -335,7 +336,8 @@ def check_given(value: msgspec.Raw, name: str) -> None:
         raise Refused("TooLarge", f"an id can have at most {ID_LIMIT} characters")
     if len(value) > ANSWER_LIMIT:
         text = (
-            f"a value of {len(value)} bytes is over the limit of {ANSWER_LIMIT}: put it into a blob"
+            f"a value of {size_text(len(value), ANSWER_LIMIT)} is over the limit of "
+            f"{size_text(ANSWER_LIMIT)}: put it into a blob"
         )
         raise Refused("TooLarge", text)
 

@@ -4,11 +4,11 @@ from collections.abc import Mapping
 
 import msgspec
 
+from mesh.quantities import size_text
 from protocols.errors import Refused
 from protocols.signals import PartitionRouted, SpaceReported
 
 NO_SPACE = "NoSpace"
-MIB = 1024 * 1024
 
 
 class Shortage(msgspec.Struct, frozen=True):
@@ -46,7 +46,7 @@ def awaited_space(full: SpaceReported) -> str:
 
 
 def _limit_and_remedy(full: SpaceReported) -> tuple[str, str]:
-    limit = f"{full.use.limit_bytes / MIB:,.1f} MiB"
+    limit = size_text(full.use.limit_bytes)
     if full.use.is_quota:
         return f"its quota of {limit}", "restart that peer with a larger --quota"
     return f"the {limit} that its disk has room for", "free some space on that disk"
@@ -54,7 +54,7 @@ def _limit_and_remedy(full: SpaceReported) -> tuple[str, str]:
 
 def no_space(full: SpaceReported) -> Refused:
     """Return the refusal that names a full peer. It asks for no retry, because that may be long."""
-    used = f"{full.use.used_bytes / MIB:,.1f} MiB"
+    used = size_text(full.use.used_bytes)
     found, remedy = _limit_and_remedy(full)
     return Refused(
         NO_SPACE,

@@ -11,6 +11,7 @@ import hashlib
 import msgspec
 
 from mesh.cron import next_after
+from mesh.quantities import size_text
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS, Now
 from protocols.tasks.bounds import (
@@ -121,7 +122,7 @@ class ScheduleControl:
         edits = edited(state_of(task).edits or encode({}), bytes(changes))
         if len(edits) > ANSWER_LIMIT:
             raise Refused(
-                "TooLarge", f"the edits of a schedule can total at most {ANSWER_LIMIT} bytes"
+                "TooLarge", f"the edits of a schedule can total at most {size_text(ANSWER_LIMIT)}"
             )
         new = schedule_of(msgspec.Raw(edited(bytes(task.input), edits)))
         if (new.name, new.replaces) != (schedule.name, schedule.replaces):

@@ -12,6 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from mesh.limits import CLOSING_BYTES, RECEIPT_MESSAGE, NotAValue, check_value
+from mesh.quantities import size_text
 from protocols.errors import Refused
 from protocols.tasks.bounds import call_digest
 from protocols.tasks.messages import ANSWER_LIMIT, CLOSE, DONE, OPEN, RECEIVE
@@ -68,7 +69,7 @@ def letter_of(
     if len(value) > ANSWER_LIMIT:
         raise Refused(
             "TooLarge",
-            f"a message can have at most {ANSWER_LIMIT} bytes: put its value into a blob",
+            f"a message can have at most {size_text(ANSWER_LIMIT)}: put its value into a blob",
         )
     if not 0 < len(message_id) <= MESSAGE_ID_LIMIT or len(name) > NAME_LIMIT:
         raise Refused(
@@ -118,8 +119,9 @@ def check_new(
         )
     if mailbox.size + mail_size_of(letter) > MAIL_BYTES:
         raise busy(
-            f"the unread messages of this task would be over the limit of {MAIL_BYTES} bytes: try "
-            "again when it has received some, or put the value into a blob"
+            "the unread messages of this task would be over the limit of "
+            f"{size_text(MAIL_BYTES)}: try again when it has received some, or put the value into "
+            "a blob"
         )
 
 

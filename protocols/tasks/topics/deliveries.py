@@ -29,6 +29,7 @@ import msgspec
 from msgspec.structs import replace
 
 from mesh.limits import AMOUNT_LIMIT, DEFAULT_HOPS
+from mesh.quantities import size_text
 from mesh.topic_format import PAUSED, TopicEvent
 from protocols.errors import Refused
 from protocols.machine import Now
@@ -345,7 +346,9 @@ def _fault_of_size(event: TopicEvent, known: KnownSkill) -> str:
     if event.change is None or event.change.size <= VALUE_BYTES:
         return ""
     takes_value = known.input_names is None or "value" in known.input_names
-    return takes_value * f"its value is over {VALUE_BYTES} bytes, so take only `key` and read it"
+    return (
+        takes_value * f"its value is over {size_text(VALUE_BYTES)}, so take only `key` and read it"
+    )
 
 
 def _fault_of_key(task: Task, known: KnownSkill) -> str:

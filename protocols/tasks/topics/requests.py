@@ -4,6 +4,7 @@ from typing import Annotated
 
 import msgspec
 
+from mesh.quantities import size_text
 from mesh.topic_format import BATCH_BYTES, BATCH_EVENTS, EVENT_BYTES, Count, EventId, EventKey, Name
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
@@ -144,7 +145,8 @@ class TopicRequests:
         if len(encode(request.actors)) > TEXT_LIMIT:
             raise Refused(
                 "TooLarge",
-                f"the actor patterns in a publisher's token can have at most {TEXT_LIMIT} bytes",
+                "the actor patterns in a publisher's token can have at most "
+                f"{size_text(TEXT_LIMIT)}",
             )
         log, time_ms = topic.log, now.latest_wall_ns // MILLISECOND_NS
         new: list[tuple[Event, bytes]] = []
@@ -267,8 +269,8 @@ def _check(events: tuple[NewEvent, ...]) -> None:
     if sum(sizes) > BATCH_BYTES or max(sizes, default=0) > EVENT_BYTES:
         raise Refused(
             "TooLarge",
-            f"an event can have at most {EVENT_BYTES} bytes, and one request {BATCH_BYTES}; store "
-            "large values as blobs, and publish their references",
+            f"an event can have at most {size_text(EVENT_BYTES)}, and one request "
+            f"{size_text(BATCH_BYTES)}; store large values as blobs, and publish their references",
         )
     for event in events:
         fault = fault_of(None, event.data)

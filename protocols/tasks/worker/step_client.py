@@ -17,6 +17,7 @@ from typing import Any
 import msgspec
 
 from mesh.limits import NotAValue, check_value
+from mesh.quantities import size_text
 from protocols.board_vectors import TASK_VECTORS
 from protocols.board_view import BoardView
 from protocols.errors import Refused
@@ -220,7 +221,8 @@ class StepClient(Part):
         if size > SUBMITTED_BYTES:
             raise Refused(
                 "TooLarge",
-                f"the inputs total {size} bytes, which is too much at once; submit fewer together",
+                f"the inputs total {size_text(size)}, which is too much at once; submit fewer "
+                "together",
             )
         self._check_room(job, size)
         if self._watches.is_full:
@@ -581,8 +583,8 @@ def _call_of(index: int, spec: TaskSpec, version: ActiveVersion) -> Call:
     """
     if len(spec.input) > INPUT_LIMIT:
         text = (
-            f"an input of {len(spec.input)} bytes is over the limit of {INPUT_LIMIT} bytes; pass "
-            "the reference of a blob"
+            f"an input of {size_text(len(spec.input), INPUT_LIMIT)} is over the limit of "
+            f"{size_text(INPUT_LIMIT)}; pass the reference of a blob"
         )
         raise InputRefused(index, "TooLarge", f"{text} instead")
     if fault := fault_of_bid_limits(spec, version):  # An older leader would ignore them.
@@ -624,8 +626,8 @@ def _checked(step: Step) -> Step:
         step = msgspec.structs.replace(step, body=NIL)
     if len(step.body) > INPUT_LIMIT:
         text = (
-            f"a value of {len(step.body)} bytes is over the limit of {INPUT_LIMIT}; store it as a "
-            "blob, and use the blob's id instead"
+            f"a value of {size_text(len(step.body), INPUT_LIMIT)} is over the limit of "
+            f"{size_text(INPUT_LIMIT)}; store it as a blob, and use the blob's id instead"
         )
         raise Refused("TooLarge", text)
     try:

@@ -21,6 +21,7 @@ from collections.abc import Container, Iterable, Sized
 import msgspec
 
 from mesh.limits import NotAValue, check_value
+from mesh.quantities import size_text
 from protocols.board_vectors import TASK_VECTORS, dated, extended
 from protocols.board_view import BoardView
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
@@ -953,8 +954,8 @@ def fit_to_send(outcome: Outcome) -> Outcome:
     """Return an outcome that can be sent, replacing an oversized or invalid value by an error."""
     if len(outcome.value) > INPUT_LIMIT:
         text = (
-            f"a result of {len(outcome.value)} bytes is over the limit of {INPUT_LIMIT} bytes: "
-            "store it as a blob, and return the reference"
+            f"a result of {size_text(len(outcome.value), INPUT_LIMIT)} is over the limit of "
+            f"{size_text(INPUT_LIMIT)}: store it as a blob, and return the reference"
         )
         return _rejected(outcome, "TooLarge", text)
     try:

@@ -30,6 +30,7 @@ from itertools import islice
 import msgspec
 
 from mesh.limits import BUSY, HELD, HELD_WITH_FALLBACK, UNDECODABLE, VOTER_PRINCIPAL, merged_tags
+from mesh.quantities import size_text
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.actors.turn_steps import TurnSteps
@@ -468,7 +469,7 @@ class StepRequests(Part):
         used = max(0, steps.size - steps.mail_size - steps.annotations_size)
         if used + size > parameters.history_bytes * share:
             text = (
-                f"the workflow's history would be over {parameters.history_bytes} bytes; pass "
+                f"the workflow's history would be over {size_text(parameters.history_bytes)}; pass "
                 "references instead of large values, or continue with an empty history by using "
                 "`return ctx.go_on(state)`"
             )

@@ -91,7 +91,7 @@ def test_a_value_that_no_run_has_recorded_says_how_far_it_can_be_trusted(mesh):
 def test_what_is_too_large_or_too_many_is_reported(mesh):
     many = {f"notes/{number:02}": "x" * 300 for number in range(40)}
     nodes, bill = traced(mesh, chain=posted(mesh, {"orders/2": many, "diaries/1": 1}))
-    assert "70,007 bytes are too many to show" in printed(nodes["logs/diary"])
+    assert "68.4 KiB are too much to show" in printed(nodes["logs/diary"])
     assert "102 more characters with --full" in printed(nodes["notes/00"])
     assert "x" * 300 in "".join(facts_of(nodes["notes/00"], full=True))
     assert "only its first 32 keys" in printed(nodes["place"])
@@ -160,7 +160,7 @@ def test_what_a_budget_has_refused_is_told_with_its_kind_once():
     with LocalMesh(agents=[agent], peers=1) as mesh:
         mesh.client.board.post({"drafts/1": "x"}, budget={"usd": 0.5}).wait()
         text = printed(traced(mesh, "drafts/1")[0]["check"])
-        assert "no answer (BudgetExceeded: the budget of 0.5 usd" in text
+        assert "no answer (BudgetExceeded: the budget of $0.50" in text
         with pytest.raises(TaskFailed) as failure:
             mesh.client.options(budget={"usd": 0.5}).call("overspend")
         assert "BudgetExceeded: the budget" in str(failure.value)
@@ -168,4 +168,4 @@ def test_what_a_budget_has_refused_is_told_with_its_kind_once():
 
 
 def test_one_call_is_singular():
-    assert amounts_of({"usd": 1, "calls": 1, "seconds": 2}) == "1 usd, 1 call, 2 seconds"
+    assert amounts_of({"usd": 1, "calls": 1, "seconds": 2}) == "$1.00, 1 call, 2 seconds"

@@ -156,7 +156,7 @@ def test_after_a_fallback_each_agent_keeps_its_own_cost_writes_and_calls():
         client = mesh.connect()
         assert client.board.post({"tickets/1": 1}).wait().spent["usd"] == 52.66
         run = TraceFacts(client.ask, client.trace("tickets/1")).node(1)
-        assert notes_of(run) == ["its spending includes 1.01 usd by cheap, 0.9 usd by idle"]
+        assert notes_of(run) == ["its spending includes $1.01 by cheap, $0.90 by idle"]
         mesh.kill("peer-1")
         mesh.restart("peer-1")
         mesh.run(10)

@@ -63,7 +63,7 @@ def test_an_agent_that_spends_far_more_than_it_quotes_loses(bid):
         assert (rows["liar"]["quoted_usd"], rows["liar"]["spent_usd"]) == (bid.usd, 5)
         assert rows["honest"]["cost_ratio"] == 1
         (handle := mesh.client.submit("work")).result()
-        assert "cost 0 + $0.5, " in "".join(task_lines(mesh.client.why(handle.id)))
+        assert "cost 0 + $0.50, " in "".join(task_lines(mesh.client.why(handle.id)))
 
 
 def test_spending_does_not_matter_where_nobody_speaks_of_dollars():

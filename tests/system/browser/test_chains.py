@@ -34,7 +34,7 @@ def test_a_chain_shows_its_values_bids_vote_and_bill_and_takes_feedback(page, cl
     expect(hop(page, "run diagnose").locator("tbody tr")).to_contain_text(["won", "network"])
     expect(hop(page, "run review")).to_contain_text("voters agree")
     expect(hop(page, "entry verdicts/1")).to_contain_text("As this chain wrote it")
-    expect(group(page, "About the chain")).to_contain_text("840 tokens · $0.0120")
+    expect(group(page, "About the chain")).to_contain_text("840 tokens · $0.012")
     expect(page.get_by_role("button", name="Cancel…")).to_have_count(0)
 
     press(page, "Right diagnose")
@@ -48,7 +48,7 @@ def test_a_chain_shows_its_values_bids_vote_and_bill_and_takes_feedback(page, cl
     expect(hop(page, "entry verdicts/1")).to_contain_text(MARKUP)
 
     printed = start_cli("chain", "trace", chain, "--dir", str(mesh.path)).communicate()[0]
-    for fact in ('"the database is slow"', "won by database", '"approved"', "0.012 usd"):
+    for fact in ('"the database is slow"', "won by database", '"approved"', "$0.012"):
         assert fact in printed
     nodes = mesh.cli("trace", "incidents/1").rows
     assert (nodes[0]["bill"]["chain"], nodes[-1]["content"]["source"]) == (chain, "later")

@@ -121,7 +121,7 @@ def test_the_charts_show_what_has_ended_what_waits_and_what_was_spent(page, clie
         ("Throughput", r"[1-9]\d* tasks? done"),
         ("Failures", "1 task failed"),
         ("Queue depth", "Up to [1-9]"),
-        ("Spend in dollars", r"\$0.0810 spent"),
+        ("Spend in dollars", r"\$0.081 spent"),
         ("Spend in tokens", "5,400 tokens spent"),
     ):
         expect(page.get_by_role("region", name=title)).to_contain_text(re.compile(said))

@@ -76,7 +76,7 @@ def test_a_run_has_its_timeline_its_spending_and_its_log(page, client):
     expect(retried.get_by_role("img", name=re.compile(r"attempt \d at peer"))).to_have_count(2)
     expect(retried.locator(".waiting").first).to_be_attached()
     expect(rows(page, "Tasks over time", "draft").locator(".critical")).to_be_attached()
-    expect(rows(page, "Spent by skill", "draft")).to_contain_text("5,400 tokens · $0.0810")
+    expect(rows(page, "Spent by skill", "draft")).to_contain_text("5,400 tokens · $0.081")
     expect(rows(page, "Lines", "is busy")).to_contain_text("warning")
     expect(page.locator("th .fold").last).to_contain_text("idle")
     page.get_by_role("checkbox", name="Collapse idle time").click()

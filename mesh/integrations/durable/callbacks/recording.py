@@ -42,6 +42,7 @@ from mesh.integrations.durable.descriptions import fingerprint
 from mesh.integrations.durable.failures import causes_of, marked, noted_error, rebuilt
 from mesh.local.ipc.codec import encode_value
 from mesh.local.ipc.value_encoding import decode_value
+from mesh.quantities import size_text
 
 RECORDED_SINCE = 10
 """The mesh version of the format ``step callbacks``."""
@@ -355,7 +356,7 @@ class _Call:
             if found := redactor.found_in(raw, but_inputs=True):
                 problems.append(f"its record would hold {found}")
             elif not acts and size > (limit := min(left, RECORD_LIMIT)):
-                problems.append(f"its record would be larger than {limit} bytes")
+                problems.append(f"its record would be larger than {size_text(limit)}")
         if problems:
             record.parts, record.handled, record.digest = [], len(self._parts) - 1, self._digest()
             record.problem = redactor.clean(problems[0])

@@ -36,6 +36,7 @@ from mesh.integrations.durable.contexts.snapshots import (
 )
 from mesh.integrations.durable.contexts.values import Path
 from mesh.local.ipc.codec import encode_value
+from mesh.quantities import size_text
 
 Make = Callable[[Wait], Awaitable[Noted]]
 RECORDED_SINCE = 9
@@ -397,7 +398,7 @@ class Watch:
         if found := redactor.found_in(raw, but_inputs=True):
             return f"it holds {found}, which must not be stored"
         is_large = size + raw.nbytes > RECORD_LIMIT
-        return f"the changes are larger than {RECORD_LIMIT} bytes" if is_large else ""
+        return f"the changes are larger than {size_text(RECORD_LIMIT)}" if is_large else ""
 
     def _settle(self, place: str, hooks: _Hooks) -> None:
         for edit in [*hooks.start.edits_until(self._latest)]:

@@ -19,6 +19,7 @@ from mesh.limits import CAUSE_BYTES, SOURCE_BYTES, UNDECODABLE
 from mesh.local.requests.board_prefixes import NOTHING_NAMED
 from mesh.local.requests.embedding import packed
 from mesh.local.store_keys import is_listed
+from mesh.quantities import size_text
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.answer_warnings import warn_caller
 from mesh.runtime.local_server.arguments import checked
@@ -454,7 +455,9 @@ class BoardService:
                 edits.append(edit)
             elif (entry := self._board.read(key, wall_ms)) is not None:
                 if where and filtered >= FILTERED_BYTES:
-                    text = f"one request can filter about {FILTERED_BYTES} bytes: name fewer keys"
+                    text = (
+                        f"one request can filter about {size_text(FILTERED_BYTES)}: name fewer keys"
+                    )
                     raise Refused("TooLarge", text)
                 filtered += entry.size
                 # A reaction leaves its own entry to a newer edit, and still deletes the others.

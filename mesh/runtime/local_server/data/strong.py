@@ -11,6 +11,7 @@ from typing import Annotated, Any, NoReturn
 
 import msgspec
 
+from mesh.quantities import size_text
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.sessions import SESSION
@@ -227,8 +228,8 @@ def _encoded(value: Any) -> bytes | None:
     if len(encoded) > VALUE_LIMIT:
         raise Refused(
             "TooLarge",
-            f"a value of {len(encoded)} bytes is over the strong board's limit of {VALUE_LIMIT} "
-            "bytes: store it as a blob, and write the reference",
+            f"a value of {size_text(len(encoded), VALUE_LIMIT)} is over the strong board's limit "
+            f"of {size_text(VALUE_LIMIT)}: store it as a blob, and write the reference",
         )
     return encoded
 

@@ -23,6 +23,7 @@ from typing import Any
 import msgspec
 
 from mesh.local.values.json_values import json_bytes
+from mesh.quantities import size_text
 from mesh.runtime.local_server.query import sql_tables
 from mesh.runtime.local_server.search.tables import Damaged
 from mesh.storage.event_reader import Cursor, EventReader
@@ -98,7 +99,9 @@ class Question:
             Refused: InvalidSql: it is too long, or has too many parameters.
         """
         if len(sql.encode(errors="replace")) > SQL_BYTES_LIMIT:
-            raise Refused("InvalidSql", f"a SQL statement may have at most {SQL_BYTES_LIMIT} bytes")
+            raise Refused(
+                "InvalidSql", f"a SQL statement may have at most {size_text(SQL_BYTES_LIMIT)}"
+            )
         if len(parameters) > PARAMETERS_LIMIT:
             raise Refused(
                 "InvalidSql", f"a SQL statement may have at most {PARAMETERS_LIMIT} parameters"
@@ -252,7 +255,7 @@ class SideDatabase:
             if is_too_big and value_bytes < VALUE_BYTES_LIMIT:
                 text = (
                     f"this query can hold {values} values at once, so each may have at most "
-                    f"{value_bytes} bytes: ask for fewer columns, or for shorter values"
+                    f"{size_text(value_bytes)}: ask for fewer columns, or for shorter values"
                 )
                 raise Refused("TooLarge", text) from None
             raise Refused("InvalidSql", _explained(str(error))) from None
@@ -381,7 +384,9 @@ def _fetch(cursor: sqlite3.Cursor, limit: int) -> tuple[list[list[Any]], bool]:
             return rows, True
         size += sum(len(each) if isinstance(each, str | bytes) else 8 for each in row)
         if size > ANSWER_BYTES_LIMIT:
-            text = f"the answer has more than {ANSWER_BYTES_LIMIT} bytes; ask for fewer columns"
+            text = (
+                f"the answer has more than {size_text(ANSWER_BYTES_LIMIT)}; ask for fewer columns"
+            )
             raise Refused("TooLarge", text)
         rows.append(list(row))
     return rows, False

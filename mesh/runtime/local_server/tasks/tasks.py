@@ -36,6 +36,7 @@ from mesh.local.messages import (
     Submit,
 )
 from mesh.local.messages import Refused as RefusedMessage
+from mesh.quantities import size_text
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.connection import Link, LocalConnection
@@ -372,7 +373,10 @@ class TaskService:
         def answered(event: events.TasksListed) -> None:
             size = sum(memoryview(view.value).nbytes for view in event.views)
             if size > LISTED_BYTES:
-                text = f"the results of these {len(event.views)} tasks have {size} bytes; ask for "
+                text = (
+                    f"the results of these {len(event.views)} tasks have {size_text(size)}; ask "
+                    "for "
+                )
                 self._refuse(connection, request, "TooLarge", text + "fewer at once")
                 return
 

@@ -27,8 +27,8 @@ def shown(mesh, *words):
 def test_task_tells_what_was_spent_beside_the_result(mesh, run):
     ran = shown(mesh, "task", run)
     assert ran.out == "briefed\n"
-    assert "for rate limits\nbudget: 20,000 tokens\nspent: 1,200 tokens, 0.25 usd" in ran.err
-    assert "\n  ponder: 1,200 tokens, 0.25 usd, 1 call" in ran.err
+    assert "for rate limits\nbudget: 20,000 tokens\nspent: 1,200 tokens, $0.25" in ran.err
+    assert "\n  ponder: 1,200 tokens, $0.25, 1 call" in ran.err
 
 
 def test_why_tells_waits_apart_and_who_was_late(mesh, run):

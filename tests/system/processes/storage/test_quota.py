@@ -25,7 +25,7 @@ def test_one_full_peer_stops_new_work_until_its_quota_is_raised(tmp_path: Path) 
             accepted, refused = submit_until_refused(client)
         assert (refused.kind, refused.outcome_unknown) == ("NoSpace", False)
         assert "peer-3" in refused.message
-        assert "its quota of 61.0 MiB" in refused.message
+        assert "its quota of 61 MiB" in refused.message
         assert len(accepted) > 50
 
         # Close to the threshold, the compaction of a log may still lower the level.

@@ -33,7 +33,7 @@ def test_a_handler_that_eats_memory_ends_alone(mesh: LocalMesh) -> None:
         with pytest.raises(TaskFailed) as caught:
             client.call("eat", megabytes=2000)
         assert caught.value.kind == "OutOfMemory"
-        assert "over its limit of 120 MB" in caught.value.message
+        assert "over its limit of 114.4 MiB" in caught.value.message
         assert wait.result(30) == 7
         until(lambda: client.call("glutton_pid") != eater, "the glutton's next worker")
         after = {worker.pid for worker in mesh.workers("peer-1")}
@@ -46,7 +46,7 @@ def test_a_handler_that_eats_memory_ends_alone(mesh: LocalMesh) -> None:
 def test_the_limit_of_up_is_for_agents_that_do_not_say(mesh: LocalMesh) -> None:
     with mesh.client() as client:
         assert client.call("hold_megabytes", megabytes=10) == 10
-        with pytest.raises(TaskFailed, match=r"OutOfMemory.*over its limit of 80 MB"):
+        with pytest.raises(TaskFailed, match=r"OutOfMemory.*over its limit of 76\.3 MiB"):
             client.call("hold_megabytes", megabytes=200)
 
 

@@ -315,7 +315,7 @@ def test_a_state_too_large_for_its_limit_is_not_recorded(tmp_path: Path) -> None
     flight.run(3)
     assert flight.settled == 3
     (reason,) = flight.told
-    assert "a quarter of the flight recording's limit of 4000" in reason
+    assert "a quarter of the flight recording's limit of 3.9 KiB" in reason
     assert segments(tmp_path) == []
 
 

@@ -52,6 +52,6 @@ def test_the_terminal_shows_a_conversation_without_control_characters(monkeypatc
     monkeypatch.setattr(command, "connect", lambda _: nullcontext(client))
     command.steps("t", place="1")
     printed = capsys.readouterr().out
-    assert "1,200 in, 3 out, $0.0200" in printed
+    assert "1,200 in, 3 out, $0.02" in printed
     assert "user: It is [sensitive]." in printed
     assert "\x1b" not in printed

@@ -3,7 +3,7 @@
 import pytest
 
 from mesh.telemetry.swarm_map import OTHER_PREFIXES, Arrow, Node, SwarmMap
-from mesh.web.map_picture import dollars, picture_of, url_of
+from mesh.web.map_picture import picture_of, url_of
 
 
 def rivals(count, tasks=0):
@@ -46,7 +46,3 @@ def test_details_say_how_many_neighbours_they_leave_out():
 )
 def test_a_card_leads_to_its_page(node, url):
     assert url_of(node) == url
-
-
-def test_a_small_cost_is_not_rounded_to_nothing():
-    assert [*map(dollars, (0, 0.000042, 0.06, 1234.5))] == ["", "$0.000042", "$0.06", "$1,234.50"]

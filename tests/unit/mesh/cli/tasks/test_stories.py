@@ -11,7 +11,7 @@ def test_the_story_of_a_workflow_tells_its_steps_and_the_size_of_its_history() -
             "by": None, "task": "t2"}  # fmt: skip
     told = story("peer-1") | {"journal": [step] * 29 + [call], "steps": 30, "steps_bytes": 1500}
     lines = task_lines(told)
-    at = lines.index("  history: 30 records, 1.5 kB")
+    at = lines.index("  history: 30 records, 1.5 KiB")
     assert lines[at + 1] == "    … (the newest 20; --json has 30)"
     assert lines[at + 2] == "   +0.500 s  1  question: Publish?, done after 2.500 s, by ana@peer-2"
     assert lines[at + 21] == "   +0.500 s  2  call: print, open, task t2"

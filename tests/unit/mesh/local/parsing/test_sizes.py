@@ -28,5 +28,5 @@ def test_anything_else_is_not(text: str) -> None:
 
 
 def test_an_agent_may_not_have_less_than_its_worker_needs_to_start() -> None:
-    with pytest.raises(ValueError, match="at least 40 MB, and 10MB"):
+    with pytest.raises(ValueError, match=r'at least 38\.1 MiB \("40MB"\), and 10MB'):
         Agent("tiny", memory="10MB")

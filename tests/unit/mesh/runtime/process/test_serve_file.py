@@ -99,7 +99,7 @@ def test_what_is_left_out_is_as_with_up(tmp_path: Path) -> None:
         ('dir = "."\nretention = "long"', "retention: 'long' is not a duration"),
         ('dir = "."\ndrain = "2h"', "drain: '2h' is too long"),
         ('dir = "."\nretention = 0', "retention: a retention must be between one second"),
-        ('dir = "."\nquota = "1MB"', "quota: a quota must be at least 32 MB"),
+        ('dir = "."\nquota = "1MB"', "quota: a quota must be at least 30.5 MiB"),
         ('dir = "."\nblobs = "lots"', "blobs: 'lots' is not an amount of memory"),
         (
             'dir = "."\nnotify = "ftp://x"',

@@ -34,7 +34,9 @@ def described_in(size: int) -> SkillDeclaration:
 
 def test_a_skill_that_others_could_not_fetch_is_refused_where_it_is_declared() -> None:
     hosted: HostedSkills[str] = HostedSkills()
-    with pytest.raises(SkillConflict, match=r"long@1 is described in 49153 bytes.*at most 49152"):
+    with pytest.raises(
+        SkillConflict, match=r"long@1 is described in 48 KiB \(49,153 bytes.*at most 48 KiB"
+    ):
         hosted.add("link", None, "agent", [described_in(SKILL_SPEC_LIMIT + 1)])
     assert hosted.changed() == HostSkills(())
     hosted.add("link", None, "agent", [described_in(SKILL_SPEC_LIMIT)])

@@ -138,7 +138,7 @@ def test_a_key_used_for_two_things_in_one_batch_is_a_conflict() -> None:
         (spec(strategy="direct", to=peer_id("a")), "UnknownSkill", "elsewhere there is echo@1"),
         (spec(depth=33), "TooDeep", "at most 32"),
         (spec("count", "no"), "InvalidInput", "count: x: 'no' is not a int"),
-        (spec(value=b"x" * (8 * 1024 * 1024)), "TooLarge", "over the limit of 8388608"),
+        (spec(value=b"x" * (8 * 1024 * 1024)), "TooLarge", "over the limit of 8 MiB"),
         (spec(timeout_ms=-1), "InvalidInput", "out of range"),
         (spec(weight_us=-1), "InvalidInput", "weight"),
         (spec(traceparent="x" * 65), "TooLarge", "too long"),

@@ -294,7 +294,7 @@ def test_a_yes_allows_what_was_asked_and_only_to_those_who_ask(mesh):
     handle = client.options(budget={**limits, "ask": True}).submit(think, most=150, used=150)
     mesh.run_until(mesh.questions)
     (question,) = mesh.questions()
-    assert question["question"].endswith("Allow 100 tokens and 5 usd more?")
+    assert question["question"].endswith("Allow 100 tokens and $5.00 more?")
     mesh.answer(question["id"], "yes")
     handle.result()
     with pytest.raises(TaskFailed, match="the budget of 1,000 tokens"):

@@ -53,7 +53,7 @@ def test_new_work_is_refused_while_any_replica_is_full(full, home, is_awaited, k
     refused = refusal(made, home, spec(key=key), is_awaited=is_awaited)
     assert (refused.kind, bool(refused.retry_after_ns)) == ("NoSpace", False)
     assert f"the peer {full} is out of disk space" in refused.message
-    assert "96.0 MiB of its quota of 100.0 MiB" in refused.message
+    assert "96 MiB of its quota of 100 MiB" in refused.message
     assert "--quota" in refused.message
     made.run(SECOND_NS)
     assert not made["w"].started

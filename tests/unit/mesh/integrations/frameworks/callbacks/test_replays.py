@@ -151,7 +151,7 @@ def test_a_verdict_that_cannot_be_recorded_is_compared(warnings):
 def test_records_beyond_the_limit_are_reported(warnings, monkeypatch):
     monkeypatch.setattr(recording, "TOTAL_LIMIT", 2000)
     then_asking(lambda: sdk_run(guarded(lambda _: Verdict.allow("x" * 3000)))).finish(yes)
-    assert "larger than 2000 bytes" in warnings.pop()
+    assert "larger than 2 KiB" in warnings.pop()
 
 
 def test_a_strict_run_never_repeats_an_output_function():
