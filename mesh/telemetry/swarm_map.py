@@ -358,7 +358,7 @@ class _Builder:
         verb: Verb = "calls" if _is_called(task) else "polls"
         if caller := _agent_at(before, task["accepted"]):
             for name in _agents_of(task):
-                if name != caller:
+                if name != caller or verb == "polls":
                     self._link(Link(f"agent:{caller}", verb, f"agent:{name}"), task)
 
     def _add_writes(self, task: Row | None, agent: str, targets: Iterable[Sequence[str]]) -> None:

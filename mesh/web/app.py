@@ -1,18 +1,20 @@
 """The page as an ASGI application: which address shows which view."""
 
+import asyncio
 from pathlib import Path
 
 from fastapi import Depends, FastAPI, HTTPException, Request
 from fastapi.responses import PlainTextResponse
 from nicegui import Client, app, ui
 
+from mesh.client import AsyncClient
 from mesh.local.errors import Forbidden
 from mesh.storage.folder import MeshFolder
 from mesh.web.board_search import Wanted
-from mesh.web.callers import TABS_LIMIT, Caller, sections_for
+from mesh.web.callers import TABS_LIMIT, Caller, sections_for, sees_everything
 from mesh.web.certificates import Certificates
 from mesh.web.guard import CALLER
-from mesh.web.viewer import Viewer
+from mesh.web.viewer import TROUBLES, Viewer
 from mesh.web.views.activity import ActivityView
 from mesh.web.views.actors import ActorsView, ActorView
 from mesh.web.views.blackboard import BlackboardView
@@ -32,6 +34,8 @@ from mesh.web.widgets import asset
 
 BUILD_S = 30.0
 """How long a busy machine may take to build a view."""
+HOME_S = 2.0
+"""How long the first page waits to learn whether the mesh has reactions."""
 RECONNECT_S = 15.0
 """How long a view is kept for a tab that has lost its connection."""
 RESENT_LIMIT = 100
@@ -42,6 +46,15 @@ def _tabs_of(caller: Caller) -> int:
     """Counts the pages that are kept for a token, including those that were left just now."""
     owners = [tab.request.scope.get(CALLER) for tab in Client.instances.values()]
     return sum(owner is not None and owner.grant.id == caller.grant.id for owner in owners)
+
+
+async def _has_reactions(folder: MeshFolder) -> bool:
+    """Returns whether a host declares a reaction. A peer knows that without asking any leader."""
+    try:
+        async with asyncio.timeout(HOME_S), AsyncClient(dir=folder.path) as client:
+            return bool((await client.ask("reactions.declared", {}))["mesh"])
+    except TROUBLES:
+        return False  # The list of runs says what is wrong.
 
 
 def application(folder: MeshFolder, decisions: Path, examine: Examine) -> FastAPI:
@@ -71,12 +84,22 @@ def application(folder: MeshFolder, decisions: Path, examine: Examine) -> FastAP
     async def forbidden(_: Request, error: Forbidden) -> PlainTextResponse:
         return PlainTextResponse(error.message, 403)
 
-    @page("/")
+    @page("/", under="/runs")
+    async def home(request: Request) -> None:
+        caller: Caller | None = request.scope[CALLER]
+        is_search = bool(request.query_params.keys() - {"token"})
+        may_see_map = sees_everything(caller.grant if caller else None)
+        if may_see_map and not is_search and await _has_reactions(folder):
+            await swarm()
+        else:
+            await runs(request)
+
+    @page("/runs")
     async def runs(request: Request) -> None:
         viewer = Viewer(folder, "Runs")
         await viewer.show(RunsView(viewer, request.query_params).read)
 
-    @page("/runs/{task}", under="/")
+    @page("/runs/{task}", under="/runs")
     async def run(task: str, step: str = "") -> None:
         viewer = Viewer(folder, "Runs")
         view = RunView(viewer, task, step)

@@ -25,7 +25,7 @@ GROUPS = {
         "Blackboard": "/blackboard", "Decisions": "/decisions",
     },
     "Work": {
-        "Runs": "/", "Questions": "/questions", "Skills": "/skills", "Actors": "/actors",
+        "Runs": "/runs", "Questions": "/questions", "Skills": "/skills", "Actors": "/actors",
         "Schedules": "/schedules",
     },
     "System": {"Activity": "/activity", "Mesh": "/mesh"},

@@ -2,7 +2,8 @@
 
 Agents with the same skills are rivals, and share one box. Its wires stand for all their arrows, so
 fifty bidders need no more wires than one. The browser places the boxes. Their sizes depend only on
-names, so that new numbers never move anything.
+names, so that new numbers never move anything. A wire cannot end in its own box, so a vote that is
+held and answered within one box is drawn as a card beside it.
 
 The layout is dagre's layered one, because work flows in one direction, and the same graph always
 gives the same picture. The force layout of ECharts has neither property. NiceGUI ships dagre only
@@ -22,8 +23,8 @@ from mesh.telemetry.swarm_map import OTHER_PREFIXES, Arrow, Node, SwarmMap
 from mesh.web.wording import amounts, counted, line
 
 Part = dict[str, Any]
-HEIGHTS = {"agent": 64, "prefix": 54, "topic": 54}
-WIDTHS = {"agent": (128, 240), "prefix": (108, 240), "topic": (116, 240)}
+HEIGHTS = {"agent": 64, "prefix": 54, "topic": 54, "vote": 54}
+WIDTHS = {"agent": (128, 240), "prefix": (108, 240), "topic": (116, 240), "vote": (136, 136)}
 """The least and the greatest width of a card, in pixels."""
 CHARACTER, MARGINS, GAP, HEADING = 7, 46, 6, 26
 COLUMN_LIMIT = 10
@@ -85,15 +86,44 @@ def picture_of(swarm: SwarmMap) -> Part:
     box_of = {node.id: key for key, nodes in teams.items() for node in nodes}
     wires: dict[tuple[str, str], list[Arrow]] = {}
     touching: dict[str, list[Arrow]] = {node.id: [] for node in swarm.nodes}
+    votes: dict[str, list[Arrow]] = {}
     for arrow in swarm.arrows:
-        touching[arrow.source].append(arrow)
-        touching[arrow.target].append(arrow)
+        for end in {arrow.source, arrow.target}:
+            touching[end].append(arrow)
         if box_of[arrow.source] != box_of[arrow.target]:
             wires.setdefault((box_of[arrow.source], box_of[arrow.target]), []).append(arrow)
-    return {
-        "boxes": [_box(key, nodes, touching) for key, nodes in sorted(teams.items())],
-        "wires": [_wire(*ends, arrows) for ends, arrows in sorted(wires.items())],
+        elif arrow.verb == "polls":
+            votes.setdefault(box_of[arrow.source], []).append(arrow)
+    boxes = {key: _box(key, nodes, touching) for key, nodes in sorted(teams.items())}
+    drawn = [_wire(*ends, arrows) for ends, arrows in sorted(wires.items())]
+    for key, arrows in sorted(votes.items()):
+        vote = f"vote:{key}"
+        boxes[vote], wire = _vote_box(vote, arrows), _wire(key, vote, arrows)
+        for card in boxes[key]["cards"]:
+            card["near"] += [vote] * (card["id"] in wire["ends"])
+        drawn.append(wire | {"ends": [*wire["ends"], vote]})
+    return {"boxes": list(boxes.values()), "wires": drawn}
+
+
+def _vote_box(key: str, arrows: list[Arrow]) -> Part:
+    askers, voters = {it.source for it in arrows}, {it.target for it in arrows}
+    size = {"width": WIDTHS["vote"][0], "height": HEIGHTS["vote"]}
+    card = {
+        "id": key,
+        "kind": "vote",
+        "name": "vote",
+        "href": "/decisions",
+        "work": f"{counted(sum(arrow.tasks for arrow in arrows), 'voter')} asked",
+        "skills": [],
+        "facts": [
+            ("Held by", line(", ".join(sorted(map(name_of, askers))))),
+            ("Voters run", line(", ".join(sorted(map(name_of, voters))))),
+        ],
+        "near": sorted(askers | voters),
+        "x": 0,
+        "y": 0,
     }
+    return {"id": key, "title": "", "backlog": "", **size, "cards": [card | size]}
 
 
 def _wire(source: str, target: str, arrows: list[Arrow]) -> Part:

@@ -126,8 +126,10 @@ def _vote(vote: Row, full: bool) -> Iterator[str]:
     if "ballot" not in vote:
         yield f"vote: {traces.tally_of(vote)}"
         return
-    choice = "" if vote["status"] == "undecided" else f" {_value(vote['choice'], full)}"
-    yield f"vote on {vote['skill']}: {vote['status']}{choice}, {traces.tally_of(vote)}"
+    result = vote["status"]
+    if result != "undecided":
+        result = f"outcome {_value(vote['choice'], full)} ({result})"
+    yield f"vote on {vote['skill']}: {result}, {traces.tally_of(vote)}"
     alike: dict[str, list[str]] = {}
     for each in vote["voters"]:
         said = f" {_value(each['answer'], full)}" if "answer" in each else ""

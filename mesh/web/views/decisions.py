@@ -32,7 +32,7 @@ from mesh.web.wording import counted, line, whole
 from protocols.event_search import EventQuery
 
 PAGE = 50
-COLUMNS = ("Decision", "Status", "Outcome", "Margin", "Dissent", "Decided")
+COLUMNS = ("Decision", "Outcome", "Status", "Margin", "Dissent", "Decided")
 NOTHING = "No decisions yet.\nPut a question to the electors with “mesh decide SKILL key=value”."
 UNKNOWN = "No elector on this machine remembers this decision, and no certificate of it is kept."
 NO_RUN = "a client, or a run that no reachable event log names any more"
@@ -84,7 +84,7 @@ class DecisionsView:
             )
             link |= {"text": skill.skill, "note": line(skill.shown(it["input"], is_input=True))}
             dissent = ", ".join(vote["peer"] for vote in it["dissent"]) or "none"
-            cells = (link, badge(it["status"]), _outcome(it, skill), _margin(it), dissent, when)
+            cells = (link, _outcome(it, skill), badge(it["status"]), _margin(it), dissent, when)
             rows.append((each.name, cells))
         self._table.show(rows, NOTHING)
         following = first + PAGE if len(known) > first + PAGE else None
@@ -182,8 +182,8 @@ class DecisionView:
         with box("card"):
             Facts("About the decision").show(
                 {
-                    "Status": badge(it["status"]),
                     "Outcome": _outcome(it, skill),
+                    "Status": badge(it["status"]),
                     "Margin": _margin(it),
                     "Rule": it["rule"],
                     "Tolerates": counted(it["tolerates"], "dishonest voter"),

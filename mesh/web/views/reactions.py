@@ -37,7 +37,7 @@ class ReactionsView:
 def row_of(row: dict[str, Any]) -> Row:
     """Return the cells of a reaction under `COLUMNS`."""
     name, prefix = row["reaction"], row["prefix"]
-    runs = f"/?{urlencode({'tags': f'reaction={name}'})}"
+    runs = f"/runs?{urlencode({'tags': f'reaction={name}'})}"
     note = row["stalled"] or ("looking through the blackboard" if row["scanning"] else "")
     return name, (
         {"text": name, "href": runs},

@@ -120,7 +120,7 @@ class RunsView:
         return {"state": self._state, **{name: it.value or "" for name, it in self._fields.items()}}
 
     def _changed(self) -> None:
-        remember("/", **self._given())
+        remember("/runs", **self._given())
         self._pager.reset()
 
     async def read(self) -> float | None:

@@ -259,7 +259,7 @@ def _agent_row(node: Node) -> Row:
 
 
 def _skill_row(row: dict[str, Any]) -> Row:
-    runs = f"/?{urlencode({'skill': row['skill'], 'children': 1})}"
+    runs = f"/runs?{urlencode({'skill': row['skill'], 'children': 1})}"
     scores = counted(row["scores"], "score")
     return f"{row['skill']}@{row['version']}", (
         {"text": row["skill"], "href": runs, "note": f"version {row['version']}"},

@@ -14,14 +14,14 @@ PAGE = 10
 
 
 def vote_cells(vote: dict[str, Any], *, is_linked: bool) -> tuple[Cell, Cell, Cell]:
-    """Returns the skill, the status and the outcome of a vote from `read_votes`."""
+    """Returns the skill, the outcome and the status of a vote from `read_votes`."""
     if "ballot" not in vote:
-        return "vote", badge(vote["status"]), line(tally_of(vote))
+        return "vote", line(tally_of(vote)), badge(vote["status"])
     name = {"text": vote["skill"]}
     if is_linked:
         name["href"] = decision_url(vote["ballot"], vote["task"], vote["place"])
     choice = "none" if vote["status"] == "undecided" else line(vote["choice"])
-    return name, badge(vote["status"]), {"text": choice, "note": tally_of(vote)}
+    return name, {"text": choice, "note": tally_of(vote)}, badge(vote["status"])
 
 
 class VotesTable:
@@ -32,7 +32,7 @@ class VotesTable:
         self._shown: tuple[Any, ...] = ("",)
         with box("stack tight") as self._all:
             text("Votes", tag="h3")
-            self._table = Table("Votes", ("Decision", "Status", "Outcome"))
+            self._table = Table("Votes", ("Decision", "Outcome", "Status"))
             self._pager = Pager("Earlier", "Later", viewer.refresh)
         self._all.visible = False
 

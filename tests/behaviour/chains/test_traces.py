@@ -51,7 +51,8 @@ def test_a_trace_has_the_values_the_winner_the_vote_and_the_bill(mesh):
     ]  # fmt: skip
     assert "won by database at peer-" in printed(nodes["diagnose"])
     assert nodes["review"]["auction"] is None
-    assert 'vote on judge: certified "approved", 4 of 4 voters agree' in printed(nodes["review"])
+    vote = 'vote on judge: outcome "approved" (certified), 4 of 4 voters agree'
+    assert vote in printed(nodes["review"])
     assert (bill["chain"], bill["state"], bill["spent"]["usd"]) == (chain, "done", 0.012)
 
 

@@ -27,7 +27,7 @@ SECTIONS = (
     "decisions",
     "blackboard",
 )
-VIEWS = {"runs": "", **{name: name for name in SECTIONS}}
+VIEWS = {"runs": "runs", **{name: name for name in SECTIONS}}
 SETTLE_MS = 1_200
 THINKING_S = 8
 TIPS = 24
@@ -137,7 +137,7 @@ def main() -> None:
         else:
             images = ROOT / "docs" / "images"
             shoot(browser, url + crowd(client)["run"], images / "run.png", (1440, 940), "light")
-            shoot(browser, url, images / "runs.png", (1440, 940), "dark")
+            shoot(browser, f"{url}runs", images / "runs.png", (1440, 940), "dark")
             shoot_chat(browser, images / "chat.png")
             shoot_maps(browser, images)
         for task in client.tasks("running"):

@@ -24,7 +24,7 @@ def test_the_audit_is_shown_while_it_runs_and_until_enter_is_pressed(browser, tm
     ):
         try:
             url = next(line for line in demo.stderr if "watch it at" in line).split()[-1]
-            visit(page, url)
+            visit(page, f"{url}runs")
             expect(rows(page, "Runs").first).to_be_visible()
             assert any("press Enter" in line for line in demo.stderr)
             expect(page.locator(".health")).to_contain_text("6 of 7 peers")

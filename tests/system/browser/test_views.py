@@ -176,7 +176,7 @@ def test_a_decision_shows_its_dissent_and_a_certificate_that_verifies(page, clie
     visit(page, "/decisions")
     decision = client.decide("fact_check", {"claim": "every tide is high"})
     row = rows(page, "Decisions", "every tide")
-    expect(row).to_contain_text(f"certifiedholds{decision.margin} (certified above 1)")
+    expect(row).to_contain_text(f"holdscertified{decision.margin} (certified above 1)")
     row.get_by_role("link").click()
     stance = "dissentsdoubtful" if decision.dissent else "no answer"
     expect(rows(page, "By voter", "peer-2")).to_contain_text(stance)

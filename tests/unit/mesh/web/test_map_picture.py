@@ -46,3 +46,16 @@ def test_details_say_how_many_neighbours_they_leave_out():
 )
 def test_a_card_leads_to_its_page(node, url):
     assert url_of(node) == url
+
+
+@pytest.mark.parametrize("voter", ["agent:a0", "agent:a1"])
+def test_a_vote_within_one_box_gets_a_card_and_a_wire(voter):
+    swarm = rivals(2)
+    swarm.arrows.append(Arrow("agent:a0", "polls", voter, 4))
+    picture = picture_of(swarm)
+    _, team, vote = picture["boxes"]
+    (wire,) = [each for each in picture["wires"] if each["verb"] == "polls"]
+    assert (wire["source"], wire["target"]) == (team["id"], vote["id"])
+    assert vote["cards"][0]["work"] == "4 voters asked"
+    assert vote["id"] in team["cards"][0]["near"]
+    assert dict(team["cards"][0]["facts"])["Gets votes from"].count("(4)") == 1
