@@ -43,6 +43,7 @@ BENCHMARKS = (
     "reactions",
     "crowded_entries",
     "chains",
+    "swarm",
     "gateway",
     "backlog",
     "batches",
@@ -52,19 +53,21 @@ BENCHMARKS = (
     "page",
     "rivals",
 )
-SOAKS = ("steady", "idle_actors")
+SOAKS = ("steady", "idle_actors", "swarm_history", "swarm_soak")
 """These take up to an hour, and run only when they are named."""
+COMPARISONS = ("rival_workers", "rival_starts", "rival_steps", "rival_swarm", "real_text")
+"""These need other systems, and run only when they are named too."""
 
 OPTIONS = (
     (
         "beside",
         Path,
-        "replication, streams, real_text: another checkout with a .venv, to compare with",
+        "replication, streams, swarm, real_text: another checkout with a .venv, to compare with",
     ),
-    ("rounds", int, "replication: turns for each row; chains, rivals, worker_starts: runs of each"),
+    ("rounds", int, "how often each row is measured, in the benchmarks that repeat theirs"),
     ("rivals", Path, "rivals: the folder of the harness that measures other systems"),
     ("dbos", Path, "first_result: a Python that has DBOS"),
-    ("restate", Path, "rival_steps: a Python that has restate-sdk and hypercorn"),
+    ("restate", Path, "rival_steps, rival_swarm: a Python with restate-sdk, hypercorn and aiohttp"),
     ("collections", Path, "real_text: the folder that has Cranfield, CISI and XQuAD"),
     ("bm25s", Path, "real_text: a Python that has bm25s and PyStemmer"),
     ("documents", int, "real_text: how many the largest index has, else 300,000"),
@@ -78,7 +81,10 @@ OPTIONS = (
     ("keys", int, "reactions: how many keys are handled, else 10,000"),
     ("entries", int, "crowded_entries: how many the burst has, else 10,000"),
     ("workers", int, "worker_starts: how many the larger fleet has, else 100"),
-    ("minutes", int, "steady: how long it runs, else 60"),
+    ("minutes", int, "steady, swarm_soak: how long it runs, else 60"),
+    ("rate", float, "swarm_soak: chains a second, else 3"),
+    ("turn", float, "swarm, rival_swarm: for how many seconds a turn starts chains, else 5"),
+    ("chains", int, "swarm_history: how many the shorter history has, else 400"),
 )
 """Of single benchmarks, whose `run` takes them by name."""
 
@@ -86,7 +92,7 @@ OPTIONS = (
 def main() -> None:
     """See the module."""
     parser = argparse.ArgumentParser(prog="python -m tests.benchmarks", description=__doc__)
-    known = (*BENCHMARKS, *SOAKS, "rival_workers", "rival_starts", "rival_steps", "real_text")
+    known = (*BENCHMARKS, *SOAKS, *COMPARISONS)
     parser.add_argument("names", nargs="*", metavar="NAME", help=", ".join(known))
     parser.add_argument("--json", action="store_true", help="one object per figure")
     parser.add_argument("--brief", action="store_true", help="decisions, reactions: the main rows")

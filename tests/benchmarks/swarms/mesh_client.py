@@ -1,0 +1,71 @@
+"""The client of a measured mesh. That mesh's own Python runs this, with this folder on its path."""
+
+import asyncio
+import sys
+from collections import Counter, deque
+from functools import partial
+
+from agents import HOPS
+from load import MAPPED, STEPS, Check, Load, expect, incident
+
+from mesh import AsyncClient
+
+TIMEOUT_S = 120
+ACTORS = 200
+
+counts: Counter[str] = Counter()
+idle_actors = deque(map(str, range(ACTORS)))
+
+
+async def chain(client: AsyncClient, entry: dict, last: str, value: object, hops: int) -> Check:
+    report = await (await client.board.post(entry)).wait(TIMEOUT_S)
+    expect((report.state, report.is_complete, len(report.written)), ("done", True, hops + 1))
+
+    async def check() -> None:
+        expect(await client.board.get(last), value)
+
+    return check
+
+
+async def swarm(client: AsyncClient, number: int) -> Check:
+    text, verdict = incident(number)
+    return await chain(client, {f"incidents/{number}": text}, f"verdicts/{number}", verdict, 2)
+
+
+async def hops(client: AsyncClient, number: int) -> Check:
+    return await chain(
+        client, {f"hop0/{number}": number}, f"hop{HOPS}/{number}", number + HOPS, HOPS
+    )
+
+
+async def steps(client: AsyncClient, number: int) -> None:
+    expect(await client.call("steps", count=STEPS), list(range(STEPS)))
+
+
+async def actor(client: AsyncClient, number: int) -> None:
+    name = idle_actors.popleft()
+    counts[name] += 1
+    expect(await client.call("add", name=name), counts[name])
+    idle_actors.append(name)
+
+
+async def mapped(client: AsyncClient, number: int) -> None:
+    results = client.map("echo", [{"number": each} for each in range(MAPPED)])
+    expect([each async for each in results], list(range(MAPPED)))
+
+
+async def main(folder: str) -> None:
+    async with AsyncClient(dir=folder) as client:
+        made = await client.tokens.create(
+            "customer",
+            board_write=["incidents/"],
+            board_read=["incidents/", "fixes/", "verdicts/"],
+            budget={"usd": 1000},
+        )
+        async with AsyncClient(dir=folder, token=made.token) as customer:
+            plain = {it.__name__: partial(it, client) for it in (swarm, hops, steps, actor, mapped)}
+            await Load(plain | {"budgeted": partial(swarm, customer)}).serve()
+
+
+if __name__ == "__main__":
+    asyncio.run(main(sys.argv[1]))
