@@ -140,7 +140,8 @@ def ls(peer: PeerOption = "", at: DirOption = None, as_json: JsonOption = False)
 
         `kept` is false for a temporary copy that was fetched from another peer.
     """
-    rows, uses = [], []
+    rows: list[dict[str, Any]] = []
+    uses = []
     for name, client in _running(at, peer):
         with client:
             use = client.blobs.ls()
