@@ -118,6 +118,10 @@ def parse_toml(data: bytes) -> dict[str, Any]:
 
 def cause(text: str, error: json.JSONDecodeError) -> str:
     """Why a text is no JSON, by the name of what people do, and what to write instead."""
+    if error.msg.startswith("Illegal trailing comma"):
+        # Since Python 3.13, the error points at the comma instead of the bracket.
+        bracket = len(text) - len(text[error.pos + 1 :].lstrip())
+        error = json.JSONDecodeError(error.msg, text, bracket)
     rest = text[error.pos :].lstrip()
     if not text.strip():
         return "it is empty"
@@ -144,6 +148,8 @@ def cause(text: str, error: json.JSONDecodeError) -> str:
             return f"it is cut off within a text, at column {error.colno}"
         escape = json.dumps(text[error.pos])[1:-1]
         return f"a text holds a control character at column {error.colno}: write {escape}"
+    if _DEEP.search(text, 0, error.pos):  # Newer Pythons parse on, where 3.11 runs out of stack.
+        return "nested too deep"
     what = error.msg.removesuffix(" at").removesuffix(" starting")
     return f"{what} at column {error.colno}"
 

@@ -93,7 +93,7 @@ def test_a_signature_holds_for_its_domain_mesh_and_body_only() -> None:
 
 def test_a_frame_that_is_nested_too_deeply_is_malformed() -> None:
     with pytest.raises(Malformed):
-        decode_frame(b"\x93\x01\x01\x91" + b"\x91" * 100_000 + b"\x01")
+        decode_frame(b"\x93\x01\x01\x91" + b"\x91" * 1_000_000 + b"\x01")
 
 
 @pytest.mark.parametrize(

@@ -117,7 +117,7 @@ def nested(depth: int) -> Any:
     [
         (10**30, "beyond 64 bits"),
         ({"text": "\udcff"}, "UTF-8"),
-        (nested(20_000), "nested too deep"),
+        (nested(300_000), "nested too deep"),
     ],
 )
 def test_a_value_that_cannot_travel_is_refused_and_why(value: Any, why: str) -> None:

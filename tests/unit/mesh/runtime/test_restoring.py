@@ -19,8 +19,9 @@ def test_what_was_taken_in_at_the_limit_of_nesting_is_read_back_at_restart() -> 
     depth = sys.getrecursionlimit() - 1
     value = msgspec.Raw(b"\x91" * depth + b"\x01")
     record = encode_entries([("tasks", Kept((value,)))])
-    with pytest.raises(Unreadable):
-        decode_entries(record)
+    if sys.version_info < (3, 12):  # Later, this limit no longer applies to compiled decoders.
+        with pytest.raises(Unreadable):
+            decode_entries(record)
     before = sys.getrecursionlimit()
     with reading_back():
         (entry,) = decode_entries(record)

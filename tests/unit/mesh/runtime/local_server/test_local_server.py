@@ -156,7 +156,7 @@ def test_a_request_with_a_wrong_field_is_refused_and_the_connection_goes_on(wire
 
 
 def test_a_submission_beyond_all_depth_is_refused_and_the_connection_goes_on(wire: Wire) -> None:
-    wire.send(Submit(request=1, skill="echo", inputs=[msgspec.Raw(b"\x91" * 5000 + b"\x01")]))
+    wire.send(Submit(request=1, skill="echo", inputs=[msgspec.Raw(b"\x91" * 500_000 + b"\x01")]))
     refused = wire.receive()
     assert isinstance(refused, Refused)
     assert (refused.request, refused.kind) == (1, "InvalidInput")
