@@ -33,7 +33,8 @@ _MARKS = (
 _CURLY = "“”„‟«»‘’‚‛"  # noqa: RUF001  # they are what this is about
 _DECIMAL_COMMA = re.compile(r"\s*([+-]?[0-9]+),([0-9]+)\s*")
 _LONG_NUMBER = re.compile(r"[0-9_]{4301}")
-_DEEP = re.compile(r"(?:[\[{]\s*){50}")
+_DEEP = re.compile(r"(?:[\[{]\s*){129}")
+"""More levels than a value may have."""
 
 
 def read_at_most(file: BinaryIO, limit: int = TEXT_LIMIT) -> bytes:
