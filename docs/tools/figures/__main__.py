@@ -4,16 +4,17 @@ import argparse
 import sys
 
 from docs.tools.figures import measuring, page
-from docs.tools.figures.measuring import BENCHMARKS, RESULTS
+from docs.tools.figures.measuring import BENCHMARKS, FLAGS, RESULTS
 
 OPTIONS = {
     "rivals": "the folder of the harness for other systems",
-    "restate": "a Python that has restate-sdk and hypercorn",
+    "restate": "a Python that has restate-sdk, hypercorn and aiohttp",
     "dbos": "a Python that has dbos",
     "collections": "the folder that has Cranfield, CISI and XQuAD",
     "bm25s": "a Python that has bm25s and PyStemmer",
     "beside": "a folder whose .venv has commit a242b26d installed",
-    "seconds": "the time for the rounds beside Restate",
+    "previous": "a folder whose .venv has commit effe9f6c installed",
+    "seconds": "the time for the rounds of rival_steps",
 }
 
 
@@ -36,7 +37,7 @@ def main() -> None:
     def options(name: str) -> list[str]:
         # Other benchmarks would take `--beside` too, and measure twice.
         flags = (*BENCHMARKS[name].needs, "seconds")
-        return [f"--{flag}={given[flag]}" for flag in flags if given[flag]]
+        return [f"--{FLAGS.get(flag, flag)}={given[flag]}" for flag in flags if given[flag]]
 
     if failed := [name for name in names if not measuring.measure(name, options(name), RESULTS)]:
         sys.exit(f"The other results are saved. Run these again: {' '.join(failed)}")

@@ -34,7 +34,11 @@ class Benchmark(NamedTuple):
     timeout_s: int = 150
 
 
+FLAGS = {"previous": "beside"}
+"""The options that a benchmark knows by another name."""
 BENCHMARKS = {
+    "rival_swarm": Benchmark("", ("rivals", "restate"), timeout_s=600),
+    "swarm": Benchmark("", ("previous",), timeout_s=900),
     "calls": Benchmark(),
     "quotes": Benchmark(),
     "streams": Benchmark(),

@@ -5,10 +5,10 @@ from typing import Any
 
 import jinja2
 
-from docs.tools.figures.measuring import BENCHMARKS, ROOT
+from docs.tools.figures.measuring import BENCHMARKS, FLAGS, ROOT
 
 FILES = (ROOT / "docs/benchmarks.md", ROOT / "docs/images/benchmarks.svg")
-OWN_MACHINE = ("real_text", "rival_steps")
+OWN_MACHINE = ("real_text", "rival_steps", "rival_swarm", "swarm")
 """These compare systems within one run. The page names their machines, so those may be others."""
 
 
@@ -44,5 +44,5 @@ def files(results: dict[str, Any]) -> dict[Path, str]:
 
 def _command(name: str) -> str:
     arguments, needs, _ = BENCHMARKS[name]
-    words = [name, *arguments.split(), *(f"--{flag} {flag.upper()}" for flag in needs)]
+    words = [name, *arguments.split(), *(f"--{FLAGS.get(it, it)} {it.upper()}" for it in needs)]
     return f"`python -m tests.benchmarks {' '.join(words)}`"

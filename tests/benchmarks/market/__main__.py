@@ -1,4 +1,4 @@
-"""Compares the market with other routers of real models. See docs/market-benchmark.md."""
+"""Compares the market with other routers of real models. See docs/benchmarks.md."""
 
 import argparse
 import subprocess
@@ -30,7 +30,7 @@ def main() -> None:
     try:
         tuning, reported = read_tasks(options.folder)
     except FileNotFoundError as error:
-        parser.error(f"{error.filename} is missing: docs/market-benchmark.md says where to get it")
+        parser.error(f"{error.filename} is missing: docs/benchmarks.md says where to get it")
     if answers.missing(options.folder):
         subprocess.run([options.python, "-m", answers.__name__, options.folder], check=True)
     known, tasks = answers.cached(options.folder), tuning if options.tuning else reported

@@ -1,6 +1,6 @@
 """Reads three public data sets, and divides their tasks into tuning tasks and reported ones.
 
-The data is not part of the repository. docs/market-benchmark.md says where each file comes from.
+The data is not part of the repository. docs/benchmarks.md says where each file comes from.
 """
 
 import csv
