@@ -21,8 +21,8 @@ from tests.benchmarks.swarms.usage import memory_of
 
 PARTS = 6
 SAMPLE_S, TIMEOUT_S = 5, 120
-LEVEL = 1.02
-"""A figure has levelled off if the last part has at most so many times that of the part before."""
+LEVEL_KB = 2
+"""A figure has levelled off if a chain adds at most this, about a hundredth of what it stores."""
 FILES = {"journals": "journal.db", "other databases": ".db"}
 """Kinds of files, by what their paths contain."""
 OTHER_FILES = "logs, recordings and other files"
@@ -40,9 +40,9 @@ def run(minutes: int = 60, rate: float = 3) -> Iterator[Figure]:
             for name, size in parts[-1].items():
                 yield Figure(f"part {part} of {PARTS}: {name}", size, "MB")
     for name, size in parts[-1].items():
-        growth = size / parts[-2][name]
-        verdict = "has levelled off" if growth <= LEVEL else "still grows"
-        yield Figure(f"growth in the last part: {name}", growth, "times", f"<= {LEVEL}", verdict)
+        growth = (size - parts[-2][name]) * 1000 / (reached * minutes * 60 / PARTS)
+        verdict = "has levelled off" if growth <= LEVEL_KB else "still grows"
+        yield Figure(f"final growth: {name}", growth, "kB a chain", f"<= {LEVEL_KB}", verdict)
 
 
 async def _part(
