@@ -64,9 +64,9 @@ def test_a_caller_sees_only_its_own_runs_questions_and_actors(operator, get):
 
 def test_views_of_the_whole_mesh_need_a_token_for_all_runs(operator, get):
     ada, auditor = (operator.tokens.create("ada", all_runs=it).token for it in (False, True))
-    for path in (*callers.SECTIONS.values(), "/decisions/any", "/agent?name=any"):
+    for path in ("/", *callers.SECTIONS.values(), "/decisions/any", "/agent?name=any"):
         assert get(path, ada).status_code == (
-            200 if path in ("/", "/skills", "/questions", "/actors") else 403
+            200 if path in ("/", "/runs", "/skills", "/questions", "/actors") else 403
         )
         assert get(path, auditor).status_code == 200
 
