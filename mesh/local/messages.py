@@ -511,6 +511,8 @@ class LocalJob(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """The owner: the principal of the token or the post that has led to it."""
     left: Amounts | None = None
     """How much its budgets had left when it was sent, if they stop it beyond that."""
+    began_ms: int = 0
+    """When its leader began this attempt at a workflow, since 1970, from mesh version 11."""
 
 
 class Run(LocalMessage, frozen=True, tag="run"):

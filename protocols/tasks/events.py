@@ -821,6 +821,7 @@ class RunJob(msgspec.Struct, frozen=True):
     is_board_stale: bool = False
     left: Amounts | None = None
     """How much its budgets had left when it was sent, if they stop it beyond that."""
+    began_ms: int = 0
 
 
 class RunQuote(msgspec.Struct, frozen=True, tag="tasks.run-quote"):

@@ -799,8 +799,9 @@ class Steps(Shared):
             self._run_all, self._loop_deadline, leave, after,
         )  # fmt: skip
         self._step_runner = StepRunner(
-            self._job, self._port.children, host, is_strict=strict, may_leave=self._may_leave
-        )
+            self._job, self._port.children, host, is_strict=strict, may_leave=self._may_leave,
+            wall=self._wall,
+        )  # fmt: skip
         self._staleness = StaleReads(self._step_runner)
         self._handler = function
         self._run = WorkflowRun(self._step_runner)
@@ -869,11 +870,13 @@ class Steps(Shared):
         fingerprint: Fingerprint = UNKNOWN,
         *,
         is_harmless: bool = False,
+        may_defer: bool = False,
     ) -> KeptStep:
         """Returns the recorded step, or calls `make` and records its outcome."""
         with self._note_request(label, fingerprint, is_harmless=is_harmless) as request:
-            step_runner = self._workflow("step")
-            return await step_runner.note(request, make, is_repeatable=self._options.repeatable)
+            return await self._workflow("step").note(
+                request, make, is_repeatable=self._options.repeatable, may_defer=may_defer
+            )
 
     @contextmanager
     def _note_request(
@@ -919,7 +922,8 @@ class Steps(Shared):
 
         is_read = label in BOARD_READS
         work = partial(self._marked, make) if is_read else make
-        step = await self._noted(label, work, fingerprint, is_harmless=is_read)
+        is_hop = label == "board.write" and write is None and self._job.event is not None
+        step = await self._noted(label, work, fingerprint, is_harmless=is_read, may_defer=is_hop)
         if is_read and self._staleness is not None:
             self._staleness.suspect(step.place)
         if write is not None:

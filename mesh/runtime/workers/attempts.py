@@ -201,6 +201,7 @@ def local_job(number: int, run: RunJob) -> LocalJob:
         state=run.state,
         budget=run.budget,
         left=run.left,
+        began_ms=0 if run.workflow is None else run.began_ms,
         workflow=None
         if run.workflow is None
         else WorkflowProgress(*msgspec.structs.astuple(run.workflow)),

@@ -123,6 +123,8 @@ RENEW_NS = DEADLOCK_MS * MILLISECOND_NS // 4
 """How often a register is told that reservations are still in use."""
 TICK_LEAST_NS, TICK_MOST_NS = 10 * MILLISECOND_NS, SECOND_NS
 """The range of intervals at which a budget of seconds is charged. The less is left, the shorter."""
+UNCHARGED_MS = 1000
+"""Less time than this is not worth a commit while its attempt runs, unless a budget limits it."""
 YES = msgspec.Raw(encode("yes"))
 REJOINING_NS = 5 * SECOND_NS
 """A redrive resumes a turn before its caller, whose budget it may raise within this time."""
@@ -207,6 +209,8 @@ class Budgets:
         """The attempts that hold a slot, and the time up to which they have been charged."""
         self._metered_ms: dict[Task, int] = {}
         """How many milliseconds each current attempt has been charged so far."""
+        self._uncharged_ms: dict[Task, int] = {}
+        """The milliseconds that are left for a later commit of each current attempt."""
         self._holders: dict[Task, None] = {}
         """The tasks that hold reservations."""
         self._look_at = self._tick_at = self._renew_at = NEVER
@@ -846,6 +850,7 @@ class Budgets:
         if task.state == LEFT:
             self._running.pop(task, None)
             self._metered_ms.pop(task, None)
+            self._uncharged_ms.pop(task, None)
             return
         if task.account.spent_by:
             self._ledger.look(task)
@@ -935,18 +940,20 @@ class Budgets:
 
     def _meter(self, task: Task, now: int) -> None:
         """Charge the time for which an attempt has held its slot."""
-        since = self._running.pop(task, now)
-        elapsed_ms = (now - since) // MILLISECOND_NS
+        held_ms, rest_ns = divmod(now - self._running.pop(task, now), MILLISECOND_NS)
+        elapsed_ms = held_ms + self._uncharged_ms.pop(task, 0)
         before_ms = self._metered_ms.pop(task, 0)
         if task.state == DONE:
             # Refund the time that the attempt spent queued at its worker.
             elapsed_ms = min(elapsed_ms, math.ceil(task.elapsed_us / 1000) - before_ms)
         elif task.current is not None:
+            if 0 < elapsed_ms < UNCHARGED_MS and not _is_timed(task):
+                self._uncharged_ms[task], elapsed_ms = elapsed_ms, 0
             self._metered_ms[task] = before_ms + elapsed_ms
         if elapsed_ms:
             self._charge(task, only(SECONDS, elapsed_ms))
         if task.bounds.budgets and task.current is not None and not task.current.is_parked:
-            self._running[task] = since + elapsed_ms * MILLISECOND_NS
+            self._running[task] = now - rest_ns
             if _is_timed(task):
                 self._tick_at = min(self._tick_at, now + TICK_LEAST_NS)
 

@@ -4,6 +4,11 @@ With the strategy ``auction``, demand is stated for each skill and not for each 
 when it grows, and lowered when slots have been idle for a while. A pool for one named peer
 (``direct``) has its own slots and needs no auction.
 
+For a short skill, an auction and the commit that has to wait for it cost more than a faster host
+could save. So the leader keeps one idle slot at its own peer for five seconds, unless another
+issuer wants it. It keeps none elsewhere, because that would take renewals over the network, and
+could send a task to a peer that has just failed.
+
 With ``least_loaded`` there is no auction either. Two peers are sampled, and the less loaded one
 takes the task. This is the power of two choices (M. Mitzenmacher, 2001): the result is nearly as
 even as if every peer were asked, and slightly stale loads do not send all tasks to the same peer.
@@ -29,7 +34,7 @@ import random
 from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
-from protocols.machine import Now
+from protocols.machine import SECOND_NS, Now
 from protocols.signals import SlotsLost, SlotsRecalled, SlotsReturned, SlotsWanted, SlotsWon
 from protocols.tasks import awards
 from protocols.tasks.commands import ClaimSeen
@@ -65,6 +70,8 @@ DECISIONS_LIMIT = 1024
 """How many decisions on claims are remembered for `mesh why`."""
 POOLS_LIMIT = 1024
 """From this many pools on, empty ones are evicted, together with their measured durations."""
+SHORT_US, KEPT_NS = 50_000, 5 * SECOND_NS
+"""A skill that takes less than the former keeps an idle slot at its leader for the latter."""
 
 
 class Pools(Part):
@@ -295,8 +302,8 @@ class Pools(Part):
             is_met = wanted <= pool.total
             if is_met or pool.shortlist != pool.ranking.shortlist:
                 self._ask(pool, wanted)
-        if pool.check_at == NEVER and (wanted < pool.asked or pool.has_idle()):
-            pool.check_at = now + self._parameters.idle_ns
+        if wanted < pool.asked or (pool.check_at == NEVER and pool.has_idle()):
+            pool.check_at = min(pool.check_at, now + self._parameters.idle_ns)
         self._time(pool)
 
     def stop_buying(self, pool: Pool) -> None:
@@ -385,10 +392,13 @@ class Pools(Part):
         wanted = min(pool.asked, max(pool.demand(self._parameters.units, now), used))
         if wanted < pool.asked:
             self._ask(pool, wanted)
+        kept = None if used else _worth_keeping(pool, now)
         for slots, count in idle:
             slots.peak = min(slots.count, len(slots.running))
-            if count > 0:
-                self._give_back(pool, slots, count)
+            if count > (slots is kept):
+                self._give_back(pool, slots, count - (slots is kept))
+        if kept is not None:
+            pool.check_at = kept.heard_at + KEPT_NS
 
     def _time(self, pool: Pool) -> None:
         if pool.check_at < NEVER or pool.again_at < NEVER:
@@ -430,6 +440,15 @@ class Pools(Part):
             assert pool.running == running[pool], "slots-add-up: running tasks"
             assert pool.delayed == delayed[pool], "one-place: waiting tasks"
             assert pool.aside == aside[pool], "one-place: tasks that wait for a key"
+
+
+def _worth_keeping(pool: Pool, now: int) -> Slots | None:
+    """Return the idle slots of which a pool keeps one, as the module's docstring says."""
+    for slots in pool.slots.values() if pool.ranking is None else ():
+        is_short = slots.pace.samples and slots.pace.mean_us < SHORT_US
+        if slots.is_home and is_short and now < slots.heard_at + KEPT_NS:
+            return slots
+    return None
 
 
 class LeastLoadedPool(Pool):

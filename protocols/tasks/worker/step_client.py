@@ -319,7 +319,9 @@ class StepClient(Part):
         now: int,
     ) -> None:
         self._counter += 1
-        writes = self._board.own_writes() if attempt.reports_writes and self._board else b""
+        # A replay skips no write for a report of spending, which would need a commit to store them.
+        reports_writes = attempt.reports_writes and any(step.kind != SPEND for step in steps)
+        writes = self._board.own_writes() if reports_writes and self._board else b""
         message = StepsWanted(*attempt.key, self._counter, steps, attempt.worker_version, writes)
         held = attempt.held
         if (held.vector != held.told_vector or held.lapse) and self._version.allows(TASK_VECTORS):

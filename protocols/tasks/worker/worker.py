@@ -945,7 +945,7 @@ def run_of(held: HeldJob, now: int) -> RunJob:
         job.timeout_ms, deadline_ms, job.depth, job.traceparent, job.parent, job.space,
         job.principal, job.fencing_token, job.tracestate, job.steps, job.state, job.budget,
         job.workflow, job.scheduled_ms, job.event, job.keyed_ms, held.hosted.group, job.sensitive,
-        left=job.left,
+        left=job.left, began_ms=job.began_ms,
         seller=held.seller, is_board_stale=held.is_board_stale, cause=job.cause,
     )  # fmt: skip
 

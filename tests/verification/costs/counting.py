@@ -1,11 +1,13 @@
-"""Counts the calls, messages and rows that common operations cost three simulated peers.
+"""Counts the calls, messages, rows, Raft entries and virtual time that common operations cost.
 
 The counts depend on neither the machine nor the hash seed. Calls are those of named functions in
 the cores. Comprehensions and lambdas are left out, because Python versions differ in which of them
 are calls. A profile function counts them, so a tool that measures coverage does not interfere.
 
 Each operation is repeated in all partitions, so that it matters little which peer leads which. The
-counts include the heartbeats and probes of the virtual time that passes meanwhile.
+counts include the heartbeats and probes of the virtual time that passes meanwhile. There are three
+simulated peers, and four for a vote and for the README's swarm. The time is the least of all
+repetitions, because simulated disks stall at random, and a fixed sleep would be in every one.
 """
 
 import sys
@@ -21,12 +23,15 @@ from mesh import Agent, Bid, Context
 from mesh.core.peer import PeerCore
 from mesh.testing import LocalMesh
 from protocols.partitions.storage.store import ChangeRows
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from simulations.world.peer import SimulatedPeer
 from simulations.world.store import SimulatedStore
+from tests.support.pages import blocks
+from tests.support.paths import ROOT
 
 SEED = 1
 """Fixed, because a budget is compared with one run."""
-REPEATS, STEPS = 24, 8
+REPEATS, REPEATS_OF_FOUR, STEPS = 24, 8, 8
 SETTLE_S = 0.25
 """Replicas apply their committed entries within this time."""
 SOURCES = tuple(str(Path(package.__file__).parent) for package in (protocols, mesh.core))
@@ -77,25 +82,51 @@ async def react(ctx: Context, value: int) -> None:
     reacted.add(value)
 
 
-def _react(local, number):
+@agent.on("hops/", strict=True)
+async def hop(ctx: Context, value: int) -> None:
+    await ctx.board.put(f"landed/{value}", value)
+    reacted.add(value)
+
+
+def _react(local, prefix, number):
     reacted.clear()
-    local.client.board.put(f"watched/{number}", number)
+    local.client.board.put(f"{prefix}/{number}", number)
     local.run_until(lambda: number in reacted)
+
+
+def _vote(local, number):
+    assert local.client.decide("judge", {"fix": f"add index {number}"}).choice == "approved"
+
+
+def _chain(local, number):
+    posted = local.client.board.post({f"incidents/{number}": f"database {number} is slow"})
+    assert posted.wait().state == "done"
+    assert local.client.board.get(f"verdicts/{number}") == "add an index: approved"
+
+
+def _readme_swarm():
+    (source,) = [it.text for it in blocks(ROOT / "README.md") if it.file == "swarm.py"]
+    exec(source, names := {"__name__": "swarm"})  # It is our own README.
+    return [each for each in names.values() if isinstance(each, Agent)]
 
 
 def _keyed(local, skill, key, **inputs):
     local.client.options(key=f"{skill}-{key}").call(skill, **inputs)
 
 
-OPERATIONS = {
+OF_THREE = {
     "call": lambda local, n: local.client.call("plain", number=n),
     "step": lambda local, n: _keyed(local, "steps", n),
     "actor call": lambda local, n: local.client.call("add", name=str(n)),
     "quoted task": lambda local, n: _keyed(local, "quoted", n, number=n),
     "write": lambda local, n: local.client.board.put(f"plain/{n}", n),
-    "reaction": _react,
+    "reaction": lambda local, n: _react(local, "watched", n),
+    "hop": lambda local, n: _react(local, "hops", n),
 }
-"""A step includes its share of its workflow's start and end, and a reaction its write."""
+"""A step includes its share of its workflow's start and end, and a reaction its write. A hop is a
+reaction that writes another entry."""
+OF_FOUR = {"vote": _vote, "chain": _chain}
+OPERATIONS = OF_THREE | OF_FOUR
 
 
 class Cost(NamedTuple):
@@ -104,25 +135,37 @@ class Cost(NamedTuple):
     calls: float
     messages: float
     rows: float
+    entries: float
+    ms: float
 
 
 def measure(seed=SEED):
     """Return the cost of each operation, and its calls by function."""
     costs, functions = {}, {}
-    with LocalMesh(peers=3, agents=agent, seed=seed) as local:
-        for name, operate in OPERATIONS.items():
-            for number in range(REPEATS, REPEATS + 3):  # These fetch specs and win slots.
-                operate(local, number)
-            local.run(SETTLE_S)
-            with _counting_calls() as calls, _counting_output() as output:
-                for number in range(REPEATS):
-                    operate(local, number)
-                local.run(SETTLE_S)
-            times = REPEATS * (STEPS if name == "step" else 1)
-            totals = calls.total(), output["messages"], output["rows"]
-            costs[name] = Cost(*[round(total / times, 1) for total in totals])
-            functions[name] = [(each.co_qualname, n / times) for each, n in calls.most_common()]
+    meshes = (3, [agent], OF_THREE, REPEATS), (4, _readme_swarm(), OF_FOUR, REPEATS_OF_FOUR)
+    for peers, agents, operations, repeats in meshes:
+        with LocalMesh(peers=peers, agents=agents, seed=seed) as local:
+            for name, operate in operations.items():
+                share = STEPS if name == "step" else 1
+                costs[name], functions[name] = _measure(local, operate, repeats, share)
     return costs, functions
+
+
+def _measure(local, operate, repeats, share):
+    for number in range(REPEATS, REPEATS + 3):  # These fetch specs and win slots.
+        operate(local, number)
+    local.run(SETTLE_S)
+    seconds = []
+    with _counting_calls() as calls, _counting_output() as output:
+        for number in range(repeats):
+            began = local.now
+            operate(local, number)
+            seconds.append(local.now - began)
+        local.run(SETTLE_S)
+    times = repeats * share
+    totals = calls.total(), output["messages"], output["rows"], output["entries"]
+    cost = Cost(*[round(it / times, 1) for it in totals], round(min(seconds) * 1000 / share, 1))
+    return cost, [(each.co_qualname, n / times) for each, n in calls.most_common()]
 
 
 @contextmanager
@@ -156,6 +199,11 @@ def _counting_calls():
 def _counting_output():
     counts = Counter()
     transmit, begin, take = SimulatedPeer.transmit, SimulatedStore.begin, PeerCore.take_records
+    commit = CommitOutbox.commit
+
+    def committing(self, partition, changes):
+        counts["entries"] += bool(changes)  # Without any, a leader only confirms that it leads.
+        commit(self, partition, changes)
 
     def transmitting(self, core, to, messages):
         counts["messages"] += len(messages)
@@ -175,5 +223,6 @@ def _counting_output():
         patch.object(SimulatedPeer, "transmit", transmitting),
         patch.object(SimulatedStore, "begin", beginning),
         patch.object(PeerCore, "take_records", taking),
+        patch.object(CommitOutbox, "commit", committing),
     ):
         yield counts

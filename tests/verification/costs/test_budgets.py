@@ -1,4 +1,4 @@
-"""Common operations cost no more calls, messages and rows than their budgets allow."""
+"""Common operations cost no more calls, messages, rows, entries and virtual time than allowed."""
 
 import pytest
 

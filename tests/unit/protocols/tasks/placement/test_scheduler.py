@@ -244,6 +244,41 @@ def test_slots_that_stay_idle_are_returned_and_demand_falls_first() -> None:
     assert made["a"].tasks.deadline() is None
 
 
+def at_home() -> Mesh:
+    """Return a leader that hosts a short skill itself, a second after a burst of its tasks."""
+    made = Mesh("a", parameters=TaskParameters(units=50))
+    made.start("a", (skill(), 4))
+    made.run(10 * MILLISECOND_NS)
+    made["a"].submit(*[spec() for _ in range(4)])
+    made.run(SECOND_NS)
+    return made
+
+
+def test_one_idle_slot_at_the_leaders_own_peer_is_kept_for_a_while() -> None:
+    made = at_home()
+    assert (wanted(made)[-1], [lot[2] for lot in made.lots.values()]) == (0, [1])
+    made.auction_is_open = False
+    (task,) = made["a"].submit(spec())
+    made.run(SECOND_NS)
+    assert made["a"].settled[task].state == "done"
+    made.run(5 * SECOND_NS)
+    assert not made.lots
+
+
+def test_a_kept_slot_goes_back_at_once_if_another_issuer_wants_it() -> None:
+    made = at_home()
+    ((lot, _),) = made.lots
+    made["a"].command(
+        SlotsRecalled(lot, skill().name, skill().version, peer_id("a"), 1, if_idle=True)
+    )
+    assert not made.lots
+
+
+def test_a_long_skill_keeps_no_idle_slot(monkeypatch) -> None:
+    monkeypatch.setattr("protocols.tasks.placement.pools.SHORT_US", 0)
+    assert not at_home().lots
+
+
 def test_of_slots_half_used_the_idle_half_is_returned() -> None:
     made = mesh()
     made["b"].run = hanging
