@@ -595,6 +595,11 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
         call is interrupted, the tasks that were sent keep running. With idempotency keys, repeating
         the whole call is always safe.
 
+        The handles work like those from `handle`, and so do those of `submit` beyond 1,024
+        unfinished tasks. They need the mesh to still have the task, and wait for an unavailable
+        partition even beyond the task's deadline. Their ``state`` is ``accepted`` until the peer
+        has answered.
+
         Args:
             skill: The skill's name, ``name@version``, or the decorated function.
             inputs: The inputs of each task. They are read lazily, a few batches ahead.
@@ -1243,6 +1248,15 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
         The original is not changed. If you set an idempotency key with ``options(key=…)``, forking
         the same run again with that key starts no second fork, even from a different step. No other
         option applies: the new run has those of the original.
+
+        A fork keeps the input, principal, tags, state and random numbers, and gets the tag
+        ``forked_from``. It also inherits the steps that began beside the chosen one and succeeded.
+        Children and unread messages stay with the original, and a later call with a ``key`` joins
+        its existing task. An inherited step that was given ``ctx.task`` counts as a difference in
+        the replay, so fork from that step.
+
+        A fork is refused for an actor's turn, from a withdrawn step, after a ``ctx.submit`` that
+        has not succeeded, and if it would inherit work that was undone.
 
         Args:
             task: The original's task id.

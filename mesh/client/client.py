@@ -22,6 +22,12 @@ class Client(Calls):
 
     The peer that a client is connected to is called its home peer.
 
+    A client with a `url` leaves a connection that is silent for about 10 s, and raises `NoPeer` if
+    it finds no other within about 30 s. It continues its calls and streams under the same keys, but
+    a redrive has no key and raises ``OutcomeUnknown``. It follows no redirects, and ignores
+    ``HTTPS_PROXY``, ``MESH_URL`` and ``MESH_TOKEN``. The URL may have a path prefix that a proxy
+    removes.
+
     Args:
         dir: The mesh folder. The default is ``$MESH_DIR``, the nearest ``.mesh``, or the user's
             only running mesh.

@@ -401,6 +401,12 @@ class Context(Reviewing):
     def options(self, **changes: Unpack[HandlerChanges]) -> "Context":
         """Returns a copy of this context whose calls use the given options, such as a timeout.
 
+        Some options have no effect, and give the run a warning, or a plain skill a line in its log.
+        These are ``timeout`` and ``deadline`` for `ask` and `receive`; ``deadline``, ``delay`` and
+        ``at`` for `step`; and ``repeatable=False`` for a call. A strict workflow refuses them as
+        ``InvalidOption``. ``budget``, ``exclusive``, ``requires`` and ``to`` have no effect on a
+        `step` either, but only give a warning, even in a strict workflow.
+
         Args:
             changes: The options of `Client.options`, except ``principal``, ``patience`` and
                 ``awaited``, which are for clients. ``fresh=True`` starts a new child instead of
@@ -560,6 +566,10 @@ class Context(Reviewing):
 
     async def combine(self, answers: Iterable[Any], how: How = ALL) -> Any:
         """Combines several answers into one.
+
+        The confidence of the last 128 results is found, unless they were transformed or came
+        through `asyncio.gather`. There is a warning if a confidence had to be guessed. A `Vote`
+        ignores case and extra whitespace, and keeps records under ``records/`` on the blackboard.
 
         Args:
             answers: Plain values, or `Answer` objects, which add an author, a confidence and a

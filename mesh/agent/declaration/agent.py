@@ -684,6 +684,15 @@ class Agent:
         a workflow, and a plain one a skill. To use a skill that is declared already, put this
         decorator above the one that declares it.
 
+        With ``start="now"``, each leader begins when it hears of the reaction, which ``mesh up``,
+        ``mesh reload`` and `mesh.embedded` wait for. An entry from the five seconds before is
+        handled if it had not reached that leader. Deleting a skipped entry starts nothing.
+
+        Keep `renamed_from` until every partition has had a leader with it. If the old and the new
+        prefix have no key in common, the rename waits until no host declares the old name. A run
+        that has begun follows a rename if the skill's version is the same. Former names stay taken
+        until the reaction is removed.
+
         Args:
             prefix: What the keys begin with, such as ``"incidents/"``.
             name: The name of the reaction and of its skill, by default that of the function.

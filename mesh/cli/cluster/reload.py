@@ -67,6 +67,11 @@ def reload(
     will be handled again.
 
     Notes:
+        --everywhere gives up on a peer that is silent for 15 s or needs more than 15 minutes, and
+        that peer may then run either code. It skips dead members, and then exits with status 1.
+
+        A reload is refused while four old workers of one file are still finishing their tasks.
+
         --json prints a line per peer and file: `{"peer", "target", "replaced", "error", "kept"}`.
     """
     from mesh.local.ipc.discovery import find_folder

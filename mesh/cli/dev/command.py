@@ -58,6 +58,16 @@ def dev(
     With --json it prints `{"ui", "gateway", "token"}` once it serves, with null for a server that
     is not installed, and everything else goes to stderr. The exit status is 0 after Ctrl-C, SIGTERM
     or `mesh down`, and 2 if the folder or a given port is in use.
+
+    Notes:
+        It watches the files that Python code opens, but does not see a test such as
+        `Path.exists()`. It watches the folders that the agents list while they load, except for
+        `os.listdir` and `Path.iterdir` on a folder from which Python imports.
+
+        If the agents read a file while they load, and their subprocess or a C library rewrites it
+        more than two seconds after the load, that counts as a save.
+
+        With --debug-port, only the first peer hosts the agents.
     """
     import asyncio
 

@@ -40,6 +40,12 @@ def ready(
     """Exit with status 0 if the peer serves, with agents loaded and replicas caught up.
 
     Notes:
+        A restarted peer learns that its replicas are behind only once a leader has reached it, and
+        can pass until then. A peer with an empty store waits up to 30 s to learn which replicas it
+        should have. A replica that must be rebuilt fails the probe until it is replaced, or its
+        peer has heard no leader for five minutes. A later crash of an agent's process does not fail
+        the probe.
+
         --json prints lines of `{"name", "probe", "ok", "why"}`.
     """
     _probe("ready", name, timeout, at, as_json)

@@ -84,6 +84,11 @@ def tasks(
     Notes:
         Partitions without a leader, and peers that did not answer within 2 s, are named on stderr.
 
+        A text search leaves out values over 64 KiB, and the inputs over 4 KiB of ended tasks other
+        than workflows and dead letters. It leaves out all values of a skill that marks anything as
+        `Sensitive` or whose schemas the leader does not know, and of a task that has inherited a
+        sensitive value. It does find a value that a client passed to a skill without the mark.
+
         --json prints lines with the keys of `task` except `"result"`.
     """
     from mesh.local.requests.task_search import selection
