@@ -53,7 +53,7 @@ def answer(client, task, text):
 
 def go_back(folder):
     """Run the manual's commands for going back, and return their exit status."""
-    section = (ROOT / "docs/operate/migrate.md").read_text().partition("## Going back")[2]
+    section = (ROOT / "docs/operate/upgrade.md").read_text().partition("### Going back")[2]
     commands = section.split("```")[1].removeprefix("sh").replace(".mesh", "mesh")
     script = f'mesh() {{ "{sys.executable}" -P -m mesh.cli "$@"; }}{commands}'
     return subprocess.run(["sh", "-c", script], cwd=folder, check=False).returncode

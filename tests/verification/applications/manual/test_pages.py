@@ -267,7 +267,7 @@ def test_the_press_of_the_page_on_testing(mesh, app):
     assert set(app.printed) == {"All about tides."}
 
 
-@example("operate/permissions.md", "# shop.py")
+@example("operate/access.md", "# shop.py")
 def test_a_question_for_a_manager(mesh, app):
     handle = mesh.client.options(principal="ada").submit("refund", order=7)
     manager = mesh.connect(token=mesh.client.tokens.create("max", roles=["manager"]).token)
@@ -315,7 +315,7 @@ def test_actors_count_apart(mesh, app):
     assert counts == [1, 1, 2]
 
 
-@example("build/try-and-chat.md")
+@example("operate/web-ui.md")
 def test_an_actor_streams_its_answers(mesh, app):
     for count in (1, 3):
         reply = "".join(mesh.client.call("chat", user="ada", text="Hello"))
@@ -433,7 +433,7 @@ def test_blobs(mesh, app):
     assert mesh.client.blobs.get(loud) == b"QUIET"
 
 
-@example("operate/see-what-happens.md")
+@example("operate/monitor.md")
 def test_a_skill_that_maps(mesh, app):
     assert mesh.client.call("review", pages=4) == 14
 
@@ -464,7 +464,7 @@ ONE_CALL = [
         {"query": "ink"},
         ["a passage on ink"],
     ),
-    ("operate/pause-and-prioritise.md", "Agent(", "send", {"to": "ada"}, "sent to ada"),
+    ("operate/runbooks.md", "Agent(", "send", {"to": "ada"}, "sent to ada"),
     (
         "operate/run-agents.md",
         "# sign_in.py",
@@ -472,8 +472,7 @@ ONE_CALL = [
         {"user": "ada", "password": "open sesame"},
         "token-of-ada",
     ),
-    ("operate/run-workers.md", "Agent(", "shout", {"text": "hello"}, "HELLO"),
-    ("operate/scale-workers.md", "Agent(", "render", {"frame": 1}, "frame-1.png"),
+    ("operate/run-agents.md", "# render.py", "render", {"frame": 1}, "frame-1.png"),
 ]
 EXPLORED += [each[:2] for each in ONE_CALL]
 
