@@ -89,6 +89,13 @@ def revoke(
     Notes:
         Without --force, the status is 1 if a partition would lose its majority.
 
+        A new peer that takes the name of a lost one is a different member, and `--to NAME` means
+        the live peer. To revoke the lost peer, give its id, which `mesh doctor` shows.
+
+        If you revoke the issuer key of the folder in which you run the command, that key is
+        replaced, and the folder's running peers get new credentials first. `mesh up` does not start
+        a revoked peer, and `mesh remove` takes such a peer out of its folder.
+
         --json prints `{"id", "serial", "reason", "elector", "left", "by", "issuer", "told",
         "replicated", "stored_by"}`.
 
@@ -405,6 +412,12 @@ def rotate(
     """Replace the root key. The old key signs the new one, and expires after a grace period.
 
     Notes:
+        The new root key reappoints all issuers that are still members. It reappoints the first
+        host's `issuer.key` only if you rotate on that host.
+
+        The electors must also commit their list under the new key. If too few of them are running,
+        the command says so, and the next change of the electors completes the rotation.
+
         --json prints `{"root", "predecessor", "retires", "issuers": [id], "renewed": [peer],
         "old_key", "told", "electors_named_anew"}`.
 

@@ -74,6 +74,13 @@ def backup(
         With --list or --verify, the status is 1 if it finds damage, or if the newest backup that
         lacks nothing is older than --max-age. An absent peer without replicas is no lack here.
 
+        --keep never deletes the newest backup that lacks nothing, or the last one with the writes
+        of an absent peer without replicas. It also spares the backups of another mesh, and a
+        restored mesh counts as another.
+
+        A backup with a damaged manifest does not count towards --keep, and fails --list until newer
+        backups have replaced it.
+
         --json prints `{"backup", "taken", "seconds", "bytes", "mesh", "release", "partitions",
         "peers", "absent", "missing_blobs", "deleted"}`.
 

@@ -272,6 +272,10 @@ def drain(
         Exits with status 1 if a partition would lose its majority. It warns if the peer is an
         elector, or if tasks are left with a single copy or only one voter, which --wait names.
 
+        A drain that would leave one running peer waits for any peers that are down and still hold
+        replicas. Start such a peer, add a new one, or revoke the lost one. The last peer of a mesh
+        keeps its replicas, and stays until its tasks have ended.
+
         --json prints `{"name", "state": "draining" or "left", "idle", "undecided", "keeps",
         "blocked", "only_copy"}`.
 

@@ -65,6 +65,12 @@ def backlog(
     If a partition did not answer, the exit status is 4.
 
     Notes:
+        `backlog` is the sum of `queued` and `running`. It includes tasks that wait for a rate limit
+        or an exclusive key. It leaves out tasks that are not due yet, that are still in a peer's
+        local store, or that count as `paused`. Tasks that wait on disk count as `paused` only if
+        their whole skill or type of actor is paused. `oldest_seconds` includes the time for which a
+        task was delayed or suspended.
+
         --json prints lines of `{"skill", "backlog", "queued", "running", "paused",
         "oldest_seconds", "wait_for_workers", "complete"}`.
     """

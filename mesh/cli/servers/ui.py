@@ -48,6 +48,20 @@ def ui(
     Notes:
         It needs the extra `ui`.
 
+        The map can miss an agent's writes. Only a task that a reaction or a subscription has led to
+        lists its writes, and at most 32 of them. The map finds other writers through the runs that
+        they trigger and the first three entries of each space, and shows their counts as "at
+        least". It draws a vote only if that was held in a chain. It has cards for 40 prefixes
+        without a reaction, and the rest share one card.
+
+        A timeline shows 1,000 tasks, the last 256 steps of each, and 500 lines of their logs. It
+        draws a wait for a slot as running time until the attempt has ended, and always if the
+        attempt ran on another host. A model request that was stopped appears only if it ran on the
+        UI's host, and without its prompt, answer or tokens.
+
+        Inputs are shown up to 64 KiB. Once a task has ended, the limit is 4 KiB, except for
+        workflows and dead letters.
+
         --json prints `{"url", "token"}` once it serves, then nothing.
 
         A generated token is included in `url`. One from $MESH_UI_TOKEN is never printed.

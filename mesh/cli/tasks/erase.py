@@ -57,6 +57,13 @@ def erase(
     Exits with status 1, and erases nothing, if one of the runs has not ended.
 
     Notes:
+        Workers remember recent results for a minute. So for a fork or a run with an idempotency
+        key, the command waits until a minute after the run's end.
+
+        The command names the actors that the runs have called and the entries that they have
+        handled. For the work of a token or a chain, it also names the first 32 entries that each
+        task has written. It does not know what a client has written directly.
+
         --json prints `{"task", "erased", "runs", "tasks", "kept", "caused", "unsearched", "key",
         "keys", "wait_s", "is_kept_cut", "remains"}`.
 
