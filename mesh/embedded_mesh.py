@@ -60,6 +60,34 @@ def embedded(
     workflows' warnings, stranded runs and calls that queue for a single slot are logged as
     warnings of the logger ``mesh.embedded.notices``.
 
+    If the peer's process is frozen, calls and streams wait up to five minutes for it.
+
+    If async handlers share the application's event loop and something blocks that loop, plain
+    skills are not affected. What happens to async tasks depends on the cause, and the times are ten
+    times as long while the blocking code computes instead of waiting:
+
+    - A synchronous `Client` blocks it. The tasks run inside the blocking call, while the
+      application's own tasks and timers wait. If all handlers only wait for locks, events or queues
+      for 5 s, a blocking wait for one of those tasks raises `RuntimeError`, and the task goes on
+      when the loop does. That also happens if a handler needs one of the application's uvloop
+      connections. The connections that handlers open themselves use asyncio's transports.
+    - Other code of the application blocks it. Tasks that have not begun run on another loop after 5
+      s. Those that have begun fail as ``LoopBlocked`` after 60 s, and need a redrive. That ends a
+      wait for their results, but not a wait for something that they would have done, such as
+      setting a `threading.Event`.
+    - A handler or a debugger blocks it. All async tasks wait.
+
+    On that other loop, a shared HTTP client can fail after it has sent its request. The mesh does
+    not retry a step or task that fails there with asyncio's "different event loop" error, but a
+    library's own retries can still repeat the request.
+
+    If two scripts at one peer host the same skill name, a call that passes its script's own
+    function is refused as ``SkillConflict``. Once a script has called its own function, another
+    script that embeds that name is refused at its start, until the first has left. Calls by name,
+    calls of a function that the script does not host, a workflow's calls and unfinished tasks go to
+    any host. Agents belong to one script if they come from one file or one process, or if both
+    their names and their files' names are equal.
+
     Args:
         agents: The agents to host. Plain handlers run in threads. Under ``async with`` in asyncio,
             async handlers run on the caller's event loop, and otherwise on one of their own.

@@ -854,7 +854,9 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls, AsyncMarketCalls):
 
         Args:
             cron: A cron expression, such as ``"0 8 * * 1-5"``. If it has six fields, the first one
-                is the second of the minute.
+                is the second of the minute. Weekdays may wrap, as in ``FRI-MON``, and day fields
+                take ``?``. The shorthands are ``@hourly``, ``@daily``, ``@midnight``, ``@weekly``,
+                ``@monthly``, ``@yearly`` and ``@annually``.
             skill: The skill to run. Each run uses the highest version at that time, unless
                 ``name@version`` or the option `version` pins one.
             input: The skill's keyword inputs.

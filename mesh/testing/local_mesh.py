@@ -56,6 +56,12 @@ class LocalMesh(Faults):
     reproduces a run. The mesh can raise `ForeignAwait`, `NotRecorded`, `BadRecording` and
     `Violation`.
 
+    Long waits in which no handler runs are skipped, except a wait for a rate limit. While no task
+    is open, only a single wait of 1,000 seconds or more is skipped. An asyncio task or timer that a
+    skill leaves behind goes on until it ends, its peer dies or the test is over, and no time is
+    skipped meanwhile. An error in a callback of the event loop is logged, and the handler goes on.
+    Unlike on real peers, handlers see the test's context variables, except under `explore`.
+
     Args:
         peers: The number of peers, which are named ``peer-1``, ``peer-2`` and so on.
         agents: One agent or several, which every peer runs, or a dict from peer names to agents.

@@ -50,6 +50,11 @@ class ScriptedModel:
     It speaks the APIs of OpenAI, Anthropic and Gemini, with or without streaming, at any URL. It
     also stands in for the local model, which is then neither downloaded nor started.
 
+    A token is four characters. An answer that exceeds the request's ``max_tokens`` is cut there and
+    marked as its provider would mark it, and a tool call that does not fit is left out. Outside
+    `explore`, a blocking client's pauses between retries take real time, and its answers in a plain
+    step take no time.
+
     Args:
         script: One text for all requests, a dict from parts of prompts to answers, or a function
             from a `ModelRequest` to an answer. An answer is a text, a `ToolCall`, a list of

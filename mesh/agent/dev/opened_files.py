@@ -2,6 +2,18 @@
 
 The events come before the operation, so the command hears of a write before it can see one. What a
 C library or another process opens raises no event.
+
+`mesh dev` watches a file once the load or a handler has opened it for reading. It also watches a
+missing file that a load has tried to read, the target of a link, and a folder that a load has
+listed. A change of a watched file reloads nothing in these cases:
+
+- The agents write, move or delete the file, as with a log or an SQLite database. It then counts as
+  theirs until code is next saved. If their load has read it, the user is told of the change.
+- The user has deleted the file. The agents keep what they have read, and the user is told if the
+  load has read it.
+- Only handlers read the file, and one of them has already read a newer version.
+- The file has changed during three loads in a row, or within two seconds after nine, so a
+  subprocess may be writing it. The user is told, and a save a few seconds later counts again.
 """
 
 import os

@@ -126,6 +126,11 @@ def up(
 
         While `mesh dev` runs in the folder, the peers that `up` starts without --agents join it.
 
+        A notification of --notify needs exit status 0 or a 2xx answer within 30 s, and is otherwise
+        retried after 1 s to five minutes. A command runs without a shell, and only its program and
+        its script may have relative paths. For a URL, redirects are not followed, proxy variables
+        apply, and `user:password@` becomes Basic authentication.
+
         --partitions and --replicas cannot be changed later. `up` returns when the peers see each
         other and their partitions are ready, which means that each has a leader and all its
         replicas. It waits only for partitions in which the folder's peers hold a majority of the

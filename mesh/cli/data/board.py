@@ -333,6 +333,14 @@ def import_entries(
     Notes:
         It says on stderr which type each column of a table got, and which fields it left out.
 
+        The file may be gzipped. A CSV column becomes numbers, booleans or JSON only if all its
+        cells are of that type, so `01234` stays text. Two rows with the same id are refused. Of a
+        table with the columns `key` and `value`, the value is stored as text.
+
+        The import needs about the size of its data in $TMPDIR. The checkpoint for --resume is in
+        $XDG_STATE_HOME/stigmesh/imports. Before you resume, you may correct the lines that were not
+        written.
+
         `ttl` is seconds or a duration, and counts from when the line is read. A policy, a quota or
         an outage can still stop an import halfway, and it is safe to repeat or to resume.
 

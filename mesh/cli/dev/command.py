@@ -67,6 +67,21 @@ def dev(
         If the agents read a file while they load, and their subprocess or a C library rewrites it
         more than two seconds after the load, that counts as a save.
 
+        A change reloads nothing if the agents themselves write the file, if you have deleted it, or
+        if only a subprocess or a C library reads it. Save an agent file then, or run `mesh reload
+        --all`.
+
+        After `mesh up`, all peers host the files that you name here, and the next `mesh up` runs
+        its saved agents again. `mesh up` beside a running `mesh dev` starts the missing peers,
+        which get its variables. A smaller -n is refused, so use `mesh remove`.
+
+        A larger -n makes the new peers electors, and keeps the strong board. That needs a mesh
+        without other hosts, in which all earlier peers are electors. A new peer that is not running
+        becomes an elector at a later start, unless you have changed the electors by then. To keep
+        the electors fixed, stop `mesh dev` and delete the folder's `dev.lock`.
+
+        On macOS, `kill -9` leaves the web UI and the gateway running.
+
         With --debug-port, only the first peer hosts the agents.
     """
     import asyncio

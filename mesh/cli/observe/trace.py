@@ -90,8 +90,23 @@ def trace_chain(
         words what is missing. What has yet to begin has the kind `pending`, and `why`.
 
         An entry has `content`: `{"source", "value"}`. The source is `seen` (by the reaction `by`)
-        or `written` if the value is this chain's. Otherwise it is `last`, `merged`, `current`,
-        `later`, `gone` or `unknown`. A value over 64 KiB is left out, and `bytes` has its size.
+        or `written` if the value is this chain's. A value over 64 KiB is left out, and `bytes` has
+        its size.
+
+        With the other sources, the value may not be the chain's. `last` is the run's last write,
+        but the next run may have had an earlier one. `merged` is the present state of a counter,
+        set, map or log. `current` is the present value, which a client has written without a post.
+        `later` is from another write, `gone` means deleted or expired, and `unknown` that the peer
+        is of an older release.
+
+        A value is masked if a reaction in the trace takes it as `Sensitive`, and a vote's answers
+        are masked as its skill's result is. Without --full, values are shortened after 200
+        characters. A run shows up to ten bids and ten votes, but no vote that a plain skill or a
+        step's function has held.
+
+        A posted chain's bill is the `spent` of its report. That of any other chain is the sum of
+        its stored runs and their voters, and has `calls` and `seconds` only if all of them have a
+        budget.
 
         A run has `{"task", "hop", "state", "error", "agent", "peer", "auction", "earlier", "spent",
         "feedback", "calls", "votes", "waits_for", "has_budget", "may_pass_on"}`, and `given` if it

@@ -252,6 +252,23 @@ class AsyncBoard:
     ) -> list[Found]:
         """Returns the entries that best match a vector, some words or both, best first.
 
+        A search by words follows these rules:
+
+        - Case, the accents of Latin letters and the vowel points of Hebrew are ignored, and a digit
+          is the same in every script.
+        - English, Russian, Greek, Arabic and Tamil words match by their stems. English words such
+          as "the" count for very little, unless they are in capitals.
+        - Chinese, Japanese, Korean, Thai, Lao, Khmer and Burmese match by pairs of characters. Han
+          characters also match singly, with less weight, unless the query has just two in a row.
+        - Entries outside the prefix, the filter or a token's rights do not change the scores. Equal
+          scores are ordered by key.
+        - The mesh's own entries, such as policies, are found only with a prefix under ``mesh/``.
+
+        To a filter, a log, a set or a multivalue is a list, and only `delete_many` sees the fields
+        of its items. A filter gives a warning if its None selects a missing field without
+        ``$exists``. It also gives one if a range of numbers or ``$contains`` selects nothing
+        because the field is text in the first 100 entries under the prefix.
+
         Args:
             wanted: A query vector, or text that the embedder turns into one. It is compared with
                 the entries' embeddings by cosine similarity.
@@ -377,6 +394,7 @@ class AsyncBoard:
             ttl: The time after which the key expires and reads as absent.
             embedding: The vector that `search` compares.
             keep_embedding: Whether the new value keeps the embedding of the one that it replaces.
+                That is refused if the value's ``embedding_model`` changes.
             durable: Whether the write must also survive a power cut.
 
         Raises:

@@ -42,6 +42,38 @@ def explore(
     what it has covered, or raises an `AssertionError` that tells the story of the smallest failing
     run and how to replay it.
 
+    If there are more single faults than runs, the less promising ones share a run, up to three at a
+    time. A replay fails if one of its faults does not strike, as after a step is renamed. An outage
+    that the test starts with `ScriptedModel.fail` is made longer together with the test's waits,
+    and no other fault of the model is injected during it. A `LocalMesh.pause` of the test's own is
+    not made longer.
+
+    These runs do not count as failures, and the summary says how many there were:
+
+    - A long fault made a time limit end a task, whose error reached the test or became a dead
+      letter.
+    - After ``overtake``, the test failed before its next action, or while the handler was still
+      held up.
+    - After ``overtake``, the test also fails if the whole run that was held up comes after its next
+      action, so it relies on `LocalMesh.run` to order its own actions. That run does count if one
+      event overtook another at the same subscriber, which an event's ``key`` prevents.
+    - The test's own outage was made longer, and a task failed.
+    - A crash or a split broke a request of the test itself, or made a poison task.
+
+    The simulation has these gaps:
+
+    - ``time.perf_counter``, ``time.clock_gettime``, ``uuid1`` and the clocks in a thread that a
+      handler starts itself stay real. ``secrets``, ``os.urandom``, an unseeded ``random.Random()``
+      and the order of a set do not follow the seed.
+    - A crash frees the locks and semaphores that its handlers hold in ``with`` statements, but not
+      those from ``acquire()``. A thread that sleeps while it holds a lock from ``acquire()`` stops
+      the whole run if another thread waits for that lock.
+    - An inline handler runs in one piece, and so does a step inside a lock's ``with`` block.
+    - No fault strikes a tool that runs at its provider. A tool of an MCP server, or a node that is
+      a ``Runnable`` instead of a function, is struck only after it has run, and not by ``error``.
+    - Within one attempt, only votes, published events and requests to the strong board are
+      overtaken by later requests. A real peer also takes the others in order.
+
     Args:
         agents: As for `LocalMesh`.
         runs: The number of runs. The first has no fault, the next have one each, and the rest have
