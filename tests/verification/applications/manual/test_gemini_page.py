@@ -14,5 +14,5 @@ def test_gemini_answers(file, monkeypatch, run_seed):
     def test_an_answer(mesh, app):
         assert mesh.client.call("ask", prompt="May I return a kettle?") == "You may not."
 
-    app = load("build/anthropic-and-gemini.md", [f"# {file}"], monkeypatch)
+    app = load("build/use-models.md", [f"# {file}"], monkeypatch)
     explored(test_an_answer, app, run_seed, model=ScriptedModel("You may not."))

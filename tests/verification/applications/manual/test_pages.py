@@ -21,8 +21,8 @@ from tests.verification.applications.manual.examples import (
 
 EXPLORED = []
 ELSEWHERE = [
-    ("build/anthropic-and-gemini.md", "# gemini_agent.py"),
-    ("build/anthropic-and-gemini.md", "# gemini_graph.py"),
+    ("build/use-models.md", "# gemini_agent.py"),
+    ("build/use-models.md", "# gemini_graph.py"),
 ]
 """test_gemini_page.py explores these."""
 
@@ -166,7 +166,7 @@ def test_two_versions_of_a_workflow(mesh, app):
     assert [each.result() for each in handles] == ["reserved 5000", "reserved 5000, receipt sent"]
 
 
-@example("build/ask-people.md")
+@example("build/write-workflows.md", "# gallery.py")
 def test_a_question_and_its_default_after_three_days(mesh, app):
     answered = mesh.client.submit("hang", painting="dunes")
     answer(mesh, "hall")
@@ -177,7 +177,7 @@ def test_a_question_and_its_default_after_three_days(mesh, app):
     assert ignored.result() == "tides hangs in the attic, dry"
 
 
-@example("build/race-and-time-out.md")
+@example("build/write-workflows.md", "# desk.py")
 def test_races_and_timeouts(mesh, app):
     assert mesh.client.call("both") == ["passport, checked, checked", "visa, checked, checked"]
     assert mesh.client.call("all_or_nothing") == "turned away"
@@ -185,7 +185,7 @@ def test_races_and_timeouts(mesh, app):
     assert mesh.client.call("peek") == "no note"
 
 
-@example("build/undo-work.md")
+@example("build/when-tasks-fail.md", "# travel.py")
 def test_bookings_are_undone_in_reverse(mesh, app):
     handle = mesh.client.submit("trip")
     answer(mesh, False)
@@ -224,7 +224,7 @@ def test_budgets_rates_and_a_cache(mesh, app):
     assert client.call("digest", pages=2) == ["the text of page 0", "the text of page 1"]
 
 
-@example("build/stream-results.md")
+@example("build/control-tasks.md", "# poets.py")
 def test_streams(mesh, app):
     assert "".join(mesh.client.call("publish", topic="ink")) == "All about ink. "
     verses = mesh.client.call("poem", topics=["tides", "ink"])
@@ -240,12 +240,12 @@ def test_the_workflow_that_explains_replay(mesh, app):
     assert mesh.client.call("order", item="tea") == "tea paid, shipped"
 
 
-@example("build/embed.md")
+@example("build/clients.md", "# shop.py")
 def test_the_embedded_shop(mesh, app):
     assert mesh.client.call("order", item="cake") == "receipt for cake"
 
 
-@example("build/http.md")
+@example("build/http-mcp-a2a.md", "# shop.py")
 def test_the_shop_behind_the_gateway(mesh, app):
     handle = mesh.client.submit("order", item="tea")
     assert mesh.client.call("describe", item="tea") == ["Our", "tea", "is", "fresh."]
@@ -253,7 +253,7 @@ def test_the_shop_behind_the_gateway(mesh, app):
     assert handle.result() == "tea goes to Quay 1"
 
 
-@example("build/explore.md")
+@example("build/test-your-agents.md", "# test_shop.py")
 def test_the_page_of_explore_itself(mesh, app):
     app.test_one_charge.explored.subject.test(mesh)
 
@@ -309,10 +309,10 @@ def test_turns_that_release_their_key_refund_once(mesh, app):
     assert sorted(each.result() for each in turns) == [False, True]
 
 
-@example("operate/manage-actors.md")
+@example("build/actors.md")
 def test_actors_count_apart(mesh, app):
-    counts = [mesh.client.call("chat", customer=each, text="hello") for each in (42, 43, 42)]
-    assert counts == [1, 1, 2]
+    counts = [mesh.client.call("chat", customer=each, text="hello") for each in ("42", "43", "42")]
+    assert counts == [f"That is your message number {count}." for count in (1, 1, 2)]
 
 
 @example("operate/web-ui.md")
@@ -322,7 +322,7 @@ def test_an_actor_streams_its_answers(mesh, app):
         assert reply == f"This is a slow answer to {count} messages. "
 
 
-@example("build/serve-a2a.md", "# refunds.py")
+@example("build/http-mcp-a2a.md", "# refunds.py")
 def test_an_actor_asks_back(mesh, app):
     handle = mesh.client.submit("refund", conversation="c", text="It leaks.")
     answer(mesh, "card")
@@ -342,13 +342,13 @@ def test_each_subscription_gets_each_event_in_order(mesh, app):
 # Swarms.
 
 
-@example("build/bid-for-tasks.md")
+@example("build/bid-for-tasks.md", "# doctors.py")
 def test_the_best_bid_wins(mesh, app):
     assert mesh.client.call("diagnose", topic="db", text="slow") == "add an index"
     assert mesh.client.call("diagnose", topic="net", text="down") == "restart it"
 
 
-@example("build/learn-from-feedback.md")
+@example("build/bid-for-tasks.md", "# translators.py")
 def test_a_bad_score_is_stored_for_the_agent_that_answered(mesh, app):
     handle = mesh.client.submit("translate", text="river bank", to="fr")
     agent = {"Banque": "small", "Rive": "large"}[handle.result()]
@@ -356,7 +356,7 @@ def test_a_bad_score_is_stored_for_the_agent_that_answered(mesh, app):
     assert (told["agent"], told["category"]) == (agent, "fr")
 
 
-@example("build/combine-answers.md")
+@example("build/decide.md", "# jury.py")
 def test_answers_are_combined(mesh, app):
     combined = mesh.client.call("review", change="parser")
     assert [combined[rule] for rule in ("best", "vote", "agreed")] == ["hold", "ship", "ship"]
@@ -411,14 +411,14 @@ def test_rivals_observers_and_specialists(mesh, app):
     assert {row["done"] for row in mesh.client.reactions()} == {1}
 
 
-@example("build/limit-and-trace-chains.md", dead_letters=["critic", "writer"])
+@example("build/chains.md", "# editors.py", dead_letters=["critic", "writer"])
 def test_a_loop_ends_at_its_hop_limit(mesh, app):
     mesh.client.board.put("drafts/1", "Hello")
     mesh.run(10)
     assert mesh.client.board.get("drafts/1") == "Hello!!"
 
 
-@example("build/post-and-wait.md", "# study.py")
+@example("build/chains.md", "# study.py")
 def test_one_summary_follows_all_the_parts(mesh, app):
     for text in ("Ants forage. Bees dance. Wasps sting.", "Moths fly."):
         report = mesh.client.board.post({"docs/1": text}).wait()
@@ -455,8 +455,14 @@ ONE_CALL = [
         {"place": "Brest"},
         {"place": "Brest", "metres": 4.5},
     ),
-    ("build/find-tasks.md", "Agent(", "reply", {"ticket": "T", "text": "Hi"}, "Thank you for T."),
-    ("build/steer-a-task.md", "Agent(", "fire", {"pot": "jug"}, "jug, fired"),
+    (
+        "build/control-tasks.md",
+        "index_text",
+        "reply",
+        {"ticket": "T", "text": "Hi"},
+        "Thank you for T.",
+    ),
+    ("build/control-tasks.md", "# kiln.py", "fire", {"pot": "jug"}, "jug, fired"),
     (
         "build/test-your-agents.md",
         "# librarian.py",
@@ -500,17 +506,17 @@ def test_our_model_client(mesh, app):
     assert "".join(client.call("tell", about="tides")) == "They turn."
 
 
-@example("build/anthropic-and-gemini.md", "# both_models.py", model=KETTLE)
+@example("build/use-models.md", "# both_models.py", model=KETTLE)
 def test_two_providers(mesh, app):
     assert mesh.client.call("ask", prompt="May I return a kettle?") == "No."
 
 
-@example("build/anthropic-and-gemini.md", "# claude_agent.py", model=KETTLE)
+@example("build/use-models.md", "# claude_agent.py", model=KETTLE)
 def test_claude_with_pydantic_ai(mesh, app):
     assert mesh.client.call("ask", prompt="May I return a kettle?") == "You may not."
 
 
-@example("build/anthropic-and-gemini.md", "# claude_graph.py", model=KETTLE)
+@example("build/use-models.md", "# claude_graph.py", model=KETTLE)
 def test_claude_with_langgraph(mesh, app):
     assert mesh.client.call("ask", prompt="May I return a kettle?") == "You may not."
 
@@ -521,34 +527,34 @@ def test_objects_as_skills(mesh, app):
     assert mesh.client.call("summarise", text="tides") == "what is known of tides"
 
 
-@example("build/langgraph.md", "# bot.py")
+@example("build/frameworks.md", "# bot.py")
 def test_a_chatbot_of_langgraph(mesh, app):
     for text in ("Hi", "Bye"):
         assert "".join(mesh.client.call("chat", thread_id="ada", text=text)) == "Hello!"
     assert mesh.client.call("transcript", thread_id="ada") == ["Hi", "Hello!", "Bye", "Hello!"]
 
 
-@example("build/langgraph.md", "# letters.py")
+@example("build/frameworks.md", "# letters.py")
 def test_an_interrupt_of_langgraph(mesh, app):
     handle = mesh.client.submit("letter", text="Dear Ada")
     answer(mesh, True)
     assert handle.result() == {"text": "Dear Ada", "is_sent": True}
 
 
-@example("build/pydantic-ai.md", "# chatbot.py")
+@example("build/frameworks.md", "# chatbot.py")
 def test_a_chatbot_of_pydantic_ai(mesh, app):
     hi, bye = ("".join(mesh.client.call("chat", user="ada", text=text)) for text in ("Hi", "Bye"))
     assert mesh.client.call("transcript", user="ada") == ["Hi", hi, "Bye", bye]
 
 
-@example("build/pydantic-ai.md", "# refunds.py")
+@example("build/frameworks.md", "# refunds.py")
 def test_an_approval_of_pydantic_ai(mesh, app):
     handle = mesh.client.submit("clerk", prompt="My kettle leaks.")
     answer(mesh, "yes")
     assert "order 0 is refunded" in handle.result()
 
 
-EXPLORED.append(CLERK := ("build/pydantic-ai.md", "# test_clerk.py"))
+EXPLORED.append(CLERK := ("build/frameworks.md", "# test_clerk.py"))
 
 
 def test_the_agent_in_the_test_of_pydantic_ai(monkeypatch, run_seed):
@@ -574,7 +580,7 @@ def count_messages(request):
     return f"I have read {len(request.body['input'])} messages."
 
 
-@example("build/openai-agents.md", "# assistant.py", model=ScriptedModel(count_messages))
+@example("build/frameworks.md", "# assistant.py", model=ScriptedModel(count_messages))
 def test_a_chatbot_of_the_agents_sdk(mesh, app):
     for count in (1, 3):
         reply = "".join(mesh.client.call("chat", user="ada", text="Hi"))
@@ -585,7 +591,7 @@ def rebook(request):
     return request.results[0] if request.results else ToolCall("rebook", {"ticket": "T-7"})
 
 
-@example("build/openai-agents.md", "# desk.py", model=ScriptedModel(rebook))
+@example("build/frameworks.md", "# desk.py", model=ScriptedModel(rebook))
 def test_an_approval_of_the_agents_sdk(mesh, app):
     handle = mesh.client.submit("desk", prompt="Rebook me.")
     answer(mesh, "yes")
@@ -595,8 +601,8 @@ def test_an_approval_of_the_agents_sdk(mesh, app):
 # Real servers. Their clients block in plain handlers and steps, so the simulation waits for them.
 
 EXPLORED += [
-    HARBOUR := ("build/mcp.md", "# harbour.py"),
-    CARRIER := ("build/call-a2a.md", "Agent("),
+    HARBOUR := ("build/http-mcp-a2a.md", "# harbour.py"),
+    CARRIER := ("build/http-mcp-a2a.md", 'Agent("carrier")'),
 ]
 
 

@@ -10,9 +10,9 @@ from tests.support.pages import blocks
 from tests.support.paths import ROOT
 from tests.support.processes.rig import local_mesh
 
-PAGE = ROOT / "docs" / "build" / "anthropic-and-gemini.md"
-EXAMPLES = {block.file: block.text for block in blocks(PAGE) if block.file}
+PAGE = ROOT / "docs" / "build" / "use-models.md"
 APIS = {"claude": "anthropic", "gemini": "gemini", "both": "chat"}
+EXAMPLES = {block.file: block.text for block in blocks(PAGE) if block.file.startswith(tuple(APIS))}
 KEYS = {
     "anthropic": ["ANTHROPIC_API_KEY"],
     "gemini": ["GOOGLE_API_KEY"],

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from mesh.testing import LocalMesh
 
-PAGE = Path(__file__).parents[6] / "docs/build/langgraph.md"
+PAGE = Path(__file__).parents[6] / "docs/build/frameworks.md"
 MESSAGES = """[
     AIMessage([{"type": "text", "text": "Wait."}, {"type": "tool_use", "id": "1", "name": "look"}]),
     ToolMessage("-3", tool_call_id="1"),
