@@ -69,8 +69,9 @@ async def research(ctx: Context, question: str) -> str:
     parts = await ctx.call(plan, question=question)
     report = "\n".join(await ctx.map(write, [{"part": part} for part in parts]))
     verdict = await ctx.decide(may_appear, {"report": report}, options=("yes", "no"))
+    advice = f"say {verdict.choice}" if verdict.is_certified else "have not agreed"
     answer = await ctx.ask(
-        f"Publish it? The voters say {verdict.choice}.",
+        f"Publish it? The voters {advice}.",
         options=["yes", "no"],
         about=report,
         timeout=7 * DAY_S,

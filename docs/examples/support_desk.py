@@ -1,4 +1,4 @@
-"""A support desk with one conversation for each customer; see docs/build/support-desk.md."""
+"""A support desk with one conversation for each customer; see docs/examples/support-desk.md."""
 
 import os
 from collections import Counter
@@ -50,7 +50,7 @@ def say(client: Client, customer: str, text: str, message_id: str) -> Handle[lis
     return view.submit("chat", customer=customer, text=text)
 
 
-@support.handler(version="1")
+@support.handler(version="1", strict=True)
 async def chat(ctx: Context, customer: str, text: str) -> AsyncIterator[str]:
     await ctx.memory.append("messages", {"role": "user", "content": text})
     messages, reply = await ctx.memory.tail("messages", 20), ""
@@ -95,8 +95,8 @@ async def technical(ctx: Context, customer: str, text: str) -> list[str]:
     return [found.value for found in await ctx.board.search(text, k=1, prefix="articles/")]
 
 
-@agent.subscribe("refund.requested", name="refunds", principal="desk")
-@support.handler
+@agent.subscribe("refund.requested", name="refunds", principal="desk", strict=True)
+@support.handler(strict=True)
 async def refund(ctx: Context, customer: str, order: int) -> None:
     name = f"refund of order {order}"
     if await ctx.memory.get(name) in ("pending", "paid"):
@@ -115,14 +115,14 @@ def pay(customer: str, order: int, key: str) -> None:
     Path(os.getenv("DESK_PAYMENTS", "."), f"{key}.paid").write_text(f"{customer} {order}")
 
 
-@agent.subscribe("ticket.closed", name="survey", principal="desk")
-@support.handler
+@agent.subscribe("ticket.closed", name="survey", principal="desk", strict=True)
+@support.handler(strict=True)
 async def survey(ctx: Context, customer: str) -> None:
     await ctx.memory.append("messages", {"role": "assistant", "content": "How did we do?"})
 
 
-@agent.subscribe("ticket.closed", name="statistics", principal="desk")
-@days.handler
+@agent.subscribe("ticket.closed", name="statistics", principal="desk", strict=True)
+@days.handler(strict=True)
 async def count(ctx: Context, day: str, team: str) -> None:
     await ctx.memory.append("teams", team)
 
@@ -132,7 +132,7 @@ async def closed(ctx: Context, day: str) -> dict[str, int]:
     return dict(Counter(await ctx.memory.read("teams")))
 
 
-@agent.workflow
+@agent.workflow(strict=True)
 async def report(ctx: Context) -> None:
     """Put yesterday's closed tickets on the blackboard. A schedule runs this every night."""
     day = day_of((ctx.scheduled_time or await ctx.now()) - DAY_S)

@@ -53,9 +53,10 @@ def _finished(path: Path, text: str) -> str:
     """Adds the notice, and makes links of the pages that docstrings name."""
 
     def link(found: re.Match[str]) -> str:
-        return f"[{found[1]}]({os.path.relpath(ROOT / 'docs' / found[1], path.parent)})"
+        target = os.path.relpath(ROOT / "docs" / found[1], path.parent)
+        return f"[{found[1]}]({target}{found[2] or ''})"
 
-    text = re.sub(r"`?\bdocs/([\w/-]+\.md)`?", link, text)
+    text = re.sub(r"`?\bdocs/([\w/-]+\.md)(#[\w-]+)?`?", link, text)
     return text.replace("\n", f"\n\n{NOTICE}\n", 1)
 
 

@@ -12,7 +12,7 @@ from mesh.local.options import hold_seconds, timeout_ms
 from mesh.local.parsing.durations import Duration
 
 PEOPLE = "mesh.people"
-"""The skill of tasks that only people answer; see docs/build/ask-people.md."""
+"""The skill of tasks that only people answer; see docs/build/write-workflows.md."""
 ANSWERED = "answered"
 """The status of a decision that people made in the end."""
 NO_END = ("NoDecision", "NoQuorum")

@@ -1,4 +1,4 @@
-"""Serves skills as an A2A 1.0 agent, without any state; see docs/build/serve-a2a.md."""
+"""Serves skills as an A2A 1.0 agent, without any state; see docs/build/http-mcp-a2a.md."""
 
 import os
 

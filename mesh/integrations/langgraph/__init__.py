@@ -1,4 +1,4 @@
-"""Runs LangGraph graphs as durable workflows. See docs/build/langgraph.md."""
+"""Runs LangGraph graphs as durable workflows. See docs/build/frameworks.md."""
 
 from mesh.integrations.durable.extras import needs_extra
 

@@ -1,4 +1,4 @@
-"""Runs agents of OpenAI's Agents SDK as durable workflows. See docs/build/openai-agents.md."""
+"""Runs agents of OpenAI's Agents SDK as durable workflows. See docs/build/frameworks.md."""
 
 from mesh.integrations.durable.extras import needs_extra
 

@@ -1,4 +1,4 @@
-"""Runs pydantic-ai agents as durable workflows. See docs/build/pydantic-ai.md."""
+"""Runs pydantic-ai agents as durable workflows. See docs/build/frameworks.md."""
 
 from mesh.integrations.durable.extras import needs_extra
 

@@ -31,7 +31,8 @@ def judge(fix: str) -> str:
 @juror.on("fixes/", strict=True)
 async def review(ctx: Context, key: str, value: str) -> None:
     vote = await ctx.decide(judge, {"fix": value})
-    await ctx.board.put(key.replace("fixes/", "verdicts/"), f"{value}: {vote.choice}")
+    verdict = vote.choice if vote.is_certified else "ask a person"
+    await ctx.board.put(key.replace("fixes/", "verdicts/"), f"{value}: {verdict}")
 
 
 plain = Agent("plain")

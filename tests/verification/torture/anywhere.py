@@ -1,4 +1,4 @@
-"""The plan `anywhere`: the set-up of docs/operate/anywhere.md, on lines that fail.
+"""The plan `anywhere`: the set-up of docs/operate/many-hosts.md, on lines that fail.
 
 Three servers run the applications. A branch office is 80 ms away, a `mesh worker` at home is on a
 line of 5 Mbit/s behind NAT, and two laptops move between three cafés with NAT. Each fault strikes

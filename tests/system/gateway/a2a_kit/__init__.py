@@ -1,1 +1,1 @@
-"""Runs the official A2A compatibility kit against a gateway; see docs/build/serve-a2a.md."""
+"""Runs the official A2A compatibility kit against a gateway; see docs/build/http-mcp-a2a.md."""
