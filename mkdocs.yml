@@ -6,7 +6,8 @@ use_directory_urls: false
 hooks: [docs/tools/site_hooks.py]
 exclude_docs: |
   /deploy/
-  /examples/
+  /examples/*
+  !/examples/*.md
   /tools/*
   !/tools/site.css
 not_in_nav: |

@@ -95,7 +95,7 @@ async def technical(ctx: Context, customer: str, text: str) -> list[str]:
     return [found.value for found in await ctx.board.search(text, k=1, prefix="articles/")]
 
 
-@agent.subscribe("refund.requested", name="refunds", principal="desk", strict=True)
+@agent.subscribe("refund.requested", name="refunds", principal="desk")
 @support.handler(strict=True)
 async def refund(ctx: Context, customer: str, order: int) -> None:
     name = f"refund of order {order}"
@@ -115,13 +115,13 @@ def pay(customer: str, order: int, key: str) -> None:
     Path(os.getenv("DESK_PAYMENTS", "."), f"{key}.paid").write_text(f"{customer} {order}")
 
 
-@agent.subscribe("ticket.closed", name="survey", principal="desk", strict=True)
+@agent.subscribe("ticket.closed", name="survey", principal="desk")
 @support.handler(strict=True)
 async def survey(ctx: Context, customer: str) -> None:
     await ctx.memory.append("messages", {"role": "assistant", "content": "How did we do?"})
 
 
-@agent.subscribe("ticket.closed", name="statistics", principal="desk", strict=True)
+@agent.subscribe("ticket.closed", name="statistics", principal="desk")
 @days.handler(strict=True)
 async def count(ctx: Context, day: str, team: str) -> None:
     await ctx.memory.append("teams", team)
