@@ -25,6 +25,7 @@ import queue
 import shutil
 import sys
 import threading
+import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -45,6 +46,9 @@ RESERVE_BYTES = 256 * 1024 * 1024
 """Free space that a recording leaves to others."""
 CLOSE_S = 2.0
 """How long a peer that stops waits for the last blocks."""
+GATHER_S = 0.02
+"""How long blocks gather once the last one is written. Waking the thread for each would take the
+processor from a busy peer hundreds of times a second."""
 SEGMENTS = 8
 """A segment's steps take this part of the recording's limit, where images are small."""
 STEPS_PER_IMAGE = 16
@@ -184,6 +188,8 @@ class Recorder:
             else:
                 self._attempt(self._write_block, item)
             self._written += _size(item)
+            if self._queue.empty():
+                time.sleep(GATHER_S)
         if self._file is not None:
             os.close(self._file)
 

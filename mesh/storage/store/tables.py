@@ -63,7 +63,7 @@ def crc_of(stored_key: bytes | bytearray, value: bytes) -> int:
     return zlib.crc32(value, zlib.crc32(stored_key, len(stored_key)))
 
 
-def long_row(stored_key: bytes, value: bytes) -> tuple[bytes, int, bytes]:
+def long_row(stored_key: bytearray, value: bytes) -> tuple[bytearray, int, bytes]:
     """Return the columns of a row whose value is long enough for compression to pay off."""
     short = lz4.block.compress(value)
     if len(short) >= len(value):
@@ -83,6 +83,6 @@ def value_in(stored_key: bytes, crc: object, stored: bytes) -> bytes | None:
         return None
 
 
-def _crc_of_compressed(stored_key: bytes, short: bytes) -> int:
+def _crc_of_compressed(stored_key: bytes | bytearray, short: bytes) -> int:
     """Return a CRC that differs from the plain one in all its bits, and not only in the flag."""
     return COMPRESSED + (crc_of(stored_key, short) ^ (COMPRESSED - 1))

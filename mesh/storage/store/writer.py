@@ -40,9 +40,10 @@ SMALL_STATEMENT_ROWS = 16
 SHORT_BYTES = 64
 """Values up to this length are written last, so that new ones share pages. Counters and the state
 of actors are short and change often, and each changed page is written whole."""
+PLAIN_BYTES = 1024
+"""A longer value is compressed. That halves a log entry, whose rows repeat ids and vectors."""
 LARGE_BYTES = 32 * 1024
-"""A longer value is compressed, and is written by itself, so that only one statement keeps a copy
-of such a value."""
+"""A longer value is written by itself, so that only one statement keeps a copy of such a value."""
 CLEANUP_ROWS = 256
 """Rows of a dropped space that are deleted at a time."""
 CLEANUP_BYTES = 2 * 1024 * 1024
@@ -372,9 +373,12 @@ def _change_statements(
             elif len(value) <= SHORT_BYTES:
                 short += (stored_key, crc_of(stored_key, value), _EMPTY + value)
             elif len(value) > LARGE_BYTES:
-                yield _upsert(1), long_row(bytes(stored_key), value)
+                yield _upsert(1), long_row(stored_key, value)
             else:
-                columns += (stored_key, crc_of(stored_key, value), _EMPTY + value)
+                if len(value) > PLAIN_BYTES:
+                    columns += long_row(stored_key, value)
+                else:
+                    columns += (stored_key, crc_of(stored_key, value), _EMPTY + value)
                 if len(columns) == 3 * STATEMENT_ROWS:
                     yield _upsert(STATEMENT_ROWS), columns
                     columns = []

@@ -9,7 +9,7 @@ import pytest
 
 from mesh.storage.errors import StorageFailed
 from mesh.storage.store.tables import COMPRESSED
-from mesh.storage.store.writer import LARGE_BYTES, StoreWriter
+from mesh.storage.store.writer import LARGE_BYTES, PLAIN_BYTES, StoreWriter
 from protocols.errors import StorageCorrupt
 from protocols.partitions.storage.store import LAST_KEY
 from tests.support.storage.opened_store import MESH, PEER, OpenedStore, put, rows_of
@@ -17,7 +17,8 @@ from tests.support.storage.opened_store import MESH, PEER, OpenedStore, put, row
 ROWS = {
     b"empty": b"",
     b"noise": random.Random(1).randbytes(2 * LARGE_BYTES),
-    b"short": b"x" * LARGE_BYTES,
+    b"row": b"x" * (PLAIN_BYTES + 1),
+    b"short": b"x" * PLAIN_BYTES,
     b"text": b"words " * LARGE_BYTES,
     b"text too": b"others " * LARGE_BYTES,
 }
@@ -40,7 +41,7 @@ def test_only_long_values_that_get_shorter_are_compressed(path):
     stored = query(
         path, "SELECT substr(key, 9), length(value) FROM rows WHERE length(key) > 8 ORDER BY key"
     )
-    assert [key for key, size in stored if size != len(ROWS[key])] == [b"text", b"text too"]
+    assert [key for key, size in stored if size != len(ROWS[key])] == [b"row", b"text", b"text too"]
     with contextlib.closing(OpenedStore(path)) as store:
         assert rows_of(store, 1) == ROWS
         assert store.get(1, b"text") == ROWS[b"text"]
@@ -69,6 +70,7 @@ def test_a_store_of_version_1_opens_whole(tmp_path, monkeypatch):
     path = tmp_path / "partitions.db"
     with monkeypatch.context() as patch, contextlib.closing(OpenedStore(path)) as store:
         patch.setattr("mesh.storage.store.writer.LARGE_BYTES", 1 << 30)
+        patch.setattr("mesh.storage.store.writer.PLAIN_BYTES", 1 << 30)
         store.apply(put(1, ROWS))
     query(path, "UPDATE meta SET value = 1 WHERE key = 'version'")
     with contextlib.closing(OpenedStore(path)) as store:
