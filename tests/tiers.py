@@ -23,7 +23,7 @@ CASES_S = 1.5
 """The second tier runs as many cases of a test as fit into this time, and at least one."""
 CHEAP_CASE_S = 0.1
 """It runs all cases of a table if each takes less than this."""
-LONGEST_S, LONGEST_OF_SYSTEM_S = 6.0, 20.0
+LONGEST_S, LONGEST_OF_SYSTEM_S = 4.0, 12.0
 """A longer case is in the third tier. Tests of real peers spend much of their time waiting."""
 
 
