@@ -552,7 +552,7 @@ class Agent:
             strict: Whether every difference between the code and a run's history is an error.
                 Otherwise some are only warnings. It also makes an event loop timeout around a step
                 an error.
-            provider_wait: How long a run waits if a passing error of a model's
+            provider_wait: How long a run waits if a temporary error of a model's
                 provider escapes the handler. 0 switches that off. By default it waits for ten
                 minutes or, if you give `retries`, repeats the request that often.
             description: A description for people. The default is the docstring's first paragraph.
