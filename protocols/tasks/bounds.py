@@ -73,6 +73,12 @@ def in_words(unit: int, amount: int) -> str:
     return amounts_text({name: amount / scale})
 
 
+def in_fixed_words(unit: int, amount: int) -> str:
+    """Format an amount as every release does, such as ``1.5 usd``, for a text that is a key."""
+    name, scale = tuple(UNITS.items())[unit]
+    return f"{amount / scale:,.9f}".rstrip("0").rstrip(".") + f" {name}"
+
+
 def call_digest(space: str, skill: str, version: str, task_input: msgspec.Raw) -> bytes:
     """Return a digest that identical calls share, whatever the order of their input's keys."""
     said = canonical_input(task_input)

@@ -36,7 +36,7 @@ Invariants:
 
 import math
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from operator import neg, sub
 
@@ -61,6 +61,7 @@ from protocols.tasks.bounds import (
     Report,
     Shortage,
     Tab,
+    in_fixed_words,
     in_words,
     minus,
     only,
@@ -478,8 +479,10 @@ class Budgets:
             advice = NOT_APPROVED
         elif budget.asks_for(unit) and budget.limits[unit]:
             asked = [it for it in enumerate(budget.limits) if budget.asks_for(it[0])]
-            more = [in_words(*it) for it in asked if 0 < it[1] < AMOUNT_LIMIT]
-            text = f"The{name[3:]} is at its end. Allow {' and '.join(more)} more?"
+            # The text identifies the question, so rewording it would lose the open ones.
+            more = [in_fixed_words(*it) for it in asked if 0 < it[1] < AMOUNT_LIMIT]
+            subject = self._name(budget, task, short, in_fixed_words)
+            text = f"The{subject[3:]} is at its end. Allow {' and '.join(more)} more?"
             key = f"budget/{keyed_id(str(since), text)}"
             asking = keyed_id(task.envelope.space, key)  # Its id if it was migrated from a shard.
             self._submissions.partitions.page_in_beside(task, asking, now)
@@ -535,7 +538,13 @@ class Budgets:
         with suppress(Refused):  # If there is no room, it is tried again later.
             self._submissions.call(task, (spec,), now)
 
-    def _name(self, budget: Budget, task: Task, short: Shortage) -> str:
+    def _name(
+        self,
+        budget: Budget,
+        task: Task,
+        short: Shortage,
+        words: Callable[[int, int], str] = in_words,
+    ) -> str:
         whose = f"{'the chain' if budget.is_of_chain else 'principal'} {budget.principal!r}"
         if budget.principal.startswith(VOTE_ACCOUNTS):
             whose = f"the voters of task {budget.principal.split('/')[2]}"
@@ -544,7 +553,7 @@ class Budgets:
         if not budget.principal:
             payer = self._store.tasks[budget.payer or task.id]
             whose = f"{payer.envelope.skill} (task {payer.id})"
-        limit = in_words(short.unit, budget.limit(short.unit, short.raised))
+        limit = words(short.unit, budget.limit(short.unit, short.raised))
         included = ", which includes the allowance for undo steps," * budget.is_undoing
         return f"the budget of {limit} for {whose}{included}"
 

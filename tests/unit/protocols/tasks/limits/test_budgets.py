@@ -294,7 +294,10 @@ def test_a_yes_allows_what_was_asked_and_only_to_those_who_ask(mesh):
     handle = client.options(budget={**limits, "ask": True}).submit(think, most=150, used=150)
     mesh.run_until(mesh.questions)
     (question,) = mesh.questions()
-    assert question["question"].endswith("Allow 100 tokens and $5.00 more?")
+    assert question["question"] == (
+        "The budget of 100 tokens for principal 'acme' is at its end. "
+        "Allow 100 tokens and 5 usd more?"
+    ), "an open question is found by its text after an upgrade"
     mesh.answer(question["id"], "yes")
     handle.result()
     with pytest.raises(TaskFailed, match="the budget of 1,000 tokens"):
