@@ -27,6 +27,7 @@ import msgspec
 from mesh.agent.context.context import Context
 from mesh.agent.declaration.agent import Agent, Loop, Skill
 from mesh.agent.jobs import leaked_threads
+from mesh.agent.jobs.running import IN_WORKER
 from mesh.agent.masking.egress import checked
 from mesh.agent.outcome import Cancelled
 from mesh.agent.process import interpreter, lifetime
@@ -747,6 +748,7 @@ def serve(
             skill.has_default_slot = False
     # An inline skill could be neither reloaded nor paused.
     may_inline, code = not chosen and observe is None, code_digest(targets)
+    IN_WORKER.set()
     Worker(_connect(at), agents, loop, may_inline=may_inline, code=code, observe=observe).run()
 
 

@@ -60,7 +60,11 @@ def _result(function: Callable[..., Any], resolves_all: bool) -> StepResult:
         hint = typing.get_type_hints(function, include_extras=True)["return"]
     except Exception:  # noqa: BLE001  # Annotations are code. The return type is tried by itself.
         return _by_itself(function_behind(function)) if resolves_all else _compiled(function, Any)
-    return _compiled(function, hint)
+    try:
+        return _compiled(function, hint)
+    except TypeError as error:
+        name = getattr(function, "__name__", repr(function))
+        raise TypeError(f"the return type of the step {name} cannot be stored: {error}") from None
 
 
 @lru_cache(FUNCTIONS_REMEMBERED)

@@ -1748,6 +1748,10 @@ class Calls(TopicCalls, QueueCalls, MarketCalls):
             from mesh.local.requests.chains import check_options  # Most clients never load it.
 
             check_options(self._options, asked, is_client=True)
+        elif self._options.principal or self._options.budget:
+            from mesh.local.requests.chains import warn_of_unpaid_write
+
+            warn_of_unpaid_write()
         send = self._send_post if is_post else self._send_asked
         for _ in range(2 if asked.is_repeatable and not is_post else 1):
             answer = send(asked, turn=self._core.next_turn())

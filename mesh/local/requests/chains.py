@@ -3,6 +3,7 @@
 import logging
 import re
 from collections.abc import Mapping
+from functools import cache
 from typing import Any, ClassVar, Literal
 
 import msgspec
@@ -192,6 +193,16 @@ def check_options(options: Options, asked: BoardAsked, *, is_client: bool) -> No
     for name in ("budget", "priority", "key") if is_client else ("budget", "priority"):
         if getattr(options, name) and name not in asked.arguments:
             raise TypeError(f"options({name}=) does not apply to a post: pass {name}= to post()")
+
+
+@cache
+def warn_of_unpaid_write() -> None:
+    """Says once in each process that a client's write ignores `principal` and `budget`."""
+    logging.getLogger("mesh.client").warning(
+        "options(principal=, budget=) has no effect on a write to the blackboard, so the reactions "
+        "that it starts have no owner and no limit: write with that principal's token, or use "
+        "board.post(..., budget=)"
+    )
 
 
 def _number(name: str, given: int, least: int) -> int:

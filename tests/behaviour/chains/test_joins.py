@@ -3,6 +3,7 @@
 import pytest
 
 from mesh import Agent, Context, StepFailed
+from mesh.local.requests.chains import warn_of_unpaid_write
 from mesh.testing import LocalMesh
 
 agent = Agent("joins")
@@ -88,6 +89,16 @@ def test_a_chain_whose_entry_was_deleted_before_its_turn_is_not_complete(mesh):
     board.delete("parts/1")
     report = chain.wait()
     assert (report.state, report.is_complete) == ("done", False)
+
+
+def test_a_put_says_once_that_it_ignores_who_pays(mesh, caplog):
+    warn_of_unpaid_write.cache_clear()
+    mesh.client.options(priority=1).board.put("other/0", 0)
+    assert "has no effect on a write" not in caplog.text
+    for number in range(2):
+        mesh.client.options(principal="ada").board.put("other/1", number)
+    assert caplog.text.count("has no effect on a write") == 1
+    assert mesh.client.board.get("other/1") == 1
 
 
 def test_a_post_refuses_the_options_that_it_would_ignore(mesh):

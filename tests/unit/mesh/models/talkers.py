@@ -1,6 +1,8 @@
 """Agents that ask the model at the URL that they are given."""
 
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing
+from contextvars import copy_context
 from dataclasses import dataclass
 
 from mesh import Agent, Context
@@ -22,6 +24,13 @@ async def awaiting(url: str, how: dict) -> str:
 @agent.skill(retries=0, slots=8)
 def blocking(url: str, how: dict) -> str:
     return Model("m", url=url, **how).ask_sync("?")
+
+
+@agent.skill(retries=0)
+def pooled(url: str, name: str, passes_context: bool) -> str:
+    ask = Model(name, url=url).ask_sync
+    with ThreadPoolExecutor() as pool:
+        return pool.submit(*([copy_context().run] * passes_context), ask, "?").result()
 
 
 @agent.skill(retries=0)
