@@ -119,7 +119,6 @@ INTRODUCED: dict[str, int] = {
     "step stream checks": 10,
     "step graph tuples": 10,
     "step graph nodes": 10,
-    "step deferred writes": 11,
     "step estimates": 11,
     "step graph edges": 11,
     "step module variables": 11,

@@ -153,7 +153,7 @@ class WorkflowReport(msgspec.Struct, frozen=True, array_like=True):
         first_part: the number of the first of `parts`.
         parts: the parts of its stream that the leader does not have, as an encoded list.
         recording_us: how long the attempt did nothing but wait for its steps to be recorded.
-        deferred: the encoded steps that are to be committed with the outcome.
+        deferred: the encoded memory steps that are to be committed with the outcome.
         partial: what a turn has streamed and not stored, if its handler wants that kept.
         outage: set if the run wants its `causes` repeated later, instead of failing.
         may_begin_again: its agent has declared ``fallback=True``, and no key forbids that.

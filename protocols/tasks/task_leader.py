@@ -323,7 +323,6 @@ class TaskLeader:
         # The upcalls: these parts call one that is built on top of them.
         partitions.load_family = self.loader.page_in
         self.attempts.actor_memory = turn_steps
-        self.attempts.commit_deferred = self.step_requests.commit_deferred
         self.attempts.entries = self.reactions.late_reads
         gate.is_up_to_date = self.reactions.late_reads.is_up_to_date
         self.mailboxes.report_wait = self.actor_calls.report_wait

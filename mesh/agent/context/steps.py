@@ -870,13 +870,11 @@ class Steps(Shared):
         fingerprint: Fingerprint = UNKNOWN,
         *,
         is_harmless: bool = False,
-        may_defer: bool = False,
     ) -> KeptStep:
         """Returns the recorded step, or calls `make` and records its outcome."""
         with self._note_request(label, fingerprint, is_harmless=is_harmless) as request:
-            return await self._workflow("step").note(
-                request, make, is_repeatable=self._options.repeatable, may_defer=may_defer
-            )
+            step_runner = self._workflow("step")
+            return await step_runner.note(request, make, is_repeatable=self._options.repeatable)
 
     @contextmanager
     def _note_request(
@@ -922,8 +920,7 @@ class Steps(Shared):
 
         is_read = label in BOARD_READS
         work = partial(self._marked, make) if is_read else make
-        is_hop = label == "board.write" and write is None and self._job.event is not None
-        step = await self._noted(label, work, fingerprint, is_harmless=is_read, may_defer=is_hop)
+        step = await self._noted(label, work, fingerprint, is_harmless=is_read)
         if is_read and self._staleness is not None:
             self._staleness.suspect(step.place)
         if write is not None:

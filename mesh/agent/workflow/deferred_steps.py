@@ -1,18 +1,15 @@
-"""Lets a handler go on before some steps are recorded, until it next waits for something.
+"""Lets a turn use its memory without waiting, until its handler first waits for something else.
 
-If the handler returns without waiting again, the deferred steps are committed together with its
-result. Otherwise they are recorded as soon as it waits, before any other step starts. Two kinds of
-steps are deferred. See docs/design/workflows.md.
-
-- The first memory steps of a turn. A new turn comes with a snapshot of its actor's memory, if that
-  is small. Nobody else can change the memory while the turn holds the key, so the worker knows what
-  the leader would answer.
-- A put or a delete by a reaction or a delivery. The write itself is done at once. It names its
-  step, so the blackboard recognises it if another attempt repeats it.
+A new turn comes with a snapshot of its actor's memory, if that is small. Nobody else can change the
+memory while the turn holds the key, so the worker knows what the leader would answer. It gives the
+handler that answer at once, and defers the step. If the handler returns without ever waiting, the
+deferred steps are committed together with its result. Otherwise they are recorded as soon as it
+waits, before any other step starts. See docs/design/workflows.md.
 
 No other step starts before the deferred ones are recorded, so a crash or a cancellation that loses
-them looks like one that came slightly earlier. A handler that blocks its event loop delays their
-recording. The late result of an attempt that was given up is discarded if it has deferred steps.
+them looks like one that came slightly earlier. A handler that blocks its event loop after a write
+delays that write. The late result of an attempt that was given up is discarded if it has deferred
+steps.
 """
 
 import msgspec
@@ -23,8 +20,6 @@ from mesh.limits import DEFERRED_BYTES, DEFERRED_STEPS
 STEP_BYTES = 2048
 """An upper bound on the size of a step without its body."""
 APPENDED_ITEMS = 64
-WRITES_SINCE = 11
-"""The mesh version from which leaders take a deferred write."""
 
 Snapshot = dict[str, bytes | int | None]
 """For each name its encoded value, the length of its list, or None for a large value."""
@@ -33,17 +28,17 @@ _operations = msgspec.msgpack.Decoder(list[tuple[str, str, list[msgspec.Raw], in
 
 
 class DeferredSteps:
-    """The steps whose results the handler has seen, and that the leader does not have."""
+    """The memory steps whose results the handler has seen, and that the leader does not have."""
 
-    def __init__(self, snapshot: bytes = b"") -> None:
-        self._memory = _snapshot.decode(snapshot) if snapshot else None
+    def __init__(self, snapshot: bytes) -> None:
+        self._memory = _snapshot.decode(snapshot)
         self._size = 0
         self.steps: list[tuple[Request, msgspec.Raw]] = []
 
     def defer(self, request: Request, body: msgspec.Raw) -> msgspec.Raw | None:
         """Return the results of a memory step, or None if only the leader can know them."""
         size = self._size + len(body) + STEP_BYTES
-        if self._memory is None or size > DEFERRED_BYTES or len(self.steps) >= DEFERRED_STEPS:
+        if size > DEFERRED_BYTES or len(self.steps) >= DEFERRED_STEPS:
             return None
         memory, appended = dict(self._memory), 0
         results: list[object] = []
@@ -67,13 +62,6 @@ class DeferredSteps:
         self._memory, self._size = memory, size
         self.steps.append((request, body))
         return msgspec.Raw(msgspec.msgpack.encode(results))
-
-    @classmethod
-    def of_write(cls, request: Request, body: msgspec.Raw) -> "DeferredSteps | None":
-        """Return a finished write as the only deferred step, or None if it is too large."""
-        deferred = cls()
-        deferred.steps.append((request, body))
-        return deferred if len(body) + STEP_BYTES <= DEFERRED_BYTES else None
 
     def encoded(self) -> bytes:
         """Return the steps as a workflow's report carries them."""

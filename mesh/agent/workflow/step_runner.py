@@ -36,7 +36,7 @@ from mesh.agent.records.step_records import (
     Noted,
 )
 from mesh.agent.workflow.annotations import Annotator
-from mesh.agent.workflow.deferred_steps import WRITES_SINCE, DeferredSteps
+from mesh.agent.workflow.deferred_steps import DeferredSteps
 from mesh.agent.workflow.event_loop import time_until
 from mesh.agent.workflow.failure_causes import FailureCauses
 from mesh.agent.workflow.fallbacks import called_by, callers
@@ -212,21 +212,23 @@ class StepRunner:
         if self.job.workflow is not None and self.job.workflow.memory:
             self._deferred = DeferredSteps(self.job.workflow.memory)
             self.chore(self._record_deferred)
-        elif self.job.steps and not self._is_new():
+        elif self.job.steps and not self._is_new_hop():
             self.history.load(await self.children.recall(self.job))
         self._outer_deadline = self.host.deadline()
         self._timeouts.watch()
         watch_http_clients()
         watch_unawaited()
 
-    def _is_new(self) -> bool:
-        """Return whether this is a first attempt without a history, which has only just been sent.
+    def _is_new_hop(self) -> bool:
+        """Return whether this is the first attempt of a reaction or a delivery, and was just sent.
 
-        Any other reads its history even if that is empty. The answer shows that no further attempt
-        has taken over, as one has if this host was frozen while the job was on its way.
+        Any other attempt reads its history even if that is empty. The answer shows that its caller
+        has not cancelled it at once, and that no further attempt has taken over, as one has if this
+        host was frozen while the job was on its way.
         """
         job = self.job
-        return job.attempt == job.steps == 1 and abs(self._wall() - job.began_ms / 1000) < NEW_S
+        is_first = job.event is not None and job.attempt == job.steps == 1
+        return is_first and abs(self._wall() - job.began_ms / 1000) < NEW_S
 
     def _warn(self, text: str) -> None:
         self.history.warn(text)  # A comparison with an old run replaces the history.
@@ -504,14 +506,9 @@ class StepRunner:
         make: Callable[[Wait], Awaitable[Noted]],
         *,
         is_repeatable: bool = True,
-        may_defer: bool = False,
     ) -> KeptStep:
-        """What `make` came to at a place, now or in an earlier attempt.
-
-        With `may_defer`, it is a write that is harmless to repeat (`deferred_steps.py`).
-        """
+        """What `make` came to at a place, now or in an earlier attempt."""
         place = request.place
-        may_defer = may_defer and is_repeatable and self.is_alone
         step = self.claim(request)
         if step is None:
             check_step(place, request.label)
@@ -542,9 +539,7 @@ class StepRunner:
                 # A replay does not run the function, so it would not repeat a cancel made there.
                 for confirmed in tuple(self._cancels.values()):
                     await confirmed.wait()
-                body = self.annotator.body(request, noted)
-                if not (may_defer and self._defer_write(request, noted, body)):
-                    await self.record(wait, request, body)
+                await self.record(wait, request, self.annotator.body(request, noted))
             finally:
                 for made in self._making.pop(place):
                     made.set()
@@ -721,24 +716,27 @@ class StepRunner:
             WorkflowChanged: another step is on record there.
         """
         self._check_running()
+        place, kind, label, fingerprint, _ = request
+        known = self.history.steps.get(place)
         began = self.host.clock()
         try:
-            step = await self._keep(request, body)
+            step = await self.children.keep(
+                self.job,
+                place,
+                kind,
+                label if known is None else known.label,
+                body,
+                fingerprint.text,
+            )
         except Refused as error:
             await self.refused(wait, error)
             raise
         # Beside other branches or tasks, the handler may have been working in the meantime.
-        if request.kind in (NOTE, BEGIN, MEMORY) and self.scheduler.current is self.scheduler.root:
+        if kind in (NOTE, BEGIN, MEMORY) and self.scheduler.current is self.scheduler.root:
             self.recording_s += self.host.clock() - began
-        wait.needs_order = wait.needs_order or step.is_withdrawn
-        return step
-
-    async def _keep(self, request: Request, body: msgspec.Raw) -> KeptStep:
-        place, kind, label, fingerprint, _ = request
-        label = known.label if (known := self.history.steps.get(place)) else label
-        step = await self.children.keep(self.job, place, kind, label, body, fingerprint.text)
         if not self.has_ended(place):
             self.history.steps[place] = step
+        wait.needs_order = wait.needs_order or step.is_withdrawn
         if step.is_paused:
             again = (self.job, place, kind, step.label, body, fingerprint.text)
             self._ask_if_paused = lambda: self.children.keep(*again)
@@ -753,7 +751,7 @@ class StepRunner:
         if error.kind == COMPENSATING:
             await self.scheduler.hang(wait)
 
-    # Deferred steps.
+    # Deferred memory steps.
 
     def defer(self, request: Request, body: msgspec.Raw) -> msgspec.Raw | None:
         """Return the results of a memory step without waiting, or None if that is not possible."""
@@ -765,24 +763,16 @@ class StepRunner:
             return before.value  # The handler has used the same key for the same step.
         results = self._deferred.defer(request, body)
         if results is not None:
-            self.history.take((_done(request, results),))
+            place, kind, label, fingerprint, _ = request
+            step = KeptStep(
+                place=place, kind=kind, label=label, state=DONE, value=results,
+                fingerprint=fingerprint.text,
+            )  # fmt: skip
+            self.history.take((step,))
         return results
 
-    def _defer_write(self, request: Request, noted: Noted, body: msgspec.Raw) -> bool:
-        """Let the handler go on before a write is recorded. Return False if that is not safe."""
-        scheduler = self.scheduler
-        is_quiet = len(scheduler.waits) == 1 and not (scheduler.held or scheduler.is_over)
-        if not is_quiet or noted.state != DONE or self.may_be_undone or self.is_halted:
-            return False
-        if self.mesh_version < WRITES_SINCE or not (it := DeferredSteps.of_write(request, body)):
-            return False
-        self._deferred = it
-        self.history.steps[request.place] = _done(request, noted.value)
-        self.chore(self._record_deferred)
-        return True
-
     def take_deferred(self) -> bytes:
-        """Return the steps that go with the result, because the handler has not waited since."""
+        """Return the steps that go with the result, because the handler has never waited."""
         if self._deferred is None or self.scheduler.held > 1:
             return b""
         deferred, self._deferred = self._deferred, None
@@ -794,8 +784,9 @@ class StepRunner:
             return
         if not deferred.steps:
             await self.confirm_attempt()
-        for request, body in deferred.steps:
-            if (step := await self._keep(request, body)).state != DONE:
+        for (place, kind, label, fingerprint, _), body in deferred.steps:
+            step = await self.children.keep(self.job, place, kind, label, body, fingerprint.text)
+            if step.state != DONE:
                 raise Refused(step.error_kind, step.error_message)
 
     # Retries of a function.
@@ -1102,14 +1093,6 @@ def without_effect(what: str, instead: str, **options: object) -> list[str]:
     """Returns a message for each of these options that is set."""
     names = (name for name, is_set in options.items() if is_set)
     return [f"the option `{name}` has no effect on {what}: {instead}" for name in names]
-
-
-def _done(request: Request, value: msgspec.Raw) -> KeptStep:
-    """Return the record that a deferred step is going to get."""
-    place, kind, label, fingerprint, _ = request
-    return KeptStep(
-        place=place, kind=kind, label=label, state=DONE, value=value, fingerprint=fingerprint.text
-    )
 
 
 def _nothing() -> None:

@@ -28,7 +28,6 @@ from contextlib import suppress
 import msgspec
 from msgspec.structs import replace
 
-from mesh.limits import UNDECODABLE
 from mesh.local import messages as local
 from mesh.local.grants import Grant
 from mesh.local.requests.board_requests import full_prefix
@@ -139,8 +138,6 @@ STEP_RULES: dict[str, Callable[[Grant, local.Keep, bool], local.Keep]] = {
 }
 """The kinds of steps that a restricted worker may record. Any other is forbidden."""
 
-_deferred = msgspec.msgpack.Decoder(list[tuple[str, str, str, msgspec.Raw, msgspec.Raw]])
-
 
 def restricted_step(grant: Grant, step: local.Keep, *, is_actor: bool) -> local.Keep:
     """Check a step. `is_actor` says whether the worker has declared the skill as an actor's."""
@@ -177,16 +174,6 @@ def restricted_end(grant: Grant, end: local.JobEnd) -> local.JobEnd:
 
     written, more = (tuple(filter(is_granted, it)) for it in (end.written, end.more_written))
     return replace(end, written=written, more_written=more)
-
-
-def may_use_memory(report: local.WorkflowReport) -> bool:
-    """Return False if the end of an attempt is known to leave every actor's memory alone."""
-    if report.partial or not report.deferred:
-        return bool(report.partial)
-    try:
-        return {kind for _, kind, *_ in _deferred.decode(report.deferred)} != {steps.NOTE}
-    except UNDECODABLE:
-        return True
 
 
 def not_its_actor() -> Refused:

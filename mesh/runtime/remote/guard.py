@@ -279,8 +279,8 @@ class WorkerGuard:
             if not self._attempts[key]:
                 del self._attempts[key]
                 self._open_calls.pop(key, None)
-            is_barred = self._grant.restricted and not self._is_actors(job)
-            if is_barred and report is not None and worker_rights.may_use_memory(report):
+            uses_memory = report is not None and (report.deferred or report.partial)
+            if uses_memory and self._grant.restricted and not self._is_actors(job):
                 failure = worker_rights.not_its_actor()
         if failure is not None:
             end = _failed(number, failure, end.spent)

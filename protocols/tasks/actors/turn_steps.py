@@ -7,10 +7,12 @@ A turn's partial answer is no step. Its attempts report it, and `Mailboxes` appe
 that passes on the key of a cancelled turn. Any change that the turn makes to that list discards it.
 """
 
+from typing import Annotated
+
 import msgspec
 from msgspec.structs import replace
 
-from mesh.limits import SENSITIVE_PREFIX
+from mesh.limits import DEFERRED_STEPS, SENSITIVE_PREFIX
 from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.tasks.actors.mailboxes import Mailboxes, acquired, turn_in
@@ -28,12 +30,14 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.records import StepSnapshot
+from protocols.tasks.rows.tables import UNREADABLE
 from protocols.tasks.skill_specs import fault_of
 from protocols.tasks.skills.sensitive_schemas import SENSITIVE_VALUE
-from protocols.tasks.state.steps import busy
+from protocols.tasks.state.steps import body_of, busy
 from protocols.tasks.state.task import FAILED, Task, steps_of
 from protocols.wire import encode
 
+_deferred = msgspec.msgpack.Decoder(Annotated[list[Step], msgspec.Meta(max_length=DEFERRED_STEPS)])
 PARTIAL = "protocols.tasks.bounds.TurnState:partial"
 OVERWRITES = ("set", "delete", "pop", "clear")
 FINGERPRINT_BYTES = 512
@@ -93,6 +97,24 @@ class TurnSteps:
             return b""
         actors = self._partitions.by_number[task.partition].actors
         return Memory(actors, self._mailboxes.actor_of(task)).snapshot()
+
+    def commit_deferred(self, task: Task, encoded: bytes, now: Now) -> str:
+        """Carry out and record the steps that came with an outcome. Return what failed, or ""."""
+        steps = task.steps = steps_of(task)
+        before = steps.size
+        try:
+            for step in _deferred.decode(encoded):
+                operations = body_of(step)
+                if not isinstance(operations, tuple) or step.place in steps.by_place:
+                    return "only new memory steps can be deferred"
+                steps.put(kept := self.carry_out(task, step, operations, now))
+                if kept.state != DONE:
+                    return kept.error_message
+        except (Refused, ValueError, *UNREADABLE) as error:
+            return str(error)
+        finally:
+            self._store.steps_bytes += steps.size - before
+        return ""
 
     def note_partial(self, task: Task, partial: PartialAnswer) -> None:
         """Remember what is to be kept of a turn's answer if the turn is cancelled."""

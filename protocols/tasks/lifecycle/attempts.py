@@ -139,6 +139,9 @@ class ActorMemory(Protocol):
     def snapshot(self, task: Task) -> bytes:
         """Return the memory from which a new attempt may defer its steps, or no bytes."""
 
+    def commit_deferred(self, task: Task, encoded: bytes, now: Now) -> str:
+        """Carry out and record the steps that came with an outcome. Return what failed, or ""."""
+
     def note_partial(self, task: Task, partial: PartialAnswer) -> None:
         """Remember what is to be kept of a turn's answer if the turn is cancelled."""
 
@@ -169,8 +172,6 @@ class Attempts:
     """An upcall: actors in turn stop attempts."""
     entries: Entries
     """An upcall too."""
-    commit_deferred: Callable[[Task, bytes, Now], str]
-    """An upcall that records the steps which came with an outcome, and returns what has failed."""
     allowance: Callable[[Task], Amounts | None]
     """An upcall to the budgets: how much a task's current attempt may spend."""
     charge_late: Callable[[Task, Attempt, Amounts, Amounts], None]
@@ -696,7 +697,7 @@ class Attempts:
             self._outcomes.lost(task, "an earlier leader refused its steps during a failover", now)
             return
         deferred = b"" if outcome.workflow is None else outcome.workflow.deferred
-        if deferred and (failure := self.commit_deferred(task, deferred, now)):
+        if deferred and (failure := self.actor_memory.commit_deferred(task, deferred, now)):
             outcome = Outcome(task.id, attempt.number, "rejected", NIL, 0, "InvalidStep", failure)
         if outcome.workflow is not None and outcome.workflow.partial is not None:
             self.actor_memory.note_partial(task, outcome.workflow.partial)
@@ -737,7 +738,7 @@ class Attempts:
         """Accept the result of an attempt that was given up, if it is valid."""
         pool = pool_of(task)
         if outcome.workflow is not None and outcome.workflow.deferred:
-            return  # Only the current attempt may record steps.
+            return  # Only the current attempt may change an actor's memory.
         if any(it.status == COMPENSATED and it.number > attempt.number for it in task.history):
             return  # Its work was undone before the run fell back.
         if outcome.has_written and _has_successor(task, attempt):

@@ -75,7 +75,7 @@ class Expiry:
         if envelope.retention_ms:
             return b"%d" % envelope.retention_ms
         if is_voting(envelope) and self._parameters.runs_age_ns < self._parameters.settled_age_ns:
-            return DEFAULT  # A voter is kept no longer than the run that asked it.
+            return DEFAULT  # A short default retention applies to voters too.
         is_call = task.is_awaited and not envelope.is_workflow and task.state != DEAD
         return CALL if is_call else DEFAULT
 

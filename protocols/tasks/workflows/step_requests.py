@@ -26,19 +26,10 @@ Invariants:
 
 from collections.abc import Container
 from itertools import islice
-from typing import Annotated
 
 import msgspec
 
-from mesh.limits import (
-    BUSY,
-    DEFERRED_STEPS,
-    HELD,
-    HELD_WITH_FALLBACK,
-    UNDECODABLE,
-    VOTER_PRINCIPAL,
-    merged_tags,
-)
+from mesh.limits import BUSY, HELD, HELD_WITH_FALLBACK, UNDECODABLE, VOTER_PRINCIPAL, merged_tags
 from mesh.quantities import size_text
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
@@ -64,7 +55,6 @@ from protocols.tasks.messages import (
     CONFLICT,
     DONE,
     LIMIT,
-    MEMORY,
     NIL,
     NOTE,
     OPEN,
@@ -88,7 +78,6 @@ from protocols.tasks.parameters import NEVER, PAGE_BYTES, WANTED_LIMIT
 from protocols.tasks.parts import Part, WorkLists
 from protocols.tasks.placement.gate import Request
 from protocols.tasks.records import StepSnapshot, StepsRecorded
-from protocols.tasks.rows.tables import UNREADABLE
 from protocols.tasks.service_order import ONE_ORDER
 from protocols.tasks.state.annotations import ANNOTATIONS, Annotations
 from protocols.tasks.state.local_store import LocalStore
@@ -119,8 +108,6 @@ Wanted = tuple[bytes, str, int, int]
 """Identifies a request: the worker's peer, the task, the attempt and the request number."""
 UNREPLICATED = ""
 """What a call with a key waits for while its caller is still in the local store."""
-
-_deferred = msgspec.msgpack.Decoder(Annotated[list[Step], msgspec.Meta(max_length=DEFERRED_STEPS)])
 
 
 class _KeysUndecided(Exception):
@@ -394,20 +381,6 @@ class StepRequests(Part):
         places = [step.place for step in message.steps]
         steps.asked.update(place for place in places if place in steps.open)
         return places
-
-    def commit_deferred(self, task: Task, encoded: bytes, now: Now) -> str:
-        """Carry out and record the steps that came with an outcome. Return what failed, or ""."""
-        steps = steps_of(task)
-        try:
-            for step in _deferred.decode(encoded):
-                if step.kind not in (MEMORY, NOTE) or step.place in steps.by_place:
-                    return "only new memory steps and finished writes can be deferred"
-                self._begin(task, steps, {step.place: (0, step, body_of(step))}, [], now)
-                if (kept := steps.by_place[step.place]).state != DONE:
-                    return kept.error_message or "a deferred step has failed"
-        except (Refused, ValueError, *UNREADABLE) as error:
-            return str(error)
-        return ""
 
     def _warn(self, task: Task, link: bytes, message: StepsWanted, now: Now) -> None:
         (step,) = message.steps

@@ -9,7 +9,6 @@ from collections import OrderedDict
 from types import SimpleNamespace
 from typing import get_args
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -163,16 +162,6 @@ def test_memory_cannot_be_written_with_the_end_of_an_attempt():
     end = local.JobEnd(job=1, status="ok", workflow=local.WorkflowReport(deferred=b"\x90"))
     (told,) = running(grant_of()).screen(local.Ended(ends=[end])).ends
     assert (told.status, told.error_kind, told.workflow) == ("failed", "Forbidden", None)
-
-
-@pytest.mark.parametrize(
-    ("kinds", "status"), [(["note"], "ok"), (["memory"], "failed"), (["note", "memory"], "failed")]
-)
-def test_only_a_finished_write_can_be_recorded_with_the_end_of_an_attempt(kinds, status):
-    deferred = msgspec.msgpack.encode([("1", kind, "", None, b"") for kind in kinds])
-    end = local.JobEnd(job=1, status="ok", workflow=local.WorkflowReport(deferred=deferred))
-    (told,) = running(grant_of()).screen(local.Ended(ends=[end])).ends
-    assert told.status == status
 
 
 class Unknowing(WorkerRequest):

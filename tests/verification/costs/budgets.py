@@ -13,7 +13,7 @@ BUDGETS = {
     "quoted task": Cost(calls=3850, messages=25.5, rows=33.5, entries=3.1, ms=8),
     "write": Cost(calls=830, messages=4.9, rows=3.8, entries=0, ms=0.7),
     "reaction": Cost(calls=3400, messages=15, rows=41, entries=2.3, ms=2.1),
-    "hop": Cost(calls=4300, messages=19, rows=48, entries=2.4, ms=3.2),
+    "hop": Cost(calls=5000, messages=21, rows=60, entries=3.4, ms=5),
     "vote": Cost(calls=8200, messages=48, rows=30, entries=0, ms=3),
-    "chain": Cost(calls=31_500, messages=185, rows=250, entries=10, ms=33),
+    "chain": Cost(calls=33_000, messages=190, rows=285, entries=12, ms=37),
 }
