@@ -111,6 +111,28 @@ def test_a_partition_that_does_not_answer_means_not_yet():
         assert chain.wait().state == "done"
 
 
+@pytest.mark.parametrize("unanswered", [1, 1000])
+def test_an_erasure_does_not_take_an_unanswered_wave_for_open_work(monkeypatch, unanswered):
+    with TokenMesh(peers=1, agents=agent, seed=1) as mesh:
+        chain = mesh.client.board.post({"other/1": 1})
+        assert chain.wait().state == "done"
+        waves, answer = itertools.count(), answers.ChainAnswers.wanted
+        monkeypatch.setattr(
+            answers.ChainAnswers,
+            "wanted",
+            lambda *given: None if next(waves) < unanswered else answer(*given),
+        )
+        if unanswered == 1:
+            chain.erase()
+            with pytest.raises(Refused, match="UnknownChain"):
+                chain.status()
+        else:
+            with pytest.raises(
+                Refused, match=r"may still be at work: partition \d has not answered"
+            ):
+                chain.erase()
+
+
 def test_a_chain_waits_for_a_host_and_for_leaders_whose_copies_lag(dropped):
     with TokenMesh(agents={"peer-3": agent}) as mesh:
         mesh.kill("peer-3")

@@ -82,6 +82,8 @@ from protocols.wire import NameField, encode
 
 SLICE_MS = 30_000
 """How long the core is asked to wait, which it goes on doing if the client leaves."""
+DOUBT_MS = 10_000
+"""How long an erasure waits to learn whether a chain is at rest, as when a leader changes."""
 TURN_KEYS = 256
 """How many entries a report looks at before the peer's other work has a turn."""
 FIRST_REQUEST = 1 << 45
@@ -306,6 +308,11 @@ class ChainService:
 
     async def _require_rest(self, chain: str) -> None:
         view = await self._view(chain, 0, None)
+        if _is_in_doubt(view):
+            view = await self._view(chain, DOUBT_MS, None)
+        if _is_in_doubt(view):
+            why = _pending(view.pending[0]).why
+            raise Refused("NotEnded", f"the chain {chain} may still be at work: {why}; try again")
         if view.state == "running" or view.is_cancelling:
             text = f"the chain {chain} is still at work; wait for it, or cancel it first"
             raise Refused("NotEnded", text)
@@ -381,6 +388,12 @@ class ChainService:
             _missed=[_missed(each) for each in view.notices if not each.task] or msgspec.UNSET,
             _children=[_failed(each) for each in view.notices if each.task] or msgspec.UNSET,
         )  # fmt: skip
+
+
+def _is_in_doubt(view: ChainView) -> bool:
+    """Return whether a chain counts as running although none of its work is known to be open."""
+    kinds = {each.kind for each in view.pending}
+    return view.state == "running" and bool(kinds) and kinds <= {"partition", "writes"}
 
 
 def _missed(miss: ChainFailure) -> FailedWork:
