@@ -142,6 +142,9 @@ class Callbacks:
 
 def _unwind_task(task: asyncio.Task[Any], variables: Variables) -> None:
     """Unwinds it as the current task, for which a framework's cleanup may ask."""
+    awaited = task._fut_waiter  # type: ignore[attr-defined]  # noqa: SLF001
+    if awaited is not None and awaited.done() and not awaited.cancelled():
+        awaited.exception()  # The task will not wake to read it, and asyncio would log that.
     loop = task.get_loop()
     with ExitStack() as stack:
         if _get_running_loop() is loop and asyncio.current_task() is None:

@@ -61,6 +61,7 @@ class Running:
 
 @pytest.fixture
 def run(mesh, mint, monkeypatch, caplog):
+    gc.collect()  # What earlier tests have left behind may log an error when it is collected.
     monkeypatch.setattr(connections, "CHECK_S", 0.05)
     monkeypatch.setattr(waiting, "CHECK_S", 0.05)
     with contextlib.ExitStack() as stack:

@@ -1,6 +1,7 @@
 """Every model client's run outlasts an outage. The clients are real, and time is virtual."""
 
 import asyncio
+import gc
 import json
 from contextlib import aclosing
 from functools import partial
@@ -420,12 +421,15 @@ def test_a_wait_ends_before_its_attempt_times_out(provider):
 @pytest.mark.parametrize(
     "ask", [partial(in_node, pay_and_stream), partial(in_node, is_streamed=True)]
 )
-def test_a_node_whose_stream_keeps_breaking_has_only_the_runs_retries(provider, ask):
+def test_a_node_whose_stream_keeps_breaking_has_only_the_runs_retries(provider, ask, caplog):
     provider.end = "busy"
     with hosting(ask) as mesh:
         told = ended(mesh, mesh.client.submit("chat", user="u"))
     assert (told["state"], len(PAID)) == ("dead", 3)
     assert "failed midway" in str(told["warnings"])
+    del mesh
+    gc.collect()
+    assert "OpenAIStreamServerError" not in caplog.text  # asyncio logs an error that nobody read.
 
 
 def test_a_tool_that_is_given_up_on_is_reported(provider):
