@@ -218,7 +218,7 @@ def pins_of(source):
     ]
 
 
-def install(folder, python, source, pins, extras):
+def install(folder, python, source, pins, extras, packages=()):
     """Makes an environment with a wheel of some source, and the releases that are pinned.
 
     Args:
@@ -227,6 +227,7 @@ def install(folder, python, source, pins, extras):
         source: the folder with ``pyproject.toml``.
         pins: as ``name==release``; other packages are the newest.
         extras: of the project.
+        packages: others to install.
     """
     constraints = folder / "constraints.txt"
     constraints.write_text("\n".join(pins) + "\n")
@@ -238,7 +239,7 @@ def install(folder, python, source, pins, extras):
     _done(folder, [*wheel, str(source)])
     (made,) = folder.glob("*.whl")
     wanted = f"{made}[{','.join(extras)}]" if extras else str(made)
-    _done(folder, [*take, wanted])
+    _done(folder, [*take, wanted, *packages])
 
 
 def _done(folder, command):
