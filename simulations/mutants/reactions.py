@@ -29,6 +29,17 @@ def _rows(stored: Callable[[KeyState], KeyState | None]) -> Patch:
     return Patches(patch.object(Share, "put", changed), patch.object(Reactions, "check", nothing))
 
 
+def _dropped_rows() -> Patch:
+    """Drops only the first rows, because a key without a row would start tasks for ever."""
+    drops = iter(range(20))
+
+    def stored(state: KeyState) -> KeyState | None:
+        is_kept = state.is_running or state.is_due or next(drops, None) is None
+        return state if is_kept else None
+
+    return _rows(stored)
+
+
 def _versions(**fields: Any) -> Patch:
     version = KeyVersions.version
 
@@ -62,7 +73,7 @@ REACTION_MUTANTS = (
     ),
     Mutant(
         "a reaction drops the version row when its task has ended",
-        lambda: _rows(lambda state: state if state.is_running or state.is_due else None),
+        _dropped_rows,
         _ANY,
     ),
     Mutant(
