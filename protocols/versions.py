@@ -14,7 +14,7 @@ FIRST_VERSION = 7
 """The first version from which upgrades can roll. This never changes."""
 OLDEST_VERSION = 7
 """The oldest version that this release can write."""
-NEWEST_VERSION = 11
+NEWEST_VERSION = 12
 INTRODUCED: dict[str, int] = {
     "auction.invite-quotes": 9,
     "auction.reveal-quotes": 9,
