@@ -155,8 +155,8 @@ lock: $(STAMP) ## pin the dependencies with hashes; LOCK_ARGS=--upgrade takes ne
 	$(COMPILE) $(LOCK_ARGS) --all-extras --output-file requirements.lock pyproject.toml
 	$(COMPILE) --constraint requirements.lock --extra demo --build-deps-for wheel --no-annotate \
 		--output-file requirements-demo.lock pyproject.toml
-	$(COMPILE) --constraint requirements.lock --extra archive --extra gateway --extra telemetry \
-		--no-annotate --output-file requirements-image.lock pyproject.toml
+	$(COMPILE) --constraint requirements.lock --extra archive --extra encryption --extra gateway \
+		--extra telemetry --no-annotate --output-file requirements-image.lock pyproject.toml
 
 .PHONY: clean
 clean: ## remove .venv and everything that was generated

@@ -33,7 +33,7 @@ def test_the_lock_of_the_image_is_a_part_of_the_whole_lock_without_development_t
     def names(*wanted):
         return {re.match(r"[\w-]+", each)[0] for group in wanted for each in groups[group]}
 
-    assert names("core", "archive", "gateway", "telemetry") <= pinned
+    assert names("core", "archive", "encryption", "gateway", "telemetry") <= pinned
     assert not names("dev", "demo") & pinned
 
 

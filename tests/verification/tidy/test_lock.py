@@ -18,6 +18,7 @@ NEEDS = {
     "mesh/cli/dev/": "devtools",
     "mesh/cli/inputs/env_file.py": "devtools",
     "mesh/archive/": "archive",
+    "mesh/backup/encryption.py": "encryption",
     "mesh/client/remote/": "remote",
     "mesh/gateway/": "gateway",
     "mesh/gateway/a2a/": "a2a",
