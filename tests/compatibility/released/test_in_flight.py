@@ -24,6 +24,7 @@ from tests.support.releases.release import (
     FOURTH,
     LAST_WITH_SHARDS,
     SECOND,
+    SIXTH,
     THIRD,
     at_hand,
     mesh_folder,
@@ -92,6 +93,7 @@ class Upgraded:
         pytest.param((THIRD, 3, "kill -9"), id="cc0032d2-kill -9"),
         pytest.param((FOURTH, 3, "kill -9"), id="a242b26d-kill -9"),
         pytest.param((FIFTH, 3, "kill -9"), id="effe9f6c-kill -9"),
+        pytest.param((SIXTH, 3, "kill -9"), id="200ed6fa-kill -9"),
         pytest.param((LAST_WITH_SHARDS, 3, "down"), id="110ff7c1-down"),
     ],
 )

@@ -25,6 +25,7 @@ from tests.support.releases.release import (
     PROGRAMS,
     ROLLING,
     SECOND,
+    SIXTH,
     THIRD,
     at_hand,
     mesh_folder,
@@ -137,7 +138,7 @@ def test_no_effect_is_repeated_when_runs_meet_released_and_new_workers():
 
 
 @pytest.mark.parametrize("is_peer_older", [True, False])
-@pytest.mark.parametrize("release", [FOURTH, FIFTH], ids=lambda release: release.commit)
+@pytest.mark.parametrize("release", [FOURTH, FIFTH, SIXTH], ids=lambda release: release.commit)
 def test_a_worker_votes_through_a_peer_of_the_other_release(release, is_peer_older):
     with mesh_folder() as folder:
         older, newer = release.at(folder), at_hand(folder)

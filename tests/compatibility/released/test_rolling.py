@@ -19,6 +19,7 @@ from tests.support.releases.release import (
     FIFTH,
     FOURTH,
     ROLLING,
+    SIXTH,
     THIRD,
     at_hand,
     mesh_folder,
@@ -28,6 +29,7 @@ from tests.support.releases.rolling_work import result_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.processes]
 AGENTS = {THIRD: [BANK], FOURTH: [BANK, CLAIMS], FIFTH: [BANK, CLAIMS, STUDIES]}
+AGENTS[SIXTH] = AGENTS[FIFTH]
 
 
 class Host:

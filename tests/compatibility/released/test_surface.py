@@ -11,6 +11,7 @@ from tests.support.releases.release import (
     LATEST,
     RELEASES,
     SECOND,
+    SIXTH,
     THIRD,
     at_hand,
 )
@@ -78,6 +79,7 @@ MODULES[FIFTH] = (
     "mesh.local.requests.strong_requests:Holding",
     "mesh.local.requests.strong_requests:Transaction",
 )
+MODULES[SIXTH] = (*MODULES[FIFTH], "mesh.local.changed_meanings:ChangedMeaning")
 
 
 @pytest.fixture(scope="module")

@@ -95,7 +95,9 @@ FOURTH = Release("a242b26d", mesh_version=9)
 """The first release with reactions, quotes and chains."""
 FIFTH = Release("effe9f6c", mesh_version=10)
 """The first release with posted chains, scores and search spaces."""
-ROLLING = (THIRD, FOURTH, FIFTH)
+SIXTH = Release("200ed6fa", mesh_version=11)
+"""The first release with the ledger, claims and kept states."""
+ROLLING = (THIRD, FOURTH, FIFTH, SIXTH)
 """The releases from which upgrades roll."""
 RELEASES = (FIRST, SECOND, *ROLLING)
 LATEST = RELEASES[-1]
