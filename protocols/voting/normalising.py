@@ -6,7 +6,7 @@ agree about every choice; at worst, two answers that one of them would fold are 
 
     exact      canonical MessagePack: keys sorted, shortest forms, floats up to 2^53 that are whole
                as integers
-    text-2     besides, every text in its one form (below), and every whole number as an integer
+    text-2     besides, every text in its one form, and every whole number as an integer
     text       what ballots of earlier versions ask for: NFKC, case folded, blanks collapsed, no
                full stop, exclamation or question mark at the end
     number-2   of a median: the number, exactly; `rules.py` orders them
@@ -15,39 +15,22 @@ agree about every choice; at worst, two answers that one of them would fold are 
 Which one it was is in the request, and so in the certificate: none of them ever changes, and a new
 one has a name of its own. Whoever asks for ``text`` or ``number`` today gets the newest (`newest`).
 
-By ``text-2`` two texts are the same where people would call them that. They differ only in
-
-    how Unicode writes a character   canonical equivalence, the full-width and half-width forms of
-                                     East Asian input, characters that cannot be seen
-    signs that stand for one         curly and straight quotes, hyphens and the minus sign, both µ
-    blanks                           around the text, at the ends of its lines, and how many are
-                                     between two words; not line breaks and indentation
-    case                             letter by letter, where a letter has one partner: ß is no ss,
-                                     and neither ı nor İ is an i
-    one full stop at the end         of a text that does not end in several
-
-Everything else counts: signs, digits, superscripts, fractions, ligatures, accents. A unit behind a
-number keeps its case where that tells two units apart: 5 mW and 5 MW.
+`mesh/equal_answers.py` has the rule of ``text-2``, which handlers apply too.
 
 Who says nothing abstains: no answer, an empty text, one of blanks and punctuation, and what holds
 nothing else; unless it is one of the options. Nothing here looks inside an answer for its meaning:
 what is the same in other words is another choice.
-
-Invariants:
-    one-form: the form of a text's form is that form.
 """
-# ruff: noqa: RUF001, RUF002 - characters that look alike are what this is about
 
 import hashlib
 import math
-import re
-import string
 import unicodedata
 from collections.abc import Mapping, Sequence
 from fractions import Fraction
 
 import msgspec
 
+from mesh.equal_answers import is_blank, same_text
 from mesh.limits import UNDECODABLE
 from mesh.quantities import size_text
 from protocols.voting.rules import MICRO, MICRO_BYTES, micro_choice, number_choice, number_of
@@ -66,22 +49,6 @@ ANSWER_DOMAIN = b"stigmesh/voting.answer/1\x00"
 INTEGER_LIMIT = 2**63
 WHOLE_LIMIT = float(2**53)
 """Up to here a float that is whole is an integer where answers are compared exactly."""
-STOPS = ".。।۔።"
-"""Full stops, in the forms that are left here."""
-_SIGNS = str.maketrans(
-    {
-        **dict.fromkeys("‘’‚‛ʼ", "'"),
-        **dict.fromkeys("“”„‟«»", '"'),
-        **dict.fromkeys("‐‑−", "-"),
-        "µ": "μ",
-        "ς": "σ",
-        # Soft hyphens, joiners of words, marks of direction and of how an emoji is drawn.
-        **dict.fromkeys("\u00ad\u061c\u200b\u200e\u200f\u2060\ufe0e\ufe0f\ufeff"),
-    }
-)
-_UNIT = re.compile(r"(?<![^\W_])(\d[\d.,]*[^\S\n]?)([^\W\d_]{1,3})(?![^\W_])")
-"""A number that is no part of a word, and up to three letters behind it."""
-_NO_STOP_BEHIND = f"{STOPS}…/\\"
 
 
 class NoAnswer(ValueError):
@@ -140,7 +107,7 @@ def option(answer: object, options: Sequence[bytes], folding: str = TEXT) -> byt
     text = normalised(answer, folding)
     if text in options:
         return text
-    if _is_blank(answer):
+    if is_blank(answer):
         raise NoAnswer("the answer has neither a word nor a number in it")
     if options:
         raise NoAnswer("the answer is none of the options")
@@ -187,20 +154,6 @@ def is_number(choice: bytes, folding: str) -> bool:
         return number(number_of(choice)) == choice != b""
     except (NoAnswer, *UNDECODABLE):
         return False
-
-
-def _is_blank(answer: object) -> bool:
-    """Whether it holds texts without a word, or nothing at all; an empty list says: there are none.
-
-    `answer` is no deeper than `DEPTH_LIMIT`.
-    """
-    if isinstance(answer, str):
-        return not says_something(answer)
-    if isinstance(answer, Mapping):
-        answer = list(answer.values())
-    if isinstance(answer, list | tuple):
-        return bool(answer) and all(map(_is_blank, answer))
-    return answer is None
 
 
 def _plain(value: object, folding: str, depth: int) -> object:
@@ -259,54 +212,3 @@ def _folded(text: str) -> str:
     """As ballots of earlier versions ask for it; it takes 10² for 102."""
     folded = unicodedata.normalize("NFKC", unicodedata.normalize("NFKC", text).casefold())
     return " ".join(folded.split()).rstrip(".!? ")
-
-
-def same_text(text: str) -> str:
-    """The one form of all texts that are the same."""
-    plain = unicodedata.normalize("NFC", text)
-    plain = "".join(map(_usual_width, plain)).translate(_SIGNS)
-    lines = [_spaced(line) for line in plain.splitlines()]
-    plain = _without_case("\n".join(lines).strip())
-    if len(plain) > 1 and plain[-1] in STOPS and not _is_no_end(plain[-2]):
-        plain = plain[:-1]
-    return unicodedata.normalize("NFC", plain)
-
-
-def says_something(text: str) -> bool:
-    """Whether there is more than blanks and punctuation in a text: a letter, a digit, a 👍."""
-    return any(
-        unicodedata.category(each)[0] in "LNS" and each not in string.punctuation for each in text
-    )
-
-
-def _usual_width(character: str) -> str:
-    is_wide = unicodedata.decomposition(character).startswith(("<wide>", "<narrow>"))
-    return unicodedata.normalize("NFKC", character) if is_wide else character
-
-
-def _spaced(line: str) -> str:
-    """Its indentation, and its words with one blank between them."""
-    words = line.split()
-    if not words:
-        return ""
-    indentation = line[: line.index(words[0])]
-    return "".join("\t" if each == "\t" else " " for each in indentation) + " ".join(words)
-
-
-def _without_case(text: str) -> str:
-    parts, end = [], 0
-    for unit in _UNIT.finditer(text):
-        letters = unit[2]
-        if len(letters) == 1 or not (letters.islower() or letters.isupper()):
-            parts += [*map(_small, text[end : unit.start(2)]), letters]
-            end = unit.end()
-    return "".join([*parts, *map(_small, text[end:])])
-
-
-def _small(letter: str) -> str:
-    small = letter.lower()
-    return small if len(small) == 1 else letter
-
-
-def _is_no_end(character: str) -> bool:
-    return character.isspace() or character in _NO_STOP_BEHIND

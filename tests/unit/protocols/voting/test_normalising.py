@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from mesh.equal_answers import same_text
 from protocols.voting.normalising import (
     ANSWER_LIMIT,
     EXACT,
@@ -22,7 +23,6 @@ from protocols.voting.normalising import (
     number,
     number_value,
     option,
-    same_text,
 )
 from protocols.voting.rules import number_of
 from protocols.wire import encode

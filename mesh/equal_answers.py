@@ -1,0 +1,145 @@
+"""The rule that says which answers are equal, for the votes of electors and for `ctx.tally`.
+
+Two texts are the same where people would call them that. They differ only in
+
+    how Unicode writes a character   canonical equivalence, the full-width and half-width forms of
+                                     East Asian input, characters that cannot be seen
+    signs that stand for one         curly and straight quotes, hyphens and the minus sign, both µ
+    blanks                           around the text, at the ends of its lines, and how many are
+                                     between two words; not line breaks and indentation
+    case                             letter by letter, where a letter has one partner: ß is no ss,
+                                     and neither ı nor İ is an i
+    one full stop at the end         of a text that does not end in several
+
+Everything else counts: signs, digits, superscripts, fractions, ligatures, accents. A unit behind a
+number keeps its case where that tells two units apart: 5 mW and 5 MW.
+
+Certificates name this rule as ``text-2``, so `same_text` must never change its results.
+
+Invariants:
+    one-form: the form of a text's form is that form.
+"""
+# ruff: noqa: RUF001, RUF002 - characters that look alike are what this is about
+
+import re
+import string
+import unicodedata
+from collections.abc import Hashable, Mapping
+
+STOPS = ".。।۔።"
+"""Full stops, in the forms that are left here."""
+_SIGNS = str.maketrans(
+    {
+        **dict.fromkeys("‘’‚‛ʼ", "'"),
+        **dict.fromkeys("“”„‟«»", '"'),
+        **dict.fromkeys("‐‑−", "-"),
+        "µ": "μ",
+        "ς": "σ",
+        # Soft hyphens, joiners of words, marks of direction and of how an emoji is drawn.
+        **dict.fromkeys("\u00ad\u061c\u200b\u200e\u200f\u2060\ufe0e\ufe0f\ufeff"),
+    }
+)
+_UNIT = re.compile(r"(?<![^\W_])(\d[\d.,]*[^\S\n]?)([^\W\d_]{1,3}(?![^\W_]))?")
+"""A number that is no part of a word, and a word of up to three letters behind it. A number without
+one matches too, or a long list of numbers would take quadratic time."""
+_NO_STOP_BEHIND = f"{STOPS}…/\\"
+
+
+def answer_key(answer: object) -> Hashable:
+    """Return the key by which a handler compares a plain value with other answers.
+
+    Answers that a ballot counts as one have the same key. Beyond that, an answer that is a text
+    loses its line breaks and indentation, and its case is folded in full, so that STRASSE is
+    Straße. A value that a ballot refuses, such as a long draft, has a key too.
+    """
+    if not isinstance(answer, str):
+        return _form(answer)
+    words = " ".join(same_text(answer).split())
+    if not words.isascii():
+        words = unicodedata.normalize("NFC", "".join(map(_folded_in_full, words)))
+    return words
+
+
+def _form(value: object) -> Hashable:
+    if isinstance(value, str):
+        return same_text(value)
+    if isinstance(value, Mapping):
+        # Keys name fields and are never folded.
+        return frozenset((str(key), _form(part)) for key, part in value.items())
+    if isinstance(value, list | tuple):
+        return "list", *map(_form, value)
+    if isinstance(value, int | float) and not isinstance(value, bool) and value == value:
+        return value
+    return "other", repr(value)
+
+
+def _folded_in_full(letter: str) -> str:
+    """Fold a letter such as ß, and leave the capitals that `same_text` has kept in units."""
+    folded = letter.casefold()
+    return letter if folded == _small(letter) else folded
+
+
+def is_blank(answer: object) -> bool:
+    """Return whether an answer has only texts without a word, or nothing at all.
+
+    An empty list is not blank, because it says that there are none. The caller limits the depth.
+    """
+    if isinstance(answer, str):
+        return not _says_something(answer)
+    if isinstance(answer, Mapping):
+        answer = list(answer.values())
+    if isinstance(answer, list | tuple):
+        return bool(answer) and all(map(is_blank, answer))
+    return answer is None
+
+
+def same_text(text: str) -> str:
+    """Return the one form of all texts that are the same."""
+    plain = unicodedata.normalize("NFC", text)
+    if not plain.isascii():
+        plain = "".join(map(_usual_width, plain)).translate(_SIGNS)
+    lines = [_spaced(line) for line in plain.splitlines()]
+    plain = _without_case("\n".join(lines).strip())
+    if len(plain) > 1 and plain[-1] in STOPS and not _is_no_end(plain[-2]):
+        plain = plain[:-1]
+    return unicodedata.normalize("NFC", plain)
+
+
+def _says_something(text: str) -> bool:
+    """Return whether a text has more than blanks and punctuation: a letter, a digit, a 👍."""
+    return any(
+        unicodedata.category(each)[0] in "LNS" and each not in string.punctuation for each in text
+    )
+
+
+def _usual_width(character: str) -> str:
+    is_wide = unicodedata.decomposition(character).startswith(("<wide>", "<narrow>"))
+    return unicodedata.normalize("NFKC", character) if is_wide else character
+
+
+def _spaced(line: str) -> str:
+    """Its indentation, and its words with one blank between them."""
+    words = line.split()
+    if not words:
+        return ""
+    indentation = line[: line.index(words[0])]
+    return "".join("\t" if each == "\t" else " " for each in indentation) + " ".join(words)
+
+
+def _without_case(text: str) -> str:
+    parts, end = [], 0
+    for unit in _UNIT.finditer(text):
+        letters = unit[2]
+        if letters and (len(letters) == 1 or not (letters.islower() or letters.isupper())):
+            parts += [*map(_small, text[end : unit.start(2)]), letters]
+            end = unit.end()
+    return "".join([*parts, *map(_small, text[end:])])
+
+
+def _small(letter: str) -> str:
+    small = letter.lower()
+    return small if len(small) == 1 else letter
+
+
+def _is_no_end(character: str) -> bool:
+    return character.isspace() or character in _NO_STOP_BEHIND
