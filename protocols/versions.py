@@ -16,6 +16,7 @@ OLDEST_VERSION = 7
 """The oldest version that this release can write."""
 NEWEST_VERSION = 12
 INTRODUCED: dict[str, int] = {
+    "encrypted backups": 12,
     "auction.invite-quotes": 9,
     "auction.reveal-quotes": 9,
     "tasks.reserve-for-quote": 9,

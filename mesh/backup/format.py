@@ -1,9 +1,10 @@
 """The files of a backup, which docs/reference/formats.md describes.
 
-    data/ID.NUMBER       a part: a list of rows as MessagePack, compressed with zlib
+    data/ID.NUMBER       a part: rows as MessagePack, compressed with zlib, and perhaps encrypted
     manifests/ID.json    lists the parts of each section, with their hashes
 
-The manifest is written last and deleted first, so a backup that has one is complete.
+The manifest is written last and deleted first, so a backup that has one is complete. It is never
+encrypted, and hashes the parts as they are stored, so a backup can be checked without a secret key.
 """
 
 import hashlib
@@ -14,7 +15,9 @@ import msgspec
 from mesh.local.errors import MeshError
 from protocols.voting.electorate import ELECTORS_LIMIT
 
-FORMAT = 1
+CLEAR_FORMAT, FORMAT = 1, 2
+"""Only an encrypted backup has the newer format, so that earlier releases still read the others."""
+ENCRYPTED = "encrypted backups"
 MANIFESTS, DATA = "manifests", "data"
 ID_PATTERN = r"\d{8}T\d{6}\.\d{3}Z-[0-9a-f]{8}"
 """The time at which a backup began, and the first four bytes of its mesh's id."""
@@ -57,6 +60,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
         untrusted: The ids of those `peers` that had no right to hold replicas.
         absent_without_replicas: The ids of those `absent` that the mesh does not depend on.
         electors: How many electors the mesh had, or 0 if its release did not say.
+        recipients: The public keys to which the parts are encrypted, if they are.
     """
 
     backup: str
@@ -75,6 +79,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     untrusted: list[str] = []
     absent_without_replicas: list[str] = []
     electors: Annotated[int, msgspec.Meta(ge=0, le=ELECTORS_LIMIT)] = 0
+    recipients: list[str] = []
 
     @property
     def is_sufficient(self) -> bool:
@@ -103,6 +108,11 @@ class ManifestFile(msgspec.Struct, frozen=True):
 def digest_of(data: bytes) -> str:
     """Return the hash by which a part or a manifest is checked."""
     return hashlib.sha256(data).hexdigest()
+
+
+def mesh_mark(backup: str) -> str:
+    """Return the end of a backup's id, which is the same for all backups of its mesh."""
+    return backup.partition("-")[2]
 
 
 def manifest_name(backup: str) -> str:

@@ -66,7 +66,7 @@ def delete_abandoned(store: Store, mesh: bytes, now_wall_ns: int) -> None:
 
 def _is_no_later(backup: str, other: str) -> bool:
     """Return whether two ids name the same mesh, and the first is not the later one."""
-    return backup <= other and backup.partition("-")[2] == other.partition("-")[2]
+    return backup <= other and layout.mesh_mark(backup) == layout.mesh_mark(other)
 
 
 def _parts(store: Store) -> Iterator[tuple[str, str]]:

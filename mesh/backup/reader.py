@@ -12,6 +12,7 @@ import msgspec
 
 from mesh.archive.stores import Store, store_at
 from mesh.backup import format as layout
+from mesh.backup.encryption import Identities, NoMatchingKey
 from mesh.backup.format import BackupDamaged, BackupError, Manifest, ManifestFile, Part
 from mesh.core.records import sort_records
 from mesh.core.routing import RECORD_KINDS
@@ -28,36 +29,59 @@ def backup_store(target: str) -> Store:
     return store_at(target, "backups")
 
 
-def backup_ids(store: Store) -> list[str]:
-    """Return the ids of the complete backups, oldest first."""
+def backup_ids(store: Store, mesh: str = "") -> list[str]:
+    """Return the ids of the complete backups, oldest first.
+
+    Args:
+        store: Where they are.
+        mesh: The id or the mark of the only mesh that counts.
+
+    Raises:
+        BackupError: That mesh has no backup here.
+    """
     names = store.names(layout.MANIFESTS)
     matches = (re.fullmatch(rf"({layout.ID_PATTERN})\.json", name) for name in names)
-    return sorted(match[1] for match in matches if match)
+    ids = sorted(match[1] for match in matches if match)
+    if not mesh:
+        return ids
+    try:
+        mark = peer_of_text(mesh)[:4].hex()
+    except ValueError:
+        mark = mesh.lower()
+    if own := [each for each in ids if layout.mesh_mark(each) == mark]:
+        return own
+    marks = ", ".join(sorted(set(map(layout.mesh_mark, ids)))) or "none"
+    raise BackupError(f"there is no backup of the mesh {mesh!r}. The meshes with backups: {marks}")
 
 
-def open_backup(source: str, backup: str | None = None) -> "Backup":
-    """Open a backup in a folder or a bucket, by default the newest.
+def open_backup(
+    source: str, backup: str | None = None, mesh: str = "", identities: Identities | None = None
+) -> "Backup":
+    """Open a backup in a folder or a bucket, by default the newest of `mesh`, or else of any mesh.
 
     Raises:
         BackupError: There is no such backup, or its manifest is damaged.
         StoreUnavailable: The folder or the bucket cannot be read.
     """
     store = backup_store(source)
-    ids = backup_ids(store)
+    ids = backup_ids(store, mesh)
     if not ids:
         raise BackupError(f"{source} has no complete backup. Give the target of `mesh backup`")
     if backup and backup not in ids:
-        raise BackupError(f"{source} has no backup {backup!r}. `mesh backup --list` shows them")
-    return Backup(store, backup or ids[-1])
+        wanted = f"{backup!r} of that mesh" if mesh else repr(backup)
+        raise BackupError(f"{source} has no backup {wanted}. `mesh backup --list` shows them")
+    return Backup(store, backup or ids[-1], identities)
 
 
-def open_recent(source: str, max_age_s: float) -> "Backup":
+def open_recent(
+    source: str, max_age_s: float, mesh: str = "", identities: Identities | None = None
+) -> "Backup":
     """Open the newest sufficient backup, or raise `BackupError` if that is too old."""
     store = backup_store(source)
     advice = "Check that `mesh backup` still runs, and what it warns of"
-    for each in reversed(backup_ids(store)):
+    for each in reversed(backup_ids(store, mesh)):
         try:
-            backup = Backup(store, each)
+            backup = Backup(store, each, identities)
         except BackupDamaged:
             continue
         age_s = time.time() - backup.manifest.started_wall_ns / SECOND_NS
@@ -75,12 +99,18 @@ def open_recent(source: str, max_age_s: float) -> "Backup":
 
 
 class Backup:
-    """One backup. Every read raises `BackupError` if it finds damage."""
+    """One backup. Every read raises `BackupError` if it finds damage, or lacks the key."""
 
-    def __init__(self, store: Store, backup: str) -> None:
+    def __init__(self, store: Store, backup: str, identities: Identities | None = None) -> None:
+        self._identities = identities
         self._store = store
         self._id = backup
         self.manifest = self._read_manifest()
+
+    @property
+    def is_locked(self) -> bool:
+        """Whether it is encrypted and no key was given, so that only its hashes can be checked."""
+        return bool(self.manifest.recipients) and self._identities is None
 
     def rows(self, partition: int) -> Iterator[Row]:
         """Yield the rows of a partition in the order of their keys."""
@@ -115,6 +145,14 @@ class Backup:
         for part in self.manifest.sections[name]:
             yield from self._read_part(part)
 
+    def stored(self, part: Part) -> bytes:
+        """Return the file of a part as it is stored, which needs no key."""
+        name = layout.part_name(self._id, part.number)
+        data = self._read(name, layout.PART_LIMIT)
+        if layout.digest_of(data) != part.sha256:
+            raise self.damaged(f"{name} has a wrong hash")
+        return data
+
     def damaged(self, finding: str) -> BackupDamaged:
         """Return the error for something that is wrong with this backup."""
         return BackupDamaged(
@@ -144,15 +182,26 @@ class Backup:
         return manifest
 
     def _read_part(self, part: Part) -> list[Row]:
-        name = layout.part_name(self._id, part.number)
-        data = self._read(name, layout.PART_LIMIT)
-        if layout.digest_of(data) != part.sha256:
-            raise self.damaged(f"{name} has a wrong hash")
+        name, data = layout.part_name(self._id, part.number), self.stored(part)
         try:
+            if self.manifest.recipients:
+                data = self._decrypted(data)
             plain = zlib.decompressobj().decompress(data, layout.PART_LIMIT)
             return msgspec.msgpack.decode(plain, type=list[Row])
         except _UNREADABLE as error:
             raise self.damaged(f"{name} does not decode ({error})") from None
+
+    def _decrypted(self, data: bytes) -> bytes:
+        fault = "is encrypted"
+        if self._identities is not None:
+            try:
+                return self._identities.decrypt(data)
+            except NoMatchingKey:
+                fault = "was not encrypted to the key that was given"
+        raise BackupError(
+            f"the backup {self._id} {fault}. With --identity FILE, give the secret key of "
+            f"{' or '.join(self.manifest.recipients)}"
+        )
 
     def _read(self, name: str, limit: int) -> bytes:
         try:

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 from mesh.archive.errors import StoreUnavailable
 from mesh.archive.stores import Store
 from mesh.backup import format as layout
+from mesh.backup.encryption import Recipients
 from mesh.backup.format import BackupError, Manifest
 from mesh.backup.live import Ask, LiveCut
 from mesh.backup.pruning import delete_abandoned
@@ -23,6 +24,7 @@ from protocols.blobs.naming import hashes_of, name_of
 from protocols.blobs.records import HeldBlob, ShelvedBlob
 from protocols.identity import text_id
 from protocols.partitions.storage.store import Row
+from protocols.versions import ActiveVersion
 
 PASSING = ("Unavailable", "Busy", NO_ANSWER)
 AGAIN_S, AGAIN_LIMIT_S = 2.0, 32.0
@@ -31,22 +33,28 @@ peers' messages. It is partly random, so that two backups do not keep colliding.
 
 
 def take_backup(
-    ask: Ask, store: Store, wait_s: float, say: Callable[[str], None], may_delete: bool = False
+    ask: Ask,
+    store: Store,
+    wait_s: float,
+    say: Callable[[str], None],
+    may_delete: bool = False,
+    recipients: Recipients | None = None,
 ) -> Manifest:
     """Take a backup, and start again for `wait_s` after an election or a lost peer spoils it.
 
     With `may_delete`, the files of abandoned backups go first, because they may fill the target.
+    With `recipients`, each part is encrypted before it leaves this process.
 
     Raises:
         Refused: The mesh cannot be backed up now, or not through this peer.
-        BackupError: The clock is wrong, or a peer's data cannot be read.
+        BackupError: The clock is wrong, a peer's data cannot be read, or the mesh is too old.
         StoreUnavailable: The folder or the bucket has failed.
     """
     earlier, damaged = backup_ids(store), set[int]()
     ends, said, pause_s = None, "", AGAIN_S
     while True:
         try:
-            return _take_once(ask, store, earlier, may_delete, damaged, say)
+            return _take_once(ask, store, earlier, may_delete, damaged, say, recipients)
         except Refused as error:
             if error.kind not in PASSING:
                 raise
@@ -66,8 +74,9 @@ def _take_once(
     may_delete: bool,
     damaged: set[int],
     say: Callable[[str], None],
+    recipients: Recipients | None,
 ) -> Manifest:
-    """`damaged` collects the partitions that later tries read from followers too."""
+    """Try once. `damaged` collects the partitions that later tries read from followers too."""
     started = time.time_ns()
     with contextlib.closing(LiveCut(ask, damaged)) as live:
         cut = live.cut
@@ -76,6 +85,12 @@ def _take_once(
             raise BackupError(
                 f"the target has the backup {earlier[-1]} from the future, which a restore would "
                 "take for the newest. Correct this host's clock, or use another target"
+            )
+        mesh_version = max(each.captured.mesh_version for each in cut.sources)
+        if recipients and not ActiveVersion(mesh_version).allows(layout.ENCRYPTED):
+            raise BackupError(
+                "no backup was taken, because this mesh can still go back to a release that "
+                "cannot restore an encrypted one. Run `mesh upgrade finalize` first"
             )
         missed, holders = _missed_peers(store, earlier, cut)
         without_replicas = missed.difference(cut.absent).union(cut.without_replicas) - holders
@@ -89,7 +104,7 @@ def _take_once(
         gaps = _gaps_in_board(live, say)
         if may_delete:
             delete_abandoned(store, cut.mesh, started)
-        writer = BackupWriter(store, backup)
+        writer = BackupWriter(store, backup, recipients)
         try:
             generations = _add_partitions(live, writer)
             _add_machines(live, writer)
@@ -103,7 +118,7 @@ def _take_once(
                 backup=backup,
                 mesh=text_id(cut.mesh),
                 release=installed_version(),
-                mesh_version=max(each.captured.mesh_version for each in cut.sources),
+                mesh_version=mesh_version,
                 started_wall_ns=started,
                 ended_wall_ns=time.time_ns(),
                 replicas=cut.replicas,
@@ -118,6 +133,7 @@ def _take_once(
                 ],
                 absent_without_replicas=sorted(without_replicas),
                 electors=cut.electors,
+                recipients=recipients.names if recipients else [],
             )
             writer.finish(manifest)
         finally:

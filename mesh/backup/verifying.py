@@ -1,6 +1,6 @@
 """Reads a whole backup as a restore would, without a mesh."""
 
-from itertools import pairwise
+from itertools import chain, pairwise
 
 from mesh.backup.reader import Backup
 from mesh.backup.restore_journal import read_ledger
@@ -12,9 +12,15 @@ from protocols.blobs.records import ShelvedBlob
 def verify(backup: Backup) -> None:
     """Check that all files are intact, that all records decode, and that no blob is missing.
 
+    Of a backup that `is_locked`, only the first can be checked.
+
     Raises:
         BackupError: It names the first damage.
     """
+    if backup.is_locked:
+        for part in chain.from_iterable(backup.manifest.sections.values()):
+            backup.stored(part)
+        return
     for partition in range(backup.manifest.partitions):
         if any(one.key >= other.key for one, other in pairwise(backup.rows(partition))):
             raise backup.damaged(f"the rows of partition {partition} are out of order")

@@ -10,6 +10,7 @@ import msgspec
 
 from mesh.archive.stores import Store
 from mesh.backup import format as layout
+from mesh.backup.encryption import Recipients
 from mesh.backup.format import BackupError, Manifest, ManifestFile, Part
 from mesh.quantities import size_text
 from protocols.machine import MILLISECOND_NS
@@ -30,8 +31,9 @@ class BackupWriter:
         sections: The parts that have been written, for the manifest.
     """
 
-    def __init__(self, store: Store, backup: str) -> None:
+    def __init__(self, store: Store, backup: str, recipients: Recipients | None = None) -> None:
         self._store = store
+        self._recipients = recipients
         self._id = backup
         self._names: list[str] = []
         self.sections: dict[str, list[Part]] = {}
@@ -56,7 +58,8 @@ class BackupWriter:
         if not present.issuperset(self._names):
             raise BackupError(f"files of {self._id} were deleted while it was taken. Try again")
         text = msgspec.json.encode(manifest)
-        file = ManifestFile(layout.FORMAT, layout.digest_of(text), msgspec.Raw(text))
+        format = layout.FORMAT if self._recipients else layout.CLEAR_FORMAT
+        file = ManifestFile(format, layout.digest_of(text), msgspec.Raw(text))
         self._names = []  # A write that fails may still arrive, so the parts must stay.
         self._create(layout.manifest_name(self._id), msgspec.json.encode(file) + b"\n")
 
@@ -68,6 +71,8 @@ class BackupWriter:
     def _write_part(self, rows: list[Row]) -> Part:
         plain = msgspec.msgpack.encode(rows)
         data = zlib.compress(plain, 1)
+        if self._recipients:
+            data = self._recipients.encrypt(data)
         if max(len(plain), len(data)) > layout.PART_LIMIT:
             raise BackupError(f"a record is over the limit of {size_text(layout.PART_LIMIT)}")
         number = len(self._names)

@@ -124,7 +124,7 @@ def _take_part_in_founding(
     if not plan.founding or founding.record or len(founding.empty) < founding.founders:
         return
     if not _has_peer(folder):
-        for row in run_command(folder, *plan.founding, "--name", plan.name):
+        for row in run_command(folder, *plan.founding, "--name", plan.name, warn=say):
             say(msgspec.json.encode(row).decode())
     mesh, hosts = folder.read(), {plan.name: _host(folder, plan)}
     record = Record(mesh.mesh, mesh.name, _root_key(folder), load_successions(folder), hosts)

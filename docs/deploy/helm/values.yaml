@@ -17,6 +17,11 @@ founding:
   replicas: 3
   # A backup to restore instead, such as s3://bucket/mesh.
   restoreFrom: ""
+  # The mesh to restore, if that place has backups of several.
+  restoreMesh: ""
+  # For an encrypted backup: a Secret whose key `identity` is the secret age key. Only the init
+  # container gets it, and you can delete it after the restore.
+  restoreIdentitySecret: ""
 
 # The admin pod takes its storage, annotations, node selector and tolerations from here too.
 peers:
@@ -97,6 +102,8 @@ backup:
   target: ""
   every: 6h
   keep: 28
+  # Public age keys to encrypt the backups to, such as [age1…].
+  recipients: []
   resources:
     requests: {cpu: 10m, memory: 64Mi}
 

@@ -10,6 +10,12 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from mesh.cli.cluster.backup_sources import (
+    FromMeshOption,
+    IdentityOption,
+    other_meshes,
+    tell_choice,
+)
 from mesh.cli.terminal.interrupts import on_interrupt
 from mesh.cli.terminal.options import DirOption, JsonOption, duration_option
 from mesh.cli.terminal.output import (
@@ -24,10 +30,15 @@ from mesh.cli.terminal.output import (
 from mesh.quantities import size_text
 
 if TYPE_CHECKING:
+    from mesh.backup.encryption import Identities, Recipients
     from mesh.backup.format import Manifest
 
 AGAIN_S = 60.0
 """How soon `--every` repeats a backup that has failed."""
+SHARED = (
+    "This one is {own}, beside {others}. A restore or an age check takes the newest backup of any "
+    "of them, unless it has --from-mesh, so give each mesh its own folder or prefix"
+)
 
 
 def backup(
@@ -64,11 +75,25 @@ def backup(
     ] = None,
     folder: DirOption = None,
     as_json: JsonOption = False,
+    recipient: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="KEY", help="Encrypt the backup to this public age or SSH key. Can be repeated."
+        ),
+    ] = None,
+    recipients_file: Annotated[
+        list[Path] | None,
+        typer.Option(
+            metavar="FILE", help="Encrypt it to the key on each line of this file. Can be repeated."
+        ),
+    ] = None,
+    identity: IdentityOption = None,
+    from_mesh: FromMeshOption = "",
 ) -> None:
     """Back up the whole running mesh to a folder or an S3 bucket.
 
-    A backup has everything that was acknowledged before it began. It has no private keys, but it is
-    not encrypted. `mesh restore` brings up a mesh from it.
+    A backup has everything that was acknowledged before it began. It has no private keys, and is
+    encrypted only with --recipient or --recipients-file. `mesh restore` brings up a mesh from it.
 
     Notes:
         With --list or --verify, the status is 1 if it finds damage, or if the newest backup that
@@ -81,13 +106,22 @@ def backup(
         A backup with a damaged manifest does not count towards --keep, and fails --list until newer
         backups have replaced it.
 
+        If the target has backups of several meshes, --verify and --max-age take the newest of any,
+        and warn which mesh that is. --from-mesh chooses one.
+
+        Encryption needs the extra `encryption`. Without --identity, --verify checks only the hashes
+        of an encrypted backup's files. --keep checks the contents too, with a key that exists only
+        in its memory. --every reads the recipients once, as it starts.
+
         --json prints `{"backup", "taken", "seconds", "bytes", "mesh", "release", "partitions",
-        "peers", "absent", "missing_blobs", "deleted"}`.
+        "peers", "absent", "missing_blobs", "recipients", "checked", "other_meshes", "deleted"}`.
 
         `taken` is when it began. --list prints a line for each complete backup, oldest first,
-        without `deleted`, and --verify adds `"verified"`.
+        without the last two keys, and --verify has `"verified"` in place of `deleted`. `checked`
+        says what was read back: `nothing`, the `manifest`, the files' `hashes`, or the `contents`.
     """
     from mesh.archive.errors import ArchiveError, StoreUnavailable
+    from mesh.backup.encryption import Identities, Recipients
     from mesh.backup.format import BackupError
     from mesh.local.errors import Refused
 
@@ -97,14 +131,22 @@ def backup(
         fail("--backup chooses the backup to check: add --verify", USAGE)
     if max_age and (chosen or not (should_list or should_verify)):
         fail("--max-age checks the newest backups: use --list or --verify, without --backup", USAGE)
-    take = partial(_take, target, keep, timeout, folder, as_json)
+    if (recipient or recipients_file) and (should_list or should_verify):
+        fail("recipients are for a new backup: --verify opens one with --identity", USAGE)
+    if identity and not should_verify:
+        fail("--identity is for --verify. A backup needs only the public key: --recipient", USAGE)
+    if from_mesh and not (should_list or should_verify):
+        fail("--from-mesh is for --list and --verify. --dir chooses the mesh to back up", USAGE)
+    recipients = Recipients.read(recipient or [], recipients_file or [])
+    take = partial(_take, target, keep, timeout, folder, recipients, as_json)
     umask = os.umask(0o077)
     try:
         with on_interrupt(lambda: "stopped; an unfinished backup is never listed or restored"):
             if should_list:
-                _list(target, max_age, as_json)
+                _list(target, from_mesh, max_age, as_json)
             elif should_verify:
-                _verify(target, chosen, max_age, as_json)
+                identities = Identities.read(identity or [])
+                _verify(target, chosen, from_mesh, identities, max_age, as_json)
             elif every:
                 _repeat(take, every)
             else:
@@ -137,29 +179,65 @@ def _repeat(take: Callable[[], None], every: float) -> None:
         time.sleep(max(0, due - time.monotonic()))
 
 
-def _take(target: str, keep: int | None, wait_s: float, folder: Path | None, as_json: bool) -> None:
+def _take(
+    target: str,
+    keep: int | None,
+    wait_s: float,
+    folder: Path | None,
+    recipients: "Recipients | None",
+    as_json: bool,
+) -> None:
     from mesh.backup.pruning import prune
     from mesh.backup.reader import Backup, backup_store
     from mesh.backup.taking import take_backup
     from mesh.backup.verifying import verify
     from mesh.client import Client
 
-    store, deleted = backup_store(target), []
+    store, deleted, own_key = backup_store(target), [], None
+    if keep and recipients:
+        recipients, own_key = recipients.with_single_use_key()
     with Client(dir=folder) as client, say_if_slow(f"backing up to {target}"):
-        manifest = take_backup(client.ask, store, wait_s, say, may_delete=bool(keep))
+        manifest = take_backup(client.ask, store, wait_s, say, bool(keep), recipients)
     if keep:
-        verify(Backup(store, manifest.backup))
+        verify(Backup(store, manifest.backup, own_key))
         deleted = prune(store, manifest, keep)
     if manifest.is_sufficient:
         _note(folder, manifest)
-    row = _row_of(manifest)
+    row = _row_of(manifest, "contents" if keep else "nothing")
+    others = other_meshes(target, manifest.backup, SHARED)
     if as_json:
-        print_json({**row, "deleted": deleted})
+        print_json({**row, "other_meshes": others, "deleted": deleted})
     else:
         older = f", and deleted {', '.join(deleted)}" if deleted else ""
         stored = f"{size_text(row['bytes'])} in {target}"
+        if recipients:
+            stored += ", encrypted, with its contents checked" if keep else ", encrypted"
         print(f"took the backup {manifest.backup} ({stored}){older}", flush=True)
     _warn_of_gaps(manifest)
+    _warn_of_change(target, manifest)
+
+
+def _warn_of_change(target: str, taken: "Manifest") -> None:
+    """Warn if the mesh's previous backup was encrypted and this one is not, or the reverse."""
+    from mesh.backup.format import BackupError
+    from mesh.backup.reader import Backup, backup_ids, backup_store
+
+    store = backup_store(target)
+    try:
+        earlier = [each for each in backup_ids(store, taken.mesh) if each < taken.backup]
+        if not earlier or bool(Backup(store, earlier[-1]).manifest.recipients) == bool(
+            taken.recipients
+        ):
+            return
+    except BackupError:
+        return
+    if taken.recipients:
+        say(f"mesh: warning: {earlier[-1]} is still there in the clear, as older backups may be")
+    else:
+        say(
+            f"mesh: warning: this backup is not encrypted, although {earlier[-1]} is. If "
+            f"--recipient was left out by mistake, delete the files of {taken.backup}"
+        )
 
 
 def _note(folder: Path | None, manifest: "Manifest") -> None:
@@ -173,28 +251,45 @@ def _note(folder: Path | None, manifest: "Manifest") -> None:
         say(f"mesh: warning: the backup is complete, but the metrics will not show it: {error}")
 
 
-def _verify(target: str, chosen: str | None, max_age: float | None, as_json: bool) -> None:
+def _verify(
+    target: str,
+    chosen: str | None,
+    mesh: str,
+    identities: "Identities | None",
+    max_age: float | None,
+    as_json: bool,
+) -> None:
     from mesh.backup.reader import open_backup, open_recent
     from mesh.backup.verifying import verify
 
-    found = open_recent(target, max_age) if max_age else open_backup(target, chosen)
+    if max_age:
+        found = open_recent(target, max_age, mesh, identities)
+    else:
+        found = open_backup(target, chosen, mesh, identities)
+    others = tell_choice(target, found.manifest.backup, is_asked_for=bool(chosen or mesh))
     with say_if_slow(f"reading {found.manifest.backup}"):
         verify(found)
     if as_json:
-        print_json({**_row_of(found.manifest), "verified": True})
+        row = _row_of(found.manifest, "hashes" if found.is_locked else "contents")
+        print_json({**row, "other_meshes": others, "verified": True})
+    elif found.is_locked:
+        print(
+            f"the files of the backup {found.manifest.backup} match their hashes. They are "
+            "encrypted, so their contents were not checked: --identity does that"
+        )
     else:
         print(f"the backup {found.manifest.backup} is intact")
     _warn_of_gaps(found.manifest)
 
 
-def _list(target: str, max_age: float | None, as_json: bool) -> None:
+def _list(target: str, mesh: str, max_age: float | None, as_json: bool) -> None:
     from mesh.backup.format import BackupError
     from mesh.backup.reader import Backup, backup_ids, backup_store, open_recent
 
     store, rows, errors = backup_store(target), [], []
-    for each in backup_ids(store):
+    for each in backup_ids(store, mesh):
         try:
-            rows.append(_row_of(Backup(store, each).manifest))
+            rows.append(_row_of(Backup(store, each).manifest, "manifest"))
         except BackupError as error:
             errors.append(str(error))
     if as_json:
@@ -203,18 +298,28 @@ def _list(target: str, max_age: float | None, as_json: bool) -> None:
     elif rows:
         shown = [
             {**row, "absent": ", ".join(row["absent"]), "size": size_text(row["bytes"])}
+            | {"encrypted": "yes" if row["recipients"] else "no"}
             for row in rows
         ]
-        print_table(shown, ["backup", "taken", "size", "release", "absent"])
+        columns = ["backup", "taken", "size", "release", "absent"]
+        if any(row["recipients"] for row in rows):
+            columns.insert(-1, "encrypted")
+            say(
+                "only the manifests were read. --verify checks a backup's files, even without a key"
+            )
+        print_table(shown, columns)
     elif not errors:
         say(f"{target} has no backups")
     if errors:
         fail("\n".join(errors))
     if max_age:
-        open_recent(target, max_age)
+        recent = open_recent(target, max_age, mesh)
+        tell_choice(target, recent.manifest.backup, is_asked_for=bool(mesh))
+    elif rows and not mesh:
+        other_meshes(target, rows[-1]["backup"], "--from-mesh ID lists one: {own} and {others}")
 
 
-def _row_of(manifest: "Manifest") -> dict[str, Any]:
+def _row_of(manifest: "Manifest", checked: str) -> dict[str, Any]:
     taken = datetime.fromtimestamp(manifest.started_wall_ns // 10**9, UTC)
     return {
         "backup": manifest.backup,
@@ -227,6 +332,8 @@ def _row_of(manifest: "Manifest") -> dict[str, Any]:
         "peers": sorted(manifest.peers.values()),
         "absent": manifest.absent,
         "missing_blobs": manifest.missing_blobs,
+        "recipients": manifest.recipients,
+        "checked": checked,
     }
 
 

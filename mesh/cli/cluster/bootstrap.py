@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Annotated, TypeVar
 
 import typer
 
+from mesh.cli.cluster.backup_sources import FromMeshOption, IdentityOption
 from mesh.cli.cluster.hosts import NameOption, NewDirOption, host_name, new_folder
 from mesh.cli.cluster.settings import founding_settings
 from mesh.cli.terminal.options import (
@@ -77,6 +78,8 @@ def prepare(
             help="Create the mesh from this backup, with work paused.",
         ),
     ] = "",
+    identity: IdentityOption = None,
+    from_mesh: FromMeshOption = "",
     timeout: Annotated[
         float | None, duration_option("--timeout", "How long to wait. Defaults to no limit.")
     ] = None,
@@ -108,7 +111,10 @@ def prepare(
     sizes = founding_settings(partitions, replicas)
     title = store.removeprefix(KUBERNETES) if store.startswith(KUBERNETES) else "mesh"
     numbers = f"--partitions={sizes.partitions}", f"--replicas={sizes.replicas}"
-    founding = ("restore", restore, "--paused") if restore else ("init", "--mesh", title, *numbers)
+    founding: tuple[str, ...] = ("init", "--mesh", title, *numbers)
+    if restore:
+        keys = [f"--identity={file}" for file in identity or []]
+        founding = ("restore", restore, "--paused", f"--from-mesh={from_mesh}", *keys)
     plan = preparation.Plan(
         peer,
         addresses_of([door], "--door")[0] if door else "",

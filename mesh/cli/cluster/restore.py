@@ -5,6 +5,7 @@ from typing import Annotated, Any
 
 import typer
 
+from mesh.cli.cluster.backup_sources import FromMeshOption, IdentityOption, tell_choice
 from mesh.cli.cluster.hosts import NameOption, NewDirOption, host_name, new_folder
 from mesh.cli.terminal.local_peers import ask_peer, open_folder, some_peer
 from mesh.cli.terminal.options import JsonOption
@@ -48,6 +49,8 @@ def restore(
     ] = None,
     at: NewDirOption = None,
     as_json: JsonOption = False,
+    identity: IdentityOption = None,
+    from_mesh: FromMeshOption = "",
 ) -> None:
     """Create a new mesh with the data of a backup, without starting its peer.
 
@@ -56,10 +59,13 @@ def restore(
     Notes:
         With --resume, the status is 1 if a partition did not answer, and it is safe to repeat.
 
+        If the source has backups of several meshes, the newest of any is restored, and a warning
+        says which mesh that is. --from-mesh chooses one.
+
         --json prints `{"backup", "taken", "old_mesh", "absent", "missing_blobs", "paused", "tasks",
         "actors", "topics", "subscriptions", "schedules", "board_keys", "board_rejected",
         "strong_keys", "blobs", "may_run_again", "running": [{"task", "skill", "key"}],
-        "for_old_peers", "electors", "votes_wait", "mesh", "name", "id", "dir"}`.
+        "for_old_peers", "electors", "votes_wait", "other_meshes", "mesh", "name", "id", "dir"}`.
 
         `may_run_again` counts the unfinished tasks by skill. A dry run lacks the last four keys.
         Votes expect so many `electors`, and wait for them if `votes_wait` is true. --resume prints
@@ -67,20 +73,23 @@ def restore(
         `"electors": {"present", "expected", "wait_s"}` if it has accepted fewer.
     """
     if resume:
-        if any((source, backup, paused, dry_run, name, mesh_name, agents)):
+        if any((source, backup, paused, dry_run, name, mesh_name, agents, identity, from_mesh)):
             fail("--resume ends the pause of a running mesh: use it only with --dir", USAGE)
         _resume(at, as_json)
         return
     if not source:
         fail("give the folder or the s3:// address that `mesh backup` wrote to", USAGE)
 
+    from mesh.backup.encryption import Identities
     from mesh.backup.reader import open_backup
     from mesh.backup.restore import Restore
     from mesh.runtime.process.launcher import PROBE, place_agents
 
     path, peer = new_folder(at), host_name() if name is None else name
     placed = place_agents(agents or [], [peer])[peer] or [PROBE]
-    work = Restore(open_backup(source, backup), paused)
+    found = open_backup(source, backup, from_mesh, Identities.read(identity or []))
+    others = tell_choice(source, found.manifest.backup, is_asked_for=bool(backup or from_mesh))
+    work = Restore(found, paused)
     if dry_run:
         report = work.rehearse()
     else:
@@ -89,7 +98,7 @@ def restore(
         report |= {"mesh": folder.read().mesh, "name": peer, "id": folder.peer(peer).id}
         report["dir"] = str(folder.path)
     if as_json:
-        print_json(report)
+        print_json(report | {"other_meshes": others})
         return
     _print_report(report)
     if dry_run:

@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+from pyrage import x25519
+
 from mesh.archive.stores import Folder
 from mesh.backup.format import Manifest
 from mesh.backup.writer import BackupWriter, backup_id
@@ -26,15 +28,23 @@ SECTIONS = {
 }
 
 
-def begun(path: Path, hour=0, mesh=MESH, absent=(), sections=SECTIONS):
+def new_key(file: Path) -> str:
+    """Writes a secret key as `age-keygen` does, and returns its public key."""
+    key = x25519.Identity.generate()
+    file.write_text(f"# public key: {key.to_public()}\n{key}\n")
+    return str(key.to_public())
+
+
+def begun(path: Path, hour=0, mesh=MESH, absent=(), sections=SECTIONS, recipients=None):
     at = (500_000 + hour) * HOUR_NS
-    writer = BackupWriter(Folder(path), backup_id(mesh, at))
+    writer = BackupWriter(Folder(path), backup_id(mesh, at), recipients)
     for name, rows in sections.items():
         writer.add(name, rows)
     return writer, Manifest(
         backup=backup_id(mesh, at), mesh=text_id(mesh), release="1", mesh_version=7,
         started_wall_ns=at, ended_wall_ns=at, replicas=3, generations=[1], peers={PEER: "anna"},
         absent=list(absent), sections=writer.sections,
+        recipients=recipients.names if recipients else [],
     )  # fmt: skip
 
 

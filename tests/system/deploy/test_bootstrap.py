@@ -62,7 +62,7 @@ def store(tmp_path):
 
 @pytest.fixture(autouse=True)
 def founding_in_this_process(mesh, monkeypatch):
-    def run_command(folder, *words):
+    def run_command(folder, *words, warn):
         return [mesh(*words, "--partitions=1", f"--dir={folder.path}")]
 
     monkeypatch.setattr(preparation, "run_command", run_command)

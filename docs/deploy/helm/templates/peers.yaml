@@ -71,6 +71,12 @@ spec:
             {{- with .Values.founding.restoreFrom }}
             - {{ printf "--restore=%s" . | quote }}
             {{- end }}
+            {{- with .Values.founding.restoreMesh }}
+            - {{ printf "--from-mesh=%s" . | quote }}
+            {{- end }}
+            {{- if .Values.founding.restoreIdentitySecret }}
+            - --identity=/var/run/secrets/backup/identity
+            {{- end }}
           env:
             {{- include "mesh.env" . | nindent 12 }}
             - name: ZONE
@@ -81,6 +87,9 @@ spec:
           volumeMounts:
             {{- include "mesh.mounts" . | nindent 12 }}
             {{- include "mesh.accountMount" . | nindent 12 }}
+            {{- if .Values.founding.restoreIdentitySecret }}
+            - {name: backup-identity, mountPath: /var/run/secrets/backup, readOnly: true}
+            {{- end }}
             {{- with $peers.volumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       containers:
         - name: peer
@@ -105,7 +114,15 @@ spec:
           # All pods share one template, but one series of backups is enough.
           command: [tini, --, sh, -c, 'case $POD_NAME in *-0) exec mesh "$@";; esac; exec sleep infinity', sh]
           {{- with .Values.backup }}
-          args: [backup, {{ quote .target }}, --every={{ .every }}, --keep={{ .keep }}, --json]
+          args:
+            - backup
+            - {{ quote .target }}
+            - --every={{ .every }}
+            - --keep={{ .keep }}
+            - --json
+            {{- range .recipients }}
+            - {{ printf "--recipient=%s" . | quote }}
+            {{- end }}
           resources: {{ toJson .resources }}
           {{- end }}
           env:
@@ -121,5 +138,8 @@ spec:
         {{- end }}
       volumes:
         {{- include "mesh.volumes" . | nindent 8 }}
+        {{- with .Values.founding.restoreIdentitySecret }}
+        - {name: backup-identity, secret: {secretName: {{ quote . }}, optional: true}}
+        {{- end }}
         {{- with $peers.volumes }}{{ toYaml . | nindent 8 }}{{ end }}
   {{- include "mesh.claims" $peers | nindent 2 }}

@@ -4,14 +4,16 @@ import itertools
 import json
 import random
 import re
+import zlib
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from datetime import datetime
 from pathlib import Path
 
 import msgspec
 import pytest
 
+from mesh.backup.format import part_name
 from mesh.backup.live import LiveCut
 from mesh.backup.reader import Backup, backup_ids, backup_store, open_backup
 from mesh.backup.taking import take_backup
@@ -21,6 +23,7 @@ from mesh.telemetry.health_metrics import of_backups
 from protocols.backups import PIECE_BYTES
 from protocols.tasks.actors.channels import INCOMING, OUTGOING
 from tests.support.processes.rig import AGENTS, LocalMesh, local_mesh, until
+from tests.support.storage.backup_files import new_key
 from tests.system.processes.storage.object_store import MINIO, minio
 
 CLERK = str(AGENTS / "clerk.py")
@@ -147,6 +150,58 @@ def test_a_schedule_outlasts_a_broken_target_and_deletes_old_backups(mesh, tmp_p
     assert second["deleted"] == [first["backup"]]
     assert of_backups(mesh.path)[2] >= datetime.fromisoformat(second["taken"]).timestamp()
     assert of_backups(tmp_path)[2] == 0
+
+
+def files_with(marker: bytes, folder: Path) -> list[Path]:
+    """Compression alone would hide a marker, so the files are also unpacked."""
+    found = []
+    for file in filter(Path.is_file, folder.rglob("*")):
+        data = file.read_bytes()
+        with suppress(zlib.error):
+            data += zlib.decompress(data)
+        found += [file] * (marker in data)
+    return found
+
+
+def test_a_marker_is_in_no_file_of_an_encrypted_backup_which_restores_whole(tmp_path: Path) -> None:
+    marker, key, wrong = "card-4111-marker", tmp_path / "key", tmp_path / "wrong"
+    clear, target, new = tmp_path / "clear", tmp_path / "encrypted", LocalMesh(tmp_path / "new")
+    schedule = "--every", "1s", "--keep", "1", "--recipient", new_key(key)
+    with local_mesh(tmp_path, 1) as old, old.client() as client:
+        task = client.submit("echo", text=marker)
+        result, blob = task.result(), client.blobs.put(marker.encode())
+        client.board.put(f"notes/{marker}", marker)
+        client.board.strong.compare_and_set(marker, None, marker)
+        take_backup(client.ask, backup_store(str(clear)), 60, print)
+        with old.start_cli("backup", str(target), *schedule) as running:
+            try:
+                first, second = (json.loads(running.stdout.readline()) for _ in range(2))
+            finally:
+                running.terminate()
+    assert (second["deleted"], second["checked"]) == ([first["backup"]], "contents")
+    assert len(files_with(marker.encode(), clear)) >= 4
+    assert files_with(marker.encode(), target) == []
+
+    new_key(wrong)
+    restore = "restore", str(target), "--name", "peer-1", "--identity"
+    assert "not encrypted to the key" in new.cli(*restore, str(wrong), expect=1).err
+    assert not new.path.exists()
+    manifest = open_backup(str(target)).manifest
+    part = target / part_name(manifest.backup, manifest.sections["contents"][0].number)
+    good = part.read_bytes()
+    part.write_bytes(good[:-1] + bytes([good[-1] ^ 1]))
+    assert "has a wrong hash" in new.cli(*restore, str(key), expect=1).err
+    assert {file.name for file in new.path.iterdir()} <= {"lock"}
+    part.write_bytes(good)
+    new.cli(*restore, str(key))
+    try:
+        new.up()
+        with new.client() as client:
+            assert client.task(task.id)["result"] == result
+            assert client.board.get(f"notes/{marker}") == client.board.strong.get(marker) == marker
+            assert client.blobs.get(blob) == marker.encode()
+    finally:
+        new.down()
 
 
 @pytest.mark.slow

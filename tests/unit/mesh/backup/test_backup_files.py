@@ -95,7 +95,7 @@ def test_a_damaged_backup_goes_away_as_its_error_says(tmp_path) -> None:
 def test_a_damaged_manifest_is_pruned_in_its_turn_and_a_newer_format_never(tmp_path) -> None:
     store, foreign = Folder(tmp_path), written(tmp_path, mesh=b"x" * 32)
     newer, damaged = written(tmp_path, 1), written(tmp_path, 2)
-    for each, text in ((foreign, "{"), (damaged, "{"), (newer, '{"format": 2}')):
+    for each, text in ((foreign, "{"), (damaged, "{"), (newer, '{"format": 3}')):
         (tmp_path / layout.manifest_name(each.backup)).write_text(text)
     assert prune(store, written(tmp_path, 3), 2) == []
     assert prune(store, written(tmp_path, 4), 2) == [damaged.backup]

@@ -7,6 +7,8 @@ import pytest
 from mesh import Agent
 from mesh.archive.stores import Folder
 from mesh.backup import taking
+from mesh.backup.encryption import Recipients
+from mesh.backup.format import BackupError
 from mesh.backup.pruning import prune
 from mesh.backup.reader import backup_ids, open_recent
 from mesh.local.errors import Refused
@@ -16,7 +18,7 @@ from mesh.runtime.upgrades.versions import VersionService
 from protocols.identity import text_id
 from protocols.machine import SECOND_NS
 from tests.support.local_mesh.token_mesh import TokenMesh
-from tests.support.storage.backup_files import MESH
+from tests.support.storage.backup_files import MESH, new_key
 
 ANNA, BERT, GATEWAY = b"a" * 32, b"b" * 32, b"g" * 32
 SERVERS, LAPTOP = (ANNA, BERT), b"l" * 32
@@ -27,7 +29,7 @@ def take(tmp_path, monkeypatch):
     store, times = Folder(tmp_path), iter(range(10**18, 10**19, 10**9))
     monkeypatch.setattr(taking, "time", SimpleNamespace(time_ns=lambda: next(times)))
 
-    def take(*peers, departed=(), unlisted=()):
+    def take(*peers, departed=(), unlisted=(), recipients=None):
         captured = Captured([], (1, 0), b"", 7)
         sources = [Source(peer, "", peer in SERVERS, captured, peer in SERVERS) for peer in peers]
         away = {text_id(peer): peer[:1].decode() for peer in unlisted}
@@ -35,9 +37,15 @@ def take(tmp_path, monkeypatch):
         live = SimpleNamespace(cut=cut, rows=lambda *_: (), wait_until_spooled=list, close=list)
         live.unreadable, live.has = list, lambda *_: True
         monkeypatch.setattr(taking, "LiveCut", lambda *_: live)
-        return taking.take_backup(None, store, 0, print)
+        return taking.take_backup(None, store, 0, print, recipients=recipients)
 
     return take
+
+
+def test_nothing_is_encrypted_while_the_mesh_can_go_back_to_an_earlier_release(take, tmp_path):
+    with pytest.raises(BackupError, match="mesh upgrade finalize"):
+        take(ANNA, recipients=Recipients.read([new_key(tmp_path / "key")]))
+    assert Folder(tmp_path).names("data") == []
 
 
 def test_closed_laptops_are_named_fail_no_check_and_keep_their_last_backups(take, tmp_path):
