@@ -332,6 +332,7 @@ def import_entries(
 
     Notes:
         It says on stderr which type each column of a table got, and which fields it left out.
+        It warns of a row that looks like a spreadsheet's totals, and imports that too.
 
         The file may be gzipped. A CSV column becomes numbers, booleans or JSON only if all its
         cells are of that type, so `01234` stays text. Two rows with the same id are refused. Of a

@@ -53,8 +53,8 @@ class Layout(msgspec.Struct, frozen=True):
 class _Cells(Columns):
     """Leaves all cells as they are. `separator` stays empty unless the file is a table."""
 
-    def __init__(self) -> None:
-        super().__init__(None)
+    def __init__(self, warn: Callable[[str], None]) -> None:
+        super().__init__(None, warn=warn)
         self.separator = ""
 
     def value(self, name: str, cell: str, separator: str) -> str:
@@ -71,11 +71,11 @@ class Lines:
 
     def __init__(self, path: Path, layout: Layout, advance: Callable[[], None]) -> None:
         """`advance` is called for each row of the file."""
-        self._cells = _Cells()
+        self.notes: list[str] = []
+        self._cells = _Cells(self.notes.append)
         self._file = InputFile(path, self._cells)
         self._layout, self._advance = layout, advance
         self._keys: dict[str, int] = {}
-        self.notes: list[str] = []
 
     def bad_line(self, why: str) -> BadInput:
         """Returns the error for the line that was given last."""

@@ -8,7 +8,7 @@ line and column where it has several.
 import csv
 import difflib
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal, InvalidOperation
 from typing import Any
@@ -33,6 +33,13 @@ _WHOLE = re.compile(r"[+-]?[0-9]{1,4000}")
 _PADDED = re.compile(r"[+-]?[0-9]+(?:\.0*)?")
 _FRACTION = re.compile(r"[+-]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]+)?")
 _GROUPED = re.compile(r"[+-]?[1-9][0-9]{0,2}(?:([.,])[0-9]{3})(?:\1[0-9]{3})*")
+TOTALS_LIMIT = 5
+"""How many rows of totals are named."""
+_TOTAL = re.compile(
+    r"\b(?:(?:grand[ -]?|sub-?)?totals?|sum|totale|totaal|totalt|total g[eé]n[eé]ral|somme|suma"
+    r"|soma|summa|razem|(?:gesamt|zwischen)?summe|gesamt(?:ergebnis)?|итого|всего|[合总總小][计計])\b"
+)
+"""What spreadsheets and people call a row of totals."""
 _TRUTHS = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0": False}
 _FORMATS: dict[str, tuple[Any, str]] = {
     "date": (date, "2024-12-31"),
@@ -50,8 +57,15 @@ class Columns:
         left_out: columns of the table that was read last which the skill does not take.
     """
 
-    def __init__(self, schema: dict[str, Any] | None, decimal: str = "") -> None:
-        """Takes the JSON Schema of the inputs, and the mark before a number's fraction."""
+    def __init__(
+        self,
+        schema: dict[str, Any] | None,
+        decimal: str = "",
+        warn: Callable[[str], None] = lambda _: None,
+    ) -> None:
+        """Takes the inputs' JSON Schema, the mark before a fraction, and who gets warnings."""
+        self._warn = warn
+        self._totals: set[int] = set()
         self._schema = schema or {}
         self._decimal = decimal
         self.known: dict[str, Any] = self._schema.get("properties", {})
@@ -92,6 +106,20 @@ class Columns:
         for other in others:
             if near := difflib.get_close_matches(_plain(other), absent, 1, ALIKE):
                 raise ValueError(f"is the column {other.strip()!r} meant to be {near[0]!r}?")
+
+    def notice(self, line: int, cells: list[str]) -> None:
+        """Warns of a row that seems to add up the others, once, however often a table is read."""
+        if line in self._totals or len(self._totals) > TOTALS_LIMIT:
+            return
+        if label := _total_in(cells):
+            self._totals.add(line)
+            if len(self._totals) > TOTALS_LIMIT:
+                self._warn(f"mesh: warning: so does line {line}, and later ones are not named")
+            else:
+                self._warn(
+                    f"mesh: warning: line {line} looks like a row of totals ({label[:40]!r}), but "
+                    "is read like any other. If it is one, delete it, and what it has left behind"
+                )
 
     def value(self, name: str, cell: str, separator: str) -> Any:
         """What a cell says; `msgspec.UNSET` where it is empty, and the skill has a default.
@@ -201,6 +229,19 @@ class Columns:
         return found
 
 
+def _total_in(cells: list[str]) -> str:
+    """Returns the first words of a row if they name a total, or else "".
+
+    Beside other words, as in "North Total", that needs an empty cell, since it may be a title.
+    """
+    label = next((cell.strip() for cell in cells if any(map(str.isalpha, cell))), "")
+    if not (found := _TOTAL.search(words := label.casefold())):
+        return ""
+    before, after = words[: found.start()], words[found.end() :].partition("(")[0]
+    sides = sum(any(map(str.isalpha, side)) for side in (before, after))
+    return label if not sides or (sides == 1 and not all(map(str.strip, cells))) else ""
+
+
 def _whole_number(cell: str, text: str) -> int:
     """The exact value of a whole number that is written with a point or an exponent."""
     try:
@@ -270,6 +311,7 @@ def rows(
         if not names:
             names = _header(cells, line, columns)
         elif any(cell.strip() for cell in cells):
+            columns.notice(line, cells[: len(names)])
             yield line, _row(names, cells, line, columns, separator)
         line = number + reader.line_num
 
@@ -329,6 +371,8 @@ def _row(
     if len(cells) < len(names) or any(cell.strip() for cell in cells[len(names) :]):
         mark = SEPARATORS.get(separator, separator)
         why = f": a text with {mark} in it needs quotation marks" if len(cells) > len(names) else ""
+        if why and len(names) == 1:
+            why += ". If the first line is a title, delete all that is above the header"
         raise BadRow(line, f"{len(cells)} cells, and the header has {len(names)}{why}")
     row: dict[str, Any] = {}
     for name, cell in zip(names, cells, strict=False):

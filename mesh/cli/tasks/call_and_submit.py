@@ -499,7 +499,7 @@ def _checked_file(
     from mesh.cli.inputs.input_files import BadInput, InputFile
 
     schema = _taken(client, skill)
-    columns = Columns(schema, decimal)
+    columns = Columns(schema, decimal, say)
     inputs = InputFile(file, columns)
     try:
         _tell_faults(inputs.check(_check_of(schema)), skill, is_strict)

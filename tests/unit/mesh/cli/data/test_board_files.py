@@ -7,7 +7,8 @@ import pytest
 
 from mesh.cli.data.board_files import checked_batches, exported
 from mesh.cli.data.board_records import Layout
-from mesh.cli.inputs.input_files import BadInput
+from mesh.cli.inputs.csv_inputs import TOTALS_LIMIT, Columns
+from mesh.cli.inputs.input_files import BadInput, InputFile
 from mesh.cli.terminal.output import json_text, print_line
 from mesh.local.requests.board_requests import Entry
 
@@ -140,3 +141,37 @@ def test_a_column_whose_numbers_lose_a_zero_is_named(tmp_path):
     read(tmp_path, "id,version,n\na,3.9,10\nb,3.10,1.0\n", notes.append, prefix="docs/")
     (note,) = (each for each in notes if "zeros" in each)
     assert note.startswith("version loses its trailing zeros as numbers, and line 3 has '3.10'")
+
+
+@pytest.mark.parametrize(
+    ("table", "is_total"),
+    [
+        ("id,name,qty\n1,tea,2\nTotal,,2\n,,\n", True),
+        ("id;name;qty\n1;tea;2\nGesamtergebnis;;2", True),
+        ("key,value\ntea,2\n GRAND TOTAL: ,2", True),
+        ("id,qty\n1,2\nTotal (1 item),2\nPrinted today,", True),
+        ("id,name,qty\n1,tea,2\n2,Total 2024,2", True),
+        ("id,name,qty\n1,tea,2\nNorth Total,,2\n3,rice,1", True),
+        ("id,qty\n1,2\n合计,2", True),
+        ("id,title,year\n1,Alien,1979\n2,Total Recall,1990", False),
+        ("id,kind,qty\na,part,2\nb,total,2", False),
+        ("id,name,qty\n1,tea,2\nsummer,,2", False),
+    ],
+)
+def test_a_row_of_totals_is_imported_with_a_warning(tmp_path, table, is_total):
+    notes = []
+    assert len(read(tmp_path, table, notes.append)) >= 2
+    assert sum("line 3 looks like a row of totals" in note for note in notes) == is_total
+
+
+def test_rows_of_totals_are_named_once_and_up_to_a_limit(tmp_path):
+    (path := tmp_path / "inputs.csv").write_text("name,qty\n" + "Subtotal,1\n" * 20)
+    inputs = InputFile(path, Columns(None, warn=(said := []).append))
+    assert (inputs.check(), len(list(inputs.read()))) == ([], 20)
+    assert len(said) == TOTALS_LIMIT + 1
+    assert "later ones are not named" in said[-1]
+
+
+def test_a_title_above_the_header_is_named_as_a_cause(tmp_path):
+    with pytest.raises(BadInput, match=r"line 3: .*If the first line is a title"):
+        read(tmp_path, "Stock in May\n\nid,qty\n1,2\n")
