@@ -64,8 +64,6 @@ HELD, HELD_WITH_FALLBACK = "held", "held with fallback"
 """The labels of the warning with which an attempt asks whether a rival would take its run."""
 BUSY = "busy"
 """The same for any attempt whose provider has asked for a pause."""
-BOARD_READS = ("board.get", "board.scan", "board.changes", "board.search", "board.sql")
-"""The requests with which a handler reads the blackboard, and the labels of their steps."""
 REQUEST_FINGERPRINT = b"79335eb8 "
 """What the fingerprint of a request to the peer begins with, unlike that of a function's step."""
 STALE_MARK = "#stale#t"

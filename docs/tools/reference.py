@@ -1,7 +1,7 @@
 """Writes the generated pages of docs/reference: `make reference`.
 
 A file in `templates` gives a page its headings and general remarks. Commands, signatures, routes,
-events and the values of limits come from the code.
+requests, events and the values of limits come from the code.
 """
 
 import os
@@ -11,7 +11,7 @@ from pkgutil import resolve_name
 
 import jinja2
 
-from docs.tools import command_line, http_api, markup, python_api
+from docs.tools import command_line, http_api, markup, python_api, requests
 from protocols.tasks.parameters import TaskParameters
 
 TOOLS = Path(__file__).resolve().parent
@@ -40,7 +40,7 @@ def pages() -> dict[Path, str]:
         keep_trailing_newline=True,
         trim_blocks=True,
     )
-    templates.globals.update(cli=command_line, http=http_api, python=python_api)
+    templates.globals.update(cli=command_line, http=http_api, python=python_api, requests=requests)
     templates.globals.update(value=resolve_name, number=number, size=size, tasks=TaskParameters())
     templates.filters.update(prose=markup.prose, codes=markup.codes)
     texts = {FOLDER / "python" / f"{name}.md": python_api.page(name) for name in python_api.PAGES}

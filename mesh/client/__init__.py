@@ -64,7 +64,7 @@ What the client does depends on the request:
 from typing import TYPE_CHECKING, Any
 
 from mesh.client.client import Client
-from mesh.client.generated.calls import Handle
+from mesh.client.generated.handles import Handle
 from mesh.client.outcome import Outcome
 from mesh.local.deciding import Decision, Vote
 from mesh.local.errors import (

@@ -6,8 +6,8 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
 from mesh.client.async_calls import AsyncCalls
-from mesh.client.async_calls import AsyncHandle as AsyncHandle
 from mesh.client.async_transport import AsyncTransport
+from mesh.client.calls.async_handles import AsyncHandle as AsyncHandle
 from mesh.client.core import ClientCore
 from mesh.client.homes import PathLike
 from mesh.client.routes import route_of

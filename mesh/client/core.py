@@ -55,6 +55,7 @@ from mesh.local.messages import (
 )
 from mesh.local.messages import Refused as RefusedMessage
 from mesh.local.options import Options, SkillLike, milliseconds, reader_of, remaining_ms, script_of
+from mesh.local.verbs import WRITING
 
 CHUNK = 256
 """Tasks in one submission."""
@@ -75,8 +76,6 @@ UNKNOWN = (
     "effect; check the current state before you repeat it"
 )
 MAYBE_ACCEPTED = "the outcome is unknown, because the task may have been accepted"
-RESENT_WRITES = ("answer", "fork", "move", "send")
-"""Commands that change something, and are safely sent again after a broken connection."""
 DRAINING = "Draining"
 """Why a peer that is being replaced refuses tasks: another one takes them."""
 DRAINING_RETRY_S = 0.5
@@ -287,7 +286,7 @@ class Question:
     def refuse(self, error: Refused) -> None:
         """Takes a refusal. A temporary one says nothing about an earlier try of a write."""
         is_write = isinstance(self.message, Cancel) or (
-            isinstance(self.message, Ask) and self.message.verb in RESENT_WRITES
+            isinstance(self.message, Ask) and self.message.verb in WRITING
         )
         is_temporary = error.retry_after is not None or error.kind in (BUSY, UNAVAILABLE)
         if self.was_resent and is_write and is_temporary:

@@ -10,8 +10,8 @@ import time
 from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Any
 
-from mesh.client.async_calls import PROGRESS_S
 from mesh.client.async_client import AsyncClient
+from mesh.client.calls.async_requests import PROGRESS_S
 from mesh.client.homes import PathLike
 from mesh.client.served_calls import ServedCall
 from mesh.local.errors import MeshError, Refused, Unauthorized, with_unknown_outcome

@@ -311,12 +311,6 @@ class Pong(LocalMessage, frozen=True, tag="pong"):
 # Workers.
 
 
-QUOTE_VERBS = frozenset(
-    ("board.status", "board.get", "board.scan", "board.search", "blob.fetch", "blob.read")
-)
-"""The requests that a quote handler may make."""
-
-
 class QuoteDeclaration(msgspec.Struct, frozen=True, kw_only=True):
     """The inputs that a quote handler takes (None for all), and how long it may run."""
 

@@ -4,15 +4,10 @@ It uses the production service, which turns requests into commands and events in
 """
 
 import random
-from collections.abc import Callable
-from functools import partial
-from typing import Any
 
 import msgspec
 
-from mesh.local.ipc.codec import encode_value
 from mesh.local.messages import (
-    Answer,
     Ask,
     Attach,
     Cancel,
@@ -26,12 +21,10 @@ from mesh.local.messages import (
     Submit,
     Welcome,
 )
-from mesh.local.requests.streams import PARTS
 from mesh.runtime.access.requests import Access
 from mesh.runtime.local_server.connection import Link
 from mesh.runtime.local_server.sessions import AttemptOf
 from mesh.runtime.local_server.tasks.tasks import TaskService
-from mesh.runtime.local_server.tasks.token_limits import raises_budget
 from mesh.runtime.local_server.views.core_views import Views
 from protocols.identity import text_id
 from protocols.tasks.commands import AwaitChain, CancelTasks, RedriveTasks, SubmitTasks
@@ -189,30 +182,11 @@ class SimulatedLocalServer:
 
     def _ask(self, link: Link, ask: Ask) -> None:
         arguments = msgspec.msgpack.decode(ask.arguments)
-        answers: dict[str, Callable[[], Any]] = {
-            "peers": self._views.peers,
-            "skills": self._views.skills,
-            "skill": lambda: self._views.skill(arguments),
-            "status": self._views.status,
-        }
-        lookups = {"task": self._views.task, "why": self._views.why}
-        if ask.verb in answers:
-            value = encode_value(answers[ask.verb]())
-            link.send(Answer(request=ask.request, value=value))
-        elif ask.verb in lookups:
-            self._tasks.look_up(link, ask.request, arguments, lookups[ask.verb])
-        elif ask.verb == PARTS:
-            self._tasks.parts(link, ask.request, arguments)
-        elif ask.verb == "tasks":
-            self._tasks.list_tasks(
-                link, ask.request, arguments, self._views.listed, self._views.why
-            )
-        elif ask.verb == "redrive" and raises_budget(arguments):
-            self.questions.with_limits(partial(self._tasks.redrive, link, ask.request, arguments))
-        elif ask.verb == "redrive":
-            self._tasks.redrive(link, ask.request, arguments)
-        elif self.questions.knows(ask.verb):
-            self.questions.answer(link, ask, arguments)
+        services = self.questions
+        if self._tasks.take(link, ask, arguments, services.lookups, services.with_limits):
+            return
+        if services.knows(ask.verb):
+            services.answer(link, ask, arguments)
         else:
             text = f"a simulated peer does not support the request {ask.verb!r}"
             self._refuse(link, ask, "UnknownVerb", text)

@@ -14,10 +14,10 @@ from mesh.agent import Skill
 from mesh.agent.context.context import Context
 from mesh.agent.records.step_records import ASK, NOTE, ORDERING, RECEIVE, SLEEP
 from mesh.local.messages import Ask, JobEnd, Keep, LocalMessage, Submit
+from mesh.local.verbs import BOARD_READS
 from protocols.tasks.events import RunJob
 
 Phase = Literal["before", "after"]
-BOARD_READS = ("board.get", "board.scan", "board.search", "board.sql", "board.changes")
 REMOTE = ("strong", "decide", "publish")
 """A peer passes these requests on to others, so a later request of an attempt may overtake them."""
 BOOKKEEPING = (*ORDERING, "chunks", "context changes", "undo steps")

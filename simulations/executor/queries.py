@@ -90,6 +90,7 @@ class VirtualQueries:
     ) -> None:
         """Takes the core, its peer and its views, where events are, how to wait, and the driver."""
         self._waits = waits
+        self._gate = gate
         self._log = files.log(peer)
         self._search = files.search(peer, core, views)
         self._reader = EventReader(files.path(peer))
@@ -101,7 +102,11 @@ class VirtualQueries:
 
     def verbs(self) -> dict[str, Callable[[Any], Any]]:
         """Returns the method that answers each query command of the local protocol, by its name."""
-        return {**self._sql.verbs(), **self._search.verbs(), "board.events": self.events}
+        return {
+            **self._sql.verbs(),
+            **self._gate.before(self._search.verbs()),
+            "board.events": self.events,
+        }
 
     def notify(self, event: msgspec.Struct) -> None:
         """Logs an event of the peer's core, and wakes the queries that wait for one."""

@@ -17,7 +17,6 @@ from mesh.limits import AMOUNT_LIMIT
 from mesh.local.errors import Refused
 from mesh.local.messages import (
     NIL,
-    QUOTE_VERBS,
     KeptStep,
     LocalJob,
     LocalMessage,
@@ -26,6 +25,7 @@ from mesh.local.messages import (
     Submit,
 )
 from mesh.local.requests.board_requests import BoardAsked
+from mesh.local.verbs import Sender, verbs_of
 
 T = TypeVar("T")
 
@@ -74,7 +74,7 @@ class _Requests(Children):
         self._holds: dict[int, list[int]] = {}
 
     async def ask(self, asked: BoardAsked, ends_with: Child | None = None, *, job: int = 0) -> Any:
-        if asked.verb not in QUOTE_VERBS:
+        if asked.verb not in verbs_of(Sender.QUOTE):
             raise _not_in_quote(f"use {asked.verb}")
         return await self._port.children.ask(asked, job=job)
 

@@ -9,7 +9,7 @@ from mesh.agent.context.legacy import await_reported_writes
 from mesh.agent.context.own_entry import OwnEntry, source_for
 from mesh.agent.outcome import Cancelled
 from mesh.agent.records.step_records import NOWHERE, WARN
-from mesh.limits import BOARD_READS, BUSY, LISTED_WRITES_LIMIT, WRITTEN_LIMIT
+from mesh.limits import BUSY, LISTED_WRITES_LIMIT, WRITTEN_LIMIT
 from mesh.local import changed_meanings
 from mesh.local.api.async_blobs import AsyncBlobs
 from mesh.local.api.async_board import AsyncBoard
@@ -22,6 +22,7 @@ from mesh.local.ipc.codec import encode_value
 from mesh.local.ipc.value_encoding import decode_value
 from mesh.local.messages import LocalJob, LocalMessage
 from mesh.local.requests.board_requests import BoardAsked
+from mesh.local.verbs import BOARD_READS, BOARD_WRITES, verbs_where
 
 if TYPE_CHECKING:
     from mesh.agent.jobs.children import Children
@@ -29,9 +30,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-WRITES = ("board.write", "chain.post")
-CHANGES = frozenset((*WRITES, "chain.cancel", "publish", "blob.rm"))
-"""The requests that a rival must not simply repeat. So are writes to the strong board."""
+CHANGES = verbs_where(lambda verb: verb.writes and not verb.rival_may_repeat)
+"""The requests that a rival must not simply repeat. Of the strong board, only writes count."""
 
 
 class VoteAsked(BoardAsked, frozen=True, kw_only=True):
@@ -133,7 +133,7 @@ class Shared:
         awaited = self._awaited_writes
         if awaited and not await await_reported_writes(awaited, self._port.children, self._job.job):
             self._note_stale_read()
-        if asked.verb in CHANGES or (asked.verb == "strong" and _writes_strongly(asked)):
+        if asked.verb in CHANGES and (asked.verb != "strong" or _writes_strongly(asked)):
             self._changes_asked.add(asked.verb)
         asked = msgspec.structs.replace(
             asked, on_stale=self._note_stale_read, on_warning=self._warn_of_change
@@ -145,7 +145,7 @@ class Shared:
         if not self._job.cause:
             return await self._port.children.ask(asked, job=self._job.job)
         more = {} if self._own_entry is None else self._own_entry.arguments_for(asked)
-        if asked.verb in (*WRITES, "publish"):
+        if asked.verb in (*BOARD_WRITES, "publish"):
             more["cause"] = self._job.cause
 
         def read(answer: Any) -> Any:
@@ -172,7 +172,7 @@ class Shared:
     def _turn_for(self, asked: BoardAsked) -> tuple[bytes, int, bool] | None:
         """Return the turn of a reaction's write. A fork has the event of another task, and none."""
         event = self._job.event
-        if asked.verb not in WRITES or event is None or event.id != self._job.task:
+        if asked.verb not in BOARD_WRITES or event is None or event.id != self._job.task:
             return None
         if (change := event.change) is None:
             return None
@@ -190,7 +190,7 @@ class Shared:
     def _note_answer(self, asked: BoardAsked, answer: Any) -> None:
         own = self._own_entry
         targets = [("topic", asked.arguments["topic"])] if asked.verb == "publish" else []
-        if asked.verb in WRITES and answer.get("replicated", True) is not None:
+        if asked.verb in BOARD_WRITES and answer.get("replicated", True) is not None:
             targets = [("entry", edit["key"]) for edit in asked.arguments["edits"]]
         if own is not None:
             own.note(asked, answer)

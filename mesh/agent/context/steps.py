@@ -80,7 +80,7 @@ from mesh.agent.workflow.step_positions import LANE, STEP, UNDO, Patience, Wait,
 from mesh.agent.workflow.step_runner import SHORT_SLEEP_S, StepRunner, without_effect
 from mesh.agent.workflow.undo_functions import UNDOING, check_undo
 from mesh.agent.workflow.workflow_run import WorkflowRun
-from mesh.limits import BOARD_READS, CLOSING_BYTES
+from mesh.limits import CLOSING_BYTES
 from mesh.local.api.async_blobs import AsyncBlobs
 from mesh.local.errors import Refused, may_have_arrived, with_unknown_outcome
 from mesh.local.ipc.codec import encode_value
@@ -102,6 +102,7 @@ from mesh.local.requests.board_requests import PART_EXPIRY_VERSION, BoardAsked, 
 from mesh.local.requests.strong_requests import Grant
 from mesh.local.values.conversion import SENT, read_sent
 from mesh.local.values.sensitive import is_marked
+from mesh.local.verbs import BOARD_READS
 from mesh.quantities import size_text
 from mesh.sensitive_spans import SPANS_SINCE
 

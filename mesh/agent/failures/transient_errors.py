@@ -47,8 +47,7 @@ def of_request(asked: BoardAsked) -> Retry:
     """How a request to the blackboard is repeated."""
     if asked.verb != "strong":
         return NEVER
-    is_renewal = all(action["do"] == "renew" for action in asked.arguments["actions"])
-    return Retry(NOT_SETTLED + MAYBE_SETTLED if asked.is_repeatable or is_renewal else NOT_SETTLED)
+    return Retry(NOT_SETTLED + MAYBE_SETTLED if asked.may_repeat else NOT_SETTLED)
 
 
 def of_ballot(deadline: float | None, *, escalates: bool) -> Retry:

@@ -14,10 +14,10 @@ from mesh.agent.vault import NoSecret, vault
 from mesh.local.errors import Refused
 from mesh.local.messages import NIL, KeptStep, LocalJob, LocalMessage, Park, Submit
 from mesh.local.requests.board_requests import BoardAsked
+from mesh.local.verbs import Sender, verbs_of
 
 T = TypeVar("T")
 Ask = Callable[[BoardAsked], Awaitable[Any]]
-BLOB_VERBS = ("blob.fetch", "blob.read")
 
 
 class ReplayPort:
@@ -70,7 +70,7 @@ class _Records(Children):
         return self._steps if after is None else []
 
     async def ask(self, asked: BoardAsked, ends_with: Child | None = None, *, job: int = 0) -> Any:
-        if asked.verb not in BLOB_VERBS:
+        if asked.verb not in verbs_of(Sender.REPLAY):
             raise _not_in_replay(asked.verb)
         return await self._read_blob(asked)
 

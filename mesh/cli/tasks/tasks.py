@@ -211,7 +211,7 @@ def cancel(
         --json prints a line for each task.
     """
     from mesh.client import Refused
-    from mesh.client.generated.calls import COMPENSATING
+    from mesh.client.generated.handles import COMPENSATING
     from mesh.local.requests.partition_status import named
 
     if bool(task_ids) == bool(key or actor or skill):

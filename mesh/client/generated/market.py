@@ -1,25 +1,20 @@
-# Made of mesh/client/async_market.py by `make unasync`: change that one.
+# Made of mesh/client/calls/async_market.py by `make unasync`: change that one.
 """The client's methods that score results and read the agents' records, for synchronous code."""
 
-from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, Any
 
+from mesh.client.generated.requests import Requests
 from mesh.local.errors import Refused
-from mesh.local.ipc.codec import encode_arguments
-from mesh.local.messages import Ask, LocalMessage
 from mesh.local.options import Options, typed
 
 if TYPE_CHECKING:
-    from mesh.client.generated.calls import Handle
+    from mesh.client.generated.handles import Handle
 
 
-class MarketCalls(ABC):
+class MarketCalls(Requests):
     """The methods of `Client` that tell the market how its agents have done."""
 
     _options: Options
-
-    @abstractmethod
-    def _request(self, message: LocalMessage, *, is_repeatable: bool = True) -> Any: ...
 
     def feedback(
         self,
@@ -55,10 +50,10 @@ class MarketCalls(ABC):
         arguments = checked_feedback(task, entry, score)
         if entry is not None:
             asked = author_of(entry)
-            arguments |= self._ask_market(asked.verb, asked.arguments)
+            arguments |= self._send(asked.verb, asked.arguments)
         if self._options.principal:
             arguments["principal"] = self._options.principal
-        return dict(self._ask_market("feedback", arguments))
+        return dict(self._send("feedback", arguments))
 
     def records(self, skill: str = "") -> list[dict[str, Any]]:
         """Lists what the market knows of the agents that bid, for one skill or for all.
@@ -71,7 +66,7 @@ class MarketCalls(ABC):
             ``spent_usd``, the mean ``feedback``, the recent duration in ``seconds``, and what bids
             are multiplied by now: the ``correction`` for failures, and the ``cost_ratio``.
         """
-        return list(self._ask_market("records", {"skill": typed("skill", skill, str)}))
+        return list(self._send("records", {"skill": typed("skill", skill, str)}))
 
     def agents(self, skill: str = "") -> list[dict[str, Any]]:
         """Lists the agents with their hosts and their records, for one skill or for all.
@@ -84,7 +79,7 @@ class MarketCalls(ABC):
             ``records``, the sums of their totals, the share of ``success``, and the mean
             ``feedback``. The last two are None while nothing is known.
         """
-        return list(self._ask_market("agents", {"skill": typed("skill", skill, str)}))
+        return list(self._send("agents", {"skill": typed("skill", skill, str)}))
 
     def author(self, entry: str) -> dict[str, Any]:
         """Says who last wrote a blackboard entry.
@@ -99,9 +94,9 @@ class MarketCalls(ABC):
         from mesh.local.requests.feedback import author_of
 
         asked = author_of(entry)
-        told, story = dict(self._ask_market(asked.verb, asked.arguments)), {}
+        told, story = dict(self._send(asked.verb, asked.arguments)), {}
         try:
-            story = self._ask_market("why", {"task": told["task"]})
+            story = self._send("why", {"task": told["task"]})
         except Refused as refused:
             if refused.kind not in ("UnknownTask", "Forbidden"):
                 raise
@@ -112,6 +107,3 @@ class MarketCalls(ABC):
             "skill": story.get("skill"),
             "peer": ran.get("peer"),
         }
-
-    def _ask_market(self, verb: str, arguments: dict[str, Any]) -> Any:
-        return self._request(Ask(request=0, verb=verb, arguments=encode_arguments(arguments)))

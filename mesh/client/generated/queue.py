@@ -1,22 +1,17 @@
-# Made of mesh/client/async_queue.py by `make unasync`: change that one.
+# Made of mesh/client/calls/async_queue.py by `make unasync`: change that one.
 """The client's methods that pause work and change its priority, for synchronous code."""
 
-from abc import ABC, abstractmethod
 from typing import Any
 
+from mesh.client.generated.requests import Requests
 from mesh.local.errors import Refused
-from mesh.local.ipc.codec import encode_arguments
-from mesh.local.messages import Ask, LocalMessage
 
 TRIES = 64
 """How often a change is tried while other changes overtake it."""
 
 
-class QueueCalls(ABC):
+class QueueCalls(Requests):
     """The methods of `Client` for operators. A token needs the right to all runs for them."""
-
-    @abstractmethod
-    def _request(self, message: LocalMessage, *, is_repeatable: bool = True) -> Any: ...
 
     def pause(
         self,
@@ -136,5 +131,4 @@ class QueueCalls(ABC):
 
     def _ask_queue(self, verb: str, **arguments: Any) -> Any:
         given = {name: value for name, value in arguments.items() if value is not None}
-        ask = Ask(request=0, verb=f"queue.{verb}", arguments=encode_arguments(given))
-        return self._request(ask)
+        return self._send(f"queue.{verb}", given)

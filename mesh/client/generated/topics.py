@@ -1,17 +1,13 @@
-# Made of mesh/client/async_topics.py by `make unasync`: change that one.
+# Made of mesh/client/calls/async_topics.py by `make unasync`: change that one.
 """The client's methods for topics and reactions, for synchronous code."""
 
-from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
-from mesh.client.core import OUTCOME_UNKNOWN, Awaited, ClientCore, Question
-from mesh.client.generated.waiting import Carrier
+from mesh.client.core import OUTCOME_UNKNOWN, Awaited, Question
+from mesh.client.generated.requests import Requests
 from mesh.limits import DRAWN_MARK
 from mesh.local.errors import NoPeer, RateLimited, Refused
-from mesh.local.ipc.codec import encode_arguments
-from mesh.local.messages import Ask, LocalMessage
-from mesh.local.options import Options
 from mesh.local.parsing.durations import Duration, retention_ms_of
 from mesh.local.parsing.sizes import bytes_of
 from mesh.local.requests.partition_status import unheard
@@ -22,15 +18,8 @@ PATIENCE_S, PAUSE_S = 60.0, 0.1
 """How long a publisher keeps trying by default, and how long it waits between two tries."""
 
 
-class TopicCalls(ABC):
+class TopicCalls(Requests):
     """The methods of `Client` that publish events and administer topics and reactions."""
-
-    _core: ClientCore
-    _transport: Carrier
-    _options: Options
-
-    @abstractmethod
-    def _request(self, message: LocalMessage, *, is_repeatable: bool = True) -> Any: ...
 
     def publish(
         self,
@@ -126,7 +115,7 @@ class TopicCalls(ABC):
             `unanswered` names the partitions whose topics are missing.
         """
         wanted = {"topic": checked_name("topic", topic) if topic else None}
-        told = self._request(_ask("topics", wanted))
+        told = self._send("topics", wanted)
         return MeshList(told["topics"], unheard(told))
 
     def set_retention(
@@ -155,8 +144,11 @@ class TopicCalls(ABC):
         wanted |= {} if size is None else {"retention_bytes": bytes_of(size)}
         if not (wanted and all(wanted.values())):
             raise ValueError("a retention needs an age or a size above zero, such as 30d or 500MB")
-        ask = _ask("topics.retain", {"topic": checked_name("topic", topic), **wanted})
-        return dict(self._request(ask, is_repeatable=False))
+        return dict(
+            self._send(
+                "topics.retain", {"topic": checked_name("topic", topic), **wanted}, only_once=True
+            )
+        )
 
     def unsubscribe(self, topic: str, name: str) -> dict[str, Any]:
         """Removes a topic's subscription and its read position. Running deliveries continue.
@@ -168,8 +160,9 @@ class TopicCalls(ABC):
             Refused: ``UnknownSubscription``, or ``InUse`` while a hosted skill declares it.
         """
         topic, name = checked_name("topic", topic), checked_name("subscription", name)
-        ask = _ask("topics.unsubscribe", {"topic": topic, "subscription": name})
-        return dict(self._request(ask, is_repeatable=False))
+        return dict(
+            self._send("topics.unsubscribe", {"topic": topic, "subscription": name}, only_once=True)
+        )
 
     def reactions(self) -> MeshList:
         """Lists the reactions to the blackboard, as ``mesh reactions`` does.
@@ -181,7 +174,7 @@ class TopicCalls(ABC):
             dead letters have expired. While it is ``scanning``, further keys may turn out to be
             pending. The list's `unanswered` names the partitions that are not counted.
         """
-        told = self._request(_ask("reactions", {}))
+        told = self._send("reactions", {})
         return MeshList(told["reactions"], unheard(told))
 
     def retry_reaction(
@@ -211,7 +204,7 @@ class TopicCalls(ABC):
         """
         asked = {"reaction": checked_name("reaction", name), "dry_run": dry_run}
         rows: list[dict[str, Any]] = []
-        while (page := self._request(_ask("reactions.retry", asked)))["entries"]:
+        while (page := self._send("reactions.retry", asked))["entries"]:
             asked["after"] = page["next"]
             tasks = [each["task"] for each in page["entries"] if each["task"] and not dry_run]
             refused = self._redrive_each(tasks) if tasks else {}
@@ -223,7 +216,7 @@ class TopicCalls(ABC):
 
     def _redrive_each(self, tasks: list[str]) -> dict[str, str]:
         """Returns why some of these tasks were not redriven."""
-        told = self._request(_ask("redrive", {"tasks": tasks}), is_repeatable=False)
+        told = self._send("redrive", {"tasks": tasks})
         left = {task: "its leader did not answer" for task in tasks if task not in told["redriven"]}
         return left | {each["task"]: each["reason"] for each in told["refused"]}
 
@@ -236,8 +229,11 @@ class TopicCalls(ABC):
         Raises:
             Refused: ``UnknownReaction``, or ``InUse`` while a hosted skill declares it.
         """
-        ask = _ask("reactions.remove", {"reaction": checked_name("reaction", name)})
-        return dict(self._request(ask, is_repeatable=False))
+        return dict(
+            self._send(
+                "reactions.remove", {"reaction": checked_name("reaction", name)}, only_once=True
+            )
+        )
 
     def _new_event_id(self) -> str:
         return self._transport.usable().core.new_key().partition(DRAWN_MARK)[0]
@@ -274,11 +270,11 @@ class TopicCalls(ABC):
         """Publishes one batch. The retries are made here, to know if any try is unconfirmed."""
         options, clock = self._options, self._core.clock
         wanted = {"topic": topic, "events": events, "traceparent": options.traceparent}
-        ask, is_in_doubt = _ask("publish", wanted), False
+        is_in_doubt = False
         until = clock() + self._publishing_patience()
         while True:
             try:
-                return receipts_of(topic, events, self._request(ask, is_repeatable=False))
+                return receipts_of(topic, events, self._send("publish", wanted, only_once=True))
             except Refused as refused:
                 is_in_doubt |= refused.kind == OUTCOME_UNKNOWN
                 if refused.kind not in PASSING or clock() >= until:
@@ -287,11 +283,7 @@ class TopicCalls(ABC):
                     raise _unconfirmed(topic, refused.message, advice) from None
             except (TimeoutError, NoPeer) as error:
                 raise _unconfirmed(topic, str(error), advice) from error
-            self._transport.wait(Awaited(Question(ask), lambda: False), PAUSE_S)
-
-
-def _ask(verb: str, arguments: Mapping[str, Any]) -> Ask:
-    return Ask(request=0, verb=verb, arguments=encode_arguments(arguments))
+            self._sleep(PAUSE_S)
 
 
 def _unconfirmed(topic: str, why: str, advice: str) -> Refused:

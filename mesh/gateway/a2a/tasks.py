@@ -11,8 +11,8 @@ import msgspec
 from a2a.types import Artifact, Message, Role, Task, TaskState, TaskStatus
 from a2a.utils.errors import TaskNotFoundError
 
-from mesh.client.async_calls import TASK_ID_LIMIT
 from mesh.client.async_moves import UNSETTLED
+from mesh.client.calls.async_handles import TASK_ID_LIMIT
 from mesh.client.pool import PooledClient
 from mesh.gateway.a2a.artifacts import Artifacts
 from mesh.gateway.a2a.parts import as_metadata, part_of

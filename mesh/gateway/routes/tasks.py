@@ -7,7 +7,7 @@ from typing import Annotated, Any
 from msgspec import UNSET, Meta, UnsetType, field
 from starlette.responses import Response
 
-from mesh.client.async_calls import TASK_ID_LIMIT, AsyncHandle
+from mesh.client.calls.async_handles import TASK_ID_LIMIT, AsyncHandle
 from mesh.client.outcome import Outcome
 from mesh.gateway import limits, shapes
 from mesh.gateway.auth import Caller

@@ -20,6 +20,8 @@ from mesh.local.requests.embedding import Vector, packed, unpacked
 from mesh.local.values.conversion import converter_of
 from mesh.local.values.differences import Changed, Comparison
 from mesh.local.values.repairs import without_zones
+from mesh.local.verbs import may_repeat
+from mesh.local.verbs.data import ADDING_ACTIONS
 from mesh.where import parse as parse_where
 from mesh.where import plain as plain_where
 
@@ -223,8 +225,8 @@ class BoardAsked(msgspec.Struct, frozen=True):
         verb: The name of the local protocol's command.
         arguments: The command's arguments, as plain data.
         read: The function that converts the reply to the value that the caller gets.
-        is_repeatable: Whether the request may be retried if no reply arrives. A request that adds
-            to something may not, because it might add twice.
+        is_repeatable: Whether the request may be retried if no reply arrives, if its maker knows
+            better than the table of requests.
         on_stale: What a worker calls if the reply comes from a stale copy of the blackboard.
         unstated: What its puts leave open, by full key. As arguments, that would change the
             fingerprints of recorded steps.
@@ -234,10 +236,16 @@ class BoardAsked(msgspec.Struct, frozen=True):
     verb: str
     arguments: dict[str, Any]
     read: Callable[[Any], Any]
-    is_repeatable: bool = True
+    is_repeatable: bool | None = None
     on_stale: Callable[[], None] | None = None
     unstated: dict[str, Unstated] = {}
     on_warning: Callable[[str], None] = changed_meanings.warn
+
+    @property
+    def may_repeat(self) -> bool:
+        """Whether the request may be retried if no reply arrives."""
+        stated = self.is_repeatable
+        return may_repeat(self.verb, self.arguments) if stated is None else stated
 
 
 # Requests.
@@ -497,9 +505,9 @@ class Edits:
         self.is_repeatable = True
         self._unstated: dict[str, Unstated] = {}
 
-    def _add(self, edit: dict[str, Any], *, is_repeatable: bool = True) -> "Edits":
+    def _add(self, edit: dict[str, Any]) -> "Edits":
         self.edits.append(edit)
-        self.is_repeatable = self.is_repeatable and is_repeatable
+        self.is_repeatable = self.is_repeatable and edit["action"] not in ADDING_ACTIONS
         return self
 
     def put(
@@ -531,7 +539,7 @@ class Edits:
 
     def increment(self, key: str, by: int = 1) -> "Edits":
         """Adds an edit that changes the counter at `key` by `by`, which may be negative."""
-        return self._add(_edit(key, "increment", by), is_repeatable=False)
+        return self._add(_edit(key, "increment", by))
 
     def add(self, key: str, element: Any) -> "Edits":
         """Adds an edit that puts an element into the set at `key`."""
@@ -552,7 +560,7 @@ class Edits:
     def append(self, key: str, item: Any, *, ttl: Duration | None = None) -> "Edits":
         """Adds an edit that appends an item to the log (an append-only list) at `key`."""
         edit = _edit(key, "append", item, ttl_ms=_ms("ttl", ttl))
-        return self._add(edit, is_repeatable=False)
+        return self._add(edit)
 
     def deposit(
         self, key: str, amount: float = 1.0, *, half_life: Duration | None = None
@@ -566,7 +574,7 @@ class Edits:
         edit = _edit(
             key, "deposit", round(amount * MICRO), half_life_ms=_ms("half_life", half_life)
         )
-        return self._add(edit, is_repeatable=False)
+        return self._add(edit)
 
     def restore(self, entry: Entry, key: str = "") -> "Edits":
         """Replaces a key with an entry, including its type, embedding, expiry time and half-life.

@@ -234,4 +234,4 @@ def cancel_asked(chain: str, wait_ms: int | None) -> BoardAsked:
 def erase_asked(chain: str, dry_run: bool) -> BoardAsked:
     """Returns the request that erases the runs of a chain."""
     arguments = {"chain": chain, "dry_run": typed("dry_run", dry_run, bool)}
-    return BoardAsked("erase", arguments, dict, is_repeatable=dry_run)
+    return BoardAsked("erase", arguments, dict)

@@ -88,8 +88,8 @@ class Holding(msgspec.Struct, frozen=True, kw_only=True):
     until: float
 
 
-def _asked(action: dict[str, Any], read: Callable[[Any], Any], is_read: bool = False) -> BoardAsked:
-    return BoardAsked("strong", {"actions": [action]}, lambda answer: read(answer[0]), is_read)
+def _asked(action: dict[str, Any], read: Callable[[Any], Any]) -> BoardAsked:
+    return BoardAsked("strong", {"actions": [action]}, lambda answer: read(answer[0]))
 
 
 def _transaction(told: Mapping[str, Any]) -> Transaction:
@@ -113,7 +113,7 @@ def transaction_asked(
         "reads": list(reads),
         "held": {grant.name: grant.token for grant in held},
     }
-    return _asked(action, _transaction, is_read=not writes)
+    return _asked(action, _transaction)
 
 
 def _plain(values: Mapping[str, Any]) -> dict[str, Any]:
@@ -133,7 +133,7 @@ def value_asked(key: str, default: Any) -> BoardAsked:
         found = _transaction(told).values[key]
         return default if found is None else found
 
-    return _asked({"do": "transact", "reads": [key]}, value, is_read=True)
+    return _asked({"do": "transact", "reads": [key]}, value)
 
 
 def lease_asked(name: str, ttl: Duration, holder: str) -> BoardAsked:
@@ -154,7 +154,7 @@ def renewal_asked(grant: Grant, ttl: Duration) -> BoardAsked:
 def release_asked(grant: Grant) -> BoardAsked:
     """Gives a lease back; False where it had ended."""
     action = {"do": "release", "name": grant.name, "token": grant.token}
-    return _asked(action, lambda told: bool(told["done"]), is_read=True)
+    return _asked(action, lambda told: bool(told["done"]))
 
 
 def holding_asked(name: str) -> BoardAsked:
@@ -171,7 +171,7 @@ def holding_asked(name: str) -> BoardAsked:
         )
 
     # No lease has this token, so none is given back, and the one that is held is told.
-    return _asked({"do": "release", "name": name, "token": 0}, holding, is_read=True)
+    return _asked({"do": "release", "name": name, "token": 0}, holding)
 
 
 def _grant(name: str, told: Mapping[str, Any], ends: float) -> Grant | None:

@@ -22,7 +22,7 @@ Each would let a caller repeat or skip a part of a workflow.
 """
 
 from collections import deque
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
 
@@ -43,6 +43,7 @@ from mesh.local.messages import (
     Watch,
 )
 from mesh.local.messages import Refused as RefusedMessage
+from mesh.local.verbs import WRITING
 from mesh.quantities import size_text
 from mesh.runtime.access import blobs, runs, verbs
 from mesh.runtime.access.requests import (
@@ -118,10 +119,9 @@ class Gate:
         request: Request,
         message: Ask | Cancel | Attach,
         rule: Callable[[Request, Any], Awaitable[LocalMessage]],
-        rules: Mapping[str, verbs.Rule] = verbs.RULES,
     ) -> None:
         size, number = self._hold(message), message.request
-        if isinstance(message, Ask) and not verbs.writes(message.verb, rules):
+        if isinstance(message, Ask) and message.verb not in WRITING:
             self._reading[number] = request
 
         async def answer() -> None:

@@ -15,6 +15,7 @@ from mesh.core.peer import PeerCore
 from mesh.local.ipc.codec import encode_value, withdrawal
 from mesh.local.messages import Answer, Ask, Attach, Cancel, LocalMessage, Submit, Watch
 from mesh.local.messages import Refused as RefusedMessage
+from mesh.local.verbs import verbs_where
 from mesh.runtime.access.tokens import TokenService, TokenUse
 from mesh.runtime.local_server.connection import OUTGOING_LIMIT
 from mesh.runtime.local_server.token_link import TokenLink
@@ -27,14 +28,9 @@ Numbered = Submit | Attach | Cancel | Ask | Watch
 
 ACTIVE_LIMIT, ALL_ACTIVE_LIMIT = 32, 512
 """The requests that are worked on at once, for one connection and for all that have tokens."""
-LONG_POLLS = frozenset(
-    {"outcome", "parts", "blob.fetch", "board.changes", "decide", "chain.wait", "chain.cancel"}
-)
+LONG_POLLS = verbs_where(lambda verb: verb.waits)
 """The verbs that mostly wait, and so do not count as being worked on."""
-LARGE_READS = frozenset(
-    {"outcome", "parts", "task", "why", "steps", "tasks", "questions", "actors.show", "blob.read"}
-    | {"actors.items", "board.get", "board.scan", "board.search", "chain.wait"}
-)
+LARGE_READS = verbs_where(lambda verb: verb.is_large)
 """The verbs whose answer is dropped if its connection has no room, and is asked for again later.
 
 Closing the connection would not help: its client would repeat all requests at once, for ever.

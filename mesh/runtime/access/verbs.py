@@ -1,4 +1,4 @@
-"""The verbs and arguments that a token may use. Whatever is not in `RULES` is forbidden."""
+"""Holds the requests of a token to its rights. `mesh.local.verbs` says which it may send at all."""
 
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, NamedTuple
@@ -6,8 +6,9 @@ from typing import Any, NamedTuple
 import msgspec
 
 from mesh.limits import NotAValue, check_value
-from mesh.local.ipc.codec import ARGUMENTS_DEPTH, encode_value
+from mesh.local.ipc.codec import ARGUMENTS_DEPTH, WITHDRAW, encode_value
 from mesh.local.messages import Answer, Ask
+from mesh.local.verbs import VERBS, Sender, verbs_of
 from mesh.runtime.access import blobs, board, chains, masking, questions, runs
 from mesh.runtime.access.requests import Request, forbidden
 from mesh.runtime.access.scopes import scoped
@@ -118,88 +119,79 @@ async def _actor(request: Request) -> Any:
     return await request.pass_on()
 
 
+Check = Callable[[Request], Awaitable[Any]]
+"""Answers a request, if the token's rights cover what it names."""
+
+
 class Rule(NamedTuple):
-    """How a verb is answered for a token.
+    """How a request is answered for a token.
 
     Attributes:
-        arguments: The names that may be given, separated by spaces, or None for any.
-        writes: A read-only token may not use it.
-        needs_all_runs: Only a token for all runs may use it.
-        has_values: It carries values to handlers, which may refer only to the caller's blobs.
+        arguments: The names that may be given, or None for any.
+        needs_all_runs: Only a token for all runs may send it.
     """
 
-    answer: Callable[[Request], Awaitable[Any]]
-    arguments: str | None
-    writes: bool = False
+    answer: Check
+    arguments: frozenset[str] | None
     needs_all_runs: bool = False
-    has_values: bool = False
 
 
-OPERATORS_VIEWS = (
-    "board.chain", "reactions.due",
-    "status", "peers", "partitions", "replication", "topics", "reactions", "electorate",
-    "board.sql", "board.events",
-    "workers", "records", "agents",
-)  # fmt: skip
-RULES = {
-    "skills": Rule(_skills, ""),
-    "skill": Rule(_skill, "skill version"),
-    "backlog": Rule(_backlog, "skill"),
-    "budget": Rule(_budget, "principal reset"),
-    "task": Rule(runs.look_up, "task"),
-    "why": Rule(runs.look_up, "task"),
-    "steps": Rule(runs.steps, "task place after"),
-    "outcome": Rule(runs.results, "task again"),
-    "parts": Rule(runs.results, "task source attempt take count"),
-    "tasks": Rule(runs.listed, "states limit workflows everywhere only histories"),
-    "redrive": Rule(runs.redrive, "tasks skill all failed raise_budget everywhere", writes=True),
-    "send": Rule(runs.send, "task name value key", writes=True, has_values=True),
-    "feedback": Rule(runs.feedback, "task score attempt principal", writes=True),
-    "questions": Rule(questions.listed, "id limit"),
-    "answer": Rule(questions.answer, "id value key", writes=True, has_values=True),
-    "publish": Rule(_publish, "topic events traceparent", writes=True, has_values=True),
-    "actors.list": Rule(_actors, "actor limit after without"),
-    "actors.show": Rule(_actor, "actor key space after"),
-    "actors.items": Rule(_actor, "actor key space name before limit"),
-    "board.status": Rule(board.status, ""),
-    "board.get": Rule(board.get, None),
-    "board.author": Rule(board.get, "key"),
-    "board.scan": Rule(board.scan, None),
-    "board.changes": Rule(board.changes, None),
-    "board.search": Rule(board.search, None),
-    "board.write": Rule(board.write, "edits durability once turn where", writes=True),
-    "chain.post": Rule(
-        chains.post, "edits nonce key budget ask priority max_tasks turn", writes=True
-    ),
-    "chain.wait": Rule(chains.wait, "chain wait_ms"),
-    "chain.cancel": Rule(chains.cancel, "chain wait_ms", writes=True),
-    "erase": Rule(chains.erase, "chain dry_run", writes=True),
-    "blob.put": Rule(blobs.put, "upload offset data size last", writes=True),
-    "blob.fetch": Rule(blobs.read, "blob at wait_ms"),
-    "blob.read": Rule(blobs.read, "blob offset bytes"),
-    "blob.ls": Rule(blobs.listed, ""),
-    "blob.rm": Rule(blobs.remove, "blob", writes=True),
-    # A fork would let a caller use one approval or payment twice.
-    "fork": Rule(
-        runs.fork, "task place key version repeat dry_run", writes=True, needs_all_runs=True
-    ),
-    # An actor's memory may hold what its caller owes.
-    "actors.delete": Rule(_unchanged, "actor key space", writes=True, needs_all_runs=True),
-    # A caller could otherwise end an operator's pause, or overtake everybody else.
-    "queue.paused": Rule(_unchanged, "", needs_all_runs=True),
-    "queue.pause": Rule(_unchanged, None, writes=True, needs_all_runs=True),
-    "queue.resume": Rule(_unchanged, None, writes=True, needs_all_runs=True),
-    "queue.versions": Rule(_unchanged, "", needs_all_runs=True),
-    "queue.version": Rule(
-        _unchanged, "skill version dry_run revision", writes=True, needs_all_runs=True
-    ),
-    "queue.priority": Rule(
-        _unchanged, "task priority dry_run revision", writes=True, needs_all_runs=True
-    ),
-    "export": Rule(runs.export, "task after sensitive version", needs_all_runs=True),
-    "certificates": Rule(masking.certificates, None, needs_all_runs=True),
-    **dict.fromkeys(OPERATORS_VIEWS, Rule(_unchanged, None, needs_all_runs=True)),
+def rules_for(sender: Sender, checks: Mapping[str, Check]) -> dict[str, Rule]:
+    """Return a rule for each request that is open to a sender.
+
+    Only a request for all runs may lack a check, because such a token sees everything.
+    """
+    rules, needs_all_runs = {}, sender is Sender.ALL_RUNS
+    for name in sorted(verbs_of(sender) - {WITHDRAW}):  # The gate withdraws requests itself.
+        verb = VERBS[name]
+        names = f"{verb.arguments} {verb.from_handlers if sender is Sender.RESTRICTED else ''}"
+        check = checks.get(name, _unchanged) if needs_all_runs else checks[name]
+        arguments = None if verb.passes_any else frozenset(names.split())
+        rules[name] = Rule(check, arguments, needs_all_runs)
+    return rules
+
+
+CHECKS: dict[str, Check] = {
+    "skills": _skills,
+    "skill": _skill,
+    "backlog": _backlog,
+    "budget": _budget,
+    "task": runs.look_up,
+    "why": runs.look_up,
+    "steps": runs.steps,
+    "outcome": runs.results,
+    "parts": runs.results,
+    "tasks": runs.listed,
+    "redrive": runs.redrive,
+    "send": runs.send,
+    "feedback": runs.feedback,
+    "fork": runs.fork,
+    "export": runs.export,
+    "questions": questions.listed,
+    "answer": questions.answer,
+    "publish": _publish,
+    "actors.list": _actors,
+    "actors.show": _actor,
+    "actors.items": _actor,
+    "board.status": board.status,
+    "board.get": board.get,
+    "board.author": board.get,
+    "board.scan": board.scan,
+    "board.changes": board.changes,
+    "board.search": board.search,
+    "board.write": board.write,
+    "chain.post": chains.post,
+    "chain.wait": chains.wait,
+    "chain.cancel": chains.cancel,
+    "erase": chains.erase,
+    "blob.put": blobs.put,
+    "blob.fetch": blobs.read,
+    "blob.read": blobs.read,
+    "blob.ls": blobs.listed,
+    "blob.rm": blobs.remove,
+    "certificates": masking.certificates,
 }
+RULES = rules_for(Sender.TOKEN, CHECKS) | rules_for(Sender.ALL_RUNS, CHECKS)
 
 
 def arguments_of(ask: Ask, only: str) -> dict[str, Any]:
@@ -219,16 +211,17 @@ async def answer(request: Request, ask: Ask, rules: Mapping[str, Rule] = RULES) 
         raise forbidden(what, NO_GRANT if request.grant.restricted else ON_A_HOST)
     if rule.needs_all_runs and not request.grant.all_runs:
         raise forbidden(what, OPERATORS)
-    if rule.writes:
+    verb = VERBS[ask.verb]
+    if verb.writes:
         require_writer(request.grant)
     request.verb, request.arguments = ask.verb, arguments_of(ask, "task")
     for name in request.arguments:
-        if rule.arguments is not None and name not in rule.arguments.split():
+        if rule.arguments is not None and name not in rule.arguments:
             raise forbidden(f"{what} with {name[:64]!r}", "leave that out")
-    if rule.has_values:
+    if verb.has_values:
         await blobs.require_readable(request.caller, blobs.references_in([ask.arguments]))
     value = await rule.answer(request)
-    if rule.writes:
+    if verb.writes:
         _log_change(request, value if isinstance(value, dict) else {})
     return Answer(
         request=0,
@@ -246,8 +239,3 @@ def _log_change(request: Request, told: dict[str, Any]) -> None:
     who = {"person": grant.person, "principal": grant.principal, "token_id": grant.id}
     about = {name: known[name] for name in LOGGED if name in known} | request.about
     request.access.log({"event": "access.changed", "verb": request.verb, **who, "about": about})
-
-
-def writes(verb: str, rules: Mapping[str, Rule] = RULES) -> bool:
-    """Return whether a verb changes something, so that it cannot be withdrawn."""
-    return verb in rules and rules[verb].writes

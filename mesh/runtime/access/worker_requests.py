@@ -1,12 +1,12 @@
 """Stands between a restricted worker and the peer's services, as `guard` does for a caller.
 
 Its calls and requests go through the rules for callers' tokens, and reach the services on a
-`TokenLink`. Whatever is not in `RULES` is forbidden. It may read the blobs that it has put or has
-been sent a reference to, and can refer to no others. Its messages keep their order.
+`TokenLink`. `mesh.local.verbs` says which it may send at all. It may read the blobs that it has put
+or has been sent a reference to, and can refer to no others. Its messages keep their order.
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from functools import partial
 from typing import Any, Protocol
 
@@ -15,13 +15,13 @@ import msgspec
 from mesh.agent.context.own_entry import source_for
 from mesh.local import messages as local
 from mesh.local.ipc.codec import WITHDRAW
+from mesh.local.verbs import Sender
 from mesh.runtime.access import blobs, board, chains, runs, verbs
 from mesh.runtime.access.guard import Gate
 from mesh.runtime.access.requests import Access, Caller, Request, Services, forbidden
 from mesh.runtime.access.scopes import scoped
 from mesh.runtime.access.submissions import require_skill
 from mesh.runtime.access.tokens import TokenUse
-from mesh.runtime.access.verbs import Rule
 from mesh.runtime.access.worker_rights import require_poster, restricted_call
 from mesh.runtime.local_server.tasks.outcomes import RETRY_S
 from mesh.runtime.local_server.token_link import ClientConnection, TokenLink
@@ -111,7 +111,7 @@ async def _follow(request: Request) -> Any:
 
 async def _publish(request: Request) -> Any:
     _of_worker(request)
-    return await verbs.RULES["publish"].answer(request)
+    return await verbs.CHECKS["publish"](request)
 
 
 async def _send(request: Request) -> Any:
@@ -154,30 +154,22 @@ async def _read(request: Request) -> Any:
     return answer
 
 
-def _with(verb: str, more: str, answer: Callable[[Request], Any]) -> Rule:
-    rule = verbs.RULES[verb]
-    return rule._replace(answer=answer, arguments=f"{rule.arguments} {more}")
-
-
-AS_CALLERS = (
-    "board.status", "board.get", "board.scan", "board.changes", "board.search", "board.author",
-    "blob.put", "blob.fetch", "blob.read", "blob.ls", "blob.rm",
-)  # fmt: skip
-RULES = {
-    **{verb: verbs.RULES[verb] for verb in AS_CALLERS},
-    "board.write": _with("board.write", "cause replaces step", _write),
-    "publish": _with("publish", "cause from_handler may_differ", _publish),
-    "send": _with("send", "cause", _send),
-    "feedback": _with("feedback", "reviewer", _feedback),
-    "chain.post": _with("chain.post", "cause", _post),
-    "chain.wait": _with("chain.wait", "", _follow),
-    "chain.cancel": _with("chain.cancel", "", _follow),
-    "chain.catch-up": Rule(_read, "seen"),
-    "decide": Rule(_decide, None, has_values=True),
+CHECKS: dict[str, verbs.Check] = {
+    **{name: check for name, check in verbs.CHECKS.items() if name.startswith(("board.", "blob."))},
+    "board.write": _write,
+    "publish": _publish,
+    "send": _send,
+    "feedback": _feedback,
+    "chain.post": _post,
+    "chain.wait": _follow,
+    "chain.cancel": _follow,
+    "chain.catch-up": _read,
+    "decide": _decide,
     # The guard of every worker allows these only for its children, and for the runs it replays.
-    "parts": Rule(_read, None),
-    "export": Rule(_read, None),
+    "parts": _read,
+    "export": _read,
 }
+RULES = verbs.rules_for(Sender.RESTRICTED, CHECKS)
 
 
 class WorkerGate(Gate):
@@ -283,7 +275,7 @@ class WorkerGate(Gate):
                 self._withdraw(message)
             else:
                 request = WorkerRequest(caller, self._attempts, self._attempts.job(message.job))
-                self._begin(request, message, partial(verbs.answer, rules=RULES), RULES)
+                self._begin(request, message, partial(verbs.answer, rules=RULES))
         except Refused as refused:
             self._refuse(getattr(message, "request", 0), refused)
 

@@ -34,6 +34,7 @@ from mesh.core.peer import PeerCore
 from mesh.limits import VOTER_PRINCIPAL
 from mesh.local.amounts import amounts_of
 from mesh.local.messages import Ask
+from mesh.local.verbs import CHAIN_REPORTS, VERBS
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.connection import Link, LocalConnection
 from mesh.runtime.local_server.data import legacy
@@ -73,13 +74,8 @@ from protocols.tasks.messages import SPEND, Job, Step
 from protocols.tasks.options import VoterTerms
 from protocols.wire import encode
 
-WAYS: dict[str, Way] = {
-    "board.write": "write", "chain.post": "post", "publish": "event", "send": "message",
-    "decide": "vote",
-}  # fmt: skip
+WAYS: dict[str, Way] = {name: verb.starts for name, verb in VERBS.items() if verb.starts}
 """The verbs that start work."""
-REPORTING = ("chain.wait", "chain.cancel")
-"""The verbs that answer with the report of a chain."""
 FIRST_REQUEST = 2**52
 """The task service counts its own requests for steps from 1."""
 
@@ -88,6 +84,8 @@ Answerer = Callable[[Any], Any]
 
 class Origins:
     """Stands before the services whose verbs start work."""
+
+    hears = (StepAnswered,)
 
     def __init__(
         self,
@@ -115,7 +113,7 @@ class Origins:
 
     def before(self, link: Link, ask: Ask, answer: Answerer) -> Answerer:
         """Return what answers a request. The attempt is looked up now, because it may end soon."""
-        if ask.job and ask.verb in REPORTING:
+        if ask.job and ask.verb in CHAIN_REPORTS:
             return partial(self._charge_for_chain, answer, link, ask.job)
         token = link if isinstance(link, TokenLink) else None
         is_remote = isinstance(link, LocalConnection) and link.is_remote

@@ -50,6 +50,7 @@ from mesh.local.messages import (
     Welcome,
 )
 from mesh.local.requests.streams import PARTS
+from mesh.local.verbs import verbs_where
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.event_log import ANSWERS, pieces, public
 from mesh.runtime.local_server.answer_warnings import collect_warnings
@@ -62,17 +63,11 @@ from mesh.runtime.local_server.connection import (
     LocalConnection,
 )
 from mesh.runtime.local_server.data.board_gate import answer_of
-from mesh.runtime.local_server.data.registers import RegisterService
-from mesh.runtime.local_server.origins import Origins
-from mesh.runtime.local_server.sessions import NO_SESSION, Sessions
-from mesh.runtime.local_server.tasks.copies import Copies
-from mesh.runtime.local_server.tasks.erasure import PostedChains
+from mesh.runtime.local_server.sessions import NO_SESSION, Session
 from mesh.runtime.local_server.tasks.key_hints import Hints
-from mesh.runtime.local_server.tasks.outcomes import OutcomeService
 from mesh.runtime.local_server.tasks.replays import ReplayService
-from mesh.runtime.local_server.tasks.runs import RunService
-from mesh.runtime.local_server.tasks.tasks import TaskService, refusal_message
-from mesh.runtime.local_server.tasks.token_limits import raises_budget, token_limits
+from mesh.runtime.local_server.tasks.tasks import Lookups, TaskService, refusal_message
+from mesh.runtime.local_server.tasks.token_limits import token_limits
 from mesh.runtime.local_server.token_link import TokenLink
 from mesh.runtime.local_server.unix_socket import (
     CONNECTIONS_LIMIT,
@@ -84,7 +79,7 @@ from mesh.runtime.log import get_logger
 from mesh.runtime.overload import Overload
 from protocols.errors import Refused as RefusedCommand
 from protocols.machine import MILLISECOND_NS
-from protocols.tasks.events import TaskView
+from protocols.tasks.bounds import TokenLimits
 
 Answerer = Callable[[Any], Any | Awaitable[Any]]
 """Answers a verb: takes the decoded arguments, gives a plain value. May raise `Refused`."""
@@ -127,10 +122,7 @@ class Guard(Protocol):
 
 
 PEER_STOPS = "the peer is stopping"
-READING = frozenset(
-    {"board.sql", "board.search", "board.events", "board.changes", "outcome", "chain.wait"}
-)
-"""Verbs that change nothing, and may take long."""
+WITHDRAWABLE = verbs_where(lambda verb: verb.can_withdraw)
 TURN_S = 0.015
 """After this long, the remaining messages of one read wait until other work has had its turn."""
 
@@ -150,11 +142,10 @@ class LocalServer:
         agents_are_up: whether this peer's agents have come up since its start.
         hints: says what clients are to end their drawn keys with.
         guard: makes the guard of a connection with a token; without it, tokens are refused.
-        sessions: gives requests the blackboard's writes that they depend on.
-        origins: makes what stamps requests with their cause.
+        before: gives a request its session and its cause.
+        clients: the session that this peer's clients share.
         outgoing_limit: unsent bytes at which a connection is closed.
         overload: decides whether new tasks are taken.
-        chains: finds the runs of posted chains, to erase them.
 
     Attributes:
         flusher: sends what is said to connections.
@@ -168,20 +159,17 @@ class LocalServer:
         welcome: Welcome,
         answers: Mapping[str, Answerer],
         people: Mapping[str, Callable[[Any, str], Any]] = MappingProxyType({}),
-        lookups: Mapping[str, Callable[[TaskView], Any]],
+        lookups: Lookups,
         find_peer: Callable[[str], bytes | None],
         name_of: Callable[[bytes], str],
         agents_are_up: Callable[[], bool] = lambda: True,
         hints: Hints | None = None,
         guard: Callable[["LocalServer", LocalConnection, str], Guard] | None = None,
-        origins: Callable[[RegisterService], Origins] | None = None,
-        sessions: Sessions | None = None,
+        before: Callable[[Link, Ask, Answerer], Answerer] = lambda link, ask, answer: answer,
+        clients: Session = NO_SESSION,
         outgoing_limit: int = OUTGOING_LIMIT,
         overload: Overload | None = None,
-        chains: PostedChains | None = None,
-        copies: Copies | None = None,
         is_moving: Callable[[], bool] = lambda: False,
-        registers: RegisterService | None = None,
     ) -> None:
         self._is_moving = is_moving
         self._overload = overload or Overload()
@@ -189,21 +177,14 @@ class LocalServer:
         self._driver = driver
         self._workers = workers
         self._welcome = welcome
-        self._outcomes = OutcomeService(driver, name_of)
-        self._runs = RunService(driver, name_of, chains=chains, copies=copies)
         self._replays = ReplayService(lambda *skill: workers.hosts(*skill), welcome.name)
-        self._registers = registers or RegisterService(driver)
-        self._origins = origins and origins(self._registers)
-        self._answers = self._registers.verbs(
-            {**answers, **self._runs.verbs(), "replay": self._replays.replay}
-        )
+        self._answers = {**answers, "replay": self._replays.replay}
         self._people = people
         self._guard = guard
         self._guards: dict[LocalConnection, Guard] = {}
         self._lookups = lookups
         self._outgoing_limit = outgoing_limit
-        self._sessions = sessions
-        clients = NO_SESSION if sessions is None else sessions.of_clients
+        self._before = before
         self._tasks = TaskService(
             driver,
             find_peer,
@@ -283,11 +264,6 @@ class LocalServer:
     def notify(self, event: msgspec.Struct) -> None:
         """Takes an event of the core."""
         self._tasks.notify(event)
-        self._outcomes.notify(event)
-        self._runs.notify(event)
-        self._registers.notify(event)
-        if self._origins is not None:
-            self._origins.notify(event)
         if self._watchers and type(event) not in ANSWERS:
             for piece in pieces(event):
                 self._show(public(piece))
@@ -530,23 +506,10 @@ class LocalServer:
             assert isinstance(connection, LocalConnection), "a guard has encoded them itself"
             self._expel(connection, "Malformed", f"arguments: {error}")
             return
-        lookup = self._lookups.get(ask.verb)
+        if self._tasks.take(connection, ask, arguments, self._lookups, self._with_limits):
+            return
         answer = self._answers.get(ask.verb) or self._answer_of_person(connection, ask.verb)
-        if ask.verb == "outcome":
-            answer = self._outcomes.outcome
-        if ask.verb == "tasks" and lookup is not None:
-            self._tasks.list_tasks(
-                connection, ask.request, arguments, lookup, self._lookups.get("why")
-            )
-        elif ask.verb == PARTS:
-            self._tasks.parts(connection, ask.request, arguments)
-        elif ask.verb == "redrive" and raises_budget(arguments) and self._nursery is not None:
-            self._nursery.start_soon(self._redrive_with_limits, connection, ask.request, arguments)
-        elif ask.verb == "redrive":
-            self._tasks.redrive(connection, ask.request, arguments)
-        elif lookup is not None:
-            self._tasks.look_up(connection, ask.request, arguments, lookup)
-        elif ask.verb == WITHDRAW:
+        if ask.verb == WITHDRAW:
             self._withdraw(connection, ask.request, arguments)
         elif answer is not None and self._nursery is not None:
             self._begin(self._nursery, connection, ask, answer, arguments)
@@ -554,10 +517,13 @@ class LocalServer:
             text = f"this peer does not support the request {ask.verb!r}"
             connection.send(Refused(request=ask.request, kind="UnknownVerb", message=text))
 
-    async def _redrive_with_limits(self, link: Link, request: int, arguments: Any) -> None:
-        limits = await token_limits(self._people["token-list"])
-        self._tasks.redrive(link, request, arguments, limits)
-        self._driver.flush()
+    def _with_limits(self, then: Callable[[TokenLimits], None]) -> None:
+        async def ask() -> None:
+            then(await token_limits(self._people["token-list"]))
+            self._driver.flush()
+
+        assert self._nursery is not None, "requests come while it serves"
+        self._nursery.start_soon(ask)
 
     def _answer_of_person(self, link: LocalConnection | TokenLink, verb: str) -> Answerer | None:
         answer = self._people.get(verb)
@@ -577,11 +543,8 @@ class LocalServer:
         self, nursery: trio.Nursery, link: Link, ask: Ask, answer: Answerer, arguments: Any
     ) -> None:
         """Has a question answered beside all else."""
-        if self._origins is not None:
-            answer = self._origins.before(link, ask, answer)
-        if self._sessions is not None:
-            answer = self._sessions.before(link, ask, answer)
-        if ask.verb not in READING and ask.verb != "decide":  # A queued vote is dropped too.
+        answer = self._before(link, ask, answer)
+        if ask.verb not in WITHDRAWABLE:
             nursery.start_soon(self._answer, link, ask.request, answer, arguments)
             return
         # Known from here on: it may be withdrawn before its task has begun.

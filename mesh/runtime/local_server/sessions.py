@@ -18,9 +18,9 @@ from typing import Any
 import msgspec
 
 from mesh.core.peer import PeerCore
-from mesh.limits import BOARD_READS
 from mesh.local.messages import Ask
 from mesh.local.requests.board_requests import source_of
+from mesh.local.verbs import BOARD_READS, BOARD_WRITES, verbs_where
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.connection import Link
 from mesh.runtime.local_server.vector_waits import VectorWaits
@@ -41,9 +41,9 @@ from protocols.tasks.causes import seen_in
 from protocols.tasks.commands import ExtendVector
 from protocols.tasks.worker.jobs import HeldJob
 
-WAITING = frozenset((*BOARD_READS, "board.author", "board.write", "chain.post"))
+WAITING = BOARD_READS | BOARD_WRITES
 """The verbs that read or write the blackboard, and first wait for their task's vector."""
-VERBS = WAITING | {"publish", "send", "decide", "strong", "chain.wait", "chain.cancel"}
+VERBS = verbs_where(lambda verb: verb.board)
 """Those, and the verbs that only pass a vector on or bring one back."""
 
 Answerer = Callable[[Any], Any]

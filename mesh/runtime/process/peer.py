@@ -20,10 +20,10 @@ import socket
 import sys
 import tempfile
 import time
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any
 
 import msgspec
 import trio
@@ -64,7 +64,6 @@ from mesh.migration.automatic import migrate_if_needed
 from mesh.runtime import builtin_agent, replication
 from mesh.runtime.access.guard import Guard
 from mesh.runtime.access.requests import Access
-from mesh.runtime.access.tokens import TokenHost, TokenService
 from mesh.runtime.activity_log import ActivityLog
 from mesh.runtime.backups.coordinator import BackupCoordinator
 from mesh.runtime.backups.source import BackupSource
@@ -75,36 +74,18 @@ from mesh.runtime.driver import Core, Driver, JournalFailed, SystemClock, end_hu
 from mesh.runtime.early_deletions import EarlyDeletions
 from mesh.runtime.event_log import Accusations, EventLog
 from mesh.runtime.installed import installed_version
-from mesh.runtime.local_server.cluster.backlog import BacklogService
 from mesh.runtime.local_server.cluster.partitions import PartitionService
-from mesh.runtime.local_server.cluster.restore_pause import PauseService
 from mesh.runtime.local_server.cluster.signs import SignsService
-from mesh.runtime.local_server.data.actors import ActorService
-from mesh.runtime.local_server.data.ballots import BallotService
 from mesh.runtime.local_server.data.blobs import BlobService
-from mesh.runtime.local_server.data.board import BoardService
-from mesh.runtime.local_server.data.board_gate import BoardGate
-from mesh.runtime.local_server.data.chains import ChainService
-from mesh.runtime.local_server.data.claims import Claims
-from mesh.runtime.local_server.data.elector_wait import ElectorWait
-from mesh.runtime.local_server.data.reactions import ReactionService
-from mesh.runtime.local_server.data.registers import RegisterService
 from mesh.runtime.local_server.data.topics import TopicService
-from mesh.runtime.local_server.leaders import LeaderClient
-from mesh.runtime.local_server.origins import Origins
 from mesh.runtime.local_server.query.event_search import EventSearchService
 from mesh.runtime.local_server.query.events import EventService
 from mesh.runtime.local_server.query.sql import SideDatabase
 from mesh.runtime.local_server.query.sql_service import SqlService
 from mesh.runtime.local_server.search.service import SearchService
 from mesh.runtime.local_server.server import LocalServer
-from mesh.runtime.local_server.sessions import Sessions
-from mesh.runtime.local_server.tasks.copies import Copies
 from mesh.runtime.local_server.tasks.ended_runs import EndedRunService
 from mesh.runtime.local_server.tasks.key_hints import until_partitions_are_known
-from mesh.runtime.local_server.tasks.market import MarketService
-from mesh.runtime.local_server.tasks.questions import QuestionService
-from mesh.runtime.local_server.tasks.queue import QueueService
 from mesh.runtime.local_server.unix_socket import keep_socket
 from mesh.runtime.local_server.views.core_views import Views
 from mesh.runtime.local_server.waits import TrioWaits
@@ -121,7 +102,6 @@ from mesh.runtime.membership.paths import measure_paths
 from mesh.runtime.membership.recovering import Recovering
 from mesh.runtime.membership.renewal import Renewal
 from mesh.runtime.membership.surveys import Surveys
-from mesh.runtime.membership.token_admin import TokenAdmin
 from mesh.runtime.memory import return_free_memory
 from mesh.runtime.partitions import Leaderships, PeerStore
 from mesh.runtime.process import monitor_port
@@ -137,6 +117,7 @@ from mesh.runtime.question_notifier import QuestionNotifier, teller_of
 from mesh.runtime.remote.inviting import invite_workers
 from mesh.runtime.remote.service import Host, WorkerService, doors_of
 from mesh.runtime.remote.wire import Doors
+from mesh.runtime.services import ServiceHost, by_event, wire_services
 from mesh.runtime.transport.member_keys import MemberKeys
 from mesh.runtime.transport.sockets import ANY_PORT, Address, CurveKeys
 from mesh.runtime.transport.transport import Transport
@@ -284,26 +265,6 @@ def _asked_to_stop() -> Iterator[AsyncIterator[int]]:
         signal.signal(number, signal.SIG_IGN)
     with trio.open_signal_receiver(*stops) as signals:
         yield signals
-
-
-class Listener(Protocol):
-    """A part of a peer that takes events of the core."""
-
-    @property
-    def hears(self) -> tuple[type[msgspec.Struct], ...]:
-        """The kinds that it is told; no others are."""
-
-    def notify(self, event: msgspec.Struct) -> None:
-        """Takes one."""
-
-
-def _listeners(*parts: Listener) -> dict[type, list[Callable[[msgspec.Struct], None]]]:
-    """Whom to tell an event of each kind, in the order of the parts."""
-    listeners: dict[type, list[Callable[[msgspec.Struct], None]]] = {}
-    for part in parts:
-        for kind in part.hears:
-            listeners.setdefault(kind, []).append(part.notify)
-    return listeners
 
 
 class PeerProcess:
@@ -493,15 +454,14 @@ class PeerProcess:
         self._signs = SignsService(self._core, self._workers.with_default_slot, self._is_loading)
         self._membership.watch_hosting_limit(self._workers.limit_to)
         self._add_agents()
-        self._board_gate = BoardGate(self._core.board.freshness, self._clock.now, TrioWaits())
-        self._leaders = LeaderClient(self._core, self._driver)
-        claims = Claims(self._core, self._driver, self._leaders, TrioWaits())
-        self._board = BoardService(
-            self._core.board, self._driver, self._clock.now, self._views, claims=claims
-        )
-        strong = self._board.verbs()["strong"]
-        self._elector_wait = ElectorWait(self._core, strong, self._clock.now, TrioWaits())
-        self._ballots = BallotService(self._core, self._driver, self._views, self._elector_wait)
+        self._services = services = wire_services(
+            ServiceHost(
+                self._core, self._driver, self._views, TrioWaits(), self._clock.now,
+                lambda: self._membership.credential, self._issuer.signer, self._keyring, os.urandom,
+                lambda work: self._nursery.start_soon(work), self._workers.attempt_of,
+                self._events.write,
+            )
+        )  # fmt: skip
         self._blobs = BlobService(
             self._core,
             self._driver,
@@ -515,31 +475,13 @@ class PeerProcess:
         database = SideDatabase(self._place.events, text_id(self._core.peer), readers=2)
         self._queries = SqlService(
             self._core, self._views, self._events, database, self._search,
-            strong, self._driver, TrioWaits(), self._board_gate,
-            self._clock.now,
+            services.strong, self._driver, TrioWaits(), services.gate, self._clock.now,
         )  # fmt: skip
         self._reports = PartitionService(self._core, self._driver, self._views)
         self._ended_runs = EndedRunService(self._core, self._driver, self._views)
-        self._market = MarketService(self._core, self._driver, self._clock.now)
-        self._queue = QueueService(self._core, self._leaders, self._driver, self._views.name_of)
-        self._registers = RegisterService(self._driver, leaders=self._leaders)
-        self._chains = ChainService(
-            self._core, self._driver, self._leaders, self._board, self._board_gate,
-            self._registers, TrioWaits(),
-        )  # fmt: skip
-        self._tokens = TokenService(
-            TokenHost(
-                self._core.trust, self._keyring, self._leaders,
-                lambda: self._core.clock.date(self._clock.now()), os.urandom,
-                trio.sleep, lambda work: self._nursery.start_soon(work),
-            )
-        )  # fmt: skip
-        self._questions = QuestionService(
-            self._driver, self._views, lambda: self._membership.credential
-        )
         tell = teller_of(self._entry.notify) if self._entry.notify else None
         self._teller = QuestionNotifier(
-            tell, self._core.tasks, self._driver, self._questions.shown, self._show
+            tell, self._core.tasks, self._driver, services.questions.shown, self._show
         )
         self._surveys = Surveys(self._driver, self._core)
         self._departures = Departures(self._driver, self._core, self._surveys, self._views.name_of)
@@ -553,7 +495,7 @@ class PeerProcess:
         )
         self._draining = Draining(self._driver, self._core, self._departures, self._blobs.copies)
         self._health = OwnHealth(
-            self._draining, self._membership, self._workers, self._core, self._board_gate
+            self._draining, self._membership, self._workers, self._core, services.gate
         )
         self._versions = VersionService(
             self._core, self._driver, self._place.path, self._workers.code, self._show
@@ -572,7 +514,7 @@ class PeerProcess:
             self._place,
             self._store,
             self._board_store.file,
-            self._leaders,
+            services.leaders,
         )
         self._backups = BackupCoordinator(
             self._core, self._driver, self._material.root, self._views.name_of
@@ -580,11 +522,11 @@ class PeerProcess:
         self._event_search = EventSearchService(
             self._driver, self._core.version, self._place.events
         )
-        self._access = Access(self._core, self._tokens, TrioWaits(), self._show)
+        self._access = Access(self._core, services.tokens, TrioWaits(), self._show)
         self._server = self._make_server(boot)
         self._remote = WorkerService(
             Host(
-                self._transport.door, self._server, self._tokens, self._me,
+                self._transport.door, self._server, services.tokens, self._me,
                 lambda: self._membership.credential, self._doors, self._is_leaving,
                 self._core.trust, self._core.tasks.lease_until, self._core.tasks.may_move,
                 lambda: self._core.version.allows(MOVES),
@@ -602,18 +544,17 @@ class PeerProcess:
         self._activity = ActivityLog(
             self._place.activity, self._name, lambda: self._core.tasks.kept_undecided
         )
-        self._listeners = _listeners(
+        self._listeners = by_event((
             self._appointments,  # It stores a newcomer's id before the newcomer is welcomed.
             self._clones,
-            self._draining, self._membership, self._invitations, self._ballots, self._board,
-            self._addresses, self._member_keys, self._blobs, self._queries, self._questions,
+            self._draining, self._membership, self._invitations, *services.listeners,
+            self._addresses, self._member_keys, self._blobs, self._queries,
             self._disk, self._early_deletions,
             self._teller, self._leaderships, self._departures, self._surveys, self._reports,
-            self._queue, self._market, self._chains,
-            self._activity, self._ended_runs, self._leaders, self._versions, self._reloads,
-            self._listing, self._search, self._event_search, self._board_gate,
+            self._activity, self._ended_runs, self._versions, self._reloads,
+            self._listing, self._search, self._event_search,
             self._backup_source, self._backups, self._blobs.copies, self._signs,
-        )  # fmt: skip
+        ))  # fmt: skip
         self._driver.attach(self)
         self._driver.answer_in(self._server.flusher)
         self._driver.carry_with(self._transport.transmit)
@@ -666,10 +607,12 @@ class PeerProcess:
                 nursery.start_soon(self._backup_source.run)
                 nursery.start_soon(self._event_search.run)
                 nursery.start_soon(
-                    self._elector_wait.run,
+                    self._services.electors.run,
                     lambda text: self._log.warning("electors-lacking", reason=text),
                 )
-                nursery.start_soon(self._ballots.run, self._folder, lambda: self._status()["ready"])
+                nursery.start_soon(
+                    self._services.ballots.run, self._folder, lambda: self._status()["ready"]
+                )
                 if self._serving.in_foreground:
                     nursery.start_soon(self._tell_ready, monitoring)
                 patience = trio.CancelScope()
@@ -769,8 +712,8 @@ class PeerProcess:
 
     def notify(self, event: msgspec.Struct) -> None:
         """Takes an event of the core: to the log, to clients, to workers."""
-        for notify in self._listeners.get(type(event), ()):
-            notify(event)
+        for listener in self._listeners.get(type(event), ()):
+            listener.notify(event)
         self._events.note(event)
         self._server.notify(event)
 
@@ -781,7 +724,9 @@ class PeerProcess:
         elif isinstance(job, WriteRows):
             self._board_store.write(job)
         elif not (
-            self._ballots.execute(job) or self._blobs.execute(job) or self._transport.execute(job)
+            self._services.ballots.execute(job)
+            or self._blobs.execute(job)
+            or self._transport.execute(job)
         ):
             self._workers.execute(job)
 
@@ -858,51 +803,30 @@ class PeerProcess:
             labels=list(self._entry.labels),
             terms=True,
         )
-        tokens = TokenAdmin(
-            self._tokens,
-            self._issuer.signer,
-            self._views.name_of(self._core.peer),
-            self._core.version,
-        )
-        board = self._board.verbs() | self._search.verbs()
-        board["board.write"] = partial(self._search.paced, self._board.write)
+        services = self._services
+        write = services.answers["board.write"]
         rejoining = Rejoining(self._core.gossip)
         return LocalServer(
             self._driver,
             self._workers,
             welcome=welcome,
             is_moving=lambda: self._core.lags.is_moving(time.monotonic_ns()),
-            sessions=Sessions(
-                self._core, self._driver, self._board.vectors, self._workers.attempt_of
-            ),
-            origins=partial(
-                Origins,
-                self._core,
-                self._driver,
-                attempt_of=self._workers.attempt_of,
-                chains=self._chains,
-                log=self._events.write,
-            ),
-            registers=self._registers,
-            copies=Copies(self._core, self._driver, self._leaders, TrioWaits()),
+            before=services.before,
+            clients=services.sessions.of_clients,
             overload=self._driver.overload,
             answers={
+                **services.answers,
                 "status": lambda _: self._status(),
                 "ready": lambda _: {"why": self._health.why_not_ready()},
                 "importing": lambda _: {"tasks": self._core.tasks.importing},
-                "peers": lambda _: self._views.peers(),
-                "skills": lambda _: self._views.skills(),
-                "skill": self._views.skill,
                 "invite": self._invitations.invite,
                 "dev.pause": partial(pause_timeouts, self._driver),
                 "reload": self._reload,
                 "reload.member": self._reloads.reload_member,
                 **self._versions.verbs(),
                 **self._backups.verbs(),
-                **self._ballots.verbs(),
-                **self._board_gate.verbs(),
-                **self._board_gate.before(board),
-                **self._chains.verbs(),
+                **services.gate.before(self._search.verbs()),
+                "board.write": partial(self._search.paced, write),
                 **self._membership.verbs(),
                 **self._appointments.verbs(),
                 **self._queries.verbs(),
@@ -911,13 +835,8 @@ class PeerProcess:
                 **self._blobs.verbs(),
                 **self._reports.verbs(),
                 **self._ended_runs.verbs(),
-                **TopicService(self._core, self._leaders).verbs(),
-                **ReactionService(self._core, self._leaders).verbs(),
-                **BacklogService(self._core, self._driver, self._leaders).verbs(),
                 **self._signs.verbs(),
                 "workers": self._listing.list_all,
-                **ActorService(self._leaders).verbs(),
-                **PauseService(self._leaders, self._elector_wait.accept).verbs(),
                 "renew": lambda arguments: self._renewal.renew(arguments),
                 replication.VERB: lambda _: replication.describe_replication(
                     self._core.peer, self._core.partitions
@@ -932,23 +851,17 @@ class PeerProcess:
                 "paths": partial(measure_paths, self._core, self._driver, self._views.name_of),
             },
             people={
-                **self._questions.verbs(),
-                **self._queue.verbs(),
-                **self._market.verbs(),
-                **tokens.verbs(),
-                "invite-workers": partial(invite_workers, tokens, self._material.root, self._doors),
+                **services.people,
+                "invite-workers": partial(
+                    invite_workers, services.token_admin, self._material.root, self._doors
+                ),
             },
-            lookups={
-                "task": self._views.task,
-                "tasks": self._views.listed,
-                "why": self._views.why,
-            },
+            lookups=services.lookups,
             find_peer=self._views.find_peer,
             name_of=self._views.name_of,
-            agents_are_up=lambda: self._ballots.agents_are_up and rejoining.is_over,
+            agents_are_up=lambda: self._services.ballots.agents_are_up and rejoining.is_over,
             hints=self._core.tasks,
             guard=partial(Guard, self._access),
-            chains=self._chains,
         )
 
     async def _reload(self, arguments: Any) -> list[dict[str, Any]]:
@@ -959,7 +872,9 @@ class PeerProcess:
         self._versions.refresh()
         for ailing in self._workers.ailing:
             return f"agent {ailing['agent']} was reloaded, but cannot work: {ailing['reason']}"
-        return str((await TopicService(self._core, self._leaders).ready(None))["problem"] or "")
+        return str(
+            (await TopicService(self._core, self._services.leaders).ready(None))["problem"] or ""
+        )
 
     def _is_loading(self) -> bool:
         return any(each.state not in SETTLED_AGENT_STATES for each in self._workers.processes)
@@ -979,7 +894,7 @@ class PeerProcess:
         own["starved"] = self._driver.overload.is_starved
         own["disk"] = self._disk.status()
         own["forbidden_skills"] = self._workers.forbidden
-        own["blackboard"] = self._board_store.status() | {"copy": self._board_gate.status()}
+        own["blackboard"] = self._board_store.status() | {"copy": self._services.gate.status()}
         own["troubles"] = [
             {"name": self._views.name_of(peer), "id": text_id(peer), "kind": kind, "detail": detail}
             for peer, troubles in self._core.partitions.troubles.by_peer.items()

@@ -14,6 +14,7 @@ from mesh.local.grants import Grant
 from mesh.local.ipc.codec import WITHDRAW
 from mesh.local.requests.streams import PARTS
 from mesh.local.store_keys import WRITING_HANDLERS, store_root
+from mesh.local.verbs import Sender, verbs_of
 from mesh.runtime import builtin_agent
 from mesh.runtime.access import worker_rights
 from mesh.runtime.remote.limited_quotes import LimitedQuotes
@@ -27,13 +28,7 @@ from protocols.tasks.skill_specs import actor_in, forbidden_part
 from protocols.tasks.state.schedule import SCHEDULE
 from protocols.wire import NAME_LIMIT
 
-CONTEXT_VERBS = frozenset({
-    "board.get", "board.scan", "board.write", "board.changes", "board.sql", "board.search",
-    "board.status",
-    "board.events", "strong", "blob.put", "blob.fetch", "blob.read", "blob.ls", "blob.rm",
-    "decide", "publish", "send", "feedback", "board.author",
-    "chain.post", "chain.wait", "chain.cancel", "chain.catch-up",
-})  # fmt: skip
+CONTEXT_VERBS = verbs_of(Sender.WORKER)
 RESERVED_SPACE = "mesh/"
 """The keys of both boards that configure the mesh, such as its policies and budgets."""
 BUILT_IN = {skill.name: skill for skill in builtin_agent.agent.skills.values()}
@@ -346,7 +341,7 @@ class WorkerGuard:
     def _ask(self, ask: local.Ask) -> local.Ask | local.Answer:
         if ask.verb == WITHDRAW:
             return ask
-        if ask.verb not in CONTEXT_VERBS and ask.verb not in (PARTS, "export"):
+        if ask.verb not in CONTEXT_VERBS:
             raise _forbidden(f"use the request {ask.verb[:NAME_LIMIT]!r}")
         try:
             arguments = msgspec.msgpack.decode(ask.arguments, type=_Arguments)
@@ -355,7 +350,7 @@ class WorkerGuard:
         if ask.verb == PARTS and arguments.task not in self._children:
             # The child may have ended while this request was on its way.
             return local.Answer(request=ask.request, value=local.NIL)
-        if self.is_idle and not (self._quotes and ask.verb in local.QUOTE_VERBS):
+        if self.is_idle and not (self._quotes and ask.verb in verbs_of(Sender.QUOTE)):
             raise _forbidden("use the mesh while it runs no attempt")
         if ask.verb == "export" and arguments.task not in self._replays.values():
             raise _forbidden("read a history that it was not asked to replay")

@@ -34,15 +34,13 @@ import msgspec
 
 from mesh.local import messages as local
 from mesh.local.ipc.codec import LENGTH_BYTES, WITHDRAW, pack
-from mesh.local.requests.streams import PARTS
+from mesh.local.verbs import verbs_where
 
 KEPT_BYTES, KEPT_LIMIT = 64 * 1024 * 1024, 4096
 """The size of the kept messages, and the requests kept for one attempt. Beyond them, an attempt
 cannot move. Parts may take half the size, and readers get any further ones with the result."""
-READS = frozenset(
-    {"board.get", "board.scan", "board.changes", "board.sql", "board.search", "board.events", PARTS}
-    | {"board.status", "chain.wait", "chain.catch-up"}
-)
+READS = verbs_where(lambda verb: not (verb.writes or verb.stays_at_peer))
+"""The requests that another peer can answer instead."""
 BLOB_S = 1.0
 """A blob is transferred in several requests to one peer, with less than this between them."""
 WORTH_KEEPING_S = 1.0

@@ -12,6 +12,7 @@ from functools import partial
 from mesh.agent.context.steps import step_runner_of
 from mesh.agent.workflow.step_positions import STEP
 from mesh.local.messages import Ask, JobEnd, Submit
+from mesh.local.verbs import BOARD_READS
 from mesh.testing.explorer.overtaking import Overtaking
 from mesh.testing.explorer.plans import AFTER, DURING, FAULTS, LONG, STALLS, Aimed, Plan, Point
 from mesh.testing.explorer.seeded import VirtualClock
@@ -22,7 +23,7 @@ from mesh.testing.local_mesh import LocalMesh
 from mesh.testing.scripted_model import MODEL_FAULTS
 from mesh.testing.users_code import calling_line, first_line
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from simulations.executor.probes import BOARD_READS, ORIGIN, Attempt, Effect, Phase, effect_of
+from simulations.executor.probes import ORIGIN, Attempt, Effect, Phase, effect_of
 from simulations.faults.injector import Injector, note_strike
 from simulations.schedule import Crash, Partition, Pause
 from simulations.world.world import World

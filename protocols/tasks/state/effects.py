@@ -2,14 +2,15 @@
 
 import msgspec
 
-from mesh.limits import BOARD_READS, REQUEST_FINGERPRINT, STALE_LABEL, UNDECODABLE
+from mesh.limits import REQUEST_FINGERPRINT, STALE_LABEL, UNDECODABLE
 from protocols.tasks.messages import ASK, NIL, NOTE, REST, SLEEP, UNDO
 from protocols.tasks.records import StepSnapshot
 from protocols.tasks.state.steps import Steps
 
-HARMLESS = frozenset(
-    (*BOARD_READS, STALE_LABEL, "now", "budget", "decide", "chain.wait", "end of the task")
-)
+HARMLESS = frozenset({
+    "board.get", "board.scan", "board.changes", "board.search", "board.sql", "decide", "chain.wait",
+    "budget", "now", "end of the task", STALE_LABEL,
+})  # fmt: skip
 """The labels of the mesh's own steps that change nothing."""
 MODEL_REQUESTS = ("model", "stream")
 """The labels of `Model`'s own functions. Any other one that asks a model may do more than that."""

@@ -8,25 +8,12 @@ import pytest
 from mesh.local import messages
 from mesh.local.ipc.codec import encode_value, pack, withdrawal
 from mesh.local.messages import Ask, Attach, Hello, Ping, Submit, Watch
+from mesh.local.verbs import Sender, verbs_of, verbs_where
 from mesh.runtime.access import guard, requests, submissions, verbs
 from mesh.testing.client import ClientLink
 from tests.behaviour.access.refusals import kind
-from tests.behaviour.access.served import served_verbs
 
-NEVER = {
-    "backup.cut", "backup.end", "backup.keep", "backup.read", "events.search",
-    "appoint", "appointments", "clones", "paths",
-    "invite-workers", "backlog.forget", "dev.pause", "decide.queues", "signs",
-    "abstention", "connect", "decide", "departure", "drain", "evacuate",
-    "history.ends", "history.mesh", "invite", "move", "proclaim", "propose-electorate", "reach",
-    "ready",
-    "recover", "reload", "renew", "replay", "revocation", "schedule.owner", "stop", "strong",
-    "token-create", "token-list", "token-resume", "token-revoke", "topics.ready", "topics.retain",
-    "chain.catch-up",
-    "reactions.declared", "reactions.remove", "reactions.retry",
-    "topics.unsubscribe", "trust", "reload.member", "upgrade.finalize", "upgrade.status",
-    "restore.electors", "restore.resume", "restore.status", "revocation.confirm", "importing",
-}  # fmt: skip
+NEVER = verbs_where(lambda verb: not verb.senders & (Sender.TOKEN | Sender.ALL_RUNS))
 HANDLERS_FIELDS = {
     "parent": "t", "depth": 1, "space": "s", "attempt": 1, "places": ["1"], "fresh": True,
     "fingerprints": ["f"], "is_one_way": True, "spans": [b"\xc3"], "states_priority": True,
@@ -57,9 +44,7 @@ def kinds(heard):
     return [getattr(each, "kind", type(each).__name__) for each in heard]
 
 
-def test_every_verb_field_and_message_has_been_classified():
-    served = set(served_verbs()) - {"withdrawn", "replication.VERB"}
-    assert served | {"outcome", "parts", "redrive", "replication"} == NEVER ^ set(verbs.RULES)
+def test_every_field_and_message_has_been_classified():
     assert set(submissions.CLOSED_FIELDS) == set(HANDLERS_FIELDS)
     assert " ".join(messages.Terms.__struct_fields__) == (
         "delay_ms at_ms budget ask repeats depth max_cost min_confidence "
@@ -75,7 +60,7 @@ def test_what_is_not_allowed_is_forbidden(connect, alice, talk):
     assert {kind(operator.ask, verb) for verb in (*NEVER, "new")} == {"Forbidden"}
     changes = "redrive send answer publish blob.put blob.rm board.write fork actors.delete"
     assert {kind(viewer.ask, verb) for verb in changes.split()} == {"Forbidden"}
-    assert {kind(alice.ask, verb) for verb in verbs.OPERATORS_VIEWS} == {"Forbidden"}
+    assert {kind(alice.ask, verb) for verb in verbs_of(Sender.ALL_RUNS)} == {"Forbidden"}
     for selected in ({}, {"task": "a" * 16}, {"owner": "op"}):
         assert kind(operator.ask, "erase", selected) == "Forbidden"
     assert kind(alice.ask, "certificates") == "Forbidden"
@@ -91,9 +76,7 @@ def test_what_is_not_allowed_is_forbidden(connect, alice, talk):
 
 
 def test_arguments_of_the_wrong_type_are_refused(talk):
-    odd = [
-        {name: [[1]] for name in (rule.arguments or "").split()} for rule in verbs.RULES.values()
-    ]
+    odd = [{name: [[1]] for name in rule.arguments or ()} for rule in verbs.RULES.values()]
     said = [
         Ask(request=1, verb=verb, arguments=encode_value(arguments))
         for verb, wrong in zip(verbs.RULES, odd, strict=True)

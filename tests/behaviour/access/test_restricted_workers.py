@@ -13,6 +13,7 @@ import pytest
 from msgspec.structs import replace
 
 from mesh.local import messages as local
+from mesh.local import verbs as table
 from mesh.local.grants import restricted_grant
 from mesh.local.ipc.codec import encode_value
 from mesh.runtime.access import submissions, verbs, worker_requests, worker_rights
@@ -22,7 +23,6 @@ from mesh.runtime.remote.limited_quotes import LimitedQuotes
 from mesh.topic_format import BoardChange, TopicEvent
 from protocols.errors import Refused
 from protocols.tasks import messages as steps
-from tests.behaviour.access.served import served_verbs
 
 ITSELF = "It says nothing but how the worker is."
 OWN_JOB = "The guard or the host accepts it only for a job that the worker was given."
@@ -135,7 +135,7 @@ def test_everything_in_the_protocol_has_been_classified():
     assert (tags(local.FromLocal), tags(local.FromPeer)) == (set(FROM_WORKER), set(TO_WORKER))
     requested = (steps.SPEND, steps.LIMIT, steps.WARN, steps.WITHDRAW, steps.AWAIT)
     assert set(STEPS) == {*steps.STEP_KINDS, *requested} == {"call", *worker_rights.STEP_RULES}
-    assert set(VERBS) == {*CONTEXT_VERBS, "export"}
+    assert set(VERBS) == CONTEXT_VERBS - {"parts", "withdraw"}
     assert {it for it in VERBS if VERBS[it][1] != NEVER} == set(worker_requests.RULES) - {"parts"}
     assert set(worker_rights.HANDLERS_FIELDS) == set(submissions.CLOSED_FIELDS)
 
@@ -172,7 +172,7 @@ class Unknowing(WorkerRequest):
         raise Refused("UnknownTask", "no such task")
 
 
-@pytest.mark.parametrize("verb", sorted({*VERBS, *served_verbs(), "new"} - {"withdrawn"}))
+@pytest.mark.parametrize("verb", sorted({*table.VERBS, "new"} - {"parts", "withdraw"}))
 async def test_verbs(verb, monkeypatch):
     async def none_is_readable(caller, action, blobs):
         return blobs

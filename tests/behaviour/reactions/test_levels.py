@@ -117,7 +117,7 @@ def test_a_counter_that_stays_high_while_its_first_increments_expire_fires_once(
     """An import or the local protocol can give an increment a time to live."""
     agent, seen = watching(above=3)
     edit = _edit(KEY, "increment", 5, ttl_ms=10_000)
-    expiring = Edits()._add(edit, is_repeatable=False)  # noqa: SLF001
+    expiring = Edits()._add(edit)  # noqa: SLF001
     with TokenMesh(agents=agent) as mesh:
         for peer in mesh.peers * 2:
             mesh.connect(peer).board.write(expiring)

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from mesh import Context, Refused
-from mesh.client.async_calls import UNCONFIRMED_LIMIT
+from mesh.client.calls.async_questions import UNCONFIRMED_LIMIT
 from mesh.runtime.local_server.tasks.questions import QuestionService
 from protocols.errors import Refused as ProtocolRefused
 from protocols.tasks.schedules import control

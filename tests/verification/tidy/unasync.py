@@ -15,12 +15,10 @@ from tests.support.paths import ROOT
 SOURCES = (
     "mesh/client/async_batches.py",
     "mesh/client/async_calls.py",
-    "mesh/client/async_market.py",
     "mesh/client/async_moves.py",
-    "mesh/client/async_queue.py",
-    "mesh/client/async_topics.py",
     "mesh/client/async_trace_facts.py",
     "mesh/client/async_waiting.py",
+    *sorted(str(it.relative_to(ROOT)) for it in ROOT.glob("mesh/client/calls/async_*.py")),
     "mesh/local/api/async_blobs.py",
     "mesh/local/api/async_board.py",
     "mesh/local/api/async_chain.py",

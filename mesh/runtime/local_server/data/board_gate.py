@@ -15,6 +15,7 @@ from mesh.local.errors import CATCHING_UP
 from mesh.local.ipc.codec import encode_value
 from mesh.local.messages import Answer
 from mesh.local.requests.board_requests import BoardStatus
+from mesh.local.verbs import BOARD_READS
 from mesh.runtime.local_server.sessions import Answerer, FromStaleCopy
 from mesh.runtime.local_server.waits import Waits
 from protocols.blackboard.events import CaughtUp, CopyStale
@@ -26,7 +27,6 @@ HOLD_S = 5.0
 """Together with the longest query, this is less than a client waits for any answer."""
 LOOK_S = 0.5
 RETRY_NS = 100 * MILLISECOND_NS
-READS = ("board.get", "board.chain", "board.author", "board.scan", "board.search")
 
 
 def answer_of(request: int, value: Any, warnings: tuple[str, ...] = ()) -> Answer:
@@ -59,7 +59,7 @@ class BoardGate:
 
     def before(self, verbs: Mapping[str, Answerer]) -> dict[str, Answerer]:
         """Return the same verbs behind this gate."""
-        rules = dict.fromkeys(READS, self._read)
+        rules = dict.fromkeys(BOARD_READS, self._read)
         rules |= {"board.write": self._write, "board.changes": self._changes}
         gated = {verb: partial(rule, verbs[verb]) for verb, rule in rules.items() if verb in verbs}
         return {**verbs, **gated}

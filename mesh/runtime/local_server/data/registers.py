@@ -68,6 +68,8 @@ class RegisterService:
     as ``OutcomeUnknown`` if a change was sent and got no answer.
     """
 
+    hears = (RegisterSwapped,)
+
     def __init__(
         self, driver: CommandSink, waits: Waits | None = None, leaders: LeaderClient | None = None
     ) -> None:

@@ -73,6 +73,8 @@ class PostedChains(Protocol):
 class ErasureService:
     """Erases runs for the clients of one peer."""
 
+    hears = (TasksListed,)
+
     def __init__(
         self,
         driver: CommandSink,

@@ -64,6 +64,8 @@ class _Waiter:
 class OutcomeService:
     """Answers the verb ``outcome``."""
 
+    hears = (TasksSettled, ChildrenSettled, TaskLookedUp)
+
     def __init__(
         self, driver: CommandSink, name_of: Callable[[bytes], str], waits: Waits | None = None
     ) -> None:

@@ -85,6 +85,8 @@ class _Move(msgspec.Struct, forbid_unknown_fields=True):
 class RunService:
     """Passes requests about runs to their leaders."""
 
+    hears = (RunAnswered, *ErasureService.hears)
+
     def __init__(
         self,
         driver: CommandSink,

@@ -13,7 +13,8 @@ their ids wait here, and the core is asked for their ends again once it has caug
 import base64
 import binascii
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Annotated, Any
 
 import msgspec
@@ -23,6 +24,7 @@ from mesh.local.messages import (
     NIL,
     Accepted,
     Answer,
+    Ask,
     Attach,
     Attached,
     Cancel,
@@ -36,6 +38,7 @@ from mesh.local.messages import (
     Submit,
 )
 from mesh.local.messages import Refused as RefusedMessage
+from mesh.local.requests.streams import PARTS
 from mesh.quantities import size_text
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
@@ -44,6 +47,7 @@ from mesh.runtime.local_server.refusals import UNAVAILABLE, unavailable, unknown
 from mesh.runtime.local_server.sessions import NO_SESSION, Session
 from mesh.runtime.local_server.tasks.key_hints import ConnectionHints, Hints
 from mesh.runtime.local_server.tasks.merged_submissions import Merger, Submission
+from mesh.runtime.local_server.tasks.token_limits import raises_budget
 from mesh.runtime.local_server.token_link import TokenLink
 from mesh.runtime.local_server.views.core_views import contributions, seconds
 from protocols.errors import Refused
@@ -90,6 +94,12 @@ Answered = Callable[[Any], None]
 TASKS_LISTED_LIMIT = 10_000
 HOMES_LIMIT = 16
 """Peers that a client may have been with before it came."""
+
+
+Lookups = Mapping[str, Callable[[events.TaskView], Any]]
+"""The function that shows a task, for each request that looks tasks up."""
+WithLimits = Callable[[Callable[[TokenLimits], None]], None]
+"""Calls a function with the limits of the live tokens, once they are known."""
 
 
 def new_traceparent() -> str:
@@ -285,6 +295,25 @@ class TaskService:
         self._yielded.append(part)
         if not may_merge or len(self._yielded) >= BATCH_LIMIT:
             self.submit_merged()
+
+    def take(
+        self, link: Link, ask: Ask, arguments: Any, lookups: Lookups, with_limits: WithLimits
+    ) -> bool:
+        """Answers a request for tasks, parts or a redrive. Returns False for any other."""
+        show = lookups.get(ask.verb)
+        if ask.verb == "tasks" and show is not None:
+            self.list_tasks(link, ask.request, arguments, show, lookups.get("why"))
+        elif show is not None:
+            self.look_up(link, ask.request, arguments, show)
+        elif ask.verb == PARTS:
+            self.parts(link, ask.request, arguments)
+        elif ask.verb == "redrive" and raises_budget(arguments):
+            with_limits(partial(self.redrive, link, ask.request, arguments))
+        elif ask.verb == "redrive":
+            self.redrive(link, ask.request, arguments)
+        else:
+            return False
+        return True
 
     def parts(self, connection: Link, request: int, arguments: Any) -> None:
         """Answers ``parts`` with the next ones of a task; with nothing after a second without."""

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from mesh.client.async_calls import PROGRESS_S
+from mesh.client.calls.async_requests import PROGRESS_S
 from mesh.client.pool import PooledClient
 
 

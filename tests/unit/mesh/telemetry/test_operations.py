@@ -9,7 +9,7 @@ from msgspec.msgpack import encode
 
 from mesh.archive.rows import row_of
 from mesh.cli.tasks import steps as command
-from mesh.client.async_calls import StepList
+from mesh.local.requests.task_search import StepList
 from mesh.local.values.step_summaries import Operation, Summary
 from mesh.telemetry.operations import GONE, spelt_out
 from protocols.tasks.messages import (

@@ -1,16 +1,12 @@
 """The client's methods for topics and reactions, for coroutines."""
 
-from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
-from mesh.client.async_waiting import AsyncCarrier
-from mesh.client.core import OUTCOME_UNKNOWN, Awaited, ClientCore, Question
+from mesh.client.calls.async_requests import AsyncRequests
+from mesh.client.core import OUTCOME_UNKNOWN, Awaited, Question
 from mesh.limits import DRAWN_MARK
 from mesh.local.errors import NoPeer, RateLimited, Refused
-from mesh.local.ipc.codec import encode_arguments
-from mesh.local.messages import Ask, LocalMessage
-from mesh.local.options import Options
 from mesh.local.parsing.durations import Duration, retention_ms_of
 from mesh.local.parsing.sizes import bytes_of
 from mesh.local.requests.partition_status import unheard
@@ -21,15 +17,8 @@ PATIENCE_S, PAUSE_S = 60.0, 0.1
 """How long a publisher keeps trying by default, and how long it waits between two tries."""
 
 
-class AsyncTopicCalls(ABC):
+class AsyncTopicCalls(AsyncRequests):
     """The methods of `AsyncClient` that publish events and administer topics and reactions."""
-
-    _core: ClientCore
-    _transport: AsyncCarrier
-    _options: Options
-
-    @abstractmethod
-    async def _request(self, message: LocalMessage, *, is_repeatable: bool = True) -> Any: ...
 
     async def publish(
         self,
@@ -125,7 +114,7 @@ class AsyncTopicCalls(ABC):
             `unanswered` names the partitions whose topics are missing.
         """
         wanted = {"topic": checked_name("topic", topic) if topic else None}
-        told = await self._request(_ask("topics", wanted))
+        told = await self._send("topics", wanted)
         return MeshList(told["topics"], unheard(told))
 
     async def set_retention(
@@ -154,8 +143,11 @@ class AsyncTopicCalls(ABC):
         wanted |= {} if size is None else {"retention_bytes": bytes_of(size)}
         if not (wanted and all(wanted.values())):
             raise ValueError("a retention needs an age or a size above zero, such as 30d or 500MB")
-        ask = _ask("topics.retain", {"topic": checked_name("topic", topic), **wanted})
-        return dict(await self._request(ask, is_repeatable=False))
+        return dict(
+            await self._send(
+                "topics.retain", {"topic": checked_name("topic", topic), **wanted}, only_once=True
+            )
+        )
 
     async def unsubscribe(self, topic: str, name: str) -> dict[str, Any]:
         """Removes a topic's subscription and its read position. Running deliveries continue.
@@ -167,8 +159,11 @@ class AsyncTopicCalls(ABC):
             Refused: ``UnknownSubscription``, or ``InUse`` while a hosted skill declares it.
         """
         topic, name = checked_name("topic", topic), checked_name("subscription", name)
-        ask = _ask("topics.unsubscribe", {"topic": topic, "subscription": name})
-        return dict(await self._request(ask, is_repeatable=False))
+        return dict(
+            await self._send(
+                "topics.unsubscribe", {"topic": topic, "subscription": name}, only_once=True
+            )
+        )
 
     async def reactions(self) -> MeshList:
         """Lists the reactions to the blackboard, as ``mesh reactions`` does.
@@ -180,7 +175,7 @@ class AsyncTopicCalls(ABC):
             dead letters have expired. While it is ``scanning``, further keys may turn out to be
             pending. The list's `unanswered` names the partitions that are not counted.
         """
-        told = await self._request(_ask("reactions", {}))
+        told = await self._send("reactions", {})
         return MeshList(told["reactions"], unheard(told))
 
     async def retry_reaction(
@@ -210,7 +205,7 @@ class AsyncTopicCalls(ABC):
         """
         asked = {"reaction": checked_name("reaction", name), "dry_run": dry_run}
         rows: list[dict[str, Any]] = []
-        while (page := await self._request(_ask("reactions.retry", asked)))["entries"]:
+        while (page := await self._send("reactions.retry", asked))["entries"]:
             asked["after"] = page["next"]
             tasks = [each["task"] for each in page["entries"] if each["task"] and not dry_run]
             refused = await self._redrive_each(tasks) if tasks else {}
@@ -222,7 +217,7 @@ class AsyncTopicCalls(ABC):
 
     async def _redrive_each(self, tasks: list[str]) -> dict[str, str]:
         """Returns why some of these tasks were not redriven."""
-        told = await self._request(_ask("redrive", {"tasks": tasks}), is_repeatable=False)
+        told = await self._send("redrive", {"tasks": tasks})
         left = {task: "its leader did not answer" for task in tasks if task not in told["redriven"]}
         return left | {each["task"]: each["reason"] for each in told["refused"]}
 
@@ -235,8 +230,11 @@ class AsyncTopicCalls(ABC):
         Raises:
             Refused: ``UnknownReaction``, or ``InUse`` while a hosted skill declares it.
         """
-        ask = _ask("reactions.remove", {"reaction": checked_name("reaction", name)})
-        return dict(await self._request(ask, is_repeatable=False))
+        return dict(
+            await self._send(
+                "reactions.remove", {"reaction": checked_name("reaction", name)}, only_once=True
+            )
+        )
 
     def _new_event_id(self) -> str:
         return self._transport.usable().core.new_key().partition(DRAWN_MARK)[0]
@@ -273,11 +271,13 @@ class AsyncTopicCalls(ABC):
         """Publishes one batch. The retries are made here, to know if any try is unconfirmed."""
         options, clock = self._options, self._core.clock
         wanted = {"topic": topic, "events": events, "traceparent": options.traceparent}
-        ask, is_in_doubt = _ask("publish", wanted), False
+        is_in_doubt = False
         until = clock() + self._publishing_patience()
         while True:
             try:
-                return receipts_of(topic, events, await self._request(ask, is_repeatable=False))
+                return receipts_of(
+                    topic, events, await self._send("publish", wanted, only_once=True)
+                )
             except Refused as refused:
                 is_in_doubt |= refused.kind == OUTCOME_UNKNOWN
                 if refused.kind not in PASSING or clock() >= until:
@@ -286,11 +286,7 @@ class AsyncTopicCalls(ABC):
                     raise _unconfirmed(topic, refused.message, advice) from None
             except (TimeoutError, NoPeer) as error:
                 raise _unconfirmed(topic, str(error), advice) from error
-            await self._transport.wait(Awaited(Question(ask), lambda: False), PAUSE_S)
-
-
-def _ask(verb: str, arguments: Mapping[str, Any]) -> Ask:
-    return Ask(request=0, verb=verb, arguments=encode_arguments(arguments))
+            await self._sleep(PAUSE_S)
 
 
 def _unconfirmed(topic: str, why: str, advice: str) -> Refused:

@@ -1,21 +1,16 @@
 """The client's methods that pause work and change its priority, for coroutines."""
 
-from abc import ABC, abstractmethod
 from typing import Any
 
+from mesh.client.calls.async_requests import AsyncRequests
 from mesh.local.errors import Refused
-from mesh.local.ipc.codec import encode_arguments
-from mesh.local.messages import Ask, LocalMessage
 
 TRIES = 64
 """How often a change is tried while other changes overtake it."""
 
 
-class AsyncQueueCalls(ABC):
+class AsyncQueueCalls(AsyncRequests):
     """The methods of `AsyncClient` for operators. A token needs the right to all runs for them."""
-
-    @abstractmethod
-    async def _request(self, message: LocalMessage, *, is_repeatable: bool = True) -> Any: ...
 
     async def pause(
         self,
@@ -135,5 +130,4 @@ class AsyncQueueCalls(ABC):
 
     async def _ask_queue(self, verb: str, **arguments: Any) -> Any:
         given = {name: value for name, value in arguments.items() if value is not None}
-        ask = Ask(request=0, verb=f"queue.{verb}", arguments=encode_arguments(given))
-        return await self._request(ask)
+        return await self._send(f"queue.{verb}", given)

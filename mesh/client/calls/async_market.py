@@ -1,24 +1,19 @@
 """The client's methods that score results and read the agents' records, for coroutines."""
 
-from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, Any
 
+from mesh.client.calls.async_requests import AsyncRequests
 from mesh.local.errors import Refused
-from mesh.local.ipc.codec import encode_arguments
-from mesh.local.messages import Ask, LocalMessage
 from mesh.local.options import Options, typed
 
 if TYPE_CHECKING:
-    from mesh.client.async_calls import AsyncHandle
+    from mesh.client.calls.async_handles import AsyncHandle
 
 
-class AsyncMarketCalls(ABC):
+class AsyncMarketCalls(AsyncRequests):
     """The methods of `AsyncClient` that tell the market how its agents have done."""
 
     _options: Options
-
-    @abstractmethod
-    async def _request(self, message: LocalMessage, *, is_repeatable: bool = True) -> Any: ...
 
     async def feedback(
         self,
@@ -54,10 +49,10 @@ class AsyncMarketCalls(ABC):
         arguments = checked_feedback(task, entry, score)
         if entry is not None:
             asked = author_of(entry)
-            arguments |= await self._ask_market(asked.verb, asked.arguments)
+            arguments |= await self._send(asked.verb, asked.arguments)
         if self._options.principal:
             arguments["principal"] = self._options.principal
-        return dict(await self._ask_market("feedback", arguments))
+        return dict(await self._send("feedback", arguments))
 
     async def records(self, skill: str = "") -> list[dict[str, Any]]:
         """Lists what the market knows of the agents that bid, for one skill or for all.
@@ -70,7 +65,7 @@ class AsyncMarketCalls(ABC):
             ``spent_usd``, the mean ``feedback``, the recent duration in ``seconds``, and what bids
             are multiplied by now: the ``correction`` for failures, and the ``cost_ratio``.
         """
-        return list(await self._ask_market("records", {"skill": typed("skill", skill, str)}))
+        return list(await self._send("records", {"skill": typed("skill", skill, str)}))
 
     async def agents(self, skill: str = "") -> list[dict[str, Any]]:
         """Lists the agents with their hosts and their records, for one skill or for all.
@@ -83,7 +78,7 @@ class AsyncMarketCalls(ABC):
             ``records``, the sums of their totals, the share of ``success``, and the mean
             ``feedback``. The last two are None while nothing is known.
         """
-        return list(await self._ask_market("agents", {"skill": typed("skill", skill, str)}))
+        return list(await self._send("agents", {"skill": typed("skill", skill, str)}))
 
     async def author(self, entry: str) -> dict[str, Any]:
         """Says who last wrote a blackboard entry.
@@ -98,9 +93,9 @@ class AsyncMarketCalls(ABC):
         from mesh.local.requests.feedback import author_of
 
         asked = author_of(entry)
-        told, story = dict(await self._ask_market(asked.verb, asked.arguments)), {}
+        told, story = dict(await self._send(asked.verb, asked.arguments)), {}
         try:
-            story = await self._ask_market("why", {"task": told["task"]})
+            story = await self._send("why", {"task": told["task"]})
         except Refused as refused:
             if refused.kind not in ("UnknownTask", "Forbidden"):
                 raise
@@ -111,6 +106,3 @@ class AsyncMarketCalls(ABC):
             "skill": story.get("skill"),
             "peer": ran.get("peer"),
         }
-
-    async def _ask_market(self, verb: str, arguments: dict[str, Any]) -> Any:
-        return await self._request(Ask(request=0, verb=verb, arguments=encode_arguments(arguments)))

@@ -1,0 +1,104 @@
+"""The client's method that holds votes, for coroutines."""
+
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from mesh.client.calls.async_submitting import AsyncSubmittingCalls
+from mesh.local.deciding import (
+    Decision,
+    decision_of,
+    rejects_timing,
+    timing,
+    wanted,
+    warn_of_uncounted,
+    with_option,
+)
+from mesh.local.errors import Refused
+from mesh.local.escalating import (
+    PEOPLE,
+    Escalate,
+    escalation_of,
+    needs_all,
+    put_after,
+    settled,
+    task_of,
+)
+from mesh.local.ipc.codec import encode_arguments
+from mesh.local.messages import Ask
+from mesh.local.options import SkillLike
+from mesh.local.parsing.durations import Duration, optional_seconds
+from mesh.local.verbs import may_repeat
+
+
+class AsyncDecisionCalls(AsyncSubmittingCalls):
+    """The methods of `AsyncClient` that have the electors decide."""
+
+    async def decide(
+        self,
+        skill: SkillLike,
+        input: Mapping[str, Any] | None = None,
+        *,
+        voters: int | None = None,
+        rule: str = "majority",
+        distinct: str | Iterable[str] = "peer",
+        options: Iterable[Any] = (),
+        compare: str = "",
+        close: Duration | None = None,
+        deadline: Duration | None = None,
+        escalate: bool | Escalate = False,
+    ) -> Decision:
+        """Has several peers run a skill independently, and decides the result by their vote.
+
+        The peers that may vote are called the mesh's electors, and one such vote is a ballot.
+
+        Args:
+            skill: The skill that each voter runs.
+            input: The skill's keyword inputs.
+            voters: The number of electors that vote. By default all of them do.
+            rule: ``majority``, ``supermajority:2/3``, ``unanimous`` or ``median``.
+            distinct: What must differ between any two voters: ``peer``, or a label prefix, such as
+                ``model`` for the labels ``model:…``.
+            options: The valid answers. By default any answer is valid.
+            compare: How answers are compared: ``text`` (the default, which ignores case and
+                whitespace) or ``exact``.
+            close: How long voters have to answer. The default is one minute.
+                Unless it is less, waiting for a slot does not count.
+            deadline: The time after which the ballot is abandoned, including its
+                time in the queue. By default, a vote waits for its turn for up to a day.
+            escalate: If True, people are asked when the electors cannot decide, and their answer is
+                the outcome. An `Escalate` sets further conditions and says whom to ask. This call
+                waits for the answer.
+
+        Raises:
+            Refused: The ballot cannot be held, or ended without a decision.
+            TaskFailed: People were asked, and nobody answered in time.
+            TimeoutError: The peer did not answer.
+        """
+        when, options = escalation_of(escalate), list(options)
+        deadline = optional_seconds("deadline", deadline or None)
+        arguments, patience = wanted(
+            skill, input, voters=voters, rule=rule, distinct=distinct, options=options,
+            compare=compare, close=close, deadline=deadline,
+        )  # fmt: skip
+        times, longest = timing(skill, arguments, deadline, needs_all=needs_all(when))
+        held = await self._hold_ballot(arguments | times, longest, 0 if deadline else longest)
+        if isinstance(held, Refused) and rejects_timing(held):
+            held = await self._hold_ballot(arguments, patience)
+        put = put_after(arguments, held, when)
+        if put is not None and when is not None:
+            held = settled(held, await self.call(PEOPLE, **task_of(put, when)))
+        assert isinstance(held, Decision), "a refusal is raised"
+        warn_of_uncounted(held)
+        return with_option(held, options)
+
+    async def _hold_ballot(
+        self, arguments: dict[str, Any], patience: float, busy_s: float = 0
+    ) -> Decision | Refused:
+        ask = Ask(request=0, verb="decide", arguments=encode_arguments(arguments))
+        try:
+            told = await self._request_patiently(
+                ask, busy_s, "Busy", patience, is_repeatable=may_repeat("decide", arguments)
+            )
+            return decision_of(told)
+        except Refused as refused:
+            return refused
