@@ -72,6 +72,8 @@ INTRODUCED: dict[str, int] = {
     "protocols.blackboard.log.ops.OrderedOp": 9,
     "protocols.blackboard.log.ops.Turn": 9,
     "tokens for the blackboard": 9,
+    "tokens for locks and votes": 12,
+    "voting.acquire-within-quotas": 12,
     "restricted workers": 10,
     "protocols.tasks.messages.StepsWanted:actors": 10,
     "protocols.tasks.messages.StepsWanted:token_budget": 10,

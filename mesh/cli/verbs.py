@@ -20,11 +20,15 @@ class Verb:
         takes_numbers: whether `-5` is a value, and no option.
         remote: whether it also works through a gateway, using `mesh.cli.terminal.target.connect`.
             With ``prefixes``, it follows $MESH_URL only if the token has prefixes of the
-            blackboard, because scripts with other tokens rely on it using the mesh folder.
+            blackboard, because scripts with other tokens rely on it using the mesh folder. With
+            ``explicit``, it never follows $MESH_URL, for the same reason.
     """
 
     def __init__(
-        self, place: str, takes_numbers: bool = False, remote: bool | Literal["prefixes"] = False
+        self,
+        place: str,
+        takes_numbers: bool = False,
+        remote: bool | Literal["prefixes", "explicit"] = False,
     ) -> None:
         self._module, _, self._function = place.partition(":")
         self.takes_numbers = takes_numbers
@@ -187,10 +191,10 @@ _STRONG = _group(
         "set": Verb("data.strong:set_key", takes_numbers=True),
         "delete": Verb("data.strong:delete"),
         "transact": Verb("data.strong:transact"),
-        "lease": Verb("data.strong:lease"),
-        "held": Verb("data.strong:held"),
-        "renew": Verb("data.strong:renew"),
-        "release": Verb("data.strong:release"),
+        "lease": Verb("data.strong:lease", remote="explicit"),
+        "held": Verb("data.strong:held", remote="explicit"),
+        "renew": Verb("data.strong:renew", remote="explicit"),
+        "release": Verb("data.strong:release", remote="explicit"),
     },
 )
 _BOARD = _group(
@@ -316,7 +320,7 @@ MESH = Group(
         },
         "Servers for other programs": {
             "gateway": Verb("servers.gateway:gateway"),
-            "mcp": Verb("servers.mcp:mcp"),
+            "mcp": Verb("servers.mcp:mcp", remote="explicit"),
         },
         "Monitoring and diagnosis": {
             "doctor": Verb("doctor.doctor:doctor"),

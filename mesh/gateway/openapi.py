@@ -21,12 +21,14 @@ from mesh.gateway.routes import (
     board,
     chains,
     feedback,
+    locks,
     questions,
     queue,
     skills,
     streams,
     tasks,
     topics,
+    votes,
 )
 from mesh.local.values.sensitive import is_internal
 
@@ -89,6 +91,8 @@ OPERATIONS = (
     *blobs.OPERATIONS,
     *board.OPERATIONS,
     *chains.OPERATIONS,
+    *locks.OPERATIONS,
+    *votes.OPERATIONS,
     Operation("GET", "/openapi.json", get_openapi, {200: dict[str, Any]}),
 )
 

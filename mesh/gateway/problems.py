@@ -30,14 +30,14 @@ _KINDS = {
     405: "MethodNotAllowed",
     408: "RequestTimeout",
     409: "ActorBusy AnsweredAlready Conflict Ended MailboxClosed NotRedrivable QuestionEnded "
-    "NotEnded WrongType NoResult Unattributed",
+    "NotEnded WrongType NoResult Unattributed LockHeld LockLost",
     413: "TooLarge",
     415: "UnsupportedMediaType",
     429: "Busy OverFull RateLimited",
     431: "HeadersTooLarge",
     503: "Unavailable Unreachable Draining NoQuorum HolderAway OlderPeer Left Damaged DiskFault "
-    "CatchingUp",
-    507: "NoSpace OverQuota QuotaExceeded",
+    "CatchingUp NoDecision NoElectorate",
+    507: "Full NoSpace OverQuota QuotaExceeded",
 }
 STATUSES = {kind: status for status, kinds in _KINDS.items() for kind in kinds.split()}
 WORTH_A_RETRY = (429, 503, 504)

@@ -18,10 +18,17 @@ NAME_LIMIT, PATTERN_LIMIT = 128, 512
 DEFAULT_LIFETIME, LIFETIME_LIMIT_S = "30d", 3650 * 86_400
 WORKERS_LIFETIME = "365d"
 BOARD_FIELDS, BOARD_PREFIXES_LIMIT = ("board_read", "board_write"), 64
+LATER_FIELDS = ("locks", "votes")
+"""The fields since mesh version 12. Earlier releases refuse a grant that has one."""
+LEASES_LIMIT, ALL_LEASES_LIMIT = 64, 5000
+"""The leases that the tokens of one principal may hold at once, and those of all principals."""
+LEASE_LIMIT_S = 3600
+"""For how long a token may acquire or renew a lease at a time."""
 _PATTERN = (r"[^*]*\*?", "a name, or a prefix followed by *")
 _FORMS = {
     "skills": _PATTERN,
     "topics": _PATTERN,
+    "votes": _PATTERN,
     "actors": (r"(?!:)[^*:]*\*?:(?=.)[^*]*\*?", "TYPE:KEY, where each half may end in *"),
     "roles": (r"[a-z0-9][a-z0-9._-]{0,63}", "up to 64 lower-case letters, digits, ., _ or -"),
 }
@@ -56,6 +63,9 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         board_write: The same for writing and deleting, which does not include reading.
         restricted: Set for a worker token whose handlers may do only what the other fields grant.
             Its `roles` are those that they may ask.
+        locks: The prefixes of the names of the leases that it may hold. Each ends with a slash. It
+            is unset if there are none.
+        votes: The patterns of the skills on which it may hold votes. It is unset if there are none.
     """
 
     id: str = ""
@@ -76,6 +86,8 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     board_read: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     board_write: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     restricted: bool | msgspec.UnsetType = msgspec.UNSET
+    locks: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    votes: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
 
     def __post_init__(self) -> None:
         """Fill in the principal and the person from the name."""
@@ -92,11 +104,11 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                 "a token's principal, which is its name by default, must not contain / or *"
             )
         for field, (form, advice) in _FORMS.items():
-            for pattern in getattr(self, field):
+            for pattern in getattr(self, field) or ():
                 _check_text(field, pattern, PATTERN_LIMIT)
                 if not re.fullmatch(form, pattern):
                     raise ValueError(f"{pattern!r} is not valid in a token's {field}: use {advice}")
-        for field in BOARD_FIELDS:
+        for field in (*BOARD_FIELDS, "locks"):
             _check_prefixes(field, getattr(self, field) or ())
         if self.restricted and (not self.workers or self.all_runs or self.read_only):
             raise ValueError("a restricted worker token must name the skills that it may host")
@@ -109,6 +121,10 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     def may_call(self, skill: str) -> bool:
         """Returns whether the token covers calls of this skill. This ignores `read_only`."""
         return any(_matches(pattern, skill) for pattern in self.skills)
+
+    def may_decide(self, skill: str) -> bool:
+        """Returns whether the token covers votes on this skill. This ignores `read_only`."""
+        return any(_matches(pattern, skill) for pattern in self.votes or ())
 
     def may_publish(self, topic: str) -> bool:
         """Returns whether the token covers publishing to this topic. This ignores `read_only`."""
@@ -124,6 +140,15 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     def without_board(self) -> "Grant":
         """Returns the grant without its prefixes, as releases before mesh version 9 can read it."""
         return msgspec.structs.replace(self, board_read=msgspec.UNSET, board_write=msgspec.UNSET)
+
+    def later_rights(self) -> dict[str, tuple[str, ...]]:
+        """Internal. Returns the fields of `LATER_FIELDS` that are set."""
+        return {field: names for field in LATER_FIELDS if (names := getattr(self, field))}
+
+    def with_later_rights(self, rights: Mapping[str, tuple[str, ...]]) -> "Grant":
+        """Internal. Returns the grant with these values for `LATER_FIELDS`, and ignores others."""
+        known = {field: rights.get(field, msgspec.UNSET) for field in LATER_FIELDS}
+        return msgspec.structs.replace(self, **known)
 
     def described(self) -> dict[str, Any]:
         """Returns the grant as a JSON-compatible dict, with the budget in units such as dollars."""
@@ -182,6 +207,8 @@ def _check_prefixes(field: str, prefixes: tuple[str, ...]) -> None:
             advice = "use a prefix that ends with a slash, such as docs/ or users/alice/"
         elif prefix.startswith("mesh/"):
             advice = "the space mesh/ holds the mesh's own settings"
+        elif field == "locks" and prefix.startswith("tasks/"):
+            advice = "the leases under tasks/ belong to exclusive tasks"
         elif not unicodedata.is_normalized("NFC", prefix):
             advice = "compose its characters (Unicode NFC), as the blackboard does"
         else:

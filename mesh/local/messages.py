@@ -79,6 +79,8 @@ class Welcome(LocalMessage, frozen=True, tag="welcome"):
     """It knows `concurrency`, `per` and `queue_age_ms` in a schema. An older peer ignores them."""
     whole_grant: Grant | None = None
     """The grant with its prefixes of the blackboard, which older clients refuse in `grant`."""
+    rights: dict[str, tuple[str, ...]] = {}
+    """The grant's fields since mesh version 12, which older clients refuse in `whole_grant`."""
 
 
 class Refused(LocalMessage, frozen=True, tag="refused"):

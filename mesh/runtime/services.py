@@ -127,7 +127,7 @@ def wire_services(host: ServiceHost) -> Services:
     leaders = LeaderClient(core, driver, waits)
     gate = BoardGate(core.board.freshness, now, waits)
     claims = Claims(core, driver, leaders, waits)
-    board = BoardService(core.board, driver, now, views, waits, claims)
+    board = BoardService(core.board, driver, now, views, waits, claims, core.version)
     strong = board.verbs()["strong"]
     registers = RegisterService(driver, waits, leaders)
     chains = ChainService(core, driver, leaders, board, gate, registers, waits)

@@ -86,6 +86,17 @@ class Acquire(msgspec.Struct, frozen=True, array_like=True, tag="acquire"):
     ttl_ms: Annotated[int, msgspec.Meta(ge=1, le=TTL_MOST_MS)]
 
 
+Quotas = Annotated[tuple[tuple[LedgerKey, CountField], ...], msgspec.Meta(max_length=4)]
+
+
+class AcquireWithinQuotas(
+    Acquire, frozen=True, array_like=True, tag="voting.acquire-within-quotas"
+):
+    """A lease, unless the holders whose names have one of these prefixes have so many already."""
+
+    quotas: Quotas
+
+
 class Renew(msgspec.Struct, frozen=True, array_like=True, tag="renew"):
     """A lease that is still held lasts so long from now on."""
 
@@ -116,7 +127,15 @@ class ReleaseWithVector(Release, frozen=True, array_like=True, tag="voting.relea
 
 
 Action = (
-    Transact | Acquire | Renew | Release | RenewWithVector | ReleaseWithVector | Pledge | Reveal
+    Transact
+    | Acquire
+    | Renew
+    | Release
+    | RenewWithVector
+    | ReleaseWithVector
+    | Pledge
+    | Reveal
+    | AcquireWithinQuotas
 )
 
 
@@ -142,7 +161,7 @@ class Result(msgspec.Struct, frozen=True, array_like=True):
 
     Attributes:
         is_done: whether it was carried out.
-        reason: why not: ``changed``, ``held``, ``ended``, ``late`` or ``full``.
+        reason: why not: ``changed``, ``held``, ``ended``, ``late``, ``full`` or ``quota``.
         version: the version of what it wrote, or the lease's token.
         values: for each key that was read, or whose check failed: its value (None where it
             does not exist) and version. For a lease, its `vector` in the same form.
@@ -275,6 +294,8 @@ class Ledger:
                 is_long = _size(action.name, action.holder.encode()) > 2 * KEY_LIMIT
                 if is_long or len(self._leases) >= LEASES_LIMIT:
                     return Result(False, "full")
+                if isinstance(action, AcquireWithinQuotas) and self._has_reached(action.quotas):
+                    return Result(False, "quota")
                 return self._hold(action.name, action.holder, token, time_ms + action.ttl_ms)
             case Renew():
                 held = self._leases.get(action.name)
@@ -291,6 +312,12 @@ class Ledger:
                     self._leave_vector(action.name, action.vector)
                 del self._leases[action.name]
                 return Result(True, version=held.token)
+
+    def _has_reached(self, quotas: Quotas) -> bool:
+        return any(
+            sum(held.holder.startswith(prefix) for held in self._leases.values()) >= most
+            for prefix, most in quotas
+        )
 
     def _hold(self, name: str, holder: str, token: int, ends_ms: int) -> Result:
         held = self._leases[name] = HeldLease(holder, token, ends_ms)

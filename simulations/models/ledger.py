@@ -6,6 +6,7 @@ from protocols.voting.ledger import (
     VECTORS_BYTES_LIMIT,
     VECTORS_LIMIT,
     Acquire,
+    AcquireWithinQuotas,
     Action,
     HeldLease,
     Release,
@@ -62,6 +63,10 @@ class LedgerModel:
             if held is not None:
                 values = left if held.holder == action.holder else ()
                 return Result(False, "held", values=values, lease=held)
+            for prefix, most in action.quotas if isinstance(action, AcquireWithinQuotas) else ():
+                counted = [it for it in self._leases.values() if it.holder.startswith(prefix)]
+                if len(counted) >= most:
+                    return Result(False, "quota")
             lease = HeldLease(action.holder, token, time_ms + action.ttl_ms)
         elif held is None or held.token != action.token:
             return Result(False, "ended", lease=held)

@@ -54,6 +54,14 @@ def create(
     board_write: Annotated[
         list[str] | None, _list_option("--board-write", "The blackboard prefixes it may write to.")
     ] = None,
+    locks: Annotated[
+        list[str] | None,
+        _list_option("--locks", "The prefixes of the locks that it may hold, such as repo/."),
+    ] = None,
+    votes: Annotated[
+        list[str] | None,
+        _list_option("--votes", "The skills on which it may hold votes. Defaults to none."),
+    ] = None,
     principal: Annotated[
         str | None,
         typer.Option("--principal", help="Who owns its runs and pays for them. Defaults to NAME."),
@@ -83,8 +91,8 @@ def create(
     """Create an access token, and print it. It is a secret, and cannot be shown again.
 
     Notes:
-        It needs a running local peer that is an issuer. Skills, topics and both halves of an actor
-        may end in `*`.
+        It needs a running local peer that is an issuer. Skills, topics, votes and both halves of an
+        actor may end in `*`.
 
         --json prints `{"name", "token", "id", "principal", "person", "skills", "topics", "actors",
         "roles", "budget", "budget_asks", "rate", "expiry", "read_only", "all_runs"}`, `expiry` in
@@ -99,6 +107,7 @@ def create(
             roles=_split(roles), principal=principal, person=person, budget=limits, rate=rate,
             expires=DEFAULT_LIFETIME if expires is None else expires, read_only=read_only,
             all_runs=all_runs, board_read=_split(board_read), board_write=_split(board_write),
+            locks=_split(locks), votes=_split(votes),
         )  # fmt: skip
     if as_json:
         print_json({"name": name, "token": made.token, **made.grant.described()})
@@ -174,7 +183,7 @@ def _permits(row: dict[str, Any]) -> str:
     words = [f"workers={','.join(row['workers']) or '*'}"] if "workers" in row else []
     if words and not row.get("restricted"):
         return words[0]
-    lists = ("skills", "topics", "actors", "roles", "board_read", "board_write")
+    lists = ("skills", "topics", "actors", "roles", "board_read", "board_write", "locks", "votes")
     words += [f"{field}={','.join(row[field])}" for field in lists if row.get(field)]
     words += [f"{unit}={amount}" for unit, amount in (row["budget"] or {}).items()]
     words += [f"rate={row['rate']}"] if row["rate"] else []

@@ -20,6 +20,7 @@ from mesh.cli.terminal.output import (
     print_value,
     say,
 )
+from mesh.cli.terminal.target import connect
 
 if TYPE_CHECKING:
     from mesh.local.generated.strong import StrongBoard
@@ -229,9 +230,9 @@ def release(
 
 
 def _asked(at: Any, ask: "Callable[[StrongBoard], Any]") -> Any:
-    from mesh.client import Client, Refused
+    from mesh.client import Refused
 
-    with Client(dir=at) as client:
+    with connect(at) as client:
         try:
             return ask(client.board.strong)
         except Refused as error:

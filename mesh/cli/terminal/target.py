@@ -22,11 +22,11 @@ from mesh.cli.terminal.output import USAGE, fail, say
 if TYPE_CHECKING:
     from mesh.client import Client
 
-Remote = bool | Literal["prefixes"]
+Remote = bool | Literal["prefixes", "explicit"]
 NEEDS_FOLDER = "needs a mesh folder on this host, and does not work through a gateway"
 URL_HELP = (
     "Connect to this gateway, with the token in $MESH_TOKEN, instead of a mesh folder. Repeat it "
-    "to fail over between several. Defaults to $MESH_URL."
+    "to fail over between several."
 )
 
 _urls: ContextVar[tuple[str, ...]] = ContextVar("urls", default=())
@@ -49,7 +49,8 @@ def addressing(command: Callable[..., None], *, remote: Remote) -> Callable[...,
         finally:
             _urls.reset(before)
 
-    option = typer.Option("--url", metavar="URL", help=URL_HELP, hidden=not remote)
+    default = "$MESH_URL is ignored." if remote == "explicit" else "Defaults to $MESH_URL."
+    option = typer.Option("--url", metavar="URL", help=f"{URL_HELP} {default}", hidden=not remote)
     kind = Annotated[list[str] | None, option]
     added = inspect.Parameter("url", inspect.Parameter.KEYWORD_ONLY, default=None, annotation=kind)
     vars(run)["__signature__"] = signature.replace(parameters=[*parameters.values(), added])
@@ -68,6 +69,8 @@ def _chosen(given: list[str], folder: Path | None, *, remote: Remote) -> tuple[s
                 "mesh: $MESH_URL is ignored, because $MESH_TOKEN names no prefixes of the "
                 "blackboard: pass --url, or create a token with --board-read or --board-write"
             )
+        elif remote == "explicit":
+            say("mesh: $MESH_URL is ignored, because this command uses a gateway only with --url")
         elif remote:
             given = [default]
         else:
@@ -101,10 +104,15 @@ def connect(folder: Path | None, *limits_s: float | None) -> "Client":
     if not is_remote():
         shortest_s = min((each for each in limits_s if each is not None), default=None)
         return Client(dir=folder, restart_timeout=shortest_s)
+    try:
+        return Client(**gateway_arguments())
+    except (ValueError, ModuleNotFoundError) as error:
+        fail(str(error), USAGE)
+
+
+def gateway_arguments() -> dict[str, Any]:
+    """Return the arguments with which a client reaches the running command's gateways."""
     token = os.environ.get("MESH_TOKEN")
     if not token:
         fail("a gateway needs a token: set $MESH_TOKEN to one from `mesh token create`", USAGE)
-    try:
-        return Client(url=_urls.get(), token=token, tls=os.environ.get("MESH_CA_FILE") or None)
-    except (ValueError, ModuleNotFoundError) as error:
-        fail(str(error), USAGE)
+    return {"url": _urls.get(), "token": token, "tls": os.environ.get("MESH_CA_FILE") or None}

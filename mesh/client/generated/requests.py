@@ -62,7 +62,9 @@ class Requests:
         if self._core.denial:
             raise Unauthorized(self._core.denial)
         welcome = self._transport.welcome
-        return None if welcome is None else welcome.whole_grant or welcome.grant
+        if welcome is None or (grant := welcome.whole_grant or welcome.grant) is None:
+            return None
+        return grant.with_later_rights(welcome.rights)
 
     @property
     def key_prefix(self) -> str:

@@ -48,6 +48,8 @@ class AsyncTokens:
         all_runs: bool = False,
         board_read: Iterable[str] = (),
         board_write: Iterable[str] = (),
+        locks: Iterable[str] = (),
+        votes: Iterable[str] = (),
     ) -> NewToken:
         """Creates a token, which works at every peer as soon as this returns.
 
@@ -68,6 +70,10 @@ class AsyncTokens:
             board_read: The prefixes of the blackboard, such as ``docs/``, under which it may read,
                 watch and search.
             board_write: The prefixes under which it may write and delete.
+            locks: The prefixes, such as ``repo/``, of the leases that it may acquire. It can renew
+                and release only those of its principal.
+            votes: The skills on which it may hold votes, as in `skills`. Its principal pays for
+                the voters.
 
         Returns:
             The secret text as `token`, which cannot be shown again, and its `grant`.
@@ -87,7 +93,8 @@ class AsyncTokens:
             person=name if person is None else person, skills=_names(skills), topics=_names(topics),
             actors=_names(actors), roles=_names(roles), budget=limits, budget_asks=asks, rate=rate,
             read_only=read_only, all_runs=all_runs, board_read=_names(board_read) or msgspec.UNSET,
-            board_write=_names(board_write) or msgspec.UNSET,
+            board_write=_names(board_write) or msgspec.UNSET, locks=_names(locks) or msgspec.UNSET,
+            votes=_names(votes) or msgspec.UNSET,
         )  # fmt: skip
         grant.check()
         wanted = {"grant": msgspec.to_builtins(grant), "expires_s": seconds}

@@ -26,7 +26,7 @@ VERBS = (
         passes_any=True,
         result="The decision, as [the local "
         "protocol](local-protocol.md#decisions-and-the-strong-board) describes it.",
-        senders=Sender.ANY_WORKER,
+        senders=Sender.TOKEN | Sender.ANY_WORKER,
         writes=False,
         repeats=ALWAYS,
         waits=True,
@@ -86,9 +86,12 @@ VERBS = (
         "strong",
         "Run transactions and handle leases on the strong board.",
         arguments="actions",
+        from_host="quotas",
+        notes="A token may only acquire, renew and release, one lease in each request. The peer "
+        "then adds `quotas`, which bound the number of its leases.",
         result="One object for each action, as [the local "
         "protocol](local-protocol.md#decisions-and-the-strong-board) describes it.",
-        senders=Sender.WORKER,
+        senders=Sender.TOKEN | Sender.WORKER,
         repeats=UNLESS_IT_TAKES,
         board="passes",
     ),

@@ -217,9 +217,10 @@ class Guard(Gate):
         access.connections[use.grant.id] += 1
         link = TokenLink(self._connection, use.grant, self._take_reply)
         self.caller = Caller(access, self._services, use, link)
-        known, welcome = use.grant.without_board(), self._services.greeting(link)
-        whole = None if known == use.grant else use.grant
-        self._connection.send(replace(welcome, grant=known, whole_grant=whole))
+        earlier, rights = use.grant.with_later_rights({}), use.grant.later_rights()
+        known, welcome = earlier.without_board(), self._services.greeting(link)
+        whole = None if known == earlier else earlier
+        self._connection.send(replace(welcome, grant=known, whole_grant=whole, rights=rights))
         for message in self._take_early():
             self.receive(message)
         self._services.flush()

@@ -7,7 +7,7 @@ from mesh.local.grants import Grant
 from mesh.local.messages import INPUT_LIMIT, Submit
 from mesh.local.messages import Refused as RefusedMessage
 from mesh.quantities import size_text
-from mesh.runtime.access.requests import forbidden, ungranted
+from mesh.runtime.access.requests import Request, forbidden, ungranted
 from mesh.runtime.access.scopes import prefix_of, scoped
 from protocols.errors import Refused
 from protocols.tasks.lifecycle.submission import KEY_LIMIT, InputRefused
@@ -52,6 +52,15 @@ def require_skill(grant: Grant, skill: str) -> None:
         if grant.restricted and skill != PEOPLE:
             raise ungranted(what, f"--calls {skill[:64]}")
         raise forbidden(what, "use a token that names it")
+
+
+def require_voting_skill(request: Request) -> None:
+    """Refuse a vote that would get around the rules for actors, schedules or questions."""
+    skill, tasks = request.argument("skill", str), request.access.core.tasks
+    if skill in (SCHEDULE, PEOPLE):
+        raise forbidden(f"hold a vote on {skill!r}", "name a skill of an agent")
+    if any(tasks.actor_of(skill, each) for each in ("", request.argument("version", str, ""))):
+        raise forbidden(f"hold a vote on {skill[:64]!r}, which belongs to an actor", "call it")
 
 
 def restricted(grant: Grant, submit: Submit) -> Submit:

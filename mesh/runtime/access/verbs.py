@@ -9,10 +9,10 @@ from mesh.limits import NotAValue, check_value
 from mesh.local.ipc.codec import ARGUMENTS_DEPTH, WITHDRAW, encode_value
 from mesh.local.messages import Answer, Ask
 from mesh.local.verbs import VERBS, Sender, verbs_of
-from mesh.runtime.access import blobs, board, chains, masking, questions, runs
+from mesh.runtime.access import blobs, board, chains, locks, masking, questions, runs
 from mesh.runtime.access.requests import Request, forbidden
 from mesh.runtime.access.scopes import scoped
-from mesh.runtime.access.submissions import require_writer
+from mesh.runtime.access.submissions import require_voting_skill, require_writer
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.data.topics import Publish
 from mesh.topic_format import LABEL_LIMIT
@@ -119,6 +119,19 @@ async def _actor(request: Request) -> Any:
     return await request.pass_on()
 
 
+async def _decide(request: Request) -> Any:
+    """Hold a vote. `mesh.runtime.local_server.origins` bills its voters to the token."""
+    require_writer(request.grant)
+    if not request.grant.may_decide(skill := request.argument("skill", str)):
+        advice = f"use a token that was created with --votes {skill[:64]}"
+        raise forbidden(f"hold a vote on {skill[:64]!r}", advice)
+    require_voting_skill(request)
+    request.caller.use.charge(1)
+    answer = await request.ask_raw(request.verb, request.arguments)
+    await blobs.hand_over(request.caller, answer)
+    return answer
+
+
 Check = Callable[[Request], Awaitable[Any]]
 """Answers a request, if the token's rights cover what it names."""
 
@@ -189,6 +202,8 @@ CHECKS: dict[str, Check] = {
     "blob.read": blobs.read,
     "blob.ls": blobs.listed,
     "blob.rm": blobs.remove,
+    "strong": locks.lease,
+    "decide": _decide,
     "certificates": masking.certificates,
 }
 RULES = rules_for(Sender.TOKEN, CHECKS) | rules_for(Sender.ALL_RUNS, CHECKS)
@@ -221,7 +236,7 @@ async def answer(request: Request, ask: Ask, rules: Mapping[str, Rule] = RULES) 
     if verb.has_values:
         await blobs.require_readable(request.caller, blobs.references_in([ask.arguments]))
     value = await rule.answer(request)
-    if verb.writes:
+    if verb.writes and not request.has_changed_nothing:
         _log_change(request, value if isinstance(value, dict) else {})
     return Answer(
         request=0,

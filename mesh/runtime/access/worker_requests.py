@@ -20,7 +20,7 @@ from mesh.runtime.access import blobs, board, chains, runs, verbs
 from mesh.runtime.access.guard import Gate
 from mesh.runtime.access.requests import Access, Caller, Request, Services, forbidden
 from mesh.runtime.access.scopes import scoped
-from mesh.runtime.access.submissions import require_skill
+from mesh.runtime.access.submissions import require_skill, require_voting_skill
 from mesh.runtime.access.tokens import TokenUse
 from mesh.runtime.access.worker_rights import require_poster, restricted_call
 from mesh.runtime.local_server.tasks.outcomes import RETRY_S
@@ -141,10 +141,8 @@ async def _feedback(request: Request) -> Any:
 
 async def _decide(request: Request) -> Any:
     _of_worker(request)
-    skill, tasks = request.argument("skill", str), request.access.core.tasks
-    require_skill(request.grant, skill)
-    if any(tasks.actor_of(skill, each) for each in ("", request.argument("version", str, ""))):
-        raise forbidden(f"hold a vote on {skill[:64]!r}, which belongs to an actor", "call it")
+    require_skill(request.grant, request.argument("skill", str))
+    require_voting_skill(request)
     return await _read(request)
 
 

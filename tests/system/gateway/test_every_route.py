@@ -17,14 +17,19 @@ from tests.system.gateway.events import ASYNC, go, open_question, refusal, start
 OF_NOBODY = {
     "task": "a" * 20, "question": "a" * 12, "blob": "a" * 64,
     "name": "go", "skill": "charge", "topic": "orders", "key": "docs/a", "chain": "a" * 32,
+    "lock": "repo/a",
 }  # fmt: skip
-RESTRICTED = ("/v1/queue/", "/v1/board/", "/v1/chains")
-"""These routes need a token for all runs, or one with prefixes of the blackboard."""
+RESTRICTED = ("/v1/queue/", "/v1/board/", "/v1/chains", "/v1/locks/", "/v1/votes")
+"""These routes need a token for all runs, or a right that tokens lack by default."""
 BODIES = {
     "put_entry": {"value": 1},
     "edit_entries": {"edits": [{"action": "delete", "key": "docs/a"}]},
     "post_chain": {"entries": {"docs/a": 1}},
     "search_entries": {"text": "a"},
+    "acquire_lock": {"name": "repo/a"},
+    "renew_lock": {"name": "repo/a", "fence": 1},
+    "release_lock": {"name": "repo/a", "fence": 1},
+    "hold_vote": {"skill": "add"},
     "delete_entries": {"prefix": "docs/"},
 }
 

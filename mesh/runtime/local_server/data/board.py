@@ -66,6 +66,7 @@ from protocols.tasks.causes import (
     without_seen,
 )
 from protocols.tasks.events import TaskLookedUp
+from protocols.versions import ActiveVersion
 from protocols.wire import encode
 
 ENTRIES_LIMIT = 10_000
@@ -232,6 +233,7 @@ class BoardService:
         names: Names,
         waits: Waits | None = None,
         claims: Claims | None = None,
+        version: ActiveVersion | None = None,
     ) -> None:
         """Takes the blackboard, the way to write, a clock, who knows names, and how to wait."""
         self._waits = waits or TrioWaits()
@@ -244,7 +246,7 @@ class BoardService:
         self._waiting: dict[int, _Waiting] = {}
         self._changed = self._waits.event()
         self.vectors = VectorWaits(driver, board.catch_up, self._waits)
-        self._strong = StrongService(driver, self.vectors, self._waits)
+        self._strong = StrongService(driver, self.vectors, self._waits, version)
 
     def verbs(self) -> dict[str, Callable[[Any], Any]]:
         """The verbs of ``ask``, and what answers them."""

@@ -20,6 +20,7 @@ from mesh.runtime.local_server.waits import Happening, TrioWaits, Waits
 from protocols.board_vectors import extended
 from protocols.errors import Refused
 from protocols.signals import VECTOR_BYTES_LIMIT
+from protocols.versions import NEWEST_VERSION, ActiveVersion
 from protocols.voting.commands import PutInOrder, TakeBack
 from protocols.voting.events import PutInOrderDone
 from protocols.voting.ledger import (
@@ -27,7 +28,9 @@ from protocols.voting.ledger import (
     TTL_MOST_MS,
     VALUE_LIMIT,
     VECTORS_LIMIT,
+    AcquireWithinQuotas,
     Action,
+    Quotas,
     Release,
     Renew,
     Result,
@@ -73,6 +76,7 @@ class _Release(msgspec.Struct, forbid_unknown_fields=True, tag_field="do", tag="
 
 class _Asked(msgspec.Struct, forbid_unknown_fields=True):
     actions: list[_Transact | _Acquire | _Renew | _Release]
+    quotas: Quotas = ()
 
 
 class _Waiting:
@@ -89,9 +93,14 @@ class StrongService:
     hears = (PutInOrderDone,)
 
     def __init__(
-        self, driver: CommandSink, vectors: VectorWaits, waits: Waits | None = None
+        self,
+        driver: CommandSink,
+        vectors: VectorWaits,
+        waits: Waits | None = None,
+        version: ActiveVersion | None = None,
     ) -> None:
-        """Takes the way to the core, this peer's blackboard, and how to wait."""
+        """Takes the way to the core, this peer's blackboard, how to wait, and the mesh version."""
+        self._version = version or ActiveVersion(NEWEST_VERSION)
         self._vectors, self._copy = vectors, vectors.copy
         self._inherited: dict[int, bytes] = {}
         """The vectors of the latest grants that this copy did not include, by token."""
@@ -116,10 +125,13 @@ class StrongService:
                 `OutcomeUnknown` or `Unknown` may anything have changed.
         """
         asked = checked(arguments, _Asked)
+        if asked.quotas and not self._version.allows("voting.acquire-within-quotas"):
+            text = "a token's lock needs mesh version 12: run `mesh upgrade finalize`"
+            raise Refused("OlderPeer", text)
         self._number += 1
         number = self._number
         began = self._waits.time()
-        command = PutInOrder(number, self._with_vectors(tuple(map(_action, asked.actions))))
+        command = PutInOrder(number, self._with_vectors(_actions_of(asked)))
         waiting = self._waiting[number] = _Waiting(self._waits.event())
         try:
             self._driver.submit(command)
@@ -193,9 +205,18 @@ class StrongService:
         )
 
 
+def actions_in(arguments: Any) -> tuple[Action, ...]:
+    """Check a ``strong`` request, and return its actions."""
+    return _actions_of(checked(arguments, _Asked))
+
+
+def _actions_of(asked: _Asked) -> tuple[Action, ...]:
+    return tuple(_action(each, asked.quotas) for each in asked.actions)
+
+
 def transaction_in(arguments: Any) -> Transact | None:
     """The transaction that a ``strong`` request consists of; None if it is anything else."""
-    actions = [_action(each) for each in checked(arguments, _Asked).actions]
+    actions = actions_in(arguments)
     return actions[0] if len(actions) == 1 and isinstance(actions[0], Transact) else None
 
 
@@ -203,7 +224,7 @@ def _is_read(action: Action) -> bool:
     return isinstance(action, Transact) and not action.writes
 
 
-def _action(asked: _Transact | _Acquire | _Renew | _Release) -> Action:
+def _action(asked: _Transact | _Acquire | _Renew | _Release, quotas: Quotas) -> Action:
     match asked:
         case _Transact():
             return Transact(
@@ -212,6 +233,8 @@ def _action(asked: _Transact | _Acquire | _Renew | _Release) -> Action:
                 writes=tuple((key, _encoded(value)) for key, value in asked.writes.items()),
                 reads=tuple(asked.reads),
             )
+        case _Acquire() if quotas:
+            return AcquireWithinQuotas(asked.name, asked.holder, asked.ttl_ms, quotas)
         case _Acquire():
             return AcquireAction(asked.name, asked.holder, asked.ttl_ms)
         case _Renew():

@@ -1,0 +1,140 @@
+"""A token locks only under its prefixes, and holds votes only on its skills."""
+
+import msgspec
+import pytest
+
+from mesh import Agent, Context, Refused
+from mesh.runtime.access import locks
+from mesh.testing import LocalMesh
+from protocols.versions import INTRODUCED, NEWEST_VERSION
+from tests.behaviour.access.refusals import kind
+
+agent = Agent("panel")
+carts = agent.actor("cart", key="user")
+
+
+@agent.skill
+async def judge(ctx: Context, text: object = "") -> str:
+    async with ctx.reserve(tokens=10):
+        ctx.spend(tokens=10)
+    return "yes"
+
+
+@carts.handler
+async def peek(ctx: Context, user: str) -> str:
+    return "yes"
+
+
+@pytest.fixture
+def mesh():
+    with LocalMesh(agents=[agent], peers=4) as started:
+        yield started
+
+
+def test_other_tokens_gain_nothing(mesh, connect):
+    held = mesh.client.board.strong.lease("repo/main")
+    for client in (
+        connect("plain"),
+        connect("operator", all_runs=True, board_read="repo/", board_write="repo/"),
+        connect("viewer", read_only=True, locks="repo/", votes="judge"),
+    ):
+        strong = client.board.strong
+        assert {
+            kind(strong.lease, "repo/other"),
+            kind(strong.held, "repo/main"),
+            kind(strong.renew, held),
+            kind(strong.release, held),
+            kind(client.decide, "judge"),
+        } == {"Forbidden"}
+
+
+def test_only_its_principal_renews_or_releases_a_lock(mesh, connect):
+    al, again, alice = (
+        connect(name, home, locks="repo/").board.strong
+        for name, home in (("al", "peer-1"), ("al", "peer-3"), ("alice", "peer-2"))
+    )
+    lease = al.lease("repo/main", holder="token:alice/editor")
+    assert alice.lease("repo/main") is None
+    held = alice.held("repo/main")
+    assert (held.holder, held.token) == ("token:al/token:alice/editor", lease.token)
+    assert kind(alice.renew, lease) == kind(alice.release, lease) == "Forbidden"
+    assert again.renew(lease, ttl=600).token == lease.token
+    assert again.release(lease)
+    later = alice.lease("repo/main")
+    assert later.token > lease.token
+    assert (al.release(lease), al.renew(lease)) == (False, None)
+    assert kind(al.release, later) == "Forbidden"
+    assert mesh.client.board.strong.release(later), "the local socket needs only the number"
+    assert kind(al.release, mesh.client.board.strong.lease("repo/main", holder="al")) == "Forbidden"
+
+
+def test_a_token_reaches_nothing_else_on_the_strong_board(connect):
+    client = connect("al", locks="repo/")
+    strong = client.board.strong
+    acquire = {"do": "acquire", "name": "repo/a", "holder": "me", "ttl_ms": 1000}
+    assert {
+        kind(strong.lease, "repo2/a"),
+        kind(strong.held, "printer"),
+        kind(strong.get, "repo/a"),
+        kind(strong.compare_and_set, "repo/a", None, 1),
+        kind(lambda: strong.lease("repo/a", ttl="61m")),
+        kind(lambda: strong.renew(strong.lease("repo/b"), ttl="61m")),
+        kind(client.ask, "strong", {"actions": [acquire, acquire | {"name": "b"}]}),
+        kind(client.ask, "strong", {"actions": [acquire], "quotas": []}),
+    } == {"Forbidden"}
+    assert kind(lambda: strong.lease("repo/a", holder="x" * 250)) == "InvalidInput"
+
+
+def test_the_number_of_locks_is_bounded_across_peers(mesh, connect, monkeypatch):
+    monkeypatch.setattr(locks, "LEASES_LIMIT", 2)
+    monkeypatch.setattr(locks, "ALL_LEASES_LIMIT", 3)
+    here, there, bo = (
+        connect(name, home, locks="r/").board.strong
+        for name, home in (("al", "peer-1"), ("al", "peer-2"), ("bo", "peer-3"))
+    )
+    first = here.lease("r/1")
+    assert there.lease("r/2")
+    assert kind(here.lease, "r/3") == "Full"
+    assert bo.lease("r/3")
+    assert kind(bo.lease, "r/4") == "Full"
+    assert mesh.client.board.strong.lease("r/4")
+    there.release(first)
+    assert here.lease("r/5")
+
+
+def test_a_vote_is_a_right_of_its_own_and_is_billed_to_the_token(mesh, connect):
+    client = connect("al", skills=(), votes=["judge", "peek", "mesh.*"], budget={"tokens": 45})
+    assert client.grant.votes == ("judge", "peek", "mesh.*")
+    assert client.decide("judge").is_certified
+    mesh.run(10)
+    assert mesh.client.budget("al")["spent"]["tokens"] == 40
+    assert not client.decide("judge").is_certified, "the budget is spent"
+    assert {
+        kind(client.call, "judge"),
+        kind(client.decide, "judge2"),
+        kind(client.decide, "peek", {"user": "bo"}),
+        kind(client.decide, "mesh.people"),
+    } == {"Forbidden"}
+    assert kind(client.decide, "judge", {"text": mesh.client.blobs.put(b"x")}) == "UnknownBlob"
+
+
+def test_older_clients_can_read_the_welcome(connect):
+    client = connect("al", locks="repo/", votes="judge", board_read="docs/")
+    welcome = client._transport.welcome  # noqa: SLF001
+    assert b"locks" not in msgspec.json.encode([welcome.grant, welcome.whole_grant])
+    assert (client.grant.locks, client.grant.board_read) == (("repo/",), ("docs/",))
+
+
+def test_the_rights_are_checked_and_need_a_finalised_upgrade(mesh, monkeypatch):
+    for prefix in ("", "*", "repo", "tasks/"):
+        with pytest.raises(ValueError, match="locks"):
+            mesh.client.tokens.create("al", locks=prefix)
+    for name in ("tokens for locks and votes", "voting.acquire-within-quotas"):
+        monkeypatch.setitem(INTRODUCED, name, NEWEST_VERSION + 1)
+    assert not {"locks", "votes"} & mesh.client.tokens.create("al").grant.described().keys()
+    for right in ({"locks": "repo/"}, {"votes": "judge"}):
+        with pytest.raises(Refused, match="mesh upgrade finalize"):
+            mesh.client.tokens.create("al", **right)
+    acquire = {"do": "acquire", "name": "a", "holder": "me", "ttl_ms": 1000}
+    asked = {"actions": [acquire], "quotas": [["me", 1]]}
+    assert kind(mesh.client.ask, "strong", asked) == "OlderPeer"
