@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from mesh.agent import Result as Result
     from mesh.agent import RetryAfter as RetryAfter
     from mesh.agent import StepFailed as StepFailed
+    from mesh.agent import Tally as Tally
     from mesh.agent import Unanswered as Unanswered
     from mesh.agent import UnreadMessage as UnreadMessage
     from mesh.agent import Vote as Vote
@@ -100,6 +101,7 @@ _HOMES = {
     "Sensitive": "mesh.local.values.sensitive",
     "StepFailed": "mesh.agent",
     "StreamPart": "mesh.local.requests.resumed_streams",
+    "Tally": "mesh.agent",
     "TaskFailed": "mesh.local.errors",
     "Unanswered": "mesh.agent",
     "UnreadMessage": "mesh.agent",

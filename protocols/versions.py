@@ -248,6 +248,8 @@ INTRODUCED: dict[str, int] = {
     "protocols.tasks.messages.Outcome:unbilled": 11,
     "protocols.tasks.messages.Outcome:is_personal": 11,
     "protocols.tasks.bounds.Account:is_personal": 11,
+    "protocols.tasks.bounds.Account:has_gap": 12,
+    "protocols.tasks.chain_messages.ChainLists:incomplete": 12,
     "protocols.tasks.messages.KeyClaim:principal": 11,
     "tasks.redrive:limits": 11,
     "tasks.spending-report": 11,

@@ -69,7 +69,7 @@ Plain functions run in threads, up to `slots` at once. Coroutines run in one loo
 
 from mesh.agent.actors.memory import Memory, MemoryBatch
 from mesh.agent.actors.turn import Turn
-from mesh.agent.combining import Answer, Best, Deliberate, Vote
+from mesh.agent.combining import Answer, Best, Count, Deliberate, Tally, Vote
 from mesh.agent.context.context import ChildHandle, Context
 from mesh.agent.current import current_context
 from mesh.agent.declaration.actor import Actor
@@ -79,6 +79,7 @@ from mesh.agent.declaration.pricing import Bid, Offer
 from mesh.agent.mailbox import UnreadMessage
 from mesh.agent.outcome import (
     Cancelled,
+    Gap,
     Missing,
     NoRetry,
     OutcomeUnknown,
@@ -104,8 +105,10 @@ __all__ = [
     "Cancelled",
     "ChildHandle",
     "Context",
+    "Count",
     "Deliberate",
     "Escalate",
+    "Gap",
     "HandlerOptions",
     "Memory",
     "MemoryBatch",
@@ -121,6 +124,7 @@ __all__ = [
     "RetryAfter",
     "Skill",
     "StepFailed",
+    "Tally",
     "TaskFailed",
     "Turn",
     "Unanswered",

@@ -3,6 +3,8 @@
 from collections.abc import Sequence
 from typing import Any, Generic, TypeVar
 
+import msgspec
+
 from mesh.local.errors import MeshError
 from mesh.local.parsing.durations import Duration, checked_seconds
 
@@ -159,11 +161,26 @@ class Missing:
         return f"Missing(index={self.index}, error={self.error!r})"
 
 
+class Gap(msgspec.Struct, frozen=True, kw_only=True):
+    """Describes a call whose result was incomplete, in `Context.gaps`.
+
+    Attributes:
+        task: The id of the called task.
+        skill: The name of its skill.
+        missing: What its result lacks, as its handler described it.
+    """
+
+    task: str
+    skill: str
+    missing: str
+
+
 class Results(list[Any]):
-    """A list of the values of calls, which remembers their confidence for `Context.combine`."""
+    """A list of the values of calls, which remembers their confidence and their authors."""
 
     stated: Sequence[Result[Any]] = ()
     """Each value with its confidence, in the original order. It is empty if no call stated one."""
+    _origins: Sequence[Any] = ()
 
 
 class Partial(Results):

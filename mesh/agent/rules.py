@@ -10,6 +10,9 @@ from typing import Generic, TypeVar
 
 import msgspec
 
+from mesh.equal_answers import answer_key
+from mesh.local.ipc.value_encoding import made_plain
+
 T = TypeVar("T")
 K = TypeVar("K", bound=Hashable)
 
@@ -58,6 +61,15 @@ def follow_marks(marks: Mapping[K, float], rng: random.Random, *, explore: float
     return rng.choices(each, weights=list(marks.values()))[0]
 
 
+def same_answer(one: object, other: object) -> bool:
+    """Returns whether two values are the same answer, as `Context.tally` counts them.
+
+    Raises:
+        TypeError: A value could not be the result of a skill.
+    """
+    return answer_key(made_plain(one)) == answer_key(made_plain(other))
+
+
 class Merged(msgspec.Struct, Generic[K, T], frozen=True):
     """The result of `merge`: the keys whose values agree, and the keys whose values conflict.
 
@@ -79,7 +91,8 @@ def merge(
 
     Args:
         said: The ``(key, value)`` pairs to merge. A key may occur several times.
-        same: A function that says whether two values agree. The default is equality.
+        same: A function that says whether two values agree. The default is equality. Pass
+            `same_answer` to compare them as votes do.
     """
     by_key: dict[K, list[T]] = {}
     for key, value in said:

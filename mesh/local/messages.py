@@ -19,8 +19,10 @@ from mesh.topic_format import TopicEvent
 
 PROTOCOL = 1
 """The version of this protocol; a peer and its clients must agree on it."""
-HISTORY_VERSION = 11
+HISTORY_VERSION = 12
 """The newest mesh version whose histories the workers of this release can replay."""
+INCOMPLETE = "Incomplete"
+"""The `error_kind` of a task that is done, but lacks parts of its result."""
 MESSAGE_LIMIT = LOCAL_MESSAGE_LIMIT
 INPUT_LIMIT = VALUE_LIMIT
 

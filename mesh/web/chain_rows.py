@@ -1,9 +1,11 @@
 """Turns the nodes of a trace, with their facts, into the rows that `assets/hop.html` draws."""
 
 from collections import Counter
+from collections.abc import Sequence
 from typing import Any
 from urllib.parse import urlencode
 
+from mesh.local.messages import INCOMPLETE
 from mesh.local.requests.chain_trace import Row, parents_of
 from mesh.local.wording import traces
 from mesh.local.wording.bids import figures_of
@@ -37,6 +39,14 @@ def places_of(nodes: list[Row]) -> list[Row]:
             places[-1]["line"] = "branches" if indents[at] > indents[parent] else "leads"
         places.append({"indent": indents[at], "after": after})
     return places
+
+
+def incomplete_of(nodes: Sequence[Row]) -> str:
+    """Returns a note on the runs of a trace whose results are incomplete, or ""."""
+    ends = [(it["name"], it["error"]) for it in nodes if it.get("state") == "done"]
+    names = [name for name, error in ends if error and error["kind"] == INCOMPLETE]
+    said = line(", ".join(dict.fromkeys(names)))
+    return f"{counted(len(names), 'run')} ended with an incomplete result: {said}" if names else ""
 
 
 def row_of(node: Row, *, may_score: bool, said: dict[str, Said]) -> Row:

@@ -669,6 +669,7 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
         reported: The totals that the run which pays for it has acknowledged.
         has_register: Its budget has been shared with voters or a posted chain.
         is_personal: Its skill is cached, and its result depends on its principal.
+        has_gap: It or one of its descendants has got an incomplete result, so it is not cached.
     """
 
     spent_by: tuple[tuple[str, Amounts], ...] = ()
@@ -710,6 +711,7 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
     reported: tuple[Amounts, Amounts] | None = None
     has_register: bool = False
     is_personal: bool = False
+    has_gap: bool = False
 
     @property
     def spent(self) -> Amounts:

@@ -18,7 +18,8 @@ WRITTEN_LIMIT, FAILED_LIMIT, PENDING_LIMIT = 8192, 64, 32
 """How many of each one partition lists for a report. The first also holds for one leader."""
 POSTED_LIMIT = 4096
 NOTICES_LIMIT = 1024
-"""How many missed entries and failed children one partition lists."""
+"""How many missed entries and failed children one partition lists, and how many incomplete runs."""
+INCOMPLETE_RUNS = "protocols.tasks.chain_messages.ChainLists:incomplete"
 RUNNING: Final = "running"
 DONE: Final = "done"
 FAILED: Final = "failed"
@@ -105,6 +106,7 @@ class ChainLists(msgspec.Struct, frozen=True, array_like=True):
     pending: Annotated[tuple[ChainPending, ...], msgspec.Meta(max_length=PENDING_LIMIT)] = ()
     is_cut: bool = False
     notices: Annotated[tuple[ChainFailure, ...], msgspec.Meta(max_length=NOTICES_LIMIT)] = ()
+    incomplete: Annotated[tuple[ChainFailure, ...], msgspec.Meta(max_length=NOTICES_LIMIT)] = ()
 
 
 class ChainMark(msgspec.Struct, frozen=True, array_like=True):
@@ -275,3 +277,4 @@ class ChainView(msgspec.Struct, frozen=True):
     cancelled_by: str = ""
     notices: tuple[ChainFailure, ...] = ()
     has_ledger: bool = True
+    incomplete: tuple[ChainFailure, ...] = ()

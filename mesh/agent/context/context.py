@@ -40,19 +40,22 @@ from typing import (
 
 import msgspec
 
-from mesh.agent.combining import ALL, Answer, How, combine, consult, require_confidence
+from mesh.agent.combining import ALL, Answer, Best, Deliberate, How, Tally, Vote
+from mesh.agent.context.consulting import consult, require_confidence
+from mesh.agent.context.counting import TALLY_SINCE
 from mesh.agent.context.own_entry import OwnEntry
 from mesh.agent.context.reviewing import Reviewing
 from mesh.agent.context.shared import Asking, VoteAsked
 from mesh.agent.context.spending import Meter
 from mesh.agent.context.steps import step_runner_of
+from mesh.agent.context.tallying import combine, tally
 from mesh.agent.context.yielded_parts import Yielded
 from mesh.agent.failures.error_text import text_of
 from mesh.agent.failures.transient_errors import of_ballot
-from mesh.agent.jobs import confidence
+from mesh.agent.jobs import authors, confidence
 from mesh.agent.masking.egress import refuse_secrets
 from mesh.agent.masking.redaction import SENSITIVE, SensitiveValues, redactor, using
-from mesh.agent.outcome import Cancelled, Missing, Partial, Result
+from mesh.agent.outcome import Cancelled, Gap, Missing, Partial, Result
 from mesh.agent.records.question_records import AskOptions
 from mesh.agent.records.step_records import DONE, NOTE, Noted
 from mesh.agent.workflow.history import Request
@@ -218,7 +221,7 @@ class Context(Reviewing):
             become children of this run.
         tracestate: The W3C ``tracestate`` header that the caller gave, or "".
         parent: The id of the task whose handler submitted this task, or "".
-        missing: A line for each failure that a debate or a partial `gather` has tolerated so far.
+        missing: A line for each failure that a tally or a partial `gather` has tolerated so far.
             If there are any, this task's result is marked incomplete.
     """
 
@@ -257,6 +260,7 @@ class Context(Reviewing):
         self._meter = Meter(job.left)
         self._has_read_principal = False
         self.missing: list[str] = []
+        self._gaps: dict[str, dict[str, Gap]] = {}
         self._is_rated = [False]  # It is shared with the copies that `options` makes.
         confidence.begin_attempt()
         self.task = job.task
@@ -325,6 +329,16 @@ class Context(Reviewing):
         wherever the handler went on to a step. If it raises instead, the retry reads again.
         """
         return self._is_board_stale()
+
+    @property
+    def gaps(self) -> list[Gap]:
+        """The calls of this handler that have returned an incomplete result so far, by skill.
+
+        Such a call gives a workflow a warning, or a plain skill a line in its log, and keeps this
+        task's result out of the cache. That result is not marked incomplete, because the handler
+        may have made up for the gap. If it has not, add a line to `missing`.
+        """
+        return [gap for by_task in self._gaps.values() for gap in by_task.values()]
 
     @property
     def deadline(self) -> float | None:
@@ -502,6 +516,7 @@ class Context(Reviewing):
         """Calls a skill like `call`, and returns an `Answer` with its name and its confidence.
 
         A skill states its confidence by returning a `Result` or an `Answer`. Otherwise it is 1.
+        If it returns a bare None, the answer's value is None, and it abstains in a `tally`.
         """
         refuse_unnamed(args)
         require_confidence(self, "ctx.consult")
@@ -564,19 +579,40 @@ class Context(Reviewing):
         is_earlier = runner is not None and runner.mesh_version < CHOICE_SINCE
         return in_earlier_form(decision) if is_earlier else decision
 
-    async def combine(self, answers: Iterable[Any], how: How = ALL) -> Any:
-        """Combines several answers into one.
+    async def tally(
+        self, answers: Iterable[Any], how: Best | Vote | Deliberate | None = None
+    ) -> Tally:
+        """Chooses one of several answers, and returns it with the counts, the dissent and the gaps.
+
+        Answers are equal as in `decide`. An answer that is a text also ignores line breaks and
+        indentation, and STRASSE matches Straße. A tie, a debate without agreement and an empty
+        winner give a workflow a warning, or a plain skill a line in its log.
 
         The confidence of the last 128 results is found, unless they were transformed or came
-        through `asyncio.gather`. There is a warning if a confidence had to be guessed. A `Vote`
-        ignores case and extra whitespace, and keeps records under ``records/`` on the blackboard.
+        through `asyncio.gather`. There is a warning if a confidence had to be guessed. The very
+        list that `gather` or `map` has returned also knows the skill of each value, which is its
+        author in weights and in the tally. Judges and debaters do not see that.
 
         Args:
             answers: Plain values, or `Answer` objects, which add an author, a confidence and a
-                reason. None values are skipped. A value that a call returned in a `Result` keeps
-                that confidence.
-            how: ``"all"`` to get a list of the answers in order, or a `Best`, `Vote` or
-                `Deliberate`.
+                reason. A bare None abstains. An exception is a missing member, and marks this
+                task's result as incomplete.
+            how: A `Best`, `Vote` or `Deliberate`. The default is ``Vote()``.
+
+        Raises:
+            ValueError: There is no answer, the judge did not return the index of one, or a
+                confidence above 1 would outvote fractions.
+            Exception: No member has answered, and this is the first exception in `answers`.
+        """
+        return await tally(self, answers, Vote() if how is None else how)
+
+    async def combine(self, answers: Iterable[Any], how: How = ALL) -> Any:
+        """Combines several answers into one, which is the `choice` of their `tally`.
+
+        Args:
+            answers: As for `tally`.
+            how: A `Best`, `Vote` or `Deliberate`, or ``"all"`` to get a list of the values in
+                order, without each bare None.
         """
         return await combine(self, answers, how)
 
@@ -808,7 +844,7 @@ class Context(Reviewing):
             raise ValueError(
                 "fail_fast raises the first error, so it cannot be combined with allow_partial"
             )
-        values, errors = await self._side_by_side(awaitables, "fail_fast" if fail_fast else "")
+        values, errors, by = await self._side_by_side(awaitables, "fail_fast" if fail_fast else "")
         missing = [Missing(index, errors[index]) for index in sorted(errors)]
         if missing and not allow_partial:
             raise self._joined_error([gap.error for gap in missing])
@@ -816,6 +852,8 @@ class Context(Reviewing):
         ends = [values.get(index, (None, None)) for index in range(len(awaitables))]
         results = Partial([value for value, _ in ends], missing)
         confidence.attached(results, [stated for _, stated in ends])
+        origins = [authors.Origin(it, by[at], at in errors) for at, it in enumerate(results)]
+        authors.attach(results, origins)
         return results
 
     async def first(self, *awaitables: Awaitable[Any]) -> tuple[int, Any]:
@@ -831,7 +869,7 @@ class Context(Reviewing):
         """
         if not awaitables:
             raise ValueError("ctx.first needs at least one thing to wait for")
-        values, errors = await self._side_by_side(awaitables, "ctx.first")
+        values, errors, _ = await self._side_by_side(awaitables, "ctx.first")
         for error in errors.values():
             raise error
         index, (value, _) = next(iter(values.items()))
@@ -839,29 +877,31 @@ class Context(Reviewing):
 
     async def _side_by_side(
         self, awaitables: Sequence[Awaitable[Any]], race: str
-    ) -> tuple[dict[int, tuple[Any, float | None]], dict[int, Exception]]:
-        """The values and errors of branches, by index: of all, or up to the end of a `race`.
+    ) -> tuple[dict[int, tuple[Any, float | None]], dict[int, Exception], list[str]]:
+        """Returns the values and errors of branches, by index: of all, or until a `race` ends.
 
-        Each value comes with its confidence.
+        Each value comes with its confidence. The list has the skill that ended each branch, or "".
         """
         values: dict[int, tuple[Any, float | None]] = {}
         errors: dict[int, Exception] = {}
+        by = [""] * len(awaitables)
         step_runner, decided = self._step_runner, Race()
 
         async def run(index: int) -> bool:
             RACE.set(decided if race else RACE.get())
             confidence.forget()
+            authors.forget()
             try:
                 value = await awaitables[index]
             except Exception as error:  # noqa: BLE001  # reported to the caller below, never lost
                 if not decided.is_over:
-                    errors[index] = error
+                    errors[index], by[index] = error, authors.of(error)
                 decided.is_over |= bool(race) or (
                     step_runner is not None and bool(step_runner.failure)
                 )
             else:
                 if not decided.is_over:
-                    values[index] = value, confidence.of(value)
+                    values[index], by[index] = (value, confidence.of(value)), authors.of(value)
                 decided.is_over |= race == "ctx.first"
             return decided.is_over
 
@@ -883,7 +923,7 @@ class Context(Reviewing):
                 step_runner.check_open(what)
         finally:
             _close(awaitables)
-        return values, errors
+        return values, errors, by
 
     async def _split(self, branches: list[Callable[[], Awaitable[bool]]]) -> None:
         """Runs branches of a plain handler. One that returns True cancels the others."""
@@ -1126,11 +1166,38 @@ class Context(Reviewing):
         values = []
         for child, place in zip(calls.children, calls.places, strict=True):
             child.read = read
-            value = _value_or_error(child)
+            value = self._value_or_error(child)
             values.append(
                 step_runner.blame(value, place) if isinstance(value, Exception) else value
             )
         return values
+
+    def _value_or_error(self, child: "Child") -> Any:
+        """Returns the end of a child, and notes a gap in its result. Each skill warns once."""
+        if (missing := child.missing) is not None:
+            if child.skill not in self._gaps:
+                self._warn(
+                    f"a result of {child.skill} is incomplete: ctx.gaps and `mesh why {child.id}` "
+                    "tell what is missing"
+                )
+            gap = Gap(task=child.id, skill=child.skill, missing=missing)
+            self._gaps.setdefault(child.skill, {})[child.id] = gap
+        try:
+            return child.value()
+        except TaskFailed as error:
+            return error
+
+    def _warn(self, text: str) -> None:
+        """Gives a workflow a warning, or a plain skill a line in its log."""
+        if self._step_runner is None:
+            self.log(text, "warning")
+        else:
+            self._step_runner.history.warn(text)
+
+    @property
+    def _counts_as_earlier(self) -> bool:
+        """Whether this run's history began under the earlier rules of counting answers."""
+        return self._step_runner is not None and self._step_runner.mesh_version < TALLY_SINCE
 
     @property
     def _sees_confidence(self) -> bool:
@@ -1156,14 +1223,17 @@ class Context(Reviewing):
         return errors[0]
 
     def _returned(self, values: list[Any], children: list["Child"]) -> Any:
-        """The value of a single call, whose confidence is noted for whoever awaits it."""
+        """Returns the value of a single call, and notes its confidence and author."""
+        authors.note(values[0], children[0].skill)
         (value,) = _raised(values)
         confidence.note(value, self._confidence_of(children[0]))
         return value
 
     def _rated(self, values: list[Any], children: list["Child"]) -> list[Any]:
-        """The values of a `map`, in a list that remembers their confidence."""
-        return confidence.attached(values, list(map(self._confidence_of, children)))
+        """Returns the values of a `map`, whose confidence and authors are remembered."""
+        rated = confidence.attached(values, list(map(self._confidence_of, children)))
+        authors.attach(rated, list(map(authors.Origin, values, [each.skill for each in children])))
+        return rated
 
     async def _next_parts(self, child: "Child", reader: StreamReader) -> dict[str, Any] | None:
         """The next answer with parts of a child's stream; None when the child has ended."""
@@ -1275,7 +1345,7 @@ class Context(Reviewing):
                 for child in children:
                     self._cancel_child(child)
             raise
-        return [_value_or_error(child) for child in children]
+        return [self._value_or_error(child) for child in children]
 
     def _cancel_child(self, child: "Child") -> None:
         """Requests the cancellation of a child task. Handlers use `ChildHandle.cancel`."""
@@ -1318,13 +1388,6 @@ def _fields_of(fields: dict[str, Any], sensitive: SensitiveValues | None) -> msg
     encoded = encode_plain(redactor.plain(told, sensitive, numbers=True))
     size = memoryview(encoded).nbytes
     return encoded if size <= SAID_LIMIT else encode_plain({"bytes": size})
-
-
-def _value_or_error(child: "Child") -> Any:
-    try:
-        return child.value()
-    except TaskFailed as error:
-        return error
 
 
 def _earliest(one: float | None, other: float | None) -> float | None:

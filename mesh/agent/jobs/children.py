@@ -15,6 +15,7 @@ from mesh.local.errors import Refused, TaskFailed
 from mesh.local.ipc.codec import encode_arguments, withdrawal
 from mesh.local.ipc.value_encoding import decode_value, value_of_done
 from mesh.local.messages import (
+    INCOMPLETE,
     NIL,
     Accepted,
     Answer,
@@ -94,6 +95,14 @@ class Child:
         if self._outcome is None or self._outcome.confidence < 0:
             return None
         return self._outcome.confidence / 1_000_000
+
+    @property
+    def missing(self) -> str | None:
+        """What its result lacks, or None unless it has ended with an incomplete result."""
+        end = self._outcome
+        if end is None or end.state != "done" or end.error_kind != INCOMPLETE:
+            return None
+        return end.error_message.removeprefix("missing ")
 
     def settle_as(self, step: KeptStep) -> None:
         """Take its end from the step that called it, whatever was heard before."""

@@ -35,7 +35,7 @@ from mesh.agent.signatures.signature import InvalidInput, InvalidOutput
 from mesh.agent.workflow.workflow_run import Compensated
 from mesh.local.errors import Refused, TaskFailed
 from mesh.local.ipc.value_encoding import encode_plain
-from mesh.local.messages import JobEnd, LocalJob, WorkflowReport
+from mesh.local.messages import INCOMPLETE, JobEnd, LocalJob, WorkflowReport
 from mesh.local.options import Backoff, milliseconds
 
 KIND_LIMIT = 128
@@ -100,7 +100,7 @@ def end_with_value(
             elapsed_us=elapsed_us,
             confidence=confidence,
             incomplete=True,
-            error_kind="Incomplete",
+            error_kind=INCOMPLETE,
             error_message=gaps[:ERROR_TEXT_LIMIT],
         )
     return JobEnd(job=job, status="ok", value=raw, elapsed_us=elapsed_us, confidence=confidence)

@@ -96,8 +96,8 @@ def show(chain: ChainArgument, folder: DirOption = None, as_json: JsonOption = F
     Notes:
         --json prints `{"chain", "state", "tasks", "spent", "written", "superseded", "failed":
         [{"kind", "why", "name", "key", "task"}], "pending": [{"kind", "why", "name", "key",
-        "task"}], "is_cut", "is_cancelling"}`. If there are any, `missed` and `failed_children` are
-        lists like `failed`.
+        "task"}], "is_cut", "is_cancelling"}`. If there are any, `missed`, `incomplete` and
+        `failed_children` are lists like `failed`.
 
         `state` is running, done, failed or cancelled. `superseded` has the written keys that
         somebody else has changed since. `is_cut` says that a list is incomplete, because it was too
@@ -221,7 +221,8 @@ def _finish(report: "ChainReport", as_json: bool, *wanted: str) -> None:
 
 def _summary(report: "ChainReport") -> str:
     state = "being cancelled" if report.is_cancelling else report.state
-    return f"{state}: {_tasks(report.tasks)}, {len(report.written):,} written"
+    incomplete = f", {len(report.incomplete):,} incomplete" if report.incomplete else ""
+    return f"{state}: {_tasks(report.tasks)}, {len(report.written):,} written{incomplete}"
 
 
 def _print(report: "ChainReport", as_json: bool) -> None:
@@ -241,9 +242,11 @@ def _print(report: "ChainReport", as_json: bool) -> None:
     children = [each for each in report.failed_children if each not in report.failed]
     for label, items in (
         ("failed", report.failed), ("failed call", children), ("missed", report.missed),
-        ("pending", report.pending),
+        ("incomplete", report.incomplete), ("pending", report.pending),
     ):  # fmt: skip
         for each in items:
             print_line(line_of(f"{label:<12}{each}"))
+    if report.incomplete:
+        say(f"`mesh why {report.incomplete[0].task}` tells what an incomplete result lacks")
     if report.is_cut:
         say("a list is not complete: it was too long, or your token may not see some of its keys")

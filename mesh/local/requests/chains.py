@@ -46,7 +46,7 @@ class PendingWork(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class FailedWork(msgspec.Struct, frozen=True, kw_only=True):
-    """A task of a chain that has failed, a write that was lost, or an entry that was missed.
+    """A task of a chain that has failed or is incomplete, a lost write, or a missed entry.
 
     Attributes:
         kind: The kind of the error, such as ``BudgetExceeded``.
@@ -100,8 +100,9 @@ class ChainReport(msgspec.Struct, frozen=True, kw_only=True):
     # These are left out while they are empty, so a step that takes a report keeps its fingerprint.
     _missed: list[FailedWork] | UnsetType = msgspec.field(default=UNSET, name="missed")
     _children: list[FailedWork] | UnsetType = msgspec.field(default=UNSET, name="failed_children")
+    _incomplete: list[FailedWork] | UnsetType = msgspec.field(default=UNSET, name="incomplete")
 
-    __mesh_added_fields__: ClassVar = ("_missed", "_children")
+    __mesh_added_fields__: ClassVar = ("_missed", "_children", "_incomplete")
 
     @property
     def missed(self) -> list[FailedWork]:
@@ -114,6 +115,14 @@ class ChainReport(msgspec.Struct, frozen=True, kw_only=True):
         return [] if self._children is UNSET else self._children
 
     @property
+    def incomplete(self) -> list[FailedWork]:
+        """The reactions and deliveries that are done, but have marked their results incomplete.
+
+        They do not affect `is_complete`. `Client.task` and `mesh why` tell what each one lacks.
+        """
+        return [] if self._incomplete is UNSET else self._incomplete
+
+    @property
     def is_at_rest(self) -> bool:
         """Whether nothing of the chain is running or due, so that the report is final."""
         return self.state != "running"
@@ -123,7 +132,7 @@ class ChainReport(msgspec.Struct, frozen=True, kw_only=True):
         """Whether it is ``done``, and the entries in `written` are its whole result.
 
         A chain is also ``done`` if one of its entries was replaced, deleted or missed before it
-        was handled.
+        was handled. Check `incomplete` too, if your handlers tolerate failed calls.
         """
         return self.state == "done" and not (self.superseded or self.missed or self.is_cut)
 

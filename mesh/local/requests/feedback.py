@@ -29,3 +29,8 @@ def checked_feedback(task: object, entry: str | None, score: float) -> dict[str,
 def author_of(entry: str) -> BoardAsked:
     """Returns the request for the ``task`` and the ``attempt`` that have written an entry."""
     return BoardAsked("board.author", {"key": typed("entry", entry, str)}, dict)
+
+
+def scores_asked(authors: list[str]) -> BoardAsked:
+    """Returns the request for the sum and the number of the scores of some skills or agents."""
+    return BoardAsked("scores", {"authors": authors}, dict)

@@ -69,7 +69,8 @@ def shown(report: dict[str, Any], grant: Grant) -> dict[str, Any]:
         # Otherwise a join that cannot see its results would take the report for complete.
         report["is_cut"] |= len(visible) < len(report[name])
         report[name] = visible
-    for item in (*report["failed"], *report["pending"], *report.get("missed", ())):
+    notices = (*report.get("missed", ()), *report.get("incomplete", ()))
+    for item in (*report["failed"], *report["pending"], *notices):
         if not full_prefix(item["key"]).startswith(prefixes):
             item["key"] = ""
     for item in report["pending"]:

@@ -11,7 +11,7 @@ from mesh.local.errors import Refused
 from mesh.local.requests.chain_trace import CUT_SHORT, ChainTrace, Row, parents_of
 from mesh.local.requests.chains import checked_id
 from mesh.local.wording.traces import NOBODY, basis_of, untraced_of
-from mesh.web.chain_rows import Said, places_of, row_of, url_of
+from mesh.web.chain_rows import Said, incomplete_of, places_of, row_of, url_of
 from mesh.web.forms import confirm
 from mesh.web.viewer import ANSWER_S, Viewer
 from mesh.web.widgets import (
@@ -87,8 +87,10 @@ class ChainView:
         self._viewer.tell_silent({"silent": nodes.unanswered})
         notes = [CUT_SHORT] * nodes.is_cut_short
         notes += [f"the drawing has the first {NODES_LIMIT} boxes"] * (len(nodes) > NODES_LIMIT)
+        notes += filter(None, [incomplete_of(nodes)])
         empty = NOTHING if self._key else NO_RUNS
-        self._summary.text = "; ".join(notes).capitalize() if nodes else empty
+        said = "; ".join(notes)
+        self._summary.text = said[:1].upper() + said[1:] if nodes else empty
         self._graph.visible = bool(nodes)
         if (shown := nodes[:NODES_LIMIT]) != self._drawn:
             self._drawn = shown

@@ -44,7 +44,16 @@ from protocols.tasks.chains.open_work import Item, OpenWork
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.reactions.reactions import Reactions
 from protocols.tasks.reactions.share import Share
-from protocols.tasks.rows.chain_rows import FAILURES, NOTICES, STOPPING, TASK, TASKS, WRITTEN, Tally
+from protocols.tasks.rows.chain_rows import (
+    FAILURES,
+    INCOMPLETE,
+    NOTICES,
+    STOPPING,
+    TASK,
+    TASKS,
+    WRITTEN,
+    Tally,
+)
 from protocols.tasks.rows.partition import Partition
 
 CLAIM_MS = 5000
@@ -175,14 +184,16 @@ class ChainAnswers:
         self._written_left -= len(rows)
         failures = led.chains.page(chain, FAILURES, FAILED_LIMIT) if tally.failed else ()
         notices = led.chains.page(chain, NOTICES, NOTICES_LIMIT + 1)
-        has_more |= len(notices) > NOTICES_LIMIT
-        self._rows_left -= len(rows) + len(failures) + len(notices)
+        incomplete = led.chains.page(chain, INCOMPLETE, NOTICES_LIMIT + 1)
+        has_more |= max(len(notices), len(incomplete)) > NOTICES_LIMIT
+        self._rows_left -= len(rows) + len(failures) + len(notices) + len(incomplete)
         return ChainLists(
             tuple([_target(name) for name, _ in rows]),
             tuple([_failure.decode(value) for _, value in failures]),
             tuple([item.pending for item in items]),
             tally.is_cut or has_more or tally.failed > FAILED_LIMIT,
             tuple([_failure.decode(value) for _, value in notices[:NOTICES_LIMIT]]),
+            tuple([_failure.decode(value) for _, value in incomplete[:NOTICES_LIMIT]]),
         )
 
     # Requests to one partition.

@@ -26,6 +26,9 @@ fails after its caller has ended. An actor's turn is listed by the partition of 
 a redrive has completed it. The bill is the sum of the partitions' totals in the ledger. After a
 decision, each elector cancels its voter if that is still at work. Voters are left out of the count
 of tasks, because only the slower ones reach a partition.
+
+An elector that is away cancels nothing, so a voter's task or call that waits for such a peer is
+closed. That is safe while the vote is open too, because the task that has asked for it is open.
 """
 
 from hashlib import blake2b
@@ -48,6 +51,7 @@ from protocols.tasks.reactions.reactions import Reactions
 from protocols.tasks.rows.chain_rows import FAILURES, KEY, OPEN, STOPPING, TASK, source_of
 from protocols.tasks.rows.index import NUMBER_LENGTH
 from protocols.tasks.rows.partition import Partition
+from protocols.tasks.state.bills import is_voting
 from protocols.tasks.state.task import ACCEPTED, DONE, SUPERSEDED, UNFINISHED, WAITING, Task
 from protocols.tasks.state.waiting import awaited_steps
 from protocols.tasks.stored.reading import peek
@@ -157,10 +161,22 @@ class OpenWork:
         if task.state not in UNFINISHED:
             # One in memory is closed with its outcome when this step writes it.
             return None if paged_out else Item(STOPPING, _pending(task, "its end to be stored"))
+        if is_voting(task.envelope) and self._is_stranded(task):
+            return None
         why = self._reasons.of(task, paged_out, now)
         why = why or ("" if task.current else "a free slot")
         need = self._permit_for(led, task, paged_out is not None)
         return Item(TASK, _pending(task, why), need or _need_of(task, paged_out is not None))
+
+    def _is_stranded(self, task: Task) -> bool:
+        """Return whether a task is not running, and waits for a peer that is away."""
+        envelope, catalogue = task.envelope, self._catalogue
+        if task.current is not None:
+            return False
+        if envelope.to:
+            return catalogue.is_gone(envelope.to)
+        has_host = catalogue.hosts(envelope.skill, envelope.version)
+        return not has_host and any(catalogue.is_gone(each.peer) for each in task.history[-1:])
 
     def _permit_for(self, led: Partition, task: Task, is_paged_out: bool) -> bytes:
         """Return the digest of the permit that a task waits for, if no other one would do."""

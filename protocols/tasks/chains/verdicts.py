@@ -151,6 +151,7 @@ class Snapshot:
             has_ledger=head is None or head.has_ledger,
             cancelled_by="" if self.mark is None else self.mark.by,
             notices=tuple([notice for each in lists for notice in each.notices]),
+            incomplete=tuple([run for each in lists for run in each.incomplete]),
         )  # fmt: skip
         if not is_at_rest:
             return view

@@ -124,6 +124,7 @@ from protocols.versions import INTRODUCED
 
 MESSAGE_LIMIT = 4096
 """Characters of an error's message that are kept."""
+GAPS = "protocols.tasks.bounds.Account:has_gap"
 WARNED_CALL = "at least one of its calls has a result with a warning: "
 SHARED_KEY = (
     "two principals have used this idempotency key, so both get the result of the first, who pays "
@@ -386,6 +387,9 @@ class Outcomes:
         """Give a caller what comes with its child's end."""
         self.depend(caller, child.envelope.vector, now)
         self._pass_warning_up(caller, child, now)
+        has_gap = child.state == DONE and (child.incomplete or child.account.has_gap)
+        if has_gap and not caller.account.has_gap and self._store.version.allows(GAPS):
+            self._gate.note(caller, has_gap=True)
 
     def _pass_warning_up(self, caller: Task, child: Task, now: Now) -> None:
         """Warn a workflow that gets a result with a warning, without displacing its own warnings.

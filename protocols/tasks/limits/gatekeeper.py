@@ -440,7 +440,8 @@ class Gatekeeper(TimedPart):
             self._cache.put(task.account.digest, Cached(NIL, -1, until, PERSONAL), mono)
         age = abs(now.latest_wall_ns - task.settled_wall)
         left = task.bounds.skill.cache_ms * MILLISECOND_NS - age
-        is_fit = not (task.incomplete or any(score.is_bad for score in task.account.feedback))
+        has_gap = task.incomplete or task.account.has_gap
+        is_fit = not (has_gap or any(score.is_bad for score in task.account.feedback))
         if task.state == DONE and left > 0 and is_fit and not task.account.is_cached:
             source = task.id if self._store.version.allows(MARKET_FORMAT) else ""
             self._cache.put(key, Cached(task.value, task.confidence, mono + left, source), mono)

@@ -5,6 +5,7 @@
     C/rID tTASK   a task of the chain
     C/rID fTASK   a `ChainFailure`
     C/rID nNAME   a `ChainFailure` that does not fail the chain: a missed entry, or a child's
+    C/rID iTASK   a `ChainFailure` for a hop that is done, but whose result is incomplete
     C/rID wKNAME  an entry or a topic that was written
     C/rID vNAME   the last report of a voter that has cost nothing
     C/kKEY        at the home partition, the id of a key's chain
@@ -46,7 +47,7 @@ from protocols.wire import encode
 TALLIES, DETAILS, KEYS, MARKS, EXPIRIES = b"C/c", b"C/r", b"C/k", b"C/m", b"C/x"
 ORPHANS = b"C/s"
 OPEN, TASKS, FAILURES, WRITTEN = b"o", b"t", b"f", b"w"
-VOTERS = b"v"
+VOTERS, INCOMPLETE = b"v", b"i"
 NOTICES, MISSED, CHILD = b"n", b"m", b"t"
 TASK: Final = "a"
 STOPPING: Final = "b"
@@ -370,6 +371,14 @@ class ChainRows:
             if self.get(chain) is not None:
                 row = _key(DETAILS, chain) + NOTICES + CHILD + child.id.encode()
                 self._rows.changes[row] = encode(failure_of(child)) if has_failed else None
+
+    def note_incomplete(self, task: Task) -> None:
+        """List a task that has an incomplete result, unless it is another task's call."""
+        is_listed = task.state == DONE and is_first_of_run(task)
+        for chain in chains_in(task.envelope.cause) if is_listed else ():
+            if self.get(chain) is not None:
+                row = detail_key(chain, INCOMPLETE + task.id.encode())
+                self._rows.changes[row] = encode(failure_of(task))
 
     def clear_failure(self, stand_in: Task) -> None:
         """Stop listing a stand-in as failed, because a redrive has completed its turn."""

@@ -6,6 +6,7 @@ from mesh.limits import LISTED_WRITES_LIMIT
 from protocols.machine import Now
 from protocols.tasks.bounds import KEPT_STATES, LEDGER
 from protocols.tasks.causes import chains_in
+from protocols.tasks.chain_messages import INCOMPLETE_RUNS
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import ANY_PARTITION, NOT_HERE, PENDING, UNKNOWN
 from protocols.tasks.parts import Part, WorkLists
@@ -219,6 +220,8 @@ class LedPartitions(Part):
                     led.chains.note_task(task, task_id not in led.in_memory, has_caller)
                     if task.envelope.parent and store.version.allows(KEPT_STATES):
                         led.chains.note_child(task)
+                    if task.incomplete and store.version.allows(INCOMPLETE_RUNS):
+                        led.chains.note_incomplete(task)
                     if task.account.spent_by:
                         legacy.note_spent(led, task, store.version.allows(LEDGER))
                 if task.account.own != task.account.booked:

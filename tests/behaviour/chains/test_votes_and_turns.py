@@ -158,3 +158,32 @@ def test_no_reset_is_advised_for_a_request_that_exceeds_the_whole_budget_of_a_ch
         with pytest.raises(TaskFailed, match="more than the whole budget") as failure:
             mesh.client.handle(report.failed[0].task).result()
         assert "--reset" not in str(failure.value)
+
+
+@pytest.mark.parametrize("waits", ["sleeping", "asking", "calling"])
+def test_a_decided_chain_does_not_wait_for_a_voter_whose_peer_is_gone(waits):
+    agent, slow = Agent("claims"), []
+
+    @agent.skill
+    async def think(ctx: Context) -> None:
+        await ctx.sleep(600 if ctx.peer in slow else 5)
+
+    async def judge(ctx: Context) -> str:
+        if waits == "asking" and ctx.peer in slow:
+            await ctx.ask("Should we pay?")
+        await (ctx.options(to=ctx.peer).call(think) if waits == "calling" else think(ctx))
+        return "pay"
+
+    (agent.workflow if waits == "asking" else agent.skill)(judge)
+
+    @agent.on("claims/", strict=True)
+    async def settle(ctx: Context) -> None:
+        slow.append(next(each for each in mesh.peers[1:] if each != ctx.peer))
+        await ctx.board.put("verdict", (await ctx.decide(judge, close=900)).status)
+
+    with LocalMesh(peers=4, agents=agent, seed=1) as mesh:
+        chain = mesh.client.board.post({"claims/1": "hail"})
+        mesh.run(2)
+        mesh.partition(slow[:1], [each for each in mesh.peers if each != slow[0]])
+        assert chain.wait(timeout=90).is_complete
+        assert mesh.client.board.get("verdict") == "certified"

@@ -4,8 +4,8 @@ Before a handler starts other work, it leaves a *note* on the blackboard. That w
 notes that led to it, and leaves one of its own, for which the handler looks in turn.
 """
 
-from mesh import Agent, Context
-from tests.support.swarms.judge import COUNTER, Diary, Look, Run, Version
+from mesh import Agent, Context, NoRetry
+from tests.support.swarms.judge import COUNTER, Diary, Jury, Look, Run, Version
 from tests.support.swarms.programs import DELETED, PEERS, Program, Reaction
 
 SLOW_S = 30
@@ -69,6 +69,12 @@ class Swarm:
             await ctx.board.put(key, ctx.attempt)
             return ctx.attempt
 
+        @agent.skill(slots=16)
+        def juror(says: str) -> str | None:
+            if says == "fails":
+                raise NoRetry("the juror is away")
+            return None if says == "abstains" else says
+
         @agent.actor("clerk", key="edit").handler
         async def actor(ctx: Context, edit: str, notes: list[str]) -> str:
             await self._help(ctx, edit, notes)
@@ -100,6 +106,8 @@ class Swarm:
                 note = f"notes/{ctx.task}/{index}"
                 await ctx.board.put(note, True)
                 notes = await self._act(ctx, action, version.edit, [*notes[-1:], note])
+            if reaction.jury:
+                await self._count(ctx, reaction.jury, version.edit)
             if reaction.writes is not None:
                 new = Version(f"{version.name}/{name}", reaction.writes)
                 if reaction.writes == DELETED:
@@ -110,6 +118,13 @@ class Swarm:
                     diary.confirmed[new] = None
 
         return agent
+
+    async def _count(self, ctx, jury, edit):
+        said = await ctx.map("juror", [{"says": it} for it in jury], return_exceptions=True)
+        tally = await ctx.tally(said)
+        heard = tuple("fails" if isinstance(it, Exception) else it or "abstains" for it in said)
+        counted = tally.choice, tally.is_tie, len(tally.abstentions), len(tally.missing)
+        self._diary.juries[Jury(ctx.task, edit, heard, counted)] = None
 
     async def _act(self, ctx, action, edit, notes):
         """Do one thing, and return the notes that the handler then knows of."""

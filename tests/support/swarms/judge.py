@@ -56,6 +56,16 @@ class Report(NamedTuple):
     is_complete: bool
     superseded: list[str]
     begun: frozenset[str]
+    incomplete: frozenset[str] = frozenset()
+
+
+class Jury(NamedTuple):
+    """What a run has heard, and its choice, whether that was a tie, and how many gave no answer."""
+
+    task: str
+    edit: str
+    heard: tuple[str, ...]
+    counted: tuple[str, bool, int, int]
 
 
 @dataclass
@@ -73,6 +83,7 @@ class Diary:
     estimates: dict[str, int] = field(default_factory=dict)
     answers: dict[str, object] = field(default_factory=dict)
     """What calls, votes and posts gave their callers, by the caller's note."""
+    juries: dict[Jury, None] = field(default_factory=dict)
     counted: set[str] = field(default_factory=set)
     voted: set[str] = field(default_factory=set)
     asked: Counter[str] = field(default_factory=Counter)
@@ -201,6 +212,27 @@ def bills_equal_spending(diary):
             yield f"{name} has spent {spent}, and is billed {billed}"
 
 
+def the_most_answers_win(diary):
+    for jury in diary.juries:
+        answers = [it for it in jury.heard if it not in ("abstains", "fails")]
+        votes = Counter(it.strip(" .").lower() for it in answers)
+        best = [it for it in answers if votes[it.strip(" .").lower()] == max(votes.values())]
+        is_tie = list(votes.values()).count(max(votes.values())) > 1
+        if jury.counted != (best[0], is_tie, *map(jury.heard.count, ("abstains", "fails"))):
+            yield f"{jury.task} has counted {jury.heard} as {jury.counted}"
+
+
+def a_report_lists_the_runs_with_gaps(diary):
+    """A run whose budget is spent may fail after its tally, and an edit may share a later run."""
+    with_gaps = {it.task: it.edit for it in diary.juries if "fails" in it.heard}
+    limited = {order.version.edit for order in diary.orders if order.budget}
+    for report in diary.reports:
+        yield from (f"{it} is listed without a gap" for it in report.incomplete - with_gaps.keys())
+        if report.is_complete and report.edit not in limited:
+            owed = {task for task in report.begun if with_gaps.get(task) == report.edit}
+            yield from (f"{it} is not listed as incomplete" for it in owed - report.incomplete)
+
+
 def a_budget_holds(diary):
     for order in diary.orders:
         if order.budget and (spent := diary.spent[order.version.edit]) > order.budget:
@@ -228,6 +260,8 @@ RULES = (
     a_missed_entry_is_counted,
     each_addition_counts_once,
     bills_equal_spending,
+    the_most_answers_win,
+    a_report_lists_the_runs_with_gaps,
     a_budget_holds,
     erasing_takes_exactly_the_owners_tasks,
 )

@@ -73,7 +73,10 @@ class _Day:
         report = self._mesh.client.chain(self._chains[edit]).wait(timeout=seconds)
         if report.is_at_rest:
             begun = frozenset(self._diary.begun)
-            self._diary.reports.append(Report(edit, report.is_complete, report.superseded, begun))
+            incomplete = frozenset(each.task for each in getattr(report, "incomplete", ()))
+            self._diary.reports.append(
+                Report(edit, report.is_complete, report.superseded, begun, incomplete)
+            )
         return report
 
     def strike(self, fault: Fault):

@@ -13,7 +13,7 @@ PEERS = ("peer-1", "peer-2", "peer-3")
 """The customers use the first, and faults strike the others."""
 BUSY = "busy"
 """Stands for one of those that is running a handler."""
-LATER = frozenset({"keep_state", "money"})
+LATER = frozenset({"keep_state", "money", "tally"})
 """What a search can leave out, because older releases lack it."""
 
 
@@ -26,6 +26,8 @@ class Reaction(NamedTuple):
     keep_state: bool = False
     rate: str | None = None
     host: str | None = None
+    jury: tuple[str, ...] = ()
+    """What each of its jurors does, whose answers it counts after its actions."""
 
 
 class Edit(NamedTuple):
@@ -60,11 +62,13 @@ class Program(NamedTuple):
 
 
 _hosts = st.sampled_from((None, None, *PEERS))
+_jurors = st.sampled_from(("yes", "Yes.", " YES", "no", "No.", "abstains", "fails"))
+_juries = st.just(()) | st.lists(_jurors, max_size=4).map(lambda more: (*more, "no"))
 _pauses = st.sampled_from((0, 0, 0.02, 0.3, 2, 15))
 
 
 @st.composite
-def _reactions(draw, may_keep):
+def _reactions(draw, may_keep, may_tally):
     choices = (("new",), ("new",), ("checked",), ("new", "checked"), ("cancelled",), STATES)
     selects = draw(st.sampled_from(choices))
     later = STATES[max(STATES.index(selects[-1]) + 1, STATES.index("checked")) :]
@@ -75,6 +79,7 @@ def _reactions(draw, may_keep):
         may_keep and draw(st.booleans()),
         draw(st.sampled_from((None, None, "1/s"))),
         draw(_hosts),
+        draw(_juries) if may_tally else (),
     )
 
 
@@ -104,8 +109,9 @@ def programs(draw, *, has_faults, without=frozenset()):
     script = draw(st.lists(edits, min_size=1, max_size=10))
     for fault in draw(st.lists(faults, min_size=1, max_size=3)) if has_faults else ():
         script.insert(draw(st.integers(0, len(script))), fault)
+    reactions = _reactions("keep_state" not in without, "tally" not in without)
     return Program(
-        tuple(draw(st.lists(_reactions("keep_state" not in without), min_size=1, max_size=4))),
+        tuple(draw(st.lists(reactions, min_size=1, max_size=4))),
         tuple(script),
         draw(_hosts),
         draw(st.sampled_from((0, 0.005, 0.05))) if has_faults else 0,

@@ -6,7 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from mesh.agent.context import counting
 from protocols.blackboard.key_versions import KeyVersions
+from protocols.tasks.rows.chain_rows import ChainRows
 from tests.support.swarms import judge
 from tests.support.swarms.programs import Edit, Program, Reaction
 from tests.support.swarms.search import search, source_of, verdict_on
@@ -34,6 +36,15 @@ def test_the_script_of_a_program_fails_only_on_a_broken_mesh(monkeypatch):
     monkeypatch.setattr(KeyVersions, "must_yield", lambda *_: False)
     with pytest.raises(AssertionError, match="one_write_back_wins"):
         exec(script, {})
+
+
+def test_the_judge_notices_a_wrong_count_and_a_gap_that_is_not_reported(monkeypatch):
+    jury = Reaction(("new",), jury=("no", "yes", "Yes.", "abstains", "fails"))
+    program = Program((jury,), (Edit(0, how="wait"),))
+    assert verdict_on(program) == {}
+    monkeypatch.setattr(counting, "answer_key", str)
+    monkeypatch.setattr(ChainRows, "note_incomplete", lambda *_: None)
+    assert set(verdict_on(program)) == {"the_most_answers_win", "a_report_lists_the_runs_with_gaps"}
 
 
 def test_the_judge_imports_only_the_standard_library():

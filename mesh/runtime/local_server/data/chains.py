@@ -387,6 +387,7 @@ class ChainService:
             is_cancelling=view.is_cancelling,
             _missed=[_missed(each) for each in view.notices if not each.task] or msgspec.UNSET,
             _children=[_failed(each) for each in view.notices if each.task] or msgspec.UNSET,
+            _incomplete=list(map(_failed, view.incomplete)) or msgspec.UNSET,
         )  # fmt: skip
 
 

@@ -64,6 +64,12 @@ class _Feedback(msgspec.Struct, forbid_unknown_fields=True):
     reviewer: tuple[TaskId, CountField] | None = None
 
 
+class _Scores(msgspec.Struct, forbid_unknown_fields=True):
+    """The arguments of ``scores``."""
+
+    authors: list[str]
+
+
 class _Records(msgspec.Struct, forbid_unknown_fields=True):
     """The arguments of ``records`` and ``agents``."""
 
@@ -94,7 +100,10 @@ class MarketService:
 
     def verbs(self) -> dict[str, Callable[[Any, str], Any]]:
         """Return the handlers by verb. Each takes the arguments and the user who asks."""
-        return {"feedback": self._feedback, "records": self._records, "agents": self._agents}
+        return {
+            "feedback": self._feedback, "records": self._records, "agents": self._agents,
+            "scores": self._scores,
+        }  # fmt: skip
 
     async def _feedback(self, arguments: Any, user: str) -> dict[str, Any]:
         asked = checked(arguments, _Feedback)
@@ -205,14 +214,29 @@ class MarketService:
         members = filter(None, (gossip.myself(), *gossip.members()))
         return agent_rows(members, records, checked(arguments, _Records).skill)
 
+    async def _scores(self, arguments: Any, user: str) -> dict[str, tuple[float, float]]:
+        """Add up the scores of each author, which is a skill or else an agent."""
+        authors = set(checked(arguments, _Scores).authors)
+        of_skills: dict[str, tuple[float, float]] = {}
+        of_agents: dict[str, tuple[float, float]] = {}
+        for view in await self._views(""):
+            for name, sums in (view.skill, of_skills), (view.agent, of_agents):
+                if name in authors and view.totals.scores:
+                    score_sum, scores = sums.get(name, (0, 0))
+                    sums[name] = score_sum + view.totals.score_sum, scores + view.totals.scores
+        return of_agents | of_skills
+
     async def _records(self, arguments: Any, user: str) -> list[dict[str, Any]]:
-        skill, after = checked(arguments, _Records).skill, ""
+        return list(map(_row, await self._views(checked(arguments, _Records).skill)))
+
+    async def _views(self, skill: str) -> list[RecordView]:
+        after = ""
         found: dict[tuple[str, ...], RecordView] = {}
         while True:
             views, after = self._core.tasks.records(skill, after, PAGE, self._now())
             found |= {view[:4]: view for view in views}
             if not after:
-                return [_row(found[key]) for key in sorted(found)]
+                return [found[key] for key in sorted(found)]
             await self._waits.sleep(0)
 
 

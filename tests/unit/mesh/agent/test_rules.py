@@ -5,7 +5,7 @@ from collections import Counter
 
 import pytest
 
-from mesh.agent.rules import Merged, escalate_below, follow_marks, least_loaded, merge
+from mesh.agent.rules import Merged, escalate_below, follow_marks, least_loaded, merge, same_answer
 
 
 def test_of_two_drawn_the_less_loaded_is_taken_and_the_busiest_never() -> None:
@@ -48,6 +48,7 @@ def test_what_agrees_may_be_said_otherwise() -> None:
     said = [("x", "Yes"), ("x", "yes")]
     assert merge(said, same=lambda a, b: a.lower() == b.lower()) == Merged({"x": "Yes"}, {})
     assert merge(said).conflicts == {"x": ["Yes", "yes"]}
+    assert merge([*said, ("x", "YES.")], same=same_answer) == Merged({"x": "Yes"}, {})
 
 
 def test_what_is_not_sure_enough_is_escalated() -> None:

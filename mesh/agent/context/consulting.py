@@ -1,0 +1,80 @@
+"""Calls a skill for an `Answer`, which debates and `Context.consult` do."""
+
+from collections.abc import Awaitable, Iterable, Mapping, Sequence
+from random import Random
+from typing import Any, Protocol
+
+from mesh.agent.combining import Answer
+from mesh.agent.context.counting import answer_of
+from mesh.agent.jobs import confidence
+from mesh.agent.outcome import Partial
+from mesh.local.api.async_board import AsyncBoard
+from mesh.local.errors import Refused
+from mesh.local.options import SkillLike, skill_named
+from mesh.local.requests.board_requests import BoardAsked
+
+
+class Caller(Protocol):
+    """What votes and debates need of a `Context`."""
+
+    missing: list[str]
+
+    @property
+    def board(self) -> AsyncBoard:
+        """The blackboard."""
+
+    @property
+    def random(self) -> Random:
+        """A random number generator that a replay repeats."""
+
+    @property
+    def _counts_as_earlier(self) -> bool:
+        """Whether this run's history began before `counting.TALLY_SINCE`."""
+
+    @property
+    def _sees_confidence(self) -> bool:
+        """Whether a replay of this run would see the confidence of its calls too."""
+
+    @property
+    def _has_rated_calls(self) -> bool:
+        """Whether any call of this attempt has stated a confidence."""
+
+    async def call(self, skill: Any, /, **inputs: Any) -> Any:
+        """Calls a skill, and returns its result."""
+
+    async def gather(self, *awaitables: Awaitable[Any]) -> Partial:
+        """Awaits several calls concurrently."""
+
+    async def ask(
+        self, text: str, *, options: Iterable[str] = (), type: Any = None, about: Any = None,
+        who: str = "", timeout: Any = None,  # noqa: ASYNC109
+    ) -> Any:  # fmt: skip
+        """Asks people a question, and returns the answer."""
+
+    def log(self, text: str, level: str) -> None:
+        """Writes a log line."""
+
+    def _warn(self, text: str) -> None:
+        """Gives a workflow a warning, or a plain skill a line in its log."""
+
+    async def _asked(self, asked: BoardAsked) -> Any:
+        """Sends a request to the peer. In a workflow this is a step."""
+
+    def _joined_error(self, errors: Sequence[Exception]) -> Exception:
+        """Returns the first error, for which a redrive then repeats all these calls."""
+
+
+async def consult(ctx: Caller, skill: SkillLike, inputs: Mapping[str, Any]) -> Answer:
+    """Calls a skill for an `Answer`. This implements `Context.consult`."""
+    value = await ctx.call(skill, **inputs)
+    return answer_of(value, skill_named(skill)[0], confidence.of(value))
+
+
+def require_confidence(ctx: Caller, feature: str) -> None:
+    """Refuses a feature that would take every call of an older run for fully confident."""
+    if not ctx._sees_confidence:  # noqa: SLF001
+        raise Refused(
+            "OlderPeer",
+            f"{feature} needs the confidence of calls, which this run's history does not record: "
+            "run `mesh upgrade finalize`, and start the run again",
+        )

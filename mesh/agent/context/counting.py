@@ -1,0 +1,238 @@
+"""Sorts what the members of a jury have said, and counts their answers.
+
+Which answers are equal, who abstains and who is missing decide a winner, and so which steps follow.
+A history that began before `TALLY_SINCE` therefore keeps the earlier rules, and replays as it ran.
+"""
+
+import json
+import math
+from collections.abc import Hashable, Iterable, Mapping, Sequence
+from typing import Any
+from weakref import WeakValueDictionary
+
+import msgspec
+
+from mesh.agent.combining import Answer, Count, DecidedBy, Tally
+from mesh.agent.outcome import Result
+from mesh.equal_answers import answer_key, is_blank
+from mesh.local.ipc.value_encoding import made_plain
+from mesh.local.values.conversion import GIVEN
+from mesh.local.values.plain import Style
+
+TALLY_SINCE = 12
+"""The mesh version from which histories count answers as the electors do."""
+NAMED_LIMIT = 5
+"""How many members a warning names. It quotes no answer, because that may be erased."""
+_KEYS = Answer.__struct_fields__
+_ABSTENTIONS = WeakValueDictionary[int, Answer]()
+"""The answers that stand for a skill's bare None. A field would change what a history records."""
+
+
+def answer_of(given: Any, by: str = "", stated: float | None = None) -> Answer:
+    """Returns the answer in an `Answer`, an object with its keys, a `Result` or a plain value.
+
+    `stated` is the confidence of the `Result` in which a skill returned it.
+    """
+    is_abstention = abstains(given)
+    if isinstance(given, Result):
+        given, stated = Answer(given.value), given.confidence
+    elif isinstance(given, Mapping) and "value" in given and set(given) <= set(_KEYS):
+        given = msgspec.convert(given, Answer)
+    elif not isinstance(given, Answer):
+        given = Answer(given)
+    sure = given.confidence if stated is None else stated
+    answer: Answer = msgspec.structs.replace(given, by=given.by or by, confidence=sure)
+    if is_abstention:
+        _ABSTENTIONS[id(answer)] = answer
+    return answer
+
+
+def abstains(given: Any) -> bool:
+    """Returns whether something is a bare None, or the answer that was made of one."""
+    return given is None or _ABSTENTIONS.get(id(given)) is given
+
+
+def told(answers: Iterable[Answer], style: Style = GIVEN) -> list[dict[str, Any]]:
+    """Returns answers as skills and people are given them."""
+    return [{name: made_plain(getattr(each, name), style) for name in _KEYS} for each in answers]
+
+
+def earlier_key(value: Any) -> str:
+    """Returns the key by which histories from before `TALLY_SINCE` compare answers."""
+    plain = made_plain(value)
+    if isinstance(plain, str):
+        return f"text {' '.join(plain.casefold().split())}"
+    return json.dumps(plain, sort_keys=True, default=str)
+
+
+def name_of(author: str, index: int) -> str:
+    """Returns the name of a member, which is its position if it has no author."""
+    return author or f"member {index}"
+
+
+class Member(msgspec.Struct, frozen=True):
+    """What stood at an `index` of a list: an answer or None, and the `skill` that returned it."""
+
+    answer: Answer | None
+    index: int
+    skill: str = ""
+
+    @property
+    def author(self) -> str:
+        """The author that its answer names, or else its skill."""
+        return (self.answer.by if self.answer else "") or self.skill
+
+    @property
+    def name(self) -> str:
+        """Its name in a tally."""
+        return name_of(self.author, self.index)
+
+
+class Poll:
+    """The answers that count in one vote or round, and the members that gave none.
+
+    Attributes:
+        answers: The answers as judges and debaters see them.
+        votes: The same with the authors that `gather` and `map` know of.
+        warnings: What the caller should know about the last `tally`.
+    """
+
+    def __init__(self, members: Sequence[Member], missing: list[str], *, is_earlier: bool) -> None:
+        """Takes the members that have returned something, and the names of the others."""
+        given = [(each.answer, each) for each in members if each.answer is not None]
+        voting = [pair for pair in given if not abstains(pair[0])]
+        counted = given if is_earlier or not voting else voting
+        self._is_silent = not voting
+        self._is_earlier = is_earlier
+        self._names = [member.name for _, member in counted]
+        self._keys: list[Hashable] = []
+        self._abstentions = [each.name for each in members if abstains(each.answer)]
+        self.missing = missing
+        self.answers = [answer for answer, _ in counted]
+        self.votes = [msgspec.structs.replace(it, by=member.author) for it, member in counted]
+        self.warnings: list[str] = []
+
+    def key(self, value: Any) -> Hashable:
+        """Returns the key by which a value is compared."""
+        return earlier_key(value) if self._is_earlier else answer_key(made_plain(value))
+
+    @property
+    def keys(self) -> list[Hashable]:
+        """The key of each answer."""
+        self._keys = self._keys or [self.key(each.value) for each in self.answers]
+        return self._keys
+
+    @property
+    def is_agreed(self) -> bool:
+        """Whether all answers are equal."""
+        return len(set(self.keys)) == 1
+
+    def confidences(self) -> list[float]:
+        """Returns the confidences as weights.
+
+        Raises:
+            ValueError: Answers that differ have their confidence on different scales.
+        """
+        stated = [each.confidence for each in self.answers]
+        has_fraction = any(0 < each < 1 for each in stated)
+        if has_fraction and self._overconfident and not (self._is_earlier or self.is_agreed):
+            raise ValueError(
+                f"{self._overconfident}, while others are between 0 and 1, so it would outvote "
+                "them: state every confidence from 0 to 1, such as 0.85 for 85 %"
+            )
+        return stated
+
+    @property
+    def _overconfident(self) -> str:
+        pairs = zip(self._names, self.answers, strict=True)
+        found = [f"{name} ({it.confidence:g})" for name, it in pairs if _is_above_1(it.confidence)]
+        return f"the confidence of {_named(found)} is not between 0 and 1" if found else ""
+
+    def vote(self, weights: Sequence[float], rounds: int = 0) -> Tally:
+        """Returns the tally in which the heaviest answer wins, and the earliest one of several."""
+        counts = self._counts(self.keys, weights)
+        won = max(counts.values(), key=lambda each: each.weight)
+        tally = self.tally(won.answer, "vote", weights, rounds)
+        if tally.is_tie:
+            self.warnings.append(
+                "a vote among answers was a tie, which went to the earliest of them: check "
+                "`is_tie` in the result of ctx.tally, or ask more members"
+            )
+        folded = [each.casefold() if isinstance(each, str) else each for each in self.keys]
+        if folded != self.keys:
+            blind = max(self._counts(folded, weights).values(), key=lambda each: each.weight)
+            if blind.answer is not won.answer:
+                self.warnings.append(
+                    "a vote would have had another winner without the case of the letters after a "
+                    "number, which counts as in 5 mW and 5 MW: pass lower-case texts to ignore it"
+                )
+        return tally
+
+    def tally(
+        self, choice: Any, decided_by: DecidedBy, weights: Sequence[float] = (), rounds: int = 0
+    ) -> Tally:
+        """Returns the tally of a choice, and notes what is doubtful about it."""
+        counts = self._counts(self.keys, weights or [1.0] * len(self.answers))
+        known = (key for key, it in zip(self.keys, self.answers, strict=True) if it.value is choice)
+        chosen = next(known, None)
+        chosen = self.key(choice) if chosen is None else chosen
+        rival = max((each.weight for key, each in counts.items() if key != chosen), default=0.0)
+        margin = _rounded((counts[chosen].weight if chosen in counts else 0.0) - rival)
+        self.warnings = self._doubts(choice)
+        return Tally(
+            choice=choice,
+            decided_by=decided_by,
+            margin=margin,
+            is_tie=decided_by == "vote" and len(counts) > 1 and margin == 0,
+            counts=sorted(counts.values(), key=lambda each: -each.weight),
+            votes=self.votes,
+            dissent=[it for key, it in zip(self.keys, self.votes, strict=True) if key != chosen],
+            abstentions=self._abstentions,
+            missing=self.missing,
+            rounds=rounds,
+        )
+
+    def _counts(self, keys: Sequence[Hashable], weights: Sequence[float]) -> dict[Hashable, Count]:
+        places: dict[Hashable, list[int]] = {}
+        sums: dict[Hashable, float] = {}
+        for place, (key, weight) in enumerate(zip(keys, weights, strict=True)):
+            places.setdefault(key, []).append(place)
+            sums[key] = sums.get(key, 0.0) + weight
+        return {
+            key: Count(
+                answer=self.answers[found[0]].value,
+                votes=len(found),
+                weight=sums[key] if self._is_earlier else _rounded(sums[key]),
+                by=[self._names[place] for place in found],
+            )
+            for key, found in places.items()
+        }
+
+    def _doubts(self, choice: Any) -> list[str]:
+        doubts = []
+        if self._overconfident:
+            doubts.append(f"{self._overconfident}: write 0.85 for 85 %")
+        if self._is_silent and choice is None:
+            names = _named(self._names)
+            doubts.append(f"nobody has answered, so the choice is None: {names} abstained")
+        elif choice is None or (isinstance(choice, str) and is_blank(choice)):
+            doubts.append(
+                "an empty answer has won: a member without an answer should return a bare None, "
+                "which abstains"
+            )
+        return doubts
+
+
+def _is_above_1(confidence: Any) -> bool:
+    """Returns whether a confidence is above 1 or NaN. Nothing checks the type of an `Answer`."""
+    return isinstance(confidence, int | float) and (confidence > 1 or math.isnan(confidence))
+
+
+def _rounded(weight: float) -> float:
+    """Drops the error of a sum, so that 0.1 and 0.2 tie with 0.3."""
+    return float(f"{weight:.12g}")
+
+
+def _named(names: Sequence[str]) -> str:
+    more = len(names) - NAMED_LIMIT
+    return ", ".join(names[:NAMED_LIMIT]) + (f" and {more} more" if more > 0 else "")

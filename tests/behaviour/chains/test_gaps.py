@@ -1,0 +1,132 @@
+"""A gap reaches the callers of a result, keeps them out of the cache, and is in chain reports."""
+
+from collections import Counter
+
+import msgspec
+import pytest
+
+from mesh import Agent, Context
+from mesh.cli.data.chains import _print
+from mesh.local.grants import Grant
+from mesh.runtime.access.chains import shown
+from mesh.testing import LocalMesh, replay
+from mesh.web.chain_rows import incomplete_of
+from protocols.tasks.chain_messages import INCOMPLETE_RUNS
+from protocols.tasks.chains import answers
+from protocols.versions import INTRODUCED, NEWEST_VERSION
+
+agent = Agent("scans")
+runs = Counter()
+
+
+@agent.skill
+def read(ctx: Context, page: int) -> str:
+    if page % 2:
+        ctx.missing.append(f"page {page} is torn")
+    return "text"
+
+
+def gaps_of(ctx):
+    return [[each.skill, each.missing] for each in ctx.gaps]
+
+
+@agent.workflow(strict=True)
+async def book(ctx: Context) -> list:
+    await ctx.map(read, [{"page": page} for page in range(4)])
+    await ctx.options(key=ctx.task).call(read, page=5)
+    await ctx.ask("Go on?", about=gaps_of(ctx))
+    return gaps_of(ctx)
+
+
+@agent.skill(cache=600)
+def chapter(ctx: Context, page: int) -> list:
+    runs["chapter", page] += 1
+    ctx.call_sync(read, page=page)
+    return gaps_of(ctx)
+
+
+@agent.workflow(strict=True)
+async def between(ctx: Context, page: int) -> list:
+    return await ctx.call(chapter, page=page)
+
+
+@agent.skill(cache=600)
+async def volume(ctx: Context, page: int) -> list:
+    runs["volume", page] += 1
+    return await ctx.call(between, page=page)
+
+
+@agent.on("scans/", strict=True)
+async def transcribe(ctx: Context, key: str, value: int) -> None:
+    await ctx.call(read, page=value)
+    if value > 1:
+        ctx.missing.extend(each.missing for each in ctx.gaps)
+    await ctx.publish("texts", {"page": value})
+
+
+@agent.subscribe("texts", name="index")
+async def index(ctx: Context, page: int) -> None:
+    if page == 3:
+        ctx.missing.append("the title")
+
+
+@pytest.fixture(scope="module")
+def mesh():
+    with LocalMesh(peers=3, agents=agent, seed=1) as made:
+        yield made
+
+
+def test_a_caller_is_warned_once_and_reads_the_same_gaps_after_a_restart():
+    gaps = [["read", f"page {page} is torn"] for page in (1, 3, 5)]
+    with LocalMesh(peers=1, agents=agent, seed=1) as mesh:
+        handle = mesh.client.submit("book")
+        mesh.run_until(mesh.questions, 60)
+        mesh.kill("peer-1")
+        mesh.restart("peer-1")
+        mesh.run_until(mesh.questions, 60)
+        (question,) = mesh.questions()
+        mesh.answer(question["id"], "yes")
+        end = handle.outcome()
+        assert (question["about"], end.value, end.incomplete) == (gaps, gaps, False)
+        assert ["a result of read is incomplete" in each for each in end.warnings] == [True]
+        replay(mesh.client.export(handle.id), agent)
+
+
+def test_a_plain_skill_logs_the_gap(mesh):
+    before = len(mesh.logs)
+    end = mesh.client.submit("chapter", page=7).outcome()
+    assert (end.value, end.incomplete) == ([["read", "page 7 is torn"]], False)
+    assert [it.level for it in mesh.logs[before:] if "is incomplete" in it.text] == ["warning"]
+
+
+@pytest.mark.parametrize(("page", "times"), [(10, 1), (11, 3)])
+def test_nothing_above_a_gap_is_cached(mesh, page, times):
+    for skill in ("volume", "volume", "chapter"):
+        mesh.client.call(skill, page=page)
+    assert (runs["chapter", page], runs["volume", page]) == (times, min(times, 2))
+
+
+def test_a_report_lists_the_reactions_and_deliveries_that_are_incomplete(mesh, capsys):
+    report = mesh.client.board.post({f"scans/{page}": page for page in (1, 2, 3)}).wait(timeout=60)
+    listed = sorted((each.name, each.key) for each in report.incomplete)
+    assert listed == [("index", "texts"), ("transcribe", "scans/3")]
+    assert (report.is_complete, report.failed_children) == (True, [])
+    assert all(mesh.client.task(each.task)["incomplete"] for each in report.incomplete)
+    _print(report, as_json=False)
+    assert "incomplete  transcribe for scans/3 (task " in capsys.readouterr().out
+    note = incomplete_of(mesh.client.trace(chain=report.chain))
+    assert note == "2 runs ended with an incomplete result: transcribe, index"
+    hidden = shown(msgspec.to_builtins(report), Grant(id="t", name="t", principal="ada"))
+    assert [each["key"] for each in hidden["incomplete"]] == ["", ""]
+
+
+def test_a_report_says_that_it_lists_only_some(mesh, monkeypatch):
+    monkeypatch.setattr(answers, "NOTICES_LIMIT", 0)
+    assert mesh.client.board.post({"scans/5": 5}).wait(timeout=60).is_cut
+
+
+def test_a_report_has_no_new_key_without_gaps_or_before_the_upgrade(mesh, monkeypatch):
+    whole = mesh.client.board.post({"scans/4": 4}).wait(timeout=60)
+    monkeypatch.setitem(INTRODUCED, INCOMPLETE_RUNS, NEWEST_VERSION + 1)
+    early = mesh.client.board.post({"scans/9": 9}).wait(timeout=60)
+    assert "incomplete" not in msgspec.to_builtins(whole) | msgspec.to_builtins(early)

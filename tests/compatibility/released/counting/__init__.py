@@ -1,0 +1,1 @@
+"""A recorded run that has counted answers under the rules of 200ed6fa."""

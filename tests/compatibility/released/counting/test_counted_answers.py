@@ -1,0 +1,21 @@
+"""A run of 200ed6fa replays under the rules by which it has counted its answers."""
+
+from pathlib import Path
+
+import pytest
+
+from mesh.agent.context import context
+from mesh.testing import ReplayMismatch, replay
+from tests.compatibility.released.counting.counted_agent import agent
+
+HISTORY = Path(__file__).with_name("counted_run.json")
+
+
+def test_an_earlier_run_replays_as_it_ran():
+    replay(HISTORY, agent)
+
+
+def test_it_would_not_under_the_present_rules(monkeypatch):
+    monkeypatch.setattr(context, "TALLY_SINCE", 0)
+    with pytest.raises(ReplayMismatch):
+        replay(HISTORY, agent)
