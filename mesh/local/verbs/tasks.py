@@ -262,6 +262,17 @@ VERBS = (
         rival_may_repeat=True,
     ),
     Verb(
+        "scores",
+        "Add up the scores of some authors, for a vote by feedback.",
+        arguments="authors",
+        notes="`authors`, the names of skills or agents. A restricted worker may name only the "
+        "skills that it may call.",
+        result="The sum and the number of the scores of each author that has any.",
+        senders=Sender.ANY_WORKER,
+        writes=False,
+        repeats=ALWAYS,
+    ),
+    Verb(
         "records",
         "List what the market knows of each agent's results.",
         arguments="skill",

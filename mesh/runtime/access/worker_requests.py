@@ -139,6 +139,12 @@ async def _feedback(request: Request) -> Any:
     return await request.pass_on(principal=request.grant.principal)
 
 
+async def _scores(request: Request) -> Any:
+    for author in request.argument("authors", list[str]):
+        require_skill(request.grant, author)
+    return await request.pass_on()
+
+
 async def _decide(request: Request) -> Any:
     _of_worker(request)
     require_skill(request.grant, request.argument("skill", str))
@@ -158,6 +164,7 @@ CHECKS: dict[str, verbs.Check] = {
     "publish": _publish,
     "send": _send,
     "feedback": _feedback,
+    "scores": _scores,
     "chain.post": _post,
     "chain.wait": _follow,
     "chain.cancel": _follow,
