@@ -360,6 +360,7 @@ def test_a_bad_score_is_stored_for_the_agent_that_answered(mesh, app):
 def test_answers_are_combined(mesh, app):
     combined = mesh.client.call("review", change="parser")
     assert [combined[rule] for rule in ("best", "vote", "agreed")] == ["hold", "ship", "ship"]
+    assert combined["dissent"] == ["cautious"]
 
 
 @example("build/decide.md", "# gate.py", peers=4)
