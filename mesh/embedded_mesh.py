@@ -244,7 +244,7 @@ class _Session:
             for agent in agents:
                 for part in _connect(agent, self._ownership, loop):
                     self._hosted[part] = agent.name
-            _await_subscriptions(self._ownership.socket())
+            await_subscriptions(self._ownership.socket())
             if self._watch is None:
                 self._watch = Watch(self._folder, _log_notice, has_logged)
                 self._watch.start()
@@ -318,7 +318,7 @@ def _connect(
     yield HostedAgent(agent, ownership)
 
 
-def _await_subscriptions(peer: Path) -> None:
+def await_subscriptions(peer: Path) -> None:
     """Wait until the agents' subscriptions are stored, or they would miss the first events."""
     try:
         problem = ask(peer, "topics.ready", timeout_s=ANSWER_S)["problem"]

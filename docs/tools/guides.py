@@ -38,6 +38,8 @@ GUIDES = {
     "mesh init": "docs/operate/many-hosts.md",
     "mesh invite": "docs/operate/many-hosts.md",
     "mesh join": "docs/operate/many-hosts.md",
+    "mesh lock": "docs/build/commands.md#run-a-command-under-a-lock",
+    "mesh offer": "docs/build/commands.md",
     "mesh mcp": "docs/build/http-mcp-a2a.md#serve-skills-over-mcp",
     "mesh migrate": "docs/operate/upgrade.md#migrate-from-a-release-without-partitions",
     "mesh board feedback": "docs/build/bid-for-tasks.md#score-a-result",

@@ -17,7 +17,11 @@ from docs.tools.markup import link_to, paragraphs, prose, table
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = {
-    "agents": ("Agents", "mesh.Agent mesh.agent.Actor mesh.Duration mesh.Sensitive mesh.agent.*"),
+    "agents": (
+        "Agents",
+        """mesh.Agent mesh.agent.Actor mesh.Duration mesh.Sensitive mesh.agent.*
+        mesh.commands.skills.add_command""",
+    ),
     "context": (
         "The context",
         """mesh.Context mesh.agent.ChildHandle mesh.agent.Memory mesh.agent.MemoryBatch

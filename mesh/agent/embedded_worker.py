@@ -12,6 +12,8 @@ import socket
 import threading
 import time
 from functools import cache
+from pathlib import Path
+from typing import Protocol
 
 from mesh.agent.declaration.agent import Agent, Loop
 from mesh.agent.process.execution import end_returned
@@ -20,7 +22,7 @@ from mesh.agent.worker import LEFT, OLDER_PEER, Worker
 from mesh.local import errors
 from mesh.local.ipc.connecting import connected
 from mesh.local.messages import JobEnd, LocalJob, Ping, Pong, Refused, Rival, Run, Welcome
-from mesh.local.ownership import ANSWER_S, Ownership
+from mesh.local.ownership import ANSWER_S
 from mesh.local.peer_watchdog import FIRST_PAUSE_S, LONGEST_PAUSE_S
 
 REGISTERED = 2
@@ -144,6 +146,16 @@ class EmbeddedWorker(Worker):
         self._answered.set()
 
 
+class LocalPeers(Protocol):
+    """The peers on this machine that an agent may connect to, such as those of an `Ownership`."""
+
+    def socket(self) -> Path:
+        """Return the local socket of one that runs, or raise `NoPeer`."""
+
+    def revive(self) -> bool:
+        """Start them again if they have crashed, and if that is this process's job."""
+
+
 class HostedAgent:
     """Keeps an agent, as it is defined now, connected to the mesh of a folder.
 
@@ -152,10 +164,10 @@ class HostedAgent:
         NoPeer: No peer answers.
     """
 
-    def __init__(self, agent: Agent, ownership: Ownership, loop: LoopHost | None = None) -> None:
+    def __init__(self, agent: Agent, peers: LocalPeers, loop: LoopHost | None = None) -> None:
         self._agent = copy.copy(agent)
         self._agent.skills = dict(agent.skills)  # A notebook may go on changing them.
-        self._ownership = ownership
+        self._peers = peers
         self._leaves = threading.Event()
         self._leaving: list[EmbeddedWorker] = []
         """Earlier workers, which finish what they have begun."""
@@ -207,7 +219,7 @@ class HostedAgent:
         self._worker.ended.wait()
 
     def _connect(self, loop: LoopHost, until: threading.Event | None) -> EmbeddedWorker:
-        address = self._ownership.socket()
+        address = self._peers.socket()
         try:
             sock = connected(str(address), time.monotonic() + ANSWER_S)
         except OSError as error:
@@ -230,7 +242,7 @@ class HostedAgent:
         name, pause_s, said = self._agent.name, FIRST_PAUSE_S, ""
         while not self._leaves.wait(pause_s):
             try:
-                self._ownership.revive()  # If the watchdog is first, this waits for it.
+                self._peers.revive()  # If the watchdog is first, this waits for it.
                 self._worker = self._connect(self._worker.loop, self._worker.until)
             except (errors.MeshError, OSError) as error:
                 if said != (said := str(error)):

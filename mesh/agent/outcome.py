@@ -13,6 +13,10 @@ ASKED_PAUSE = "__mesh_asked_pause__"
 """The attribute that carries a `RetryAfter` delay on a framework's own exception, in seconds."""
 
 
+class Explained(MeshError):
+    """An error whose message says everything, so that a task shows no traceback. Internal."""
+
+
 class NoRetry(MeshError):
     """Raise this in a handler to fail the task without a retry, on this peer or any other."""
 

@@ -19,7 +19,7 @@ import threading
 import traceback
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
 from functools import partial
-from itertools import chain
+from itertools import chain, count
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
@@ -27,7 +27,7 @@ import msgspec
 from mesh.agent.context.context import Context
 from mesh.agent.declaration.agent import Agent, Loop, Skill
 from mesh.agent.jobs import leaked_threads
-from mesh.agent.jobs.running import IN_WORKER
+from mesh.agent.jobs.running import IN_WORKER, PREPARE
 from mesh.agent.masking.egress import checked
 from mesh.agent.outcome import Cancelled
 from mesh.agent.process import interpreter, lifetime
@@ -134,6 +134,9 @@ class Worker:
         self._overdue: Overdue | None = None
         """The message that the loop has yet to answer."""
         self._may_ask_to_retire = False
+        self._lease_pings: dict[int, tuple[int, Callable[[float | None], None]]] = {}
+        """By the number of an unanswered ping, its job and who takes the answer."""
+        self._lease_numbers = count(-1, -1)
         self.peer = ""
         self.labels = tuple(sorted({label for agent in agents for label in agent.labels}))
         for agent in agents:
@@ -175,6 +178,9 @@ class Worker:
         return list(dict.fromkeys(chain(self._runners.values(), *self._quoting.values())))
 
     def _start_threads(self, *, loop_may_read: bool) -> None:
+        for skill in (skill for agent in self._agents for skill in agent.skills.values()):
+            if (prepare := getattr(skill.function, PREPARE, None)) is not None:
+                prepare()
         runners = self._all_runners()
         loop_may_read &= not any(isinstance(runner, ThreadRunner) for runner in runners)
         loop_reads = loop_may_read and self._loop.watch(self._descriptor, self._inbox.read_on_loop)
@@ -281,6 +287,15 @@ class Worker:
     def send(self, message: LocalMessage) -> None:
         """Sends a handler's message to the peer."""
         self._outbox.send(checked(message))
+
+    def ask_lease(self, job: int, answered: Callable[[float | None], None]) -> None:
+        """Ask for how many seconds an exclusive job may still run. An older peer answers None.
+
+        The answer never comes if the peer is lost meanwhile.
+        """
+        number = next(self._lease_numbers)
+        self._lease_pings[number] = job, answered
+        self._outbox.send(Ping(request=number, job=job))
 
     @property
     def children(self) -> "Children":
@@ -427,6 +442,8 @@ class Worker:
                 self._welcomed(message)
             case Goodbye():
                 self._drain()
+            case Pong() if asked := self._lease_pings.pop(message.request, None):
+                asked[1](message.lease_ms / 1000 if message.lease_ms >= 0 else None)
             case Pong() if self.is_embedded and message.request == LEFT:
                 # Any other worker may see the answers to its supervisor's pings.
                 self._give_back(list(self._runner_of), hand_over=True)
@@ -612,6 +629,10 @@ class Worker:
         runner = self._runner_of.pop(job)
         self._on_loop.pop(job, None)
         self._scopes.pop(job, None)
+        if self._lease_pings:
+            for number, (asker, _) in self._lease_pings.copy().items():
+                if asker == job:
+                    self._lease_pings.pop(number, None)
         parking = self._parkings.pop(job, None)
         if parking is not None and parking.state != "running":
             runner.slot_changed(False)

@@ -305,6 +305,7 @@ MESH = Group(
             "publish": Verb("data.topics:publish", remote=True),
             "topics": _TOPICS,
             "blob": _BLOB,
+            "lock": Verb("data.lock:lock", remote="explicit"),
         },
         "Decisions": {
             "decide": Verb("data.decisions:decide"),
@@ -314,6 +315,7 @@ MESH = Group(
         "Agents and workers": {
             "agents": Verb("observe.agents:agents", remote=True),
             "reload": Verb("cluster.reload:reload"),
+            "offer": Verb("cluster.offer:offer"),
             "worker": Verb("cluster.worker:worker"),
             "workers": Verb("observe.workers_and_backlog:workers", remote=True),
             "backlog": Verb("observe.workers_and_backlog:backlog", remote=True),

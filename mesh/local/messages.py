@@ -303,6 +303,8 @@ class Ping(LocalMessage, frozen=True, tag="ping"):
     """Is the peer's loop alive? A stopped process keeps its socket open."""
 
     request: int
+    job: int = 0
+    """A worker asks how long this exclusive job may still run. Its `request` is then negative."""
 
 
 class Pong(LocalMessage, frozen=True, tag="pong"):
@@ -310,6 +312,8 @@ class Pong(LocalMessage, frozen=True, tag="pong"):
 
     request: int
     is_moving: bool = False
+    lease_ms: int = -1
+    """How long the job of the ping may still run. An older peer does not say."""
 
 
 # Workers.

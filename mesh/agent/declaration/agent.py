@@ -886,6 +886,24 @@ class Agent:
         declare: Any = self.workflow if is_workflow else self.skill
         return declare(name=called, **limits)(handler)
 
+    def add_command(
+        self, name: str, words: str | Sequence[str | os.PathLike[str]], /, **how: Any
+    ) -> Any:
+        """Registers a command, such as a script or a coding agent, as a skill.
+
+        It runs once for each attempt, reads its inputs from stdin, and prints its result. None of
+        its processes outlives the attempt.
+
+        Args:
+            name: The skill's name.
+            words: The program and its arguments. No shell runs them.
+            **how: The options of `mesh.commands.skills.add_command`.
+
+        Returns:
+            The handler, which callers can pass instead of the skill's name.
+        """
+        return import_module("mesh.commands.skills").add_command(self, name, words, **how)
+
     def add_mcp(self, server: str | Sequence[str], /, **how: Any) -> list[Any]:
         """Registers each tool of a Model Context Protocol (MCP) server as a skill.
 

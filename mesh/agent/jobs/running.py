@@ -9,6 +9,8 @@ CURRENT: ContextVar[Callable[[], Any] | None] = ContextVar("mesh_context", defau
 """Set by whoever runs a handler. A function, since most handlers never need their context."""
 IN_WORKER = threading.Event()
 """Set once this process does nothing but run handlers, which an embedded mesh's never does."""
+PREPARE = "__mesh_prepare__"
+"""An attribute of a handler: a quick function that a worker calls before it takes jobs."""
 
 
 def running_context() -> Any:

@@ -24,6 +24,7 @@ from mesh.agent.masking.redaction import redactor
 from mesh.agent.outcome import (
     ASKED_PAUSE,
     Cancelled,
+    Explained,
     GoOn,
     NoRetry,
     Result,
@@ -126,7 +127,8 @@ def end_with_error(
         name, text = _said(verdict.bound, "kind"), text_of(_said(verdict.bound, "message"))
     else:
         name = name_of(verdict.error)
-        text = text_of(error) if type(error) is InvalidInput else story_in(error, verdict.error)
+        is_plain = type(error) is InvalidInput or issubclass(type(error), Explained)
+        text = text_of(error) if is_plain else story_in(error, verdict.error)
     return JobEnd(
         job=job,
         status=verdict.status,

@@ -3,6 +3,7 @@
 import os
 import re
 import sys
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
@@ -16,6 +17,34 @@ from mesh.cli.terminal.output import USAGE, fail, line_of, print_json, say
 TOKEN_VARIABLE = "MESH_WORKER_TOKEN"  # noqa: S105
 DEFAULT_NAME, DEFAULT_VALID = "workers", "365d"
 INVITING_S = 30.0
+
+LabelOption = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--label",
+        "--labels",
+        metavar="LABEL,…",
+        help="Labels that tasks can require, such as gpu or zone=eu-1. Can be repeated.",
+    ),
+]
+ConnectOption = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--connect",
+        metavar="HOST:PORT",
+        help="A peer's handshake port to try before those in the token. Can be repeated.",
+    ),
+]
+DrainOption = Annotated[
+    float, duration_option("--drain", "How long attempts may go on after SIGTERM.")
+]
+OutageOption = Annotated[
+    float, duration_option("--outage", "How long plain tasks go on while no peer answers.")
+]
+SecretsFileOption = Annotated[
+    Path | None,
+    typer.Option("--secrets", metavar="FILE", help="A TOML file with the sources of secrets."),
+]
 
 
 def worker(
@@ -46,33 +75,11 @@ def worker(
             help="How many attempts of each skill run at once. Defaults to what the skill says.",
         ),
     ] = None,
-    labels: Annotated[
-        list[str] | None,
-        typer.Option(
-            "--label",
-            "--labels",
-            metavar="LABEL,…",
-            help="Labels that tasks can require, such as gpu or zone=eu-1. Can be repeated.",
-        ),
-    ] = None,
-    connect: Annotated[
-        list[str] | None,
-        typer.Option(
-            "--connect",
-            metavar="HOST:PORT",
-            help="A peer's handshake port to try before those in the token. Can be repeated.",
-        ),
-    ] = None,
-    drain_s: Annotated[
-        float, duration_option("--drain", "How long attempts may go on after SIGTERM.")
-    ] = 25.0,
-    outage_s: Annotated[
-        float, duration_option("--outage", "How long plain tasks go on while no peer answers.")
-    ] = 300.0,  # This is `mesh.limits.OUTAGE_S`, whose module the help must not load.
-    secrets: Annotated[
-        Path | None,
-        typer.Option("--secrets", metavar="FILE", help="A TOML file with the sources of secrets."),
-    ] = None,
+    labels: LabelOption = None,
+    connect: ConnectOption = None,
+    drain_s: DrainOption = 25.0,
+    outage_s: OutageOption = 300.0,  # This is `mesh.limits.OUTAGE_S`, which the help must not load.
+    secrets: SecretsFileOption = None,
     ready_file: Annotated[
         Path | None,
         typer.Option(
@@ -90,6 +97,27 @@ def worker(
 
         --json prints `{"name", "peer", "pid"}` once it takes work.
     """
+    options = [f"--slots={slots or 0}", *[f"--label={label}" for label in labels_given(labels)]]
+    work(
+        agents, token, name=name, options=options, connect=connect, drain_s=drain_s,
+        outage_s=outage_s, secrets=secrets, ready_file=ready_file, as_json=as_json,
+    )  # fmt: skip
+
+
+def work(
+    agents: list[str],
+    token: str | None,
+    *,
+    name: str | None = None,
+    options: Sequence[str] = (),
+    connect: list[str] | None,
+    drain_s: float,
+    outage_s: float,
+    secrets: Path | None,
+    ready_file: Path | None = None,
+    as_json: bool,
+) -> None:
+    """Run agent files as a remote worker until it has drained. Its handlers get `options`."""
     import gc
 
     from mesh.cli.cluster.settings import checked_secrets
@@ -101,7 +129,7 @@ def worker(
     from protocols.errors import ConfigurationError
 
     name = _checked_name(name)
-    doors, options = addresses_of(connect or [], "--connect"), _handlers_options(slots, labels)
+    doors = addresses_of(connect or [], "--connect")
     if secrets:
         from mesh.agent.vault import name_sources
 
@@ -136,14 +164,14 @@ def _checked_name(name: str | None) -> str:
     return name
 
 
-def _handlers_options(slots: int | None, words: list[str] | None) -> list[str]:
+def labels_given(words: list[str] | None) -> list[str]:
+    """Return the labels of repeated ``--label`` options."""
     from mesh.local.options import labels
 
     try:
-        checked = labels([label for word in words or () for label in word.split(",")])
+        return list(labels([label for word in words or () for label in word.split(",")]))
     except ValueError as error:
         fail(f"--label: {error}", USAGE)
-    return [f"--slots={slots or 0}", *[f"--label={label}" for label in checked]]
 
 
 def _token_text(given: str | None) -> str:

@@ -29,8 +29,8 @@ PrincipalOption = Annotated[
 ]
 
 
-def budget_given(words: list[str] | None) -> dict[str, Any] | None:
-    """What ``--budget`` says, as the option of a client."""
+def budget_given(words: list[str] | None, flag: str = "--budget") -> dict[str, Any] | None:
+    """Return the amounts that an option such as ``--budget`` gives, as a client takes them."""
     from mesh.local.amounts import budget_of
     from mesh.local.parsing.durations import seconds_of
 
@@ -44,11 +44,11 @@ def budget_given(words: list[str] | None) -> dict[str, Any] | None:
             given[unit] = word == "ask" or read(number)
         except ValueError:
             text = f"{word!r}: write a unit and a number, such as tokens=20000 or usd=1.5"
-            raise typer.BadParameter(text, param_hint="--budget") from None
+            raise typer.BadParameter(text, param_hint=flag) from None
     try:
         budget_of(given)
     except (TypeError, ValueError) as error:
-        raise typer.BadParameter(str(error), param_hint="--budget") from None
+        raise typer.BadParameter(str(error), param_hint=flag) from None
     return given
 
 

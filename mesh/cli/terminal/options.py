@@ -17,6 +17,10 @@ DirOption = Annotated[
         help="The mesh folder. Defaults to $MESH_DIR, then the nearest .mesh.",
     ),
 ]
+CommandArgument = Annotated[
+    list[str],
+    typer.Argument(metavar="-- COMMAND…", help="A program and its arguments. No shell runs them."),
+]
 
 
 class TakesNumbers(TyperCommand):

@@ -2,7 +2,7 @@
 
 `mesh mcp` serves skills as MCP tools, using the modules `offer`, `runs`, `media`, `server` and
 `http`. `Agent.add_mcp` registers an MCP server's tools as skills, using `tools`, `values`,
-`connection`, `endpoints` and `guard`. Both use the official MCP SDK.
+`connection` and `endpoints`. Both use the official MCP SDK.
 """
 
 from importlib.util import find_spec

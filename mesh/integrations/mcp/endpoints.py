@@ -17,9 +17,9 @@ from mcp.client.streamable_http import MCP_SESSION_ID, streamable_http_client
 
 from mesh.agent.masking.redaction import redactor
 from mesh.agent.vault import SECRET_REFERENCE, NoSecret, with_secrets
+from mesh.commands.guarded import guard_words
 from mesh.retry_headers import seconds_to_wait
 
-GUARD = Path(__file__).with_name("guard.py")
 LINES_KEPT = 5
 """The number of recent lines of a server's stderr that error messages quote."""
 LINE_LIMIT = 64 * 1024
@@ -55,9 +55,11 @@ class Command:
     @asynccontextmanager
     async def opened(self) -> AsyncIterator[tuple[Any, Any]]:
         """Starts the server, and yields the streams for reading from it and writing to it."""
+        # The SDK starts a server in a new session, which the kill of a worker does not reach.
+        python, *arguments = guard_words("--server", *self._words)
         parameters = StdioServerParameters(
-            command=sys.executable,
-            args=["-I", "-S", str(GUARD), str(os.getpid()), *self._words],
+            command=python,
+            args=arguments,
             env=await _with_secrets(self._env),
             cwd=self._cwd,
         )

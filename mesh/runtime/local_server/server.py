@@ -446,7 +446,7 @@ class LocalServer:
         match message:
             case Refused():
                 connection.send(message)
-            case Ping():
+            case Ping() if not (message.job and connection.role == "worker"):
                 connection.send(self.pong(message.request))
             case Hello():
                 self._hello(connection, message)

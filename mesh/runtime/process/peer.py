@@ -449,7 +449,7 @@ class PeerProcess:
             version=self._core.version,
             board=self._core.board.catch_up,
             mesh_excess=self._core.tasks.excess_of_reactions,
-            has_lease=lambda *attempt: self._core.tasks.lease_until(*attempt) > time.monotonic_ns(),
+            lease_left_ns=lambda *it: self._core.tasks.lease_until(*it) - time.monotonic_ns(),
         )
         self._signs = SignsService(self._core, self._workers.with_default_slot, self._is_loading)
         self._membership.watch_hosting_limit(self._workers.limit_to)

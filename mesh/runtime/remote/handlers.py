@@ -138,7 +138,7 @@ class HandlerProcess:
                 continue
             if header.type == "replay":
                 self._replays.add(header.request)
-            elif header.type == "pong":
+            elif header.type == "pong" and header.request >= 0:  # Others are about leases.
                 self.pong = header.request
             elif header.type == "overdue":
                 self.is_asked_to_retire = True

@@ -26,6 +26,8 @@ from mesh.local.messages import (
     LocalMessage,
     Log,
     Park,
+    Ping,
+    Pong,
     Price,
     Progress,
     Refused,
@@ -81,6 +83,7 @@ from protocols.tasks.events import (
     StopQuote,
 )
 from protocols.tasks.messages import RETURNED
+from protocols.tasks.parameters import LEASE_TTL_MS
 from protocols.tasks.reactions.reactions import TOO_EARLY
 from protocols.tasks.skill_specs import has_scoped_limits, reactions_in
 from protocols.versions import NEWEST_VERSION, ActiveVersion
@@ -107,7 +110,7 @@ class WorkerHost:
         secrets: the file that says where workers find secrets; "" for the environment alone.
         name: the peer's, for inline handlers.
         version: the mesh version, by default the newest.
-        has_lease: whether an exclusive attempt, given by task and number, may still run.
+        lease_left_ns: how long an exclusive attempt, given by task and number, may still run.
         board: how far the peer's copy of the blackboard is.
         mesh_excess: which limit of the whole mesh some skills would exceed.
     """
@@ -126,7 +129,7 @@ class WorkerHost:
         secrets: str = "",
         name: str = "",
         version: ActiveVersion | None = None,
-        has_lease: Callable[[str, int], bool] = lambda task, attempt: False,
+        lease_left_ns: Callable[[str, int], int] = lambda task, attempt: 0,
         board: BoardCopy | None = None,
         mesh_excess: MeshExcess = lambda command: "",
     ) -> None:
@@ -163,9 +166,11 @@ class WorkerHost:
             driver, self._skills, self.fleet, self._attempts, self._declare
         )
         self._replacements = Replacements(self, self._skills, self._reports, show)
+        self._lease_left_ns = lease_left_ns
         self._retirements = Retirements(
-            self._attempts, stop_grace_s, self._replacements.replace_stuck, has_lease
-        )
+            self._attempts, stop_grace_s, self._replacements.replace_stuck,
+            lambda task, attempt: lease_left_ns(task, attempt) > 0,
+        )  # fmt: skip
 
     # What there is to run.
 
@@ -581,6 +586,10 @@ class WorkerHost:
                     if isinstance(message, Park):
                         self.fleet.set_parked(message.job, message.waiting)
                     self._attempts.said(message)
+            case Ping():
+                link.send(
+                    Pong(request=message.request, lease_ms=self._lease_ms(worker, message.job))
+                )
             case Waiting():
                 self._attempts.wait_at(worker, message.jobs)
                 self._blocked.heard(worker, message)
@@ -601,6 +610,12 @@ class WorkerHost:
                 self._declare()
             case _:
                 self._log.warning("worker-message-ignored", kind=type(message).__name__)
+
+    def _lease_ms(self, worker: WorkerLink, number: int) -> int:
+        if not self._attempts.are_of(worker, number):
+            return 0
+        left_ms = self._lease_left_ns(*self._attempts.running[number].id[1:]) // MILLISECOND_NS
+        return left_ms if 0 < left_ms <= LEASE_TTL_MS else 0  # One that has ended has no limit.
 
     def _resize(self, worker: WorkerLink, message: Resize) -> None:
         # After one crash, an older leader would resume hundreds of runs one at a time.

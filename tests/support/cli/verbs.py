@@ -11,6 +11,7 @@ USAGE = 2
 ASKING: dict[str, list[str]] = {
     "peers": [], "reload": ["peer-1"], "invite": [], "top": ["--once"], "mcp": [],
     "workers": [], "backlog": [],
+    "offer": ["skill", "true"], "lock": ["name", "true"],
     "partitions": [], "recover": [], "upgrade status": [], "upgrade finalize": [],
     "call": ["echo", "text=x"], "submit": ["echo", "text=x"], "map": ["echo", "inputs.jsonl"],
     "tasks": [], "task": ["abcdefghij"], "cancel": ["abcdefghij"], "why": ["abcdefghij"],

@@ -51,6 +51,14 @@ def test_calls_streams_actors_events_and_blobs(run):
     assert run("blob get " + run("blob put sums.csv")) == "a,b\n20,22"
 
 
+def test_a_command_runs_under_a_lock_that_the_token_grants(run, gateway, mint, monkeypatch):
+    monkeypatch.setenv("MESH_TOKEN", mint(locks=["jobs/"]))
+    assert "--locks" in run(f"lock other --url {gateway.url} -- touch ran", 1)
+    assert not Path("ran").exists()
+    run(f"lock jobs/a --url {gateway.url} -- touch ran")
+    assert Path("ran").exists()
+
+
 def test_runs_are_listed_and_steered(run):
     held, unwanted, asking = run("submit hold"), run("submit hold --key k"), run("submit approve")
     for listing in ("tasks", "workflows"):

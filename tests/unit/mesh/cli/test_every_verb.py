@@ -24,7 +24,7 @@ ELSEWHERE = {
 """Verbs that make their own mesh, or need none; their own tests give them wrong arguments."""
 TAKING_ANY = (
     "call", "submit", "cancel", "redrive", "revoke", "decide", "electors add", "electors remove",
-    "electors recover",
+    "electors recover", "offer", "lock",
 )  # fmt: skip
 """Verbs that take any number of words, or are wrong without one."""
 

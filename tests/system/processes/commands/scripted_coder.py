@@ -1,0 +1,150 @@
+"""Runs a coding agent as the manual offers it, against a scripted model.
+
+    unshare -rnp --fork … python -m tests.system.processes.commands.scripted_coder PROGRAM FOLDER
+
+The model has the agent write its prompt's last word into a file, and then answers. It refuses a
+prompt that ends with `REFUSED`. This prints what the caller saw of both tasks, as JSON.
+"""
+
+import http.server
+import json
+import os
+import re
+import shlex
+import socket
+import subprocess
+import sys
+import threading
+from pathlib import Path
+
+from tests.support.pages import blocks
+from tests.support.paths import ROOT
+from tests.support.processes.commands import git, repository
+from tests.support.processes.fleet import first_line
+from tests.support.processes.rig import local_mesh, start_cli
+
+READ, CACHED, WRITTEN = 1000, 400, 50
+"""The tokens of each request."""
+ANSWER, REFUSAL = "I have written it.", "the scripted model refuses"
+
+
+def responses_events(word, has_written):
+    arguments = json.dumps({"cmd": f"echo {word} > new"})
+    item = {"type": "function_call", "call_id": "1", "name": "exec_command", "arguments": arguments}
+    if has_written:
+        content = [{"type": "output_text", "text": ANSWER}]
+        item = {"type": "message", "role": "assistant", "content": content}
+    usage = {"input_tokens": READ, "output_tokens": WRITTEN, "total_tokens": READ + WRITTEN}
+    usage["input_tokens_details"] = {"cached_tokens": CACHED}
+    yield {"type": "response.output_item.done", "item": item}
+    yield {"type": "response.completed", "response": {"id": "r", "usage": usage}}
+
+
+def gemini_events(word, has_written):
+    call = {"name": "write_file", "args": {"file_path": "new", "content": f"{word}\n"}}
+    part = {"text": ANSWER} if has_written else {"functionCall": call}
+    usage = {"promptTokenCount": READ, "candidatesTokenCount": WRITTEN}
+    usage |= {"cachedContentTokenCount": CACHED, "totalTokenCount": READ + WRITTEN}
+    candidate = {"content": {"role": "model", "parts": [part]}, "finishReason": "STOP"}
+    yield {"candidates": [candidate], "usageMetadata": usage}
+
+
+def chat_events(word, has_written):
+    arguments = json.dumps({"command": f"echo {word} > new", "description": "Writes the file"})
+    call = {"index": 0, "id": "1", "function": {"name": "bash", "arguments": arguments}}
+    delta = {"content": ANSWER} if has_written else {"tool_calls": [call]}
+    usage = {"prompt_tokens": READ, "completion_tokens": WRITTEN, "total_tokens": READ + WRITTEN}
+    usage["prompt_tokens_details"] = {"cached_tokens": CACHED}
+    yield {"choices": [{"index": 0, "delta": delta}]}
+    reason = "stop" if has_written else "tool_calls"
+    yield {"choices": [{"index": 0, "delta": {}, "finish_reason": reason}], "usage": usage}
+
+
+class Model(http.server.BaseHTTPRequestHandler):
+    """OpenAI's two APIs and Gemini's, as far as one streamed item."""
+
+    def do_POST(self):
+        text = self.rfile.read(int(self.headers["content-length"])).decode()
+        word = re.findall(r"Write down (\w+)", text)[-1]
+        request = json.loads(text)
+        turns = json.dumps([request.get(name) for name in ("input", "contents", "messages")])
+        has_written = bool(
+            re.search('"(function_call_output|functionResponse|tool_call_id)"', turns)
+        )
+        if word == "REFUSED":
+            self.answer(400, "application/json", json.dumps({"error": {"message": REFUSAL}}))
+            return
+        script = {"responses": responses_events, "completions": chat_events}
+        events = script.get(self.path.rpartition("/")[2], gemini_events)
+        # A request without tools asks for the session's title.
+        lines = map(json.dumps, events(word, has_written or not request.get("tools")))
+        self.answer(200, "text/event-stream", "".join(f"data: {line}\n\n" for line in lines))
+
+    def answer(self, status, kind, body):
+        self.send_response(status)
+        self.send_header("content-type", kind)
+        self.end_headers()
+        self.wfile.write(body.encode())
+
+    def log_message(self, *_):
+        pass
+
+
+def configure(home, url):
+    """Point all three agents at the model, as a user's own configuration would."""
+    prices = {"input": 1, "output": 10, "cache_read": 0.1}
+    provider = {"npm": "@ai-sdk/openai-compatible", "options": {"baseURL": f"{url}/v1"}}
+    provider["models"] = {"scripted": {"cost": prices}}
+    files = {
+        ".codex/config.toml": 'model_provider = "local"\n[model_providers.local]\n'
+        f'name = "local"\nbase_url = "{url}/v1"\n',
+        ".gemini/settings.json": json.dumps({
+            "security": {"auth": {"selectedType": "gemini-api-key"}},
+            "privacy": {"usageStatisticsEnabled": False},
+        }),
+        ".config/opencode/opencode.json": json.dumps({
+            "model": "local/scripted", "provider": {"local": provider}, "autoupdate": False,
+        }),
+    }  # fmt: skip
+    for name, text in files.items():
+        (home / name).parent.mkdir(parents=True)
+        (home / name).write_text(text)
+    os.environ.update(GEMINI_API_KEY="scripted", GOOGLE_GEMINI_BASE_URL=url)
+    os.environ.update(OPENCODE_DISABLE_MODELS_FETCH="1", npm_config_offline="true")
+
+
+def documented(program):
+    [text] = [
+        it.text for it in blocks(ROOT / "docs/build/commands.md") if f"-- {program} " in it.text
+    ]
+    return shlex.split(text.replace("\\\n", ""))[1:]
+
+
+def main(program, home):
+    assert [name for _, name in socket.if_nameindex()] == ["lo"], "only loopback may be in reach"
+    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Model)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    configure(home, f"http://127.0.0.1:{server.server_port}")
+    repo, seen = repository(home / "repo"), {}
+    with local_mesh(home, 1) as mesh, mesh.client() as client:
+        verb, *words = documented(program)
+        with start_cli(verb, "--json", "--dir", str(mesh.path), *words, cwd=repo) as offer:
+            try:
+                first_line(offer)
+                for word in ("tide", "REFUSED"):
+                    caller = client.options(budget={"usd": 5}, retries=0)
+                    task = caller.submit("fix", prompt=f"Write down {word}")
+                    task.outcome(240)
+                    seen[word] = client.task(task.id)
+            finally:
+                offer.terminate()
+        seen["status"] = git(repo, "status", "--short")
+        if patch := (seen["tide"].get("result") or {}).get("patch"):
+            git(repo, "apply", stdin=client.blobs.get(patch))
+            seen["applied"] = (repo / "new").read_text()
+    print(json.dumps(seen))
+
+
+if __name__ == "__main__":
+    main(sys.argv[1], Path(sys.argv[2]))
