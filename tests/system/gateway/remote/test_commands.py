@@ -17,7 +17,7 @@ def remote_commands(group=MESH, before=""):
     for name, each in group.verbs.items():
         if isinstance(each, Group):
             yield from remote_commands(each, f"{before}{name} ")
-        elif each.remote:
+        elif each.remote not in (False, "explicit"):
             yield before + name
 
 
