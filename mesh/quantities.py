@@ -1,4 +1,4 @@
-"""The one format of dollars, and the one of sizes, in all text for people.
+"""The one format of dollars, of sizes and of exact durations, in all text for people.
 
 Output for programs has plain numbers instead.
 """
@@ -6,6 +6,7 @@ Output for programs has plain numbers instead.
 from collections.abc import Mapping
 
 SIZE_UNITS = ("KiB", "MiB", "GiB", "TiB")
+TIME_UNITS = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 
 
 def usd_text(usd: float) -> str:
@@ -28,6 +29,19 @@ def size_text(count: float, limit: int | None = None) -> str:
             text = f"{amount:,.{int(amount < 1000)}f}".removesuffix(".0") + f" {unit}"
     is_ambiguous = limit is not None and limit != count and text == size_text(limit)
     return f"{text} ({exact})" if is_ambiguous else text
+
+
+def exact_duration(seconds: float) -> str:
+    """Format a time with every unit that it needs: "250 ms", "1.5 s", "1 h 30 min"."""
+    milliseconds = round(seconds * 1000)
+    if milliseconds < 1000:
+        return f"{milliseconds} ms" if milliseconds else "0"
+    words = []
+    for size, unit in TIME_UNITS[:-1]:
+        count, milliseconds = divmod(milliseconds, size * 1000)
+        words.append(f"{count} {unit}" if count else "")
+    words.append(f"{milliseconds / 1000:g} s" if milliseconds else "")
+    return " ".join(filter(None, words))
 
 
 def amounts_text(amounts: Mapping[str, float]) -> str:

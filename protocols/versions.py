@@ -17,6 +17,10 @@ OLDEST_VERSION = 7
 NEWEST_VERSION = 12
 INTRODUCED: dict[str, int] = {
     "encrypted backups": 12,
+    "reloads.settings-request": 12,
+    "reloads.settings-reply": 12,
+    "protocols.reloads.Setting": 12,
+    "protocols.reloads.FileReloaded:is_new": 12,
     "auction.invite-quotes": 9,
     "auction.reveal-quotes": 9,
     "tasks.reserve-for-quote": 9,

@@ -24,6 +24,8 @@ GUIDES = {
     "mesh chain trace": "docs/build/chains.md#limit-a-chain",
     "mesh chain wait": "docs/build/chains.md#post-entries-and-wait",
     "mesh compact": "docs/operate/manage-data.md#limit-disk-space",
+    "mesh config reset": "docs/operate/many-hosts.md#change-a-setting",
+    "mesh config show": "docs/operate/many-hosts.md#change-a-setting",
     "mesh connect": "docs/operate/many-hosts.md",
     "mesh demo": "docs/start/demo.md",
     "mesh doctor": "docs/operate/manage-data.md#limit-disk-space",

@@ -89,6 +89,11 @@ _ACTORS = _group(
     },
     default="ls",
 )
+_CONFIG = _group(
+    "Show and reset the peers' settings. `mesh config` is short for `mesh config show`.",
+    {"show": Verb("cluster.config:show"), "reset": Verb("cluster.config:reset")},
+    default="show",
+)
 _QUEUE = _group(
     "Pause, resume and prioritise work. `mesh queue` is short for `mesh queue ls`.",
     {
@@ -340,6 +345,7 @@ MESH = Group(
             "invite": Verb("cluster.hosts:invite"),
             "join": Verb("cluster.hosts:join"),
             "serve": Verb("cluster.hosts:serve"),
+            "config": _CONFIG,
             "connect": Verb("cluster.hosts:connect"),
             "drain": Verb("cluster.drain_and_remove:drain"),
             "remove": Verb("cluster.drain_and_remove:remove"),

@@ -41,7 +41,7 @@ from protocols.partitions.events import (
 )
 from protocols.partitions.routes import peer_of
 from protocols.partitions.storage.checksum import DAMAGED
-from protocols.reloads import ReloadReceived
+from protocols.reloads import ReloadReceived, SettingsReceived
 from protocols.signals import CredentialRenewed, SlotsWon, VectorAwaited
 from protocols.tasks.events import (
     AttemptsFailed,
@@ -94,7 +94,7 @@ ANSWERS = frozenset(
         QuestionsListed, StepAnswered, StepsRecalled, TaskLookedUp, TasksAttached, TasksListed,
         PartsRead, RegisterSwapped, RunAnswered, Committed, LeaderReported, ReplicasSurveyed,
         EndsRead, LeaderAnswered, ReloadReceived, RosterReceived, BackupReceived,
-        CopiesCounted, EventSearchReceived,
+        CopiesCounted, EventSearchReceived, SettingsReceived,
         CopyMessageReceived, ChainReported,
     }
 )  # fmt: skip

@@ -32,7 +32,7 @@ import fcntl
 import os
 import re
 import stat
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -40,6 +40,7 @@ from typing import Any
 import msgspec
 
 from mesh.local.ipc.discovery import (
+    BY_OPTION,
     FOLDER_LINK,
     LOCK_FILE,
     MESH_FILE,
@@ -296,6 +297,7 @@ class MeshFolder:
             door=door,
             curve=curve.hex(),
             agents=list(agents),
+            origins={"agents": BY_OPTION} if agents else {},
         )
         with self.locked():
             mesh = self.read()
@@ -362,16 +364,19 @@ class MeshFolder:
         board_quota: int | None = None,
         chain_tasks: int | None = None,
         env_file: str | None = None,
+        retention_text: str = "",
+        origins: Mapping[str, str] | None = None,
     ) -> PeerEntry:
         """Changes what is said of a peer; None leaves as it is, and no change writes nothing.
+
+        Whoever sets something new passes its `origins` too, as `set_by` does.
 
         Raises:
             ConfigurationError: no such peer, or the folder is not writable.
         """
-        with self.locked():
-            mesh = self.read()
-            old = self.peer(name)
-            new = msgspec.structs.replace(
+
+        def updated(old: PeerEntry) -> PeerEntry:
+            return msgspec.structs.replace(
                 old,
                 door=old.door if door is None else door,
                 socket=old.socket if socket is None else str(socket),
@@ -388,7 +393,20 @@ class MeshFolder:
                 board_quota=old.board_quota if board_quota is None else board_quota,
                 chain_tasks=old.chain_tasks if chain_tasks is None else chain_tasks,
                 env_file=old.env_file if env_file is None else env_file,
+                retention_text=old.retention_text if retention_ms is None else retention_text,
+                origins={**old.origins, **(origins or {})},
             )
+
+        return self.change_peer(name, updated)
+
+    def change_peer(self, name: str, change: Callable[[PeerEntry], PeerEntry]) -> PeerEntry:
+        """Replace a peer's entry by what `change` makes of it, and return that.
+
+        Raises:
+            ConfigurationError: no such peer, or the folder is not writable.
+        """
+        with self.locked():
+            mesh, new = self.read(), change(self.peer(name))
             if new not in read_mesh(self.path, as_stored=True).peers:
                 peers = [new if each.name == name else each for each in mesh.peers]
                 self._write(msgspec.structs.replace(mesh, peers=peers))

@@ -6,14 +6,13 @@ from typing import Any
 import msgspec
 
 from mesh.local.values.json_values import json_bytes
-from mesh.quantities import usd_text
+from mesh.quantities import TIME_UNITS, usd_text
 
 LINE_LIMIT = 200
 TEXT_LIMIT = 50_000
 """Characters of one value that go to the browser."""
 ONE_LINE = 72
 """Data that is longer than this is indented."""
-UNITS = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 
 
 def as_json(value: Any, indent: int = 2) -> str:
@@ -57,22 +56,9 @@ def tags_of(task: Mapping[str, Any]) -> str:
     return ", ".join(f"{name}={value}" for name, value in task["tags"].items())
 
 
-def exact_duration(seconds: float) -> str:
-    """With every unit that it needs, such as "250 ms", "1.5 s" and "1 h 30 min"."""
-    milliseconds = round(seconds * 1000)
-    if milliseconds < 1000:
-        return f"{milliseconds} ms" if milliseconds else "0"
-    words = []
-    for size, unit in UNITS[:-1]:
-        count, milliseconds = divmod(milliseconds, size * 1000)
-        words.append(f"{count} {unit}" if count else "")
-    words.append(f"{milliseconds / 1000:g} s" if milliseconds else "")
-    return " ".join(filter(None, words))
-
-
 def duration(seconds: float) -> str:
     """To two or three digits."""
-    for size, unit in UNITS:
+    for size, unit in TIME_UNITS:
         if seconds >= size:
             return f"{seconds / size:.{int(seconds < 10 * size)}f} {unit}"
     return f"{max(0, seconds) * 1000:.{int(0 < seconds < 0.01)}f} ms"

@@ -95,6 +95,7 @@ def prepare(
     """
     from mesh.bootstrap import preparation
     from mesh.bootstrap.store import NotYet
+    from mesh.local.ipc.discovery import BY_OPTION, set_by
     from mesh.local.options import labels
     from mesh.storage.folder import MeshFolder
 
@@ -123,7 +124,7 @@ def prepare(
     )
     opened = _open(store)
     outcome = _retry(lambda: preparation.prepare(folder, opened, plan, say), NotYet, timeout)
-    entry, mesh = folder.update_peer(peer, labels=zones), folder.read().mesh
+    entry, mesh = folder.update_peer(peer, **set_by(BY_OPTION, labels=zones)), folder.read().mesh
     if as_json:
         print_json({"outcome": outcome, "mesh": mesh, "name": peer, "id": entry.id})
     else:

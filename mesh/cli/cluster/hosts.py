@@ -21,12 +21,7 @@ from mesh.cli.cluster.invite_roles import (
     promise,
     requested_appointment,
 )
-from mesh.cli.cluster.settings import (
-    checked_quota,
-    checked_secrets,
-    checked_target,
-    founding_settings,
-)
+from mesh.cli.cluster.settings import founding_settings, limits, save_for_start
 from mesh.cli.inputs.arguments import STDIN, text_from_stdin
 from mesh.cli.terminal.hosting_limits import (
     ActorTypesOption,
@@ -316,7 +311,7 @@ def join(
     """
     import trio
 
-    from mesh.local.ipc.discovery import SeedEntry
+    from mesh.local.ipc.discovery import BY_OPTION, SeedEntry, set_by
     from mesh.runtime.membership.joining import Joined, JoinFailed
     from mesh.runtime.membership.joining import join as ask_to_join
     from mesh.runtime.process.launcher import PROBE, place_agents
@@ -364,7 +359,7 @@ def join(
     ]
     folder = settling.settle(joined.chain, joined.mesh_name, seeds)
     if placed or not settling.is_readmitted:
-        folder.update_peer(peer, agents=placed or [PROBE])
+        folder.update_peer(peer, **set_by(BY_OPTION, agents=placed or [PROBE]))
     _tell_joined(folder, path, peer, settling.is_readmitted, as_json)
 
 
@@ -449,26 +444,29 @@ def serve(
         The options override the keys of the configuration file. The exit status says whether a
         restart can help.
 
+        A setting that came from the file ends when its line is removed, except for the agents, the
+        retention and the quotas. Those stay with a warning, until `mesh config reset`.
+
         --json prints one line when it is up, `{"name", "id", "address", "pid", "dir"}`, and
         `"monitor_port"` with --monitor.
     """
     import msgspec
 
-    from mesh.local.parsing.durations import retention_ms_of
-    from mesh.local.parsing.sizes import bytes_of, worker_limit
-    from mesh.runtime.process.launcher import place_agents
     from mesh.runtime.process.serve_file import (
         ServeFile,
         command,
         monitor_address,
         read_serve_file,
+        read_table,
         with_hosts,
     )
+    from mesh.runtime.process.settings import fingerprints
     from mesh.storage.folder import MeshFolder
     from protocols.errors import ConfigurationError
 
+    table = {} if config is None else read_table(config)
     if config is not None:
-        wanted = read_serve_file(config)
+        wanted = read_serve_file(config, table)
         folder = MeshFolder(at or Path(wanted.dir))
         if not folder.exists():
             place = shlex.quote(str(folder.path))
@@ -494,27 +492,20 @@ def serve(
         known = ", ".join(entry.name for entry in entries) or "none"
         raise ConfigurationError(f"say which peer of {folder.path} to serve, by --name: {known}")
     folder.peer(peer)
-    kept_for = retention or wanted.retention
-    folder.update_peer(
-        peer,
-        agents=None if wanted.agents is None else place_agents(wanted.agents, [peer])[peer],
-        recording_mb=wanted.recording,
-        worker_memory=None if wanted.memory is None else worker_limit(wanted.memory),
-        blob_quota=None if wanted.blobs is None else bytes_of(wanted.blobs),
-        disk_quota=checked_quota(wanted.quota if quota is None else quota),
-        board_quota=checked_quota(
-            wanted.board_quota if board_quota is None else board_quota, "--board-quota"
-        ),
-        python=wanted.python,
-        labels=wanted.labels,
-        secrets=wanted.secrets and checked_secrets(Path(wanted.secrets)),
-        notify=wanted.notify and checked_target(wanted.notify),
-        retention_ms=None if kept_for is None else retention_ms_of(kept_for),
-        chain_tasks=wanted.max_chain_tasks,
+    options = {
+        "listen.host": host, "advertise.host": advertise, "connect": known_at, "monitor": monitor,
+        "quota": quota, "board_quota": board_quota, "retention": retention,
+    }  # fmt: skip
+    serving = msgspec.structs.replace(
+        wanted.serving(),
+        config="" if config is None else os.path.abspath(config),
+        lines=fingerprints(table),
+        options=[key for key, value in options.items() if value],
     )
+    save_for_start(folder, peer, wanted, serving, limits(retention, quota, board_quota))
     sys.stdout.flush()
     sys.stderr.flush()
-    words = command(folder.path, peer, wanted.serving())
+    words = command(folder.path, peer, serving)
     # This process becomes the peer: who started it signals, and waits for, the right one.
     os.execv(words[0], words)  # noqa: S606  no shell is wanted
 

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from mesh.cli.cluster.config import ask_settings, warn
 from mesh.cli.data.replaced_reactions import reporting_repeats
 from mesh.cli.data.topics import await_subscriptions
 from mesh.cli.terminal.local_peers import ask_peer, some_peer
@@ -66,6 +67,9 @@ def reload(
     reloaded. If a reaction replaces another on the same prefix, a warning says how many entries
     will be handled again.
 
+    A peer that runs with `mesh serve --config` also loads the agent files that were added to that
+    file. A warning names any other change, which needs a restart.
+
     Notes:
         --everywhere gives up on a peer that is silent for 15 s or needs more than 15 minutes, and
         that peer may then run either code. It skips dead members, and then exits with status 1.
@@ -73,6 +77,7 @@ def reload(
         A reload is refused while four old workers of one file are still finishing their tasks.
 
         --json prints a line per peer and file: `{"peer", "target", "replaced", "error", "kept"}`.
+        It has `"is_new": true` if the file was added to the configuration.
     """
     from mesh.local.ipc.discovery import find_folder
     from mesh.runtime.process import launcher
@@ -91,6 +96,7 @@ def reload(
         entry = some_peer(folder)[0]
         with reporting_repeats(folder.path, Path(entry.socket), "mesh"):
             _roll(entry, as_json)
+        _warn_of_changes(entry, everywhere=True)
         return
     file = None if file is None else _meant(file)
     runs = launcher.running(folder)
@@ -104,6 +110,17 @@ def reload(
         kept = _round(folder.path, [folder.peer(name) for name in names], file, as_json)
         if kept:
             fail(kept, FAILED)
+        for name in names if file is None else ():
+            _warn_of_changes(folder.peer(name), everywhere=False)
+
+
+def _warn_of_changes(entry: "PeerEntry", everywhere: bool) -> None:
+    """Name the changes to the configuration that the reload has not applied."""
+    from mesh.runtime.process.settings import pending
+
+    for peer in ask_settings(entry, everywhere)[0]:
+        for finding in pending(peer.name, peer.settings):
+            warn(finding)
 
 
 def _roll(entry: "PeerEntry", as_json: bool) -> None:
@@ -196,7 +213,7 @@ def _reload(entry: "PeerEntry", file: Path | None) -> list[dict[str, Any]]:
     from mesh.local.workers.worker_command import REPLACE_S
 
     wanted = "" if file is None else str(file.resolve())
-    within_s = REPLACE_S * max(1, len(entry.agents)) + MARGIN_S
+    within_s = REPLACE_S * (len(entry.agents) + 1) + MARGIN_S  # A file may have been added.
     try:
         rows: list[dict[str, Any]] = ask(
             Path(entry.socket), "reload", {"file": wanted}, timeout_s=within_s
@@ -208,8 +225,9 @@ def _reload(entry: "PeerEntry", file: Path | None) -> list[dict[str, Any]]:
     if not rows:
         what = f"the agent file {file}" if file is not None else "any agent file"
         fail(
-            f"{entry.name} does not run {what}, and a reload cannot add one: run `mesh down`, "
-            "then `mesh up` with --agents for each file, old and new",
+            f"{entry.name} does not run {what}, and a reload adds only what the peer's "
+            "configuration file lists. Add it there, or run `mesh down`, then `mesh up` with "
+            "--agents for each file, old and new",
             USAGE,
         )
     return rows
@@ -219,10 +237,13 @@ def _say(name: str, row: dict[str, Any], as_json: bool) -> None:
     if as_json:
         print_json({"peer": name, **row})
         return
+    done, failed = (
+        ("added", "was not added") if "is_new" in row else ("replaced", "stays as it was")
+    )
     if row["replaced"]:
-        print(line_of(f"{name}: replaced {row['target']}"))
+        print(line_of(f"{name}: {done} {row['target']}"))
     else:
-        say(f"{name}: {row['target']} stays as it was: {row['error']}")
+        say(f"{name}: {row['target']} {failed}: {row['error']}")
     if row["kept"]:
         say(
             f"{name}: {', '.join(row['kept'])} run in the peer's own process and were not "

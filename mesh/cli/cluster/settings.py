@@ -5,9 +5,12 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from mesh.cli.terminal.output import USAGE, fail
+from mesh.cli.cluster.config import warn
+from mesh.cli.terminal.output import USAGE, dir_words, fail, say
 
 if TYPE_CHECKING:
+    from mesh.runtime.process.serve_file import ServeFile, Serving
+    from mesh.storage.folder import MeshFolder
     from mesh.storage.founding import FoundingSettings
 
 
@@ -17,7 +20,7 @@ def peer_settings(
     python: Path | None,
     secrets: Path | None,
     notify: str | None,
-    retention_s: float | None,
+    retention: str | None,
     quota: str | None,
     board_quota: str | None,
 ) -> dict[str, Any]:
@@ -25,13 +28,58 @@ def peer_settings(
     return {
         "worker_memory": _amount(memory),
         "blob_quota": _blob_quota(blobs),
-        "disk_quota": checked_quota(quota),
-        "board_quota": checked_quota(board_quota, "--board-quota"),
         "python": _interpreter(python),
         "secrets": secrets and checked_secrets(secrets),
         "notify": notify and checked_target(notify),
-        "retention_ms": None if retention_s is None else round(retention_s * 1000),
+        **limits(retention, quota, board_quota),
     }
+
+
+def limits(
+    retention: str | float | None, quota: str | int | None, board_quota: str | int | None
+) -> dict[str, Any]:
+    """Return the changes to an entry for what the file, `mesh up` and `mesh serve` all can set."""
+    from mesh.local.parsing.durations import seconds_of
+
+    return {
+        "disk_quota": checked_quota(quota),
+        "board_quota": checked_quota(board_quota, "--board-quota"),
+        "retention_ms": None if retention is None else round(seconds_of(retention) * 1000),
+        "retention_text": None if retention is None else str(retention).removesuffix(".0"),
+    }
+
+
+def save_for_start(
+    folder: "MeshFolder", peer: str, file: "ServeFile", serving: "Serving", options: dict[str, Any]
+) -> None:
+    """Save what the file and the options of `mesh serve` set, and end what the file has lost."""
+    from mesh.local.ipc.discovery import BY_OPTION, set_by
+    from mesh.local.parsing.sizes import bytes_of, worker_limit
+    from mesh.runtime.process.launcher import place_agents
+    from mesh.runtime.process.settings import describe, ended, findings, reset
+
+    from_file = set_by(
+        serving.config,
+        agents=None if file.agents is None else place_agents(file.agents, [peer])[peer],
+        recording_mb=file.recording,
+        worker_memory=None if file.memory is None else worker_limit(file.memory),
+        blob_quota=None if file.blobs is None else bytes_of(file.blobs),
+        python=file.python,
+        labels=file.labels,
+        secrets=file.secrets and checked_secrets(Path(file.secrets)),
+        notify=file.notify and checked_target(file.notify),
+        chain_tasks=file.max_chain_tasks,
+        **limits(file.retention, file.quota, file.board_quota),
+    )
+    given = set_by(BY_OPTION, **options)
+    origins = from_file["origins"] | given["origins"]
+    entry = folder.update_peer(peer, **from_file | given | {"origins": origins})
+    if keys := ended(entry, serving):
+        entry = folder.change_peer(peer, lambda old: reset(old, keys))
+        say(f"mesh: {serving.config} no longer sets {', '.join(keys)}, so the default applies")
+    named = f" --peer {peer}" * (len(folder.peers()) > 1)
+    for finding in findings(peer, describe(entry, serving), named + dir_words(folder.path)):
+        warn(finding)
 
 
 def founding_settings(partitions: int | None, replicas: int | None) -> "FoundingSettings":
@@ -113,10 +161,14 @@ def settle(folder: Any, workers: dict[str, Any], given: Sequence[str]) -> None:
     Raises:
         ConfigurationError: no such label, or no such peer.
     """
+    from mesh.local.ipc.discovery import BY_OPTION, set_by
     from mesh.local.options import labels
+    from mesh.local.parsing.durations import doubt_about
     from protocols.errors import ConfigurationError
 
-    folder.update_peers(**workers)
+    folder.update_peers(**set_by(BY_OPTION, **workers))
+    for doubt in sorted({doubt_about(entry.retention_text) for entry in folder.peers()} - {""}):
+        say(f"mesh: warning: {doubt}. Ended runs are then deleted: --retention 90d keeps 90 days")
     names = [entry.name for entry in folder.peers()]
     placed: dict[str, list[str]] = {}
     for text in given:
@@ -132,4 +184,4 @@ def settle(folder: Any, workers: dict[str, Any], given: Sequence[str]) -> None:
                 )
             placed.setdefault(name, []).extend(found)
     for name, own in placed.items():
-        folder.update_peer(name, labels=own)
+        folder.update_peer(name, **set_by(BY_OPTION, labels=own))

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from mesh.cli.inputs.arguments import parse_inputs
-from mesh.cli.terminal.options import DirOption, JsonOption, duration_option
+from mesh.cli.terminal.options import DirOption, JsonOption, duration_option, retention_option
 from mesh.cli.terminal.output import (
     USAGE,
     fail,
@@ -21,7 +21,7 @@ from mesh.cli.terminal.output import (
     say_if_slow,
 )
 from mesh.cli.terminal.target import connect
-from mesh.quantities import size_text
+from mesh.quantities import exact_duration, size_text
 
 if TYPE_CHECKING:
     from mesh.client import Client
@@ -119,7 +119,7 @@ def _remarks(row: dict[str, Any]) -> Iterator[str]:
 def retain(
     topic: TopicArgument,
     age: Annotated[
-        float | None, duration_option("--age", "Delete events that are older, such as 30d.")
+        str | None, retention_option("--age", "Delete events that are older, such as 30d.")
     ] = None,
     size: Annotated[
         str | None,
@@ -136,10 +136,12 @@ def retain(
 
         `events` and `bytes` are what it keeps now.
     """
-    from mesh.web.wording import exact_duration
+    from mesh.local.parsing.durations import doubt_about, optional_seconds
 
+    if doubt := doubt_about(age or ""):
+        say(f"mesh: warning: {doubt}. Older events are deleted: write 90d for 90 days")
     with client_of(folder) as client:
-        told = client.set_retention(topic, age=age, size=size)
+        told = client.set_retention(topic, age=optional_seconds("--age", age), size=size)
     duration = exact_duration(told["retention_seconds"])
     kept = f"{duration}, up to {size_text(told['retention_bytes'])}"
     _print(told, f"{topic} keeps its events for {kept}", as_json)

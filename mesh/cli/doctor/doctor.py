@@ -40,6 +40,10 @@ def doctor(at: DirOption = None, as_json: JsonOption = False) -> None:
         a peer that runs at two addresses. The check `space` shows the disk space that partitions
         use. The checks `version` and `code` compare the releases and the agents' code of all hosts.
 
+        The check `settings` names those that are in force although a host's file does not have
+        them, changes that wait for a restart, and a retention without a unit or with a capital M.
+        The check `retention` warns if the retentions of the peers that can lead differ.
+
         The check `disk-latency` names a peer on any host whose disk is slow, and `blocked-worker`
         one with a worker whose event loop is blocked.
 
@@ -94,6 +98,7 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
     from mesh.cli.doctor import pause as pause_checks
     from mesh.cli.doctor import peers as peer_checks
     from mesh.cli.doctor import reactions as reaction_checks
+    from mesh.cli.doctor import settings as setting_checks
     from mesh.cli.doctor import skills as skill_checks
     from mesh.cli.doctor import space as space_checks
     from mesh.cli.doctor import targets as target_checks
@@ -132,6 +137,7 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
         (it for it in peers if it.status), key=lambda it: it.status["state"] == "left"
     )
     yield from host_checks.look(folder, answering)
+    yield from setting_checks.look(folder, [peer.name for peer in answering])
     sockets = [Path(folder.peer(peer.name).socket) for peer in answering]
     rows = partition_checks.ask(sockets, compare)
     if rows is not None:

@@ -237,9 +237,22 @@ def duration_option(flag: str, help: str, least: float = 0, most: float = LARGES
     return typer.Option(flag, parser=seconds, metavar="TIME", help=help)
 
 
+def retention_option(flag: str, help: str, least: float = 0) -> Any:
+    """Return an option that checks a duration, and keeps its text for `doubt_about`."""
+    option = duration_option(flag, help, least)
+    check = option.parser
+
+    def text(given: str) -> str:
+        check(given)
+        return given
+
+    option.parser = text
+    return option
+
+
 RetentionOption = Annotated[
-    float | None,
-    duration_option(
+    str | None,
+    retention_option(
         "--retention",
         "How long ended runs are kept, such as 12h or 90d, unless their skill sets its own "
         "retention. Defaults to 30d.",

@@ -14,6 +14,7 @@ import shlex
 import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
@@ -44,6 +45,8 @@ RECORDING_MB = 128
 """MiB that a peer's flight recording may take, where nothing else is said."""
 BLOB_QUOTA = 4 * 1024**3
 """And bytes that its blobs may."""
+BY_OPTION = "option"
+"""The origin of a setting that was given on the command line."""
 
 
 class NoMesh(NoPeer):
@@ -73,6 +76,8 @@ class PeerEntry(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
         secrets: the TOML file that says where secrets come from; "" for the environment alone.
         notify: the command or URL that is told of each new question; "" for nobody.
         env_file: the file of variables that `mesh up` reads for it; "" for none.
+        retention_text: the retention as it was written, where that is known.
+        origins: for each of these fields that was set, the file that set it, or `BY_OPTION`.
     """
 
     name: str
@@ -94,6 +99,14 @@ class PeerEntry(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     secrets: str = ""
     notify: str = ""
     env_file: str = ""
+    retention_text: str = ""
+    origins: dict[str, str] = {}
+
+
+def set_by(origin: str, **settings: Any) -> dict[str, Any]:
+    """Return the changes to an entry that are not None, together with their `origins`."""
+    given = {field: value for field, value in settings.items() if value is not None}
+    return {**given, "origins": {field: origin for field in given if field != "retention_text"}}
 
 
 class SeedEntry(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):

@@ -15,9 +15,12 @@ as `2` or `2.0`, so a replay accepts both.
 """
 
 import re
+import warnings
 from datetime import timedelta
 from enum import Enum
 from typing import Any, TypeVar
+
+from mesh.quantities import exact_duration
 
 Duration = float | timedelta | str
 """A length of time: a number of seconds, a `timedelta`, or a text such as ``"5m"``.
@@ -130,6 +133,8 @@ def optional_seconds(name: str, duration: Duration | None) -> float | None:
 def retention_ms_of(retention: Duration, name: str = "") -> int:
     """Return the milliseconds for which something is kept.
 
+    If it is an option of the Python API with this `name`, a capital M warns.
+
     Raises:
         TypeError, ValueError: It is not a duration between one second and 31 years.
     """
@@ -137,4 +142,25 @@ def retention_ms_of(retention: Duration, name: str = "") -> int:
     if not 1 <= seconds <= SECONDS_LIMIT:
         text = f"a retention must be between one second and 31 years, not {retention}"
         raise ValueError(f"{name}: {text}" if name else text)
+    if (
+        name
+        and isinstance(retention, str)
+        and "M" in retention
+        and (doubt := doubt_about(retention))
+    ):
+        warnings.warn(f'{doubt}: write {name}="90d" for 90 days, or "90m"', stacklevel=3)
     return round(seconds * 1000)
+
+
+def doubt_about(retention: str) -> str:
+    """Spell out a retention that has no unit or a capital M. Return "" for any other text."""
+    seconds = _parsed(text := retention.strip().lower())
+    if not 0 <= seconds <= SECONDS_LIMIT:
+        return ""
+    if not _WHOLE.fullmatch(text):
+        fault = "has no unit, so it counts in seconds"
+    elif re.search("M(?![sS])", retention):
+        fault = "counts in minutes, because M does not mean months"
+    else:
+        return ""
+    return f"the retention {retention.strip()} {fault}, and lasts {exact_duration(seconds)}"

@@ -81,6 +81,16 @@ VERBS = (
         repeats=ALWAYS,
     ),
     Verb(
+        "config",
+        "List the settings that are in force.",
+        arguments="everywhere",
+        notes="`everywhere` (true to ask all members).",
+        result='`{"peers": [{"name", "id", "may_lead", "settings"}], "missing": [{"name", "id", '
+        '"why"}]}`. Each setting has the keys from `name` on that '
+        "[`mesh config`](cli.md#mesh-config-show) prints.",
+        repeats=ALWAYS,
+    ),
+    Verb(
         "reload.member",
         "Reload another member's agents.",
         arguments="peer",

@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from mesh.core.settings import CoreSettings
-from mesh.local.ipc.discovery import PeerEntry
+from mesh.local.ipc.discovery import BY_OPTION, PeerEntry
 from mesh.local.workers.dev_channel import dev_setup
 from mesh.runtime.driver import CommandSink
 from protocols.errors import Refused
@@ -15,7 +15,8 @@ def with_dev_agents(entry: PeerEntry) -> PeerEntry:
     """Host the agents in development instead of the saved ones."""
     if (setup := dev_setup()) is None:
         return entry
-    return replace(entry, agents=setup.targets if setup.peer in ("", entry.name) else [])
+    agents = setup.targets if setup.peer in ("", entry.name) else []
+    return replace(entry, agents=agents, origins=entry.origins | {"agents": BY_OPTION})
 
 
 def with_dev_timeouts(settings: CoreSettings) -> CoreSettings:

@@ -22,7 +22,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from mesh.local.ipc.discovery import PeerEntry
+from mesh.local.ipc.discovery import BY_OPTION, PeerEntry, set_by
 from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
 from mesh.local.workers.agent_files import BadAgentFile, targets_of
 from mesh.runtime.process.copied_project import use_own_files
@@ -45,6 +45,7 @@ LOCK = "launcher.lock"
 SETTINGS = (
     "agents", "recording_mb", "worker_memory", "blob_quota", "python", "labels", "secrets",
     "notify", "retention_ms", "disk_quota", "board_quota", "chain_tasks", "env_file",
+    "retention_text", "origins",
 )  # fmt: skip
 """What peers of one folder usually have in common."""
 
@@ -93,7 +94,7 @@ def prepare(
             raise
         if recording_mb is not None:
             for entry in folder.peers():
-                folder.update_peer(entry.name, recording_mb=recording_mb)
+                folder.update_peer(entry.name, **set_by(BY_OPTION, recording_mb=recording_mb))
         folder.is_new = is_new
         return folder
 
@@ -161,12 +162,14 @@ def _prepare(
     placed = place_agents(agents, [*(entry.name for entry in present), *fresh])
     for entry in present:
         if agents:
-            folder.update_peer(entry.name, agents=placed[entry.name])
+            folder.update_peer(entry.name, **set_by(BY_OPTION, agents=placed[entry.name]))
     note_enlargement(folder, grows=bool(present and fresh), electors=electors)
     shared = _shared(present)
     for peer in fresh:
         enrol(folder, peer, agents=default_agents)
-        folder.update_peer(peer, **shared | ({"agents": placed[peer]} if agents else {}))
+        folder.update_peer(peer, **shared)
+        if agents:
+            folder.update_peer(peer, **set_by(BY_OPTION, agents=placed[peer]))
     found_electorate(folder, electors or ELECTORS_LIMIT)
     return folder
 

@@ -61,10 +61,13 @@ class OwnHealth:
         # Only the first loading counts. A task that crashes its worker at every peer in turn must
         # not take them all out of service.
         if not self._has_loaded:
-            states = {process.state for process in self._workers.processes}
-            if "failed" in states:
-                return "one of its agent files failed to load: `mesh doctor` says why"
-            if not states <= LOADED_STATES:
+            processes = self._workers.processes
+            # Neither the folder nor the error is named, because either may give away too much.
+            if failed := [each.path.name for each in processes if each.state == "failed"]:
+                names = ", ".join(failed).encode(errors="replace").decode()
+                files = "files" if failed[1:] else "file"
+                return f"its agent {files} {names} failed to load: `mesh doctor` says why"
+            if not {each.state for each in processes} <= LOADED_STATES:
                 return "its agents are still loading"
             self._has_loaded = True
         return self._why_replicas_are_not_ready(time.monotonic_ns()) or self._board.why_not_ready()

@@ -105,6 +105,7 @@ from mesh.runtime.membership.surveys import Surveys
 from mesh.runtime.memory import return_free_memory
 from mesh.runtime.partitions import Leaderships, PeerStore
 from mesh.runtime.process import monitor_port
+from mesh.runtime.process.configuration import Configuration, SettingsListing
 from mesh.runtime.process.copied_project import use_own_files
 from mesh.runtime.process.damaged_board import is_replaceable, set_board_aside
 from mesh.runtime.process.development import pause_timeouts, with_dev_agents, with_dev_timeouts
@@ -501,8 +502,10 @@ class PeerProcess:
             self._core, self._driver, self._place.path, self._workers.code, self._show
         )
         self._listing = WorkerListing(self._driver, self._views, self._workers.fleet.rows)
+        self._configuration = Configuration(self._folder, self._entry, self._serving, self._workers)
+        self._settings = SettingsListing(self._core, self._driver, self._views, self._configuration)
         self._reloads = ReloadService(
-            self._core, self._driver, self._workers.reload, self._problem_after_reload
+            self._core, self._driver, self._configuration.reload, self._problem_after_reload
         )
         self._clones = Clones(self._core, self._transport, self._entry.door, door)
         self._appointments = Appointments(
@@ -553,7 +556,7 @@ class PeerProcess:
             self._teller, self._leaderships, self._departures, self._surveys, self._reports,
             self._activity, self._ended_runs, self._versions, self._reloads,
             self._listing, self._search, self._event_search,
-            self._backup_source, self._backups, self._blobs.copies, self._signs,
+            self._backup_source, self._backups, self._blobs.copies, self._signs, self._settings,
         ))  # fmt: skip
         self._driver.attach(self)
         self._driver.answer_in(self._server.flusher)
@@ -604,6 +607,7 @@ class PeerProcess:
                 nursery.start_soon(self._teller.run)
                 nursery.start_soon(self._versions.run)
                 nursery.start_soon(self._reloads.run)
+                nursery.start_soon(self._settings.run)
                 nursery.start_soon(self._backup_source.run)
                 nursery.start_soon(self._event_search.run)
                 nursery.start_soon(
@@ -822,6 +826,7 @@ class PeerProcess:
                 "invite": self._invitations.invite,
                 "dev.pause": partial(pause_timeouts, self._driver),
                 "reload": self._reload,
+                "config": self._settings.list_all,
                 "reload.member": self._reloads.reload_member,
                 **self._versions.verbs(),
                 **self._backups.verbs(),
@@ -866,7 +871,7 @@ class PeerProcess:
 
     async def _reload(self, arguments: Any) -> list[dict[str, Any]]:
         file = arguments.get("file", "") if isinstance(arguments, dict) else ""
-        return await self._workers.reload(str(file))
+        return await self._configuration.reload(str(file))
 
     async def _problem_after_reload(self) -> str:
         self._versions.refresh()

@@ -46,6 +46,9 @@ class Serving(msgspec.Struct, frozen=True, omit_defaults=True):
         monitor: the host and port at which probes and metrics are served, if any.
         temporary_disk: whether an upload needs a copy at another peer before it is acknowledged.
         in_foreground: whether somebody waits to be told that it is up.
+        config: the absolute path of the configuration file, if there is one.
+        lines: a fingerprint for each key that the file had at the start.
+        options: the keys that options of `mesh serve` have set.
     """
 
     host: str = ""
@@ -61,6 +64,9 @@ class Serving(msgspec.Struct, frozen=True, omit_defaults=True):
     in_foreground: bool = False
     monitor: tuple[str, int] | None = None
     temporary_disk: bool = False
+    config: str = ""
+    lines: dict[str, str] = {}
+    options: list[str] = []
 
 
 AS_UP = Serving()
@@ -146,19 +152,24 @@ def monitor_address(text: str) -> tuple[str, int]:
     return found[1].strip("[]"), int(found[2])
 
 
-def read_serve_file(path: Path) -> ServeFile:
-    """Reads and checks a file; paths in it become absolute.
-
-    Raises:
-        ConfigurationError: with the place, what is wrong there, and what would be right.
-    """
+def read_table(path: Path) -> dict[str, Any]:
+    """Return what a file says, or raise `ConfigurationError` if it is not readable TOML."""
     try:
         with path.open("rb") as file:
-            told = parse_toml(read_at_most(file, FILE_LIMIT))
+            return parse_toml(read_at_most(file, FILE_LIMIT))
     except OSError as error:
         raise ConfigurationError(f"cannot read {path}: {error.strerror}") from None
     except ValueError as error:
         raise ConfigurationError(f"{path} is not TOML: {error}") from None
+
+
+def read_serve_file(path: Path, told: Mapping[str, Any] | None = None) -> ServeFile:
+    """Read and check a file, and make its paths absolute. `told` is its table, if that was read.
+
+    Raises:
+        ConfigurationError: with the place, what is wrong there, and what would be right.
+    """
+    told = read_table(path) if told is None else told
     _refuse_unknown(path, told)
     try:
         found = msgspec.convert(told, ServeFile)

@@ -21,6 +21,7 @@ from protocols.errors import Refused
 from protocols.identity import peer_of_text
 from protocols.reloads import (
     FILES_LIMIT,
+    NEW_FILES,
     FileReloaded,
     ReloadReceived,
     ReloadReply,
@@ -95,7 +96,7 @@ class ReloadService:
             del self._asked[peer, request.id]
         if not ended:
             return {"files": [], "error": "it did not report a result, and may have reloaded"}
-        return {"files": list(map(msgspec.structs.asdict, ended[0].files)), "error": ended[0].error}
+        return {"files": list(map(_row_of, ended[0].files)), "error": ended[0].error}
 
     def notify(self, event: msgspec.Struct) -> None:
         """Take a request or a reply."""
@@ -139,12 +140,19 @@ class ReloadService:
                 error = await self._problem()
             else:
                 error = "an agent file could not be loaded, and its previous code keeps running"
-            files = tuple(map(_file_of, rows))
+            files = tuple(map(self._file_of, rows))
             self._replies[key] = ReloadReply(number, True, files, error[:TEXT_LIMIT])
             self._started = trio.Event()
             self._driver.submit(SendReload(peer, self._replies[key]))
 
+    def _file_of(self, row: dict[str, Any]) -> FileReloaded:
+        target, error = row["target"][-TEXT_LIMIT:], row["error"][-TEXT_LIMIT:]
+        is_new = "is_new" in row and self._core.version.allows(NEW_FILES)
+        kept = tuple(row["kept"][:FILES_LIMIT])
+        return FileReloaded(target, row["replaced"], error, kept, is_new)
 
-def _file_of(row: dict[str, Any]) -> FileReloaded:
-    target, error = row["target"][-TEXT_LIMIT:], row["error"][-TEXT_LIMIT:]
-    return FileReloaded(target, row["replaced"], error, tuple(row["kept"][:FILES_LIMIT]))
+
+def _row_of(file: FileReloaded) -> dict[str, Any]:
+    """Return a file's result as `reload` does, where only a new file has ``is_new``."""
+    row = msgspec.structs.asdict(file)
+    return {key: value for key, value in row.items() if key != "is_new" or value}

@@ -208,6 +208,11 @@ class WorkerHost:
         wanted = [p for p in self.processes if not p.is_lazy and file in ("", str(p.path))]
         return [await self._replacements.replace(process) for process in wanted]
 
+    async def try_file(self, target: str) -> dict[str, Any]:
+        """Adds an agent file only if it loads and its skills fit. Returns a row of `reload`."""
+        # It takes the place of a worker that never ran, so a failure leaves nothing behind.
+        return await self._replacements.replace(self._process(target))
+
     def move(self, socket: Path) -> None:
         """Workers that start from now on find this peer at another socket."""
         self._socket = socket

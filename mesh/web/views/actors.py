@@ -4,7 +4,7 @@ import time
 from typing import Any
 
 from mesh.local.errors import Refused
-from mesh.quantities import size_text
+from mesh.quantities import exact_duration, size_text
 from mesh.web.forms import confirm
 from mesh.web.viewer import Viewer
 from mesh.web.views.runs import COLUMNS as RUN_COLUMNS
@@ -27,7 +27,7 @@ from mesh.web.widgets import (
     search_field,
     text,
 )
-from mesh.web.wording import as_json, counted, exact_duration, line
+from mesh.web.wording import as_json, counted, line
 
 PAGE, TURNS_PAGE = 50, 20
 COLUMNS = ("Key", "Type", "State", "Queued", "Memory", "Last used", "Expires")

@@ -6,10 +6,10 @@ from typing import Any
 from nicegui import ui
 
 from mesh.local.values.step_summaries import MODEL
-from mesh.quantities import usd_text
+from mesh.quantities import exact_duration, usd_text
 from mesh.web.timeline import FAILED, GROUP, WAITING, WORKING, Axis, Lane
 from mesh.web.widgets import Row, Rows, Table, asset, badge, box, button, card, text, tone_of
-from mesh.web.wording import counted, duration, exact_duration
+from mesh.web.wording import counted, duration
 
 LANES_SHOWN = 100
 """At first, and so many more with each click."""

@@ -2,10 +2,10 @@
 
 from typing import Any
 
-from mesh.quantities import size_text
+from mesh.quantities import exact_duration, size_text
 from mesh.web.viewer import Viewer
 from mesh.web.widgets import Pager, Row, Table, badge, box, text
-from mesh.web.wording import counted, exact_duration, line
+from mesh.web.wording import counted, line
 
 PAGE = 50
 COLUMNS = ("Topic", "Subscription", "State", "Lag", "Done", "Failed", "Missed", "Retention")

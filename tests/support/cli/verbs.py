@@ -60,6 +60,7 @@ SIGNALS = {"kill": ["peer-1"], "pause": ["peer-1"], "resume": ["peer-1"]}
 FOLDER_ONLY: dict[str, list[str]] = {
     "down": [], "doctor": [], "logs": [], "trace": ["abcdefghij"], "metrics": [], "spans": [],
     "ui": [], "gateway": [], "probe live": [], "probe ready": [], "compact": [],
+    "config show": [], "config reset": ["notify"],
 }  # fmt: skip
 """Verbs that need a mesh folder, but nobody in it."""
 NAMED = {**ASKING, **SIGNALS, **FOLDER_ONLY}

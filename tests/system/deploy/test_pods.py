@@ -1,5 +1,6 @@
 """The chart's own commands and probes, through the events in the life of a cluster."""
 
+import base64
 import contextlib
 import json
 import shutil
@@ -10,6 +11,8 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from mesh.bootstrap.store import FolderStore
+from tests.support.storage.backup_files import new_key
 from tests.system.deploy.containers import ROOT, eventually, inside, is_whole
 from tests.system.deploy.pods import ADMIN, API_PORT, KEDA, PEERS, Pod, render, secret
 from tests.system.deploy.secrets_api import make_account
@@ -115,8 +118,10 @@ def test_a_restore_a_root_rotation_and_the_loss_of_most_volumes(engine):
         "peers.volumes[0].name=backups,peers.volumes[0].persistentVolumeClaim.claimName=backups,"
         "peers.volumeMounts[0].name=backups,peers.volumeMounts[0].mountPath=/backups"
     )
+    key = engine.folder / "backup.key"
+    encrypted = render(values, "backup.every=3s", f"backup.recipients={{{new_key(key)}}}")
     with api(engine):
-        admin, old = start(engine, render(values, "backup.every=3s"), ADMIN, PEERS[0])
+        admin, old = start(engine, encrypted, ADMIN, PEERS[0])
         old["peer"].mesh("board", "put", "colour", "green")
         before = backups(old)  # The next one may have begun before that write.
         eventually(lambda: backups(old) > before + 1)
@@ -125,7 +130,11 @@ def test_a_restore_a_root_rotation_and_the_loss_of_most_volumes(engine):
             shutil.rmtree(pod.volumes["data"])
         shutil.rmtree(engine.volume("secrets"))
 
-        chart = render(values, "founding.restoreFrom=/backups/mesh")
+        stored = json.dumps({"identity": base64.b64encode(key.read_bytes()).decode()})
+        FolderStore(engine.volume("secrets")).write("backup-key", stored.encode(), None)
+        chart = render(
+            values, "founding.restoreFrom=/backups/mesh,founding.restoreIdentitySecret=backup-key"
+        )
         admin, founder = start(engine, chart, ADMIN, PEERS[0])
         start(engine, chart, "m-worker-a")
         founder["peer"].mesh("restore", "--resume")

@@ -84,7 +84,7 @@ def test_a_drained_peer_is_live_but_not_ready(tmp_path):
 def test_a_peer_whose_agents_do_not_load_is_not_ready(tmp_path):
     (tmp_path / "broken.py").write_text("raise RuntimeError('private words')\n")
     with served(created(tmp_path, agents=[str(tmp_path / "broken.py")])) as (_, get):
-        until(lambda: "failed to load" in get("/readyz")[1], "the failure to show")
+        until(lambda: ".py failed to load" in get("/readyz")[1], "the failure to show")
         assert "private words" not in get("/readyz")[1]
         assert get("/livez")[0] == 200
 

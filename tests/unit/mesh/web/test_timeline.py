@@ -3,8 +3,8 @@
 import pytest
 
 from mesh.local.values.step_summaries import Operation, Summary, lane_id, summary_row
+from mesh.quantities import exact_duration
 from mesh.web.timeline import Axis, tree_of
-from mesh.web.wording import exact_duration
 
 
 def task(name, begin, end, *attempts, parent="top", journal=()):
