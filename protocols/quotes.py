@@ -115,6 +115,7 @@ class QuoteRequest(msgspec.Struct, frozen=True, array_like=True):
         budget: This peer's share of the task's limits, by which model clients size their answers.
         is_sensitive: The inputs may hold sensitive values of the task's run.
         owner: The owner in the task's origin.
+        is_kept: As in `Job`. Only a peer itself is told that.
     """
 
     task: Annotated[str, msgspec.Meta(max_length=64)]
@@ -128,6 +129,7 @@ class QuoteRequest(msgspec.Struct, frozen=True, array_like=True):
     budget: _Amounts | None = None
     is_sensitive: bool = False
     owner: NameField = ""
+    is_kept: bool = False
 
 
 class QuotesWanted(msgspec.Struct, frozen=True, tag="tasks.quotes-wanted"):

@@ -21,11 +21,15 @@ AFTERWARDS_S = 30.0
 """How much longer than a ballot's own deadline a client waits for word of it."""
 QUEUE_S = 24 * 3600.0
 """How long a vote without a deadline may wait for its turn."""
-CHOICE_SINCE = 10
-"""The mesh version from which a workflow's decisions are encoded with `_ADDED`."""
 LACKS_PROVIDER, LACKS_ANSWERS = "provider", "answers"
 """The values of ``lacks`` in a peer's answer, if the silent voters could have certified it."""
-_ADDED = ("choice", "invalid", "unanswered", "warning")
+PRINCIPAL_PREFIX, UNKNOWN_PARTIES = "principal:", "unknown parties"
+"""How a decision names the sources that are no peers."""
+_ADDED = {
+    **dict.fromkeys(("choice", "invalid", "unanswered", "warning"), 10),
+    **dict.fromkeys(("independent", "sources", "relies_on"), 12),
+}
+"""The mesh version from which a workflow's decisions are encoded with each later field."""
 
 
 class Choices(TypedDict, total=False):
@@ -38,6 +42,7 @@ class Choices(TypedDict, total=False):
     compare: str
     close: Duration | None
     deadline: Duration | None
+    independent: bool
 
 
 class Vote(msgspec.Struct, frozen=True, kw_only=True):
@@ -123,6 +128,9 @@ class Decision(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     _invalid: list[Vote] | UnsetType = msgspec.field(default=UNSET, name="invalid")
     _unanswered: list[str] | UnsetType = msgspec.field(default=UNSET, name="unanswered")
     _warning: str | UnsetType = msgspec.field(default=UNSET, name="warning")
+    _independent: bool | UnsetType = msgspec.field(default=UNSET, name="independent")
+    _sources: dict[str, list[str]] | UnsetType = msgspec.field(default=UNSET, name="sources")
+    _relies_on: list[str] | UnsetType = msgspec.field(default=UNSET, name="relies_on")
     __mesh_added_fields__ = tuple(f"_{name}" for name in _ADDED)
 
     def __repr__(self) -> str:
@@ -147,19 +155,52 @@ class Decision(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def unanswered(self) -> list[str]:
-        """The voters whose skill failed or ran out of time. They raise `needed`."""
+        """The voters whose skill failed or ran out of time. They raise `needed`.
+
+        In an `independent` vote, so do those whose answer is not counted because it shares a source
+        with an equal one.
+        """
         return [] if self._unanswered is UNSET else self._unanswered
 
     @cached_property
     def warning(self) -> str:
-        """Says so if a restored mesh has decided with fewer electors than before, or is empty."""
+        """A reason to doubt the decision, or an empty text.
+
+        It says so if `relies_on` has a restricted principal, or if a restored mesh has decided with
+        fewer electors than before.
+        """
         return "" if self._warning is UNSET else self._warning
+
+    @cached_property
+    def independent(self) -> bool:
+        """Whether answers that share a source were counted only once."""
+        return self._independent is True
+
+    @cached_property
+    def sources(self) -> dict[str, list[str]]:
+        """The parties that each voter's answer relies on, by the voter's name.
+
+        They are the voter itself, every other peer that ran, led or stored its task or one of its
+        calls, and ``principal:NAME`` for each worker token that ran one. ``unknown parties`` stands
+        for any that could not be traced. Before mesh version 12, there are none.
+        """
+        return {} if self._sources is UNSET else self._sources
+
+    @cached_property
+    def relies_on(self) -> list[str]:
+        """The `sources` that so many answers share that each could have decided the vote alone.
+
+        The outcome is only as trustworthy as they are, even if it is certified. The list is empty
+        in an `independent` vote.
+        """
+        return [] if self._relies_on is UNSET else self._relies_on
 
     @property
     def is_certified(self) -> bool:
         """Whether the outcome is certified, so that dishonest voters cannot have changed it.
 
         That holds for as many of them as `tolerates` says, which is 0 with fewer than four voters.
+        It does not hold against the parties in `relies_on`.
         """
         return self.status == "certified"
 
@@ -178,7 +219,8 @@ def decision_of(answer: Any) -> Decision:
 
 def warn_of_uncounted(decision: Decision) -> None:
     """Warn if a vote is uncertified, and has voters that release 0.2 would have let abstain."""
-    if not decision.is_certified and (decision.invalid or decision.unanswered):
+    failed = [it for it in decision.votes if it.abstains and it.peer in decision.unanswered]
+    if not decision.is_certified and (decision.invalid or failed):
         changed_meanings.warn(
             "a vote is not certified, and some voters have failed, no longer host the skill, or "
             "gave no valid answer: if they mean to abstain, their skill has to `return None`"
@@ -205,14 +247,15 @@ def _roughly(value: Any) -> object:
     return [*filter(str.isalnum, str(value).casefold())]
 
 
-def in_earlier_form(decision: Decision) -> Decision:
-    """Return a decision with all its attributes, which is encoded and printed without `_ADDED`.
+def in_form_of(decision: Decision, mesh_version: int) -> Decision:
+    """Return a decision with all its attributes, which is encoded and printed as in a version.
 
-    A run that began before `CHOICE_SINCE` may have passed it to a step, whose fingerprint must
-    stay the same.
+    A run that began in that version may have passed it to a step, whose fingerprint must stay the
+    same.
     """
-    earlier = msgspec.structs.replace(decision, **{f"_{name}": UNSET for name in _ADDED})
-    vars(earlier).update({name: getattr(decision, name) for name in _ADDED})
+    later = [name for name, since in _ADDED.items() if mesh_version < since]
+    earlier = msgspec.structs.replace(decision, **{f"_{name}": UNSET for name in later})
+    vars(earlier).update({name: getattr(decision, name) for name in later})
     return earlier
 
 
@@ -249,6 +292,7 @@ def wanted(
     compare: str = "",
     close: Duration | None = None,
     deadline: Duration | None = None,
+    independent: bool = False,
 ) -> tuple[dict[str, Any], float]:
     """The arguments of the verb ``decide``, and for how many seconds an answer is waited for.
 
@@ -273,4 +317,6 @@ def wanted(
         "close_ms": milliseconds(min(close_s, deadline_s)),
         "deadline_ms": milliseconds(deadline_s),
     }
+    if independent:  # Other votes keep their fingerprints, and still work at an older peer.
+        arguments["independent"] = True
     return arguments, deadline_s + AFTERWARDS_S

@@ -51,6 +51,8 @@ class SubmitTasks(msgspec.Struct, frozen=True):
     """Nobody waits for the ends yet, so this peer does not follow the tasks; see `AttachTasks`."""
     actors: ActorPrefixes | None = None
     """The only actors that it may call, if its caller has a token."""
+    voting_ms: int = 0
+    """If the task is this peer's answer in a ballot, the time that its voter has."""
 
 
 class CancelTasks(msgspec.Struct, frozen=True):
@@ -243,6 +245,13 @@ class JobsEnded(msgspec.Struct, frozen=True):
     """Attempts that ended at this peer's workers, each with the peer that sent it."""
 
     ends: tuple[tuple[bytes, Outcome], ...]
+
+
+class JobsGiven(msgspec.Struct, frozen=True):
+    """A remote worker has been given these attempts. `source` names the principal of its token."""
+
+    jobs: tuple[tuple[bytes, str, int], ...]
+    source: bytes
 
 
 class JobParked(msgspec.Struct, frozen=True):

@@ -5,6 +5,7 @@ import msgspec
 from mesh.limits import Tags
 from mesh.topic_format import TopicEvent
 from protocols.quotes import QuoteRequest
+from protocols.sources import SourcesField
 from protocols.tasks.bounds import (
     NOTHING,
     Amounts,
@@ -91,6 +92,8 @@ class Settled(msgspec.Struct, frozen=True, omit_defaults=True):
     warnings: tuple[str, ...] = ()
     vector: bytes = b""
     """The blackboard's writes that its caller has to see."""
+    sources: SourcesField = ()
+    """The parties that it relies on, if a voter awaits it and they are known."""
 
 
 class TasksSettled(msgspec.Struct, frozen=True, tag="tasks.settled"):
@@ -822,6 +825,8 @@ class RunJob(msgspec.Struct, frozen=True):
     left: Amounts | None = None
     """How much its budgets had left when it was sent, if they stop it beyond that."""
     began_ms: int = 0
+    shuns_restricted: bool = False
+    """It works for a voter, and no restricted worker may run it."""
 
 
 class RunQuote(msgspec.Struct, frozen=True, tag="tasks.run-quote"):

@@ -23,6 +23,7 @@ from mesh.sensitive_spans import SPANS_BYTES
 from mesh.topic_format import TopicEvent
 from protocols.board_vectors import Lapse
 from protocols.signals import LabelsField, PriorityField, VectorField
+from protocols.sources import SourcesField
 from protocols.tasks.bounds import (
     LEDGER,
     ActorPrefixes,
@@ -230,6 +231,10 @@ class Job(msgspec.Struct, frozen=True, array_like=True):
     """How much its budgets had left when it was sent, if they stop it beyond that."""
     began_ms: CountField = 0
     """When its leader began it. Its puts carry that (`blackboard/values/attempts.py`)."""
+    sources: SourcesField = ()
+    """Its task's sources. If there are any, its requests and its outcome report the attempt's."""
+    is_kept: bool = False
+    """Only the worker's own agents may run it. A leader says so only to its own peer."""
 
 
 class Assign(Message, frozen=True, array_like=True, tag="tasks.assign"):
@@ -355,12 +360,16 @@ class Outcome(msgspec.Struct, frozen=True, array_like=True):
     """The part of `spent` that only limits count, because estimates are billed instead."""
     is_personal: bool = False
     """The handler has read its principal, so its result may be for that principal alone."""
+    sources: SourcesField = ()
+    """The parties that the attempt has relied on, if its job had sources."""
 
     @property
     def size(self) -> int:
         """About how many bytes its variable parts take."""
         size, report = len(self.value) + len(self.error_message) + len(self.seen), self.workflow
         size += len(self.vector)
+        for source in self.sources:
+            size += len(source)
         for _, name in (*self.written, *self.more_written):
             size += len(name)
         if report is not None:
@@ -687,6 +696,8 @@ class StepsWanted(Message, frozen=True, array_like=True, tag="tasks.steps"):
     vector: VectorField = b""
     """The attempt's vector, if that has more than its leader has told it."""
     lapse: Lapse = ""
+    sources: SourcesField = ()
+    """As in `Outcome`, because a later attempt uses the steps of one that was lost."""
 
 
 class HistoryWanted(Message, frozen=True, array_like=True, tag="tasks.history"):
@@ -759,6 +770,8 @@ class StepsTold(Message, frozen=True, array_like=True, tag="tasks.steps-told"):
     left: CountField = 0
     vector: VectorField = b""
     """The task's vector."""
+    sources: SourcesField = ()
+    """The task's sources."""
 
 
 LATER = "later"
@@ -791,6 +804,7 @@ class TaskEnd(msgspec.Struct, frozen=True, array_like=True):
     warnings: Annotated[tuple[TextField, ...], msgspec.Meta(max_length=WARNINGS_LIMIT)] = ()
     vector: VectorField = b""
     """The task's vector."""
+    sources: SourcesField = ()
 
 
 class TasksEnded(Message, frozen=True, array_like=True, tag="tasks.followed"):
@@ -1594,6 +1608,8 @@ class CacheTold(Message, frozen=True, array_like=True, tag="tasks.cache-told"):
     confidence: Annotated[int, msgspec.Meta(ge=-1, le=1_000_000)] = -1
     source: Annotated[str, msgspec.Meta(max_length=64)] = ""
     """The task that has computed the result."""
+    sources: SourcesField = ()
+    """The parties that the result relies on, if a voter's call has computed it."""
 
 
 class PartsWanted(Message, frozen=True, array_like=True, tag="tasks.parts-wanted"):
@@ -1616,6 +1632,7 @@ class PartsTold(Message, frozen=True, array_like=True, tag="tasks.parts-told"):
     first: CountField
     parts: Annotated[tuple[msgspec.Raw, ...], msgspec.Meta(max_length=BATCH_LIMIT)]
     is_replay: bool
+    sources: SourcesField = ()
 
 
 # Between an archiver's peer and the leader of a partition: `handlers/ended_runs.py`.

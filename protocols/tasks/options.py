@@ -20,6 +20,7 @@ from mesh.quantities import size_text
 from mesh.sensitive_spans import SPANS_BYTES
 from protocols.quotes import MARKET_FORMAT
 from protocols.signals import VectorField
+from protocols.sources import SourcesField
 from protocols.tasks.bounds import BidLimits, Bounds, Budget, CauseField, Terms, Worth
 from protocols.tasks.messages import KeyField, SpansField, TagsField, VersionField
 from protocols.tasks.parameters import EXCLUSIVE_LIMIT
@@ -219,6 +220,8 @@ class Envelope(msgspec.Struct, frozen=True, array_like=True):
     """What its caller has said that time and errors are worth."""
     vector: VectorField = b""
     """The blackboard's writes that it has to see (`protocols/board_vectors.py`). It grows."""
+    sources: SourcesField = ()
+    """The parties that its result relies on. It grows, and is empty unless a voter awaits it."""
 
     @property
     def is_version_implied(self) -> bool:

@@ -27,6 +27,7 @@ from protocols.tasks.actors.channels import Channels
 from protocols.tasks.events import Drained
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.dispatcher import Dispatcher
+from protocols.tasks.lifecycle.kept_calls import KeptCalls
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.result_watchers import ResultWatchers
 from protocols.tasks.lifecycle.stray_results import StrayResults
@@ -93,6 +94,7 @@ class Phases:
     exclusion: Exclusion
     versions: Versions
     promotion: Promotion
+    kept_calls: KeptCalls
     unloading: Unloading
     channels: Channels
     partitions: LedPartitions
@@ -144,7 +146,8 @@ class Phases:
         frozen = self.promotion.move(now)
         while self.promotion.has_moved:
             self.unloading.leave(frozen)
-            self.gate.recheck(self.promotion.moved_here())
+            self.gate.recheck(moved := self.promotion.moved_here())
+            self.kept_calls.let_out(moved)
             self.step_requests.keys_changed((UNREPLICATED,), now)
             self._advance(now)
             written += self.partitions.write()

@@ -78,6 +78,8 @@ class SlotGroup(msgspec.Struct, frozen=True):
     slots: int
     quote: QuoteTerms | None = None
     """If set, the group is one agent, which may be the peer's own; see `protocols.quotes`."""
+    is_restricted: bool = False
+    """Whether all its healthy workers have restricted tokens."""
 
 
 class PlainAgent(msgspec.Struct, frozen=True):

@@ -30,6 +30,7 @@ from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.direct import DirectTasks
 from protocols.tasks.lifecycle.dispatcher import Dispatcher
 from protocols.tasks.lifecycle.fork_groups import ForkGroups
+from protocols.tasks.lifecycle.kept_calls import KeptCalls
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.quoted_tasks import QuotedTasks
 from protocols.tasks.lifecycle.readoption import Readoption
@@ -197,6 +198,7 @@ class TaskLeader:
         self.quoted = QuotedTasks(
             context, pools, gate, absent, self.attempts, outcomes, rng, self.records
         )
+        self.kept_calls = KeptCalls(context, pools, gate, self.quoted)
         price_book = PriceBook(context, absent, self.records)
         self.prices = StandingPrices(price_book, pools, self.attempts, outcomes)
         self.dispatcher = Dispatcher(
@@ -245,7 +247,7 @@ class TaskLeader:
         self.gatekeeper = Gatekeeper(
             context, local, pools, gate, outcomes, registers, self.budgets, self.settlements,
             firing, cache, self.versions, self.mailboxes, self.actor_calls, self.deliveries,
-            permits,
+            permits, self.kept_calls,
         )  # fmt: skip
         self.register_rows = RegisterRows(context, self.retention, self.gatekeeper)
         forks = Forks(context, self.submissions, fork_groups)
@@ -345,7 +347,7 @@ class TaskLeader:
             gate.space, self.pause_replication, chain_cancels,
             self.settlements, self.watchers, replies, self.questions, partitions, self.backlog,
             self.dispatcher, self.claims, self.channels, permits, store.adoptions, outbox,
-            self.shared, self.strays, self.reports,
+            self.shared, self.strays, self.reports, self.kept_calls,
         )  # fmt: skip
         """The parts that are notified, in this order."""
 

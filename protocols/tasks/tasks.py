@@ -174,7 +174,9 @@ class Tasks:
         self._lookups = Lookups(clients, keyring, leader.local)
         self._requests = LeaderRequests(clients)
         self._surveys = Surveys(clients, self._lookups)
-        self._streams = Streams(me, catalogue, self._worker, store, leader.partitions, outbox)
+        self._streams = Streams(
+            me, catalogue, self._worker, store, leader.partitions, outbox, watches
+        )
         self._board_claims = BoardClaims(me, parameters, catalogue, self._worker, outbox, rng)
         self._chain_waits = ChainWaits(clients, leader.open_steps)
         leader.open_steps.await_chain = self._chain_waits.await_step
@@ -197,7 +199,7 @@ class Tasks:
             open_steps=leader.open_steps, replies=leader.replies, outcomes=leader.outcomes,
             watchers=leader.watchers, dispatcher=leader.dispatcher,
             exclusion=leader.exclusion, promotion=leader.promotion, versions=leader.versions,
-            unloading=leader.unloading, channels=leader.channels,
+            unloading=leader.unloading, channels=leader.channels, kept_calls=leader.kept_calls,
             partitions=leader.partitions, backlog=leader.backlog, attempts=leader.attempts,
             liveness=leader.liveness, commit_outbox=leader.outbox, me=me, catalogue=catalogue,
             watches=watches, submissions=self._submissions,
@@ -365,6 +367,14 @@ class Tasks:
     def partition_of(self, task: str) -> int:
         """Return the partition that an id belongs to."""
         return self._leaders.partition_of(task)
+
+    def replicas_for(self, task: str) -> tuple[bytes, ...]:
+        """Return the peers that hold the partition which a task is in, or would move to."""
+        return self._leaders.replicas(self._leaders.partition_of(task))
+
+    def has_own_agent(self, skill: str, version: str) -> bool:
+        """Return whether a healthy agent on this peer's local socket has a skill."""
+        return self._catalogue.own_slots(skill, version) > 0
 
     def local_hint(self) -> str:
         """The hint for keys whose tasks are to be accepted in the local store."""
@@ -786,6 +796,7 @@ class Tasks:
         commands.RecallSteps: _on_recall,
         commands.BringJobs: _on_bring,
         commands.RefusedJobEnded: _on_refused_job,
+        commands.JobsGiven: lambda self, command, now: self._worker.given(command),
         commands.JobParked: lambda self, command, now: self._worker.parked(command),
         commands.DebuggerPaused: lambda self, command, now: self._worker.debugged(command, now),
         commands.JobsDelayed: lambda self, command, now: self._worker.delayed(command),

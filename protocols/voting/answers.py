@@ -14,6 +14,11 @@ Under a `Request2`, what a voter signs as its choice has four more forms:
     UNAVAILABLE      its skill failed because its model's provider has an outage
 
 The last three may hide an objection, so they count like voters who were left out of S.
+
+Under a `Request3`, a voter that has relied on other parties (`protocols/sources.py`) signs them in
+the same field: the choice's length in one byte, the choice padded with zeros to 64 bytes, and the
+encoded sources. No plain choice is that long. So the formats of sets, records and evidence are the
+same in all versions, and an answer of a voter's own agents is no larger than before.
 """
 
 import itertools
@@ -22,9 +27,11 @@ from typing import Annotated
 
 import msgspec
 
+from mesh.limits import UNDECODABLE
 from protocols.identity import Keyring
+from protocols.sources import SOURCES_BYTES, SOURCES_LIMIT, Sources, SourcesField, merged
 from protocols.voting.normalising import NUMBERS, is_number
-from protocols.voting.requests import Request, Request2
+from protocols.voting.requests import Request, Request2, Request3
 from protocols.voting.rules import NO_CHOICE, Tally, parse_rule, tally
 from protocols.wire import CountField, Message, SignatureField, encode
 
@@ -37,8 +44,13 @@ UNSTATED = -1
 CONFIDENCE_MOST = 1_000
 """Certain, in thousandths."""
 ELECTORS_LIMIT = 31
+PLAIN_BYTES = 2 * CHOICE_BYTES
+"""The longest choice without sources."""
+CHOICE_LIMIT = PLAIN_BYTES + 4 + SOURCES_BYTES + 2 * SOURCES_LIMIT
+SET_LIMIT = ELECTORS_LIMIT * 2 * (CHOICE_LIMIT + 96)
+"""The most bytes of an encoded set, with the lot of a panel."""
 
-ChoiceField = Annotated[bytes, msgspec.Meta(max_length=2 * CHOICE_BYTES)]
+ChoiceField = Annotated[bytes, msgspec.Meta(max_length=CHOICE_LIMIT)]
 ConfidenceField = Annotated[int, msgspec.Meta(ge=UNSTATED, le=CONFIDENCE_MOST)]
 
 
@@ -59,20 +71,39 @@ class SignedAnswer(msgspec.Struct, frozen=True, array_like=True, order=True, gc=
     signature: SignatureField
 
     @property
+    def plain(self) -> bytes:
+        """Its choice without the sources."""
+        signed = self.choice
+        return signed if len(signed) <= PLAIN_BYTES else signed[1 : 1 + min(signed[0], PLAIN_BYTES)]
+
+    @property
+    def sources(self) -> Sources:
+        """The parties that its voter has relied on. `is_choice` refuses malformed ones."""
+        if len(self.choice) <= PLAIN_BYTES:
+            return ()
+        try:
+            found: Sources = _sources_decoder.decode(self.choice[1 + PLAIN_BYTES :])
+        except UNDECODABLE:
+            return ()
+        return found
+
+    @property
     def is_invalid(self) -> bool:
         """Whether its voter gave an answer that cannot be counted."""
-        return self.choice[:-CHOICE_BYTES] == INVALID
+        return self.plain[:-CHOICE_BYTES] == INVALID
 
     @property
     def vote(self) -> bytes:
         """The choice that it votes for, if any."""
-        is_none = self.is_invalid or self.choice in (UNANSWERED, UNAVAILABLE)
-        return NO_CHOICE if is_none else self.choice[:CHOICE_BYTES]
+        plain = self.plain
+        is_none = plain[:-CHOICE_BYTES] == INVALID or plain in (UNANSWERED, UNAVAILABLE)
+        return NO_CHOICE if is_none else plain[:CHOICE_BYTES]
 
     @property
     def given(self) -> bytes:
         """The hash of the answer as its voter gave it; empty if that is not signed apart."""
-        return self.choice[-CHOICE_BYTES:] if len(self.choice) > CHOICE_BYTES else b""
+        plain = self.plain
+        return plain[-CHOICE_BYTES:] if len(plain) > CHOICE_BYTES else b""
 
     def contradicts(self, other: "SignedAnswer") -> bool:
         """Whether nobody honest signs both."""
@@ -98,13 +129,21 @@ class Answered(msgspec.Struct, frozen=True, array_like=True, gc=False):
     @property
     def is_unanswered(self) -> bool:
         """Whether it only says that it could not finish."""
-        return len(self.answers) == 1 and self.answers[0].choice in (UNANSWERED, UNAVAILABLE)
+        return len(self.answers) == 1 and self.answers[0].plain in (UNANSWERED, UNAVAILABLE)
 
 
 AnswerSet = tuple[Answered, ...]
 _decoder = msgspec.msgpack.Decoder(
     Annotated[tuple[Answered, ...], msgspec.Meta(max_length=ELECTORS_LIMIT)]
 )
+_sources_decoder = msgspec.msgpack.Decoder(SourcesField)
+
+
+def with_sources(choice: bytes, sources: Sources) -> bytes:
+    """Return what a voter signs for a choice for which it has relied on these parties."""
+    if not sources:
+        return choice
+    return bytes((len(choice),)) + choice.ljust(PLAIN_BYTES, b"\0") + encode(merged(sources))
 
 
 def sign_answer(
@@ -125,13 +164,18 @@ def is_signed(
 
 def is_choice(request: Request, answer: SignedAnswer) -> bool:
     """Whether an answer has one of the forms that a request allows."""
-    if answer.vote != answer.choice and not isinstance(request, Request2):
+    plain = answer.plain
+    if plain != answer.choice and not (
+        isinstance(request, Request3) and with_sources(plain, answer.sources) == answer.choice
+    ):
+        return False
+    if answer.vote != plain and not isinstance(request, Request2):
         return False
     if answer.vote == NO_CHOICE:
         return answer.confidence == UNSTATED
     if request.folding in NUMBERS:
-        return is_number(answer.choice, request.folding)
-    return len(answer.choice) in (CHOICE_BYTES, 2 * CHOICE_BYTES)
+        return is_number(plain, request.folding)
+    return len(plain) in (CHOICE_BYTES, PLAIN_BYTES)
 
 
 def encode_set(answers: Sequence[Answered]) -> bytes:

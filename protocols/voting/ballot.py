@@ -50,6 +50,8 @@ from protocols.identity import Keyring
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
 from protocols.outbox import Outbox
 from protocols.quorum import quorum, tolerated
+from protocols.sources import of_peers
+from protocols.versions import ActiveVersion
 from protocols.voting import commands, events, normalising, requests
 from protocols.voting.answers import (
     UNSTATED,
@@ -64,7 +66,7 @@ from protocols.voting.answers import (
     is_signed,
     set_fault,
     sign_answer,
-    tally_of,
+    with_sources,
 )
 from protocols.voting.casting import cast_of
 from protocols.voting.certificate import make_certificate, make_file
@@ -72,10 +74,11 @@ from protocols.voting.electorate import Roll
 from protocols.voting.instances import BallotWire, Instance
 from protocols.voting.messages import AnswerShown, Question, Queued, Want
 from protocols.voting.panels import LOT_BYTES, panel_of
+from protocols.voting.parties import countable, tally_for
 from protocols.voting.readmission import BallotReadmission
 from protocols.voting.records import BallotRecord, CastRecord
-from protocols.voting.requests import Request, Request2, ballot_id
-from protocols.voting.rules import Rule, Tally, is_certain, is_lost, parse_rule
+from protocols.voting.requests import Request, Request2, Request3, ballot_id
+from protocols.voting.rules import NO_CHOICE, Rule, Tally, is_certain, is_lost, parse_rule
 from protocols.voting.simplex import RESEND_MOST_NS, Leaders
 from protocols.voting.votes import Proof
 from protocols.wire import encode
@@ -395,7 +398,7 @@ class Ballot:
 
     def tally(self) -> Tally:
         """What is known, counted."""
-        return tally_of(self.request.rule, len(self.voters), self.liars, self.answers())
+        return tally_for(self.request, self._electors, len(self.voters), self.answers())
 
     # This voter's own answer.
 
@@ -416,6 +419,9 @@ class Ballot:
         choice, text, given, reason = cast_of(self.request, self.asked.options, command)
         stated = command.value and not reason and command.confidence >= 0
         confidence = command.confidence // MILLIONTHS if stated else UNSTATED
+        if isinstance(self.request, Request3):
+            own = of_peers(self._keyring.peer)
+            choice = with_sources(choice, tuple([it for it in command.sources if it not in own]))
         answer = sign_answer(self._keyring, self.request.epoch, self.id, choice, confidence)
         record = CastRecord(self.id, answer, text, given)
         self._write_down(record)
@@ -568,7 +574,7 @@ class Ballot:
         """The file of what was settled, with its status and margin; the bundle proves the roll."""
         answers = self.answers_in(payload)
         assert answers is not None, "a quorum accepted it"
-        tally = tally_of(self.request.rule, len(self.voters), self.liars, answers)
+        tally = tally_for(self.request, self._electors, len(self.voters), answers)
         settled = payload[len(self.lot) :]
         certificate = make_certificate(self.asked.request, settled, self.lot, tally, encode(proof))
         question, options = self.asked.question, self.asked.options
@@ -672,11 +678,12 @@ class Ballot:
         """Whether the ballot may close early with a set."""
         if not (self._grace_ns and self.is_drawn) or len(answers) < self._least():
             return False
-        count = len(self.voters)
-        return is_certain(self._rule, count, self.liars, choices_in(answers), count - len(answers))
+        count, said = len(self.voters), choices_in(countable(self.request, self._electors, answers))
+        return is_certain(self._rule, count, self.liars, said, count - len(answers))
 
     def _is_lost(self, answers: AnswerSet) -> bool:
-        said = [answered.counted for answered in answers]
+        said = [answered.counted for answered in countable(self.request, self._electors, answers)]
+        said += [NO_CHOICE] * (len(answers) - len(said))
         return is_lost(self._rule, len(self.voters), self.liars, said)
 
     def _leaves_out(self, answers: AnswerSet, until: Instant) -> bool:
@@ -762,9 +769,9 @@ class PassingOn:
 
 
 def question_of(
-    command: commands.OpenBallot, roll: Roll, number: int, keyring: Keyring, is_second: bool
+    command: commands.OpenBallot, roll: Roll, number: int, keyring: Keyring, version: ActiveVersion
 ) -> tuple[Question, Request]:
-    """The signed question that a command asks for, in the first or the second version.
+    """Sign the question of a command, in the newest form that the mesh version allows.
 
     Raises:
         Refused: TooLarge, or InvalidBallot.
@@ -782,6 +789,13 @@ def question_of(
             f"the input of a decision is over the limit of {size_text(requests.QUESTION_LIMIT)}: "
             "store it as a blob, and pass the reference",
         )
+    is_third = version.allows(requests.THIRD_VERSION)
+    if command.is_independent and not is_third:
+        raise Refused(
+            "InvalidBallot",
+            "an independent vote needs the sources of its answers, which older peers do not sign: "
+            "upgrade all hosts, and run `mesh upgrade finalize`",
+        )
     panel = command.voters if command.voters < count else 0
     folding = normalising.newest(command.folding)
     try:
@@ -792,14 +806,17 @@ def question_of(
             requests.options_hash(options), panel, command.close_ms, command.deadline_ms,
         )  # fmt: skip
         fault = requests.fault_of(request) or requests.options_fault(request, options)
-        if is_second:
+        if version.allows(requests.SECOND_VERSION):
             options = tuple(
                 spelled if len(spelled) <= normalising.ANSWER_LIMIT else plain
                 for spelled, plain in zip(map(encode, command.options), options, strict=True)
             )
             fields = msgspec.structs.asdict(request) | {"options": requests.options_hash(options)}
-            request = Request2(
-                **fields, grace_ms=command.grace_ms, extension_ms=command.extension_ms
+            fields |= {"grace_ms": command.grace_ms, "extension_ms": command.extension_ms}
+            request = (
+                Request3(**fields, is_independent=command.is_independent)
+                if is_third
+                else Request2(**fields)
             )
         body = encode(request)
         if fault is None and requests.decode_request(body) is None:

@@ -44,7 +44,7 @@ from protocols.outbox import Outbox
 from protocols.signals import MemberDown, MemberForgotten, MemberUp
 from protocols.versions import NEWEST_VERSION, ActiveVersion
 from protocols.voting import commands, events, messages
-from protocols.voting.answers import Answered, AnswerSet, is_signed
+from protocols.voting.answers import CHOICE_BYTES, PLAIN_BYTES, Answered, AnswerSet, is_signed
 from protocols.voting.ballot import (
     KNOWN,
     RETRY_NS,
@@ -58,7 +58,7 @@ from protocols.voting.ballot import (
 from protocols.voting.ballot_history import BallotErasure, BallotHistory
 from protocols.voting.certificate import CertificateRefused, Decision, answers_of, verify
 from protocols.voting.electorate import RecoveryRoll, Roll, is_outdated, open_bundle
-from protocols.voting.evidence import Evidence, Suspect, has_long_choice, offence_of
+from protocols.voting.evidence import Evidence, Suspect, longest_choice, offence_of
 from protocols.voting.readmission import BallotReadmission
 from protocols.voting.records import (
     BallotRecord,
@@ -71,9 +71,16 @@ from protocols.voting.records import (
     ReadmissionRecord,
     VoteRecord,
 )
-from protocols.voting.requests import SECOND_VERSION, Request, Request2, ballot_id, decode_request
+from protocols.voting.requests import (
+    SECOND_VERSION,
+    THIRD_VERSION,
+    Request,
+    ballot_id,
+    decode_request,
+)
 from protocols.voting.simplex import Leaders
 from protocols.voting.votes import is_vote
+from protocols.wire import tag_of
 
 OPEN_LIMIT, PER_OPENER_LIMIT = 256, 64
 """Ballots open here at one time, and of them those of one opener."""
@@ -369,7 +376,7 @@ class Ballots:
             )
         refuse_without_quorum(self._roll, self._is_down)
         asked, request = question_of(
-            command, self._roll, self._number + 1, self._keyring, self.has_second_version
+            command, self._roll, self._number + 1, self._keyring, self._version
         )
         if not self._has_room(self._me):
             raise Refused(
@@ -512,7 +519,7 @@ class Ballots:
             return
         if request.panel >= len(roll.electors):
             return
-        if isinstance(request, Request2) and not self.has_second_version:
+        if self._version.forbids(tag_of(type(request))):
             return
         opener = request.opener
         is_known = opener in self._up or opener in self._down or opener in roll.electors
@@ -647,7 +654,8 @@ class Ballots:
         """Believes what proves itself, writes it down and passes it on, once."""
         if self._roll is None or elector not in self._roll.electors:
             return
-        if not self.has_second_version and has_long_choice(evidence):
+        most = PLAIN_BYTES if self.has_second_version else CHOICE_BYTES
+        if not self._version.allows(THIRD_VERSION) and longest_choice(evidence) > most:
             return
         is_proof, is_new = self._evidence.take(elector, evidence, now.wall_ns)
         if not is_proof and link:

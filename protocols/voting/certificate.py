@@ -23,26 +23,26 @@ import msgspec
 from mesh.quantities import size_text
 from protocols.errors import MeshError
 from protocols.identity import Keyring
-from protocols.quorum import tolerated
 from protocols.voting import requests
 from protocols.voting.answers import (
+    SET_LIMIT,
     AnswerSet,
     SignedAnswer,
     decode_set,
     hashes_in,
     set_fault,
-    tally_of,
 )
 from protocols.voting.electorate import Roll, electors_in, open_bundle
 from protocols.voting.normalising import ANSWER_LIMIT, choice_of
 from protocols.voting.panels import LOT_BYTES, panel_of
+from protocols.voting.parties import tally_for
 from protocols.voting.requests import QUESTION_LIMIT, REQUEST_LIMIT, Request, ballot_id
 from protocols.voting.rules import Tally
 from protocols.voting.votes import FINALISE, Proof, decode_proof, digest_of, is_proof
 from protocols.wire import Message, encode
 
 CERTIFICATE_LIMIT = 6 * 1024
-"""Bytes of a certificate with 31 electors, beside bundle, question and texts."""
+"""Bytes of a certificate with 31 electors, beside bundle, question, texts and sources."""
 BUNDLE_LIMIT = 256 * 1024
 FILE_LIMIT = 512 * 1024
 TEXTS_LIMIT = 128
@@ -52,7 +52,7 @@ class Certificate(Message, frozen=True, array_like=True, tag="stigmesh.certifica
     """What was settled, and the proof of it."""
 
     request: Annotated[bytes, msgspec.Meta(max_length=REQUEST_LIMIT)]
-    answers: Annotated[bytes, msgspec.Meta(max_length=CERTIFICATE_LIMIT)]
+    answers: Annotated[bytes, msgspec.Meta(max_length=SET_LIMIT)]
     draw: Annotated[bytes, msgspec.Meta(max_length=LOT_BYTES)]
     status: Annotated[str, msgspec.Meta(max_length=16)]
     choice: Annotated[bytes, msgspec.Meta(max_length=32)]
@@ -67,7 +67,7 @@ TextsField = Annotated[tuple[TextField, ...], msgspec.Meta(max_length=TEXTS_LIMI
 class CertificateFile(Message, frozen=True, array_like=True, tag="stigmesh.decision.1"):
     """A certificate with all that is needed to check and to read it."""
 
-    certificate: Annotated[bytes, msgspec.Meta(max_length=2 * CERTIFICATE_LIMIT)]
+    certificate: Annotated[bytes, msgspec.Meta(max_length=SET_LIMIT + 2 * CERTIFICATE_LIMIT)]
     bundle: Annotated[bytes, msgspec.Meta(max_length=BUNDLE_LIMIT)]
     question: Annotated[bytes, msgspec.Meta(max_length=QUESTION_LIMIT)]
     options: TextsField
@@ -209,7 +209,7 @@ def _verified(
     proof = _finalisation(roll, ballot, payload, found.proof, keyring)
     if proof is None:
         raise CertificateRefused("its answers were not finalised by a quorum of its electorate")
-    tally = tally_of(request.rule, len(voters), tolerated(len(voters)), answers)
+    tally = tally_for(request, electors, len(voters), answers)
     if (found.status, found.choice, found.margin) != (tally.status, tally.choice, tally.margin):
         raise CertificateRefused("its outcome does not follow from its answers")
     _check_texts(file, request, answers)

@@ -4,6 +4,7 @@ from typing import Any
 
 import msgspec
 
+from protocols.sources import Sources
 from protocols.voting.ledger import Acquire, Action, Release, Renew
 
 
@@ -24,6 +25,7 @@ class OpenBallot(msgspec.Struct, frozen=True):
         trace: the W3C trace context that it belongs to.
         grace_ms, extension_ms: as in `Request2`. They have no effect before its mesh version.
         origin: what the voters' tasks inherit, which is passed on unread.
+        is_independent: as in `Request3`. It is refused before that request's mesh version.
     """
 
     request: int
@@ -40,6 +42,7 @@ class OpenBallot(msgspec.Struct, frozen=True):
     grace_ms: int = 0
     extension_ms: int = 0
     origin: bytes = b""
+    is_independent: bool = False
 
 
 class CastAnswer(msgspec.Struct, frozen=True):
@@ -48,7 +51,8 @@ class CastAnswer(msgspec.Struct, frozen=True):
     `value` is encoded; empty where there is no answer, and the voter abstains.
     `confidence` is in millionths, -1 where none was stated. Without a value, `is_invalid` says
     that the skill's result had the wrong type, and `is_cut_short` that the skill could not finish.
-    `is_outage` adds that a provider's outage was the reason.
+    `is_outage` adds that a provider's outage was the reason. `sources` are the parties that the
+    task has relied on.
     """
 
     ballot: bytes
@@ -58,6 +62,7 @@ class CastAnswer(msgspec.Struct, frozen=True):
     is_invalid: bool = False
     is_cut_short: bool = False
     is_outage: bool = False
+    sources: Sources = ()
 
 
 class EraseBallots(msgspec.Struct, frozen=True):

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 import msgspec
 
 from protocols.identity import Keyring
-from protocols.voting.answers import ANSWER_DOMAIN, CHOICE_BYTES, Answer
+from protocols.voting.answers import ANSWER_DOMAIN, Answer
 from protocols.voting.messages import EVIDENCE_LIMIT, EvidenceShown
 from protocols.voting.records import EvidenceRecord
 from protocols.voting.votes import FINALISE, NULLIFY, PHASES, VOTE_DOMAIN, Vote
@@ -64,13 +64,13 @@ def kind_of(elector: bytes, evidence: bytes, keyring: Keyring) -> str | None:
     return domain if signed else None
 
 
-def has_long_choice(evidence: bytes) -> bool:
-    """Whether a piece has an answer that releases without `Request2` cannot read."""
+def longest_choice(evidence: bytes) -> int:
+    """Return the length of the longest choice in a piece, which older releases may not read."""
     try:
         _, signed = _decoder.decode(evidence)
-        return any(len(_answers.decode(body).choice) > CHOICE_BYTES for body, _ in signed)
+        return max(len(_answers.decode(body).choice) for body, _ in signed)
     except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError):
-        return False
+        return 0
 
 
 def _two_answers(one: bytes, other: bytes) -> bool:

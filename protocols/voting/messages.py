@@ -10,7 +10,7 @@ from typing import Annotated
 import msgspec
 
 from protocols.signals import VECTOR_BYTES_LIMIT, VectorField
-from protocols.voting.answers import SignedAnswer
+from protocols.voting.answers import SET_LIMIT, SignedAnswer
 from protocols.voting.blocks import ACTIONS_LIMIT, BLOCK_LIMIT, SignedOrder
 from protocols.voting.electorate import BUNDLE_LIMIT
 from protocols.voting.ledger import (
@@ -34,11 +34,10 @@ from protocols.voting.requests import (
 from protocols.voting.votes import DigestField, ElectorField, PhaseField, Proof
 from protocols.wire import CountField, Message, PeerIdField, SignatureField
 
-EVIDENCE_LIMIT = 2048
+EVIDENCE_LIMIT = 4096
 """Bytes of one piece of evidence."""
 FILE_LIMIT = 512 * 1024
 """Bytes of a certificate with its bundle and texts."""
-PAYLOAD_LIMIT = 6 * 1024
 RESULTS_LIMIT = PARTS_LIMIT * (VALUE_LIMIT + 1024) + ACTIONS_LIMIT * (VECTOR_BYTES_LIMIT + 1024)
 """Bytes of the encoded results of an order that reads no more than `PARTS_LIMIT` values."""
 OPEN_SHOWN_LIMIT = 256
@@ -122,7 +121,7 @@ class Proposal(Message, frozen=True, array_like=True, tag="voting.proposal"):
 
     ballot: HashField
     view: CountField
-    payload: Annotated[bytes, msgspec.Meta(max_length=PAYLOAD_LIMIT)]
+    payload: Annotated[bytes, msgspec.Meta(max_length=SET_LIMIT)]
     parent: Proof | None = None
     """The notarisation of an earlier view whose payload is proposed again."""
 

@@ -30,6 +30,8 @@ The second version has these reasons:
 Workflows pass decisions to steps, whose arguments are compared in a replay. In a run that began
 before version 10, a `Decision` therefore has its new attributes, but is encoded and printed without
 them.
+
+From mesh version 12 on, peers use the third version, whose answers name their sources.
 """
 
 import hashlib
@@ -54,7 +56,7 @@ OPTIONS_LIMIT = 32
 CLOSE_MOST_MS = 24 * 3600 * 1000
 REQUEST_DOMAIN = "voting.request"
 """What an opener signs its requests under."""
-SECOND_VERSION = "voting.request-2"
+SECOND_VERSION, THIRD_VERSION = "voting.request-2", "voting.request-3"
 
 HashField = Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]
 DurationField = Annotated[int, msgspec.Meta(ge=1, le=CLOSE_MOST_MS)]
@@ -107,7 +109,22 @@ class Request2(Request, frozen=True, array_like=True, tag=SECOND_VERSION):
     extension_ms: Annotated[int, msgspec.Meta(ge=0, le=CLOSE_MOST_MS)]
 
 
-_decoder: msgspec.msgpack.Decoder[Request] = msgspec.msgpack.Decoder(Request | Request2)
+class Request3(Request2, frozen=True, array_like=True, tag=THIRD_VERSION):
+    """The third version of a request, whose voters sign the sources of their answers.
+
+    Attributes:
+        is_independent: whether answers that share a party count only once (`parties.py`).
+    """
+
+    is_independent: bool
+
+
+_decoder: msgspec.msgpack.Decoder[Request] = msgspec.msgpack.Decoder(Request | Request2 | Request3)
+
+
+def is_independent(request: Request) -> bool:
+    """Return whether a ballot counts only answers that share no party."""
+    return isinstance(request, Request3) and request.is_independent
 
 
 def ballot_id(body: bytes) -> bytes:

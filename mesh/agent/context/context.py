@@ -61,11 +61,10 @@ from mesh.agent.records.step_records import DONE, NOTE, Noted
 from mesh.agent.workflow.history import Request
 from mesh.agent.workflow.step_positions import RACE, Race, Wait
 from mesh.local.deciding import (
-    CHOICE_SINCE,
     Choices,
     Decision,
     decision_of,
-    in_earlier_form,
+    in_form_of,
     timing,
     wanted,
     warn_of_uncounted,
@@ -576,8 +575,7 @@ class Context(Reviewing):
         decision, runner = with_option(held, options), self._step_runner
         if decision.warning and runner is not None:
             runner.history.warn(decision.warning)
-        is_earlier = runner is not None and runner.mesh_version < CHOICE_SINCE
-        return in_earlier_form(decision) if is_earlier else decision
+        return decision if runner is None else in_form_of(decision, runner.mesh_version)
 
     async def tally(
         self, answers: Iterable[Any], how: Best | Vote | Deliberate | None = None

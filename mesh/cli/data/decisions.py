@@ -90,6 +90,13 @@ def decide(
             "case and extra spaces, or exact.",
         ),
     ] = "",
+    independent: Annotated[
+        bool,
+        typer.Option(
+            "--independent",
+            help="Count equal answers only once if they rely on the same peer or worker token.",
+        ),
+    ] = False,
     close: CloseOption = None,
     deadline: DeadlineOption = None,
     certificate: Annotated[
@@ -115,8 +122,10 @@ def decide(
         "reason"}], "dissent", "missing", "rule", "tolerates", "honest_majority", "compared",
         "look_alikes": [{"answers", "difference"}], "ballot", "certificate": path, "error"}`.
         `choice` is the winner as it was spelled, and `outcome` is its normalised form, which is
-        also what the command prints without --json. `warning` is added if a restored mesh has
-        decided with fewer electors than it had before.
+        also what the command prints without --json. From mesh version 12 on, it also has
+        `"independent"`, `"sources": {peer: [party]}`, and `"relies_on": [party]` for the parties
+        that could have decided alone. `warning` is added if one of those is a restricted principal,
+        or if a restored mesh has decided with fewer electors than it had before.
     """
     from mesh.client import Client, Refused
     from mesh.local.ipc.discovery import find_folder
@@ -129,6 +138,7 @@ def decide(
                 decision = client.decide(
                     skill, values, voters=voters, rule=rule, distinct=distinct or "peer",
                     options=options, compare=compare, close=close, deadline=deadline,
+                    independent=independent,
                 )  # fmt: skip
         except Refused as error:
             if as_json:
@@ -198,7 +208,8 @@ def verify(
 
     Notes:
         --json prints `{"valid": bool, "outcome", "reason"}`, and for a valid certificate also its
-        `choice`, status, margin, votes, `signers`, `skill`, `input`, `epoch` and more.
+        `choice`, status, margin, votes, `sources`, `relies_on`, `signers`, `skill`, `input`,
+        `epoch` and more.
     """
     from mesh.local.parsing.texts import read_at_most
     from mesh.runtime.local_server.views.certificates import read_decision
@@ -225,6 +236,12 @@ def verify(
         say(_verdict(found))
         for vote in found["invalid"]:
             say(f"  {vote['peer']}: invalid answer {vote['answer']!r}")
+        for peer, parties in found.get("sources", {}).items():
+            if others := _beside(parties):
+                say(f"  {peer}: answered{others}")
+        _tell_deciders(found.get("relies_on", []))
+        if "warning" in found:
+            say(f"mesh: warning: {found['warning']}")
         for pair in found["look_alikes"]:
             say(apart(pair))
         if found["compared"] in EARLIER_RULES:
@@ -264,10 +281,11 @@ def _root(given: Path | None, folder: Path | None) -> bytes:
 
 def _verdict(found: dict[str, Any]) -> str:
     lies = found["tolerates"]
+    independent = " of independent answers" if found.get("independent") else ""
     voters = f"{found['voters']} voters{' of a panel' if found['panel'] else ''}"
     return (
-        f"{found['status']} under {found['rule']}: margin {found['margin']} (a margin above "
-        f"{found['needed']} is safe against {lies} {'liar' if lies == 1 else 'liars'}); "
+        f"{found['status']} under {found['rule']}{independent}: margin {found['margin']} (a margin "
+        f"above {found['needed']} is safe against {lies} {'liar' if lies == 1 else 'liars'}); "
         f"{len(found['votes'])} of {voters} answered, {len(found['signers'])} electors signed"
     )
 
@@ -312,6 +330,18 @@ def _tell_spelling(choice: Any, outcome: Any) -> None:
         say(f"choice: {choice!r}")
 
 
+def _beside(parties: list[str]) -> str:
+    """Name the sources of an answer other than its voter, which comes first."""
+    return f" (relying on {', '.join(parties[1:])})" if parties[1:] else ""
+
+
+def _tell_deciders(parties: list[str]) -> None:
+    from mesh.local.wording.votes import reliance
+
+    if parties:
+        say(f"{reliance(parties)}; `mesh decide --independent` counts each party once")
+
+
 def _tell(decision: "Decision", path: Path, reasons: dict[str, str]) -> None:
     print_value(decision.outcome if decision.status != "undecided" else "undecided")
     _tell_spelling(decision.choice, decision.outcome)
@@ -326,7 +356,10 @@ def _tell(decision: "Decision", path: Path, reasons: dict[str, str]) -> None:
         elif vote in decision.invalid:
             said = f"invalid answer {vote.answer!r}"
             said += f": {reasons[vote.id]}" if vote.id in reasons else ""
-        say(f"  {vote.peer}: {said}{sure}")
+        said += sure + _beside(decision.sources.get(vote.peer, []))
+        if vote.peer in decision.unanswered and not vote.abstains:
+            said += "; not counted, because it shares a source with an equal answer"
+        say(f"  {vote.peer}: {said}")
     for peer in decision.missing:
         say(f"  {peer}: not heard")
     for pair in decision.look_alikes:
@@ -336,6 +369,7 @@ def _tell(decision: "Decision", path: Path, reasons: dict[str, str]) -> None:
             "no voter gave a valid answer: run `mesh call` with the same input to see what the "
             "skill returns"
         )
+    _tell_deciders(decision.relies_on)
     if not decision.tolerates:
         say("with fewer than four voters, a single dishonest voter can change the outcome")
     say(f"certificate: {path}; `mesh verify {shlex.quote(str(path))}` checks it anywhere")

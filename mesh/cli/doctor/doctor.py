@@ -50,6 +50,9 @@ def doctor(at: DirOption = None, as_json: JsonOption = False) -> None:
         The check `zones` says what the loss of each zone would stop, if there are several. It warns
         if partitions or decisions depend on a zone other than the home zone or the larger of two.
 
+        The check `votes` names the peers and worker tokens that could have decided recent votes
+        alone, and warns if such a token is restricted.
+
         The check `slots` names skills whose tasks queue for slots at idle local peers, and
         `overload` names local peers that are starved. The check `workflows` shows the warnings of
         workflows. The check `skills` warns of queued tasks, and of the newest 200 suspended runs,
@@ -103,6 +106,7 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
     from mesh.cli.doctor import space as space_checks
     from mesh.cli.doctor import targets as target_checks
     from mesh.cli.doctor import troubles as trouble_checks
+    from mesh.cli.doctor import votes as vote_checks
     from mesh.cli.doctor import workflows as workflow_checks
     from mesh.cli.doctor import zones as zone_checks
     from mesh.cli.doctor.finding import Finding
@@ -160,6 +164,8 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
         yield from workflow_checks.look(sockets)
         yield from skill_checks.look(sockets, rows, answering)
         yield from reaction_checks.look(sockets, rows)
+    if answering:
+        yield from vote_checks.look(folder, sockets, answering[0].status)
     yield from target_checks.look(path)
 
 

@@ -46,6 +46,7 @@ class AsyncDecisionCalls(AsyncSubmittingCalls):
         close: Duration | None = None,
         deadline: Duration | None = None,
         escalate: bool | Escalate = False,
+        independent: bool = False,
     ) -> Decision:
         """Has several peers run a skill independently, and decides the result by their vote.
 
@@ -68,6 +69,9 @@ class AsyncDecisionCalls(AsyncSubmittingCalls):
             escalate: If True, people are asked when the electors cannot decide, and their answer is
                 the outcome. An `Escalate` sets further conditions and says whom to ask. This call
                 waits for the answer.
+            independent: If True, equal answers count only once if they rely on the same peer or
+                worker token, so that no single party can decide. By default they all count, and
+                `Decision.relies_on` names such parties.
 
         Raises:
             Refused: The ballot cannot be held, or ended without a decision.
@@ -78,7 +82,7 @@ class AsyncDecisionCalls(AsyncSubmittingCalls):
         deadline = optional_seconds("deadline", deadline or None)
         arguments, patience = wanted(
             skill, input, voters=voters, rule=rule, distinct=distinct, options=options,
-            compare=compare, close=close, deadline=deadline,
+            compare=compare, close=close, deadline=deadline, independent=independent,
         )  # fmt: skip
         times, longest = timing(skill, arguments, deadline, needs_all=needs_all(when))
         held = await self._hold_ballot(arguments | times, longest, 0 if deadline else longest)

@@ -133,6 +133,8 @@ class LocalConnection:
     """Its remote worker has left with its attempts, to go on at another peer."""
     is_remote = False
     """Whether the other side is a `mesh worker`, which may be on another machine."""
+    source = b""
+    """How the answers of voters name the token of such a worker; see `protocols.sources`."""
     reader: "Unpacker[FromLocal] | None" = None
     """What reads its bytes, unless the first of them choose that."""
 

@@ -43,6 +43,7 @@ class RemoteConnection(LocalConnection):
     ) -> None:
         self._begin(flusher, OUTGOING_LIMIT, os.geteuid())
         self.guard = guard
+        self.source = guard.source
         self.gate: WorkerGate | None = None
         """What takes all messages of a worker whose token is restricted."""
         self._give_back = give_back

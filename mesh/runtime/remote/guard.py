@@ -22,6 +22,7 @@ from mesh.runtime.workers.hosted_skills import skill_spec
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS
 from protocols.signals import AGENTS_LIMIT, SKILLS_LIMIT
+from protocols.sources import of_token
 from protocols.tasks.bounds import Amounts
 from protocols.tasks.rows.tables import UNREADABLE
 from protocols.tasks.skill_specs import actor_in, forbidden_part
@@ -73,6 +74,7 @@ class WorkerGuard:
     def __init__(self, name: str, grant: Grant, limited_quotes: LimitedQuotes) -> None:
         self._name = name
         self._grant = grant
+        self.source = of_token(grant.principal, is_restricted=bool(grant.restricted))
         self._limit = grant.workers or ()
         self._limited_quotes = limited_quotes
         self._actors_skills: set[tuple[str, str]] = set()

@@ -103,6 +103,7 @@ class Arrivals:
                 jobs.append(self._attempts.take(run, number))
                 self._attempts.running[number].link, worker.jobs[number] = worker, None
                 self._fleet.occupy(worker, (run.skill, run.version), number, arrival.message.agent)
+                self._attempts.name_source(worker, jobs)
             elif run is None and len(self._refused) < ARRIVALS_LIMIT:
                 self._refused[worker, number] = arrival.job
             worker.connection.send(Brought(job=number, jobs=jobs))

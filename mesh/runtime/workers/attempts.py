@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 import trio
 
-from mesh.limits import DEFERRED_BYTES, DURATION_LIMIT_MS, NotAValue, check_value
+from mesh.limits import DEFERRED_BYTES, DURATION_LIMIT_MS, VOTER_PRINCIPAL, NotAValue, check_value
 from mesh.local.messages import (
     HISTORY_VERSION,
     NIL,
@@ -44,6 +44,7 @@ from protocols.tasks.commands import (
     JobProgress,
     JobsDelayed,
     JobsEnded,
+    JobsGiven,
     JobsWaiting,
     WorkerOutdated,
 )
@@ -367,7 +368,14 @@ class Attempts:
         for job in jobs:
             agent = fitted(job.agent) or worker.agents.get((job.skill, job.version), "")
             self.running[job.job].agent = agent
+        if worker.is_remote:
+            self.name_source(worker, jobs)
         send_jobs(worker.connection, jobs)
+
+    def name_source(self, worker: WorkerLink, jobs: list[LocalJob]) -> None:
+        """Tell the core under whose token the jobs of voters run, before their worker has them."""
+        if ids := tuple(self.running[it.job].id for it in jobs if it.principal == VOTER_PRINCIPAL):
+            self._driver.submit(JobsGiven(ids, worker.connection.source))
 
     def number_of(self, job_id: JobId) -> int | None:
         """The number of a job; None where it has ended."""

@@ -43,6 +43,7 @@ from protocols.signals import (
     Labels,
     QuoteTerms,
 )
+from protocols.sources import is_restricted
 from protocols.tasks.commands import HostSkills
 from protocols.tasks.rosters import WorkerRow
 from protocols.tasks.skill_specs import PlainAgent, SkillSpec, SlotGroup, agent_in, naming_agent
@@ -77,8 +78,9 @@ class _Slots(Generic[L]):
 
 
 class _Worker(Generic[L]):
-    def __init__(self, name: str, seller: str) -> None:
+    def __init__(self, name: str, seller: str, source: bytes) -> None:
         self.name = name
+        self.is_restricted = is_restricted(source)
         self.seller = seller
         """Its short name in price lists, which no other worker here has."""
         self.bidders: set[str] = set()
@@ -127,12 +129,12 @@ class Fleet(Generic[L]):
 
     # What workers say.
 
-    def attach(self, link: L, name: str) -> None:
-        """Add a worker, which offers nothing until it has registered all its agents."""
+    def attach(self, link: L, name: str, source: bytes = b"") -> None:
+        """Add a worker, which offers nothing until it has registered. `source` names its token."""
         number, taken = crc32(name.encode()), {each.seller for each in self._workers.values()}
         while f"{number:x}" in taken:
             number += 1
-        self._workers[link] = _Worker(name[:NAME_LIMIT], f"{number:x}")
+        self._workers[link] = _Worker(name[:NAME_LIMIT], f"{number:x}", source)
 
     def register(self, link: L, message: Register, own: HostSkills) -> None:
         """Take an agent's skills. `own` is what the peer hosts without remote workers.
@@ -266,7 +268,12 @@ class Fleet(Generic[L]):
         mine = _specs_of(own)
         more = [(spec, 0) for key, spec in sorted(self._specs.items()) if key not in mine]
         groups = [
-            SlotGroup(*key, sum(slots.count for slots in group), self._quotes.get(key))
+            SlotGroup(
+                *key,
+                sum(slots.count for slots in group),
+                self._quotes.get(key),
+                bool(group) and not self._unrestricted(group),
+            )
             for key, group in sorted(self._groups.items())
         ]
         agents = [
@@ -279,6 +286,9 @@ class Fleet(Generic[L]):
             groups=(*own.groups, *groups),
             agents=(*own.agents, *agents),
         )
+
+    def _unrestricted(self, group: list[_Slots[L]]) -> list[_Slots[L]]:
+        return [slots for slots in group if not self._workers[slots.link].is_restricted]
 
     def _excess(self, own: HostSkills) -> str:
         whole = self.added_to(own)
@@ -324,14 +334,17 @@ class Fleet(Generic[L]):
         jobs: Iterable[int],
         suits: Callable[[L, int], bool] = lambda link, job: True,
         seller: str = "",
+        shuns_restricted: bool = False,
     ) -> list[L]:
         """Return a worker for each of these jobs, or nothing if the group has none left.
 
-        A job goes to a worker that it `suits`, if there is one. With `seller`, only to that one.
+        A job goes to a worker that it `suits`, if there is one. With `seller`, only to that one,
+        unless that has a restricted token, and the jobs shun those.
         """
-        members = self._groups.get(group, [])
-        if seller:
-            members = [slots for slots in members if slots.price.name == seller]
+        every = self._groups.get(group, [])
+        members = [slots for slots in every if slots.price.name == seller] if seller else every
+        if shuns_restricted and members:
+            members = self._unrestricted(members) or self._unrestricted(every)
         heap = [(slots.rank(), at) for at, slots in enumerate(members)]
         heapq.heapify(heap)
         links = []

@@ -402,11 +402,11 @@ class WorkerHost:
                     group = (first.skill, first.version, first.group)
                     self._spread(jobs, self._skills.links_of(group))
                 else:
-                    by_seller: dict[str, list[LocalJob]] = {}
+                    by_seller: dict[tuple[str, bool], list[LocalJob]] = {}
                     for run, taken in zip(job.jobs, jobs, strict=True):
-                        by_seller.setdefault(run.seller, []).append(taken)
-                    for seller, theirs in by_seller.items():
-                        self._place_with_seller(first.group, theirs, seller)
+                        by_seller.setdefault((run.seller, run.shuns_restricted), []).append(taken)
+                    for (seller, shuns), theirs in by_seller.items():
+                        self._place_with_seller(first.group, theirs, seller, shuns)
             case RunQuote():
                 owner = self._skills if is_own(job.group) else self.fleet
                 group = (job.request.skill, job.request.version, job.group)
@@ -461,24 +461,28 @@ class WorkerHost:
         if homeless:
             self._attempts.end(homeless)
 
-    def _place_with_seller(self, group: Group, jobs: list[LocalJob], seller: str) -> None:
+    def _place_with_seller(
+        self, group: Group, jobs: list[LocalJob], seller: str, shuns: bool
+    ) -> None:
         key = (jobs[0].skill, jobs[0].version)
         if group is not None:
-            self._place_remotely((*key, group), jobs, seller)
+            self._place_remotely((*key, group), jobs, seller, shuns)
         elif seller:
             sellers = self._skills.sellers(key)
             self._spread(jobs, [link for name, _, link, _ in sellers if link and name == seller])
         else:
             self._place(jobs)
 
-    def _place_remotely(self, group: GroupKey, jobs: list[LocalJob], seller: str) -> None:
+    def _place_remotely(
+        self, group: GroupKey, jobs: list[LocalJob], seller: str, shuns: bool
+    ) -> None:
         by_number = {job.job: job for job in jobs}
 
         def suits(link: WorkerLink, number: int) -> bool:
             job = by_number[number]
             return link.can_replay(job) and self.fleet.is_selected_by(link, job)
 
-        self._give(jobs, self.fleet.place(group, by_number, suits, seller))
+        self._give(jobs, self.fleet.place(group, by_number, suits, seller, shuns))
 
     def _spread(self, jobs: list[LocalJob], links: list[WorkerLink]) -> None:
         links = sorted(links, key=lambda link: len(link.jobs))
@@ -569,7 +573,7 @@ class WorkerHost:
         process = next((p for p in self._processes if p.pid and p.pid == link.pid), None)
         worker = self._links[link] = WorkerLink(link, process)
         if worker.is_remote:
-            self.fleet.attach(worker, link.name)
+            self.fleet.attach(worker, link.name, link.source)
             link.delayed = partial(self._attempts.delay, worker)
             self._attempts.avoid_numbers_of_others()
 

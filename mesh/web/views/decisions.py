@@ -8,6 +8,7 @@ from nicegui import ui
 
 from mesh.local.errors import Refused
 from mesh.local.requests.trace_facts import decided_in
+from mesh.local.wording.votes import reliance
 from mesh.telemetry.event_text import Names
 from mesh.telemetry.mesh_events import MeshEvents
 from mesh.web.certificates import NAME_DIGITS, Certificate, Certificates
@@ -185,11 +186,13 @@ class DecisionView:
                     "Outcome": _outcome(it, skill),
                     "Status": badge(it["status"]),
                     "Margin": _margin(it),
-                    "Rule": it["rule"],
+                    "Rule": it["rule"] + (", of independent answers" * it.get("independent", 0)),
                     "Tolerates": counted(it["tolerates"], "dishonest voter"),
                     "Decided": {"time": found.decided},
                 }
             )
+            if it.get("relies_on"):
+                text(it.get("warning") or reliance(it["relies_on"]), "notice")
             code(whole(skill.shown(it["input"], is_input=True)))
             self._run = Facts("Its run")
         with box("halves"):
@@ -246,6 +249,10 @@ def _draw_votes(it: dict[str, Any], skill: Skill) -> None:
     rows = [_vote(vote, it, skill) for vote in it["votes"]]
     rows += [(name, (name, badge("no answer"), "", "")) for name in it["missing"]]
     Table("By voter", columns).show((key, cells[: len(columns)]) for key, cells in rows)
+    if shared := {voter: each[1:] for voter, each in it.get("sources", {}).items() if each[1:]}:
+        Table("Sources", ("Voter", "Relied on")).show(
+            (voter, (voter, ", ".join(parties))) for voter, parties in shared.items()
+        )
 
 
 def _vote(vote: dict[str, Any], it: dict[str, Any], skill: Skill) -> Row:
@@ -256,6 +263,8 @@ def _vote(vote: dict[str, Any], it: dict[str, Any], skill: Skill) -> Row:
         stance = "invalid"
     elif vote.get("abstains"):
         answers, stance = [], "no answer" if vote["peer"] in it["unanswered"] else "abstains"
+    elif vote["peer"] in it["unanswered"]:
+        stance = "not independent"
     sure = "" if vote["confidence"] is None else f"{vote['confidence']:.0%}"
     said = " and ".join(line(skill.shown(answer)) for answer in answers)
     return vote["id"], (vote["peer"], badge(stance), said, sure)

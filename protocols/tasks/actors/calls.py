@@ -43,6 +43,7 @@ import msgspec
 from msgspec.structs import replace
 
 from protocols.machine import SECOND_NS, Now
+from protocols.sources import handed_by
 from protocols.tasks.actors.channels import Channels
 from protocols.tasks.actors.mailboxes import AGAIN_NS, Mailboxes
 from protocols.tasks.bounds import NOTHING, Address, Amounts, Bounds, Budget
@@ -378,6 +379,8 @@ class ActorCalls:
             elif message.sender in task.turn.callers:
                 self._tell_turn(task, message, now)
             elif message.sender == task.envelope.stands_for:
+                if isinstance(message, Ended) and task.envelope.sources:
+                    self._outcomes.rely(task, handed_by(link, message.end.sources), now)
                 self._tell_stand_in(task, message, now)
         return True
 

@@ -29,6 +29,7 @@ from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.quotes import PINNED, QUOTED
 from protocols.signals import MISSED_FOR_MS, NAMED_AGENTS, CompletionObserved
+from protocols.sources import UNKNOWN, handed_by, of_peers
 from protocols.tasks.awards import AWARDS_LIMIT, Claim
 from protocols.tasks.bounds import NOTHING, Amounts, Written, minus
 from protocols.tasks.causes import ENTRY, own_entry_in, without_seen
@@ -276,6 +277,7 @@ class Attempts:
                 job_size += self._begin_again(task, now)
             job = self._job(task, attempt, wall, is_ordered, memory)
             job_size += len(job.needs) + len(job.inherits) + len(job.cause) + len(job.vector)
+            job_size += len(encode(job.sources)) if job.sources else 0
             job_size += 0 if job.event is None else len(encode(job.event))
             if jobs and size + job_size > MESSAGE_BYTES:
                 outbox.send(
@@ -505,6 +507,8 @@ class Attempts:
                 self._take_last_report(task, attempt, outcome, now)
                 self._stopped(task, attempt if has_stopped else None)
                 continue
+            if task.envelope.sources:
+                self._outcomes.rely(task, handed_by(link, outcome.sources), now)
             if outcome.vector or outcome.lapse:
                 self._outcomes.depend(task, outcome.vector, now, outcome.lapse)
             if outcome.written and task.envelope.cause:
@@ -952,6 +956,8 @@ class Attempts:
             is_free = is_loose or (attempt.has_moved and attempt.peer == link)
             if fits and is_free and not has_result(task):
                 if is_loose:
+                    # Its last peer has not said what the attempt was told there.
+                    self._outcomes.rely(task, (UNKNOWN, *of_peers(attempt.peer)), now)
                     self._move(task, attempt, link, now.monotonic_ns)
                 job = self._job(task, attempt, now.wall_ns, True)
                 job = msgspec.structs.replace(job, input=NIL, state=NIL, sensitive=b"")
@@ -1164,7 +1170,8 @@ def job_of(
         priority=envelope.priority if is_ordered else 0,
         share=crc32(envelope.submitter.encode()) if is_ordered else 0,
         inherits=b"" if task.lease is None else task.lease.written or task.lease.vector,
-        cause=cause, vector=envelope.vector,
+        cause=cause, vector=envelope.vector, sources=envelope.sources,
+        is_kept=bool(task.kept_until) and task.is_kept,
         needs=event.change.needs if event is not None and event.change is not None else b"",
     )  # fmt: skip
 

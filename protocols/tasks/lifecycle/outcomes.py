@@ -39,6 +39,7 @@ from mesh.limits import DURATION_LIMIT_MS, OUTAGE_LINE, VOTER_PRINCIPAL
 from protocols.board_vectors import Lapse, extended
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.quotes import QUOTED
+from protocols.sources import UNKNOWN, Sources, merged, of_peers
 from protocols.tasks.awards import NO_BIDDER
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.events import (
@@ -49,6 +50,7 @@ from protocols.tasks.events import (
     TasksTimed,
     Timing,
 )
+from protocols.tasks.ids import LOCAL
 from protocols.tasks.lifecycle.fallbacks import (
     CANNOT_REPLAY,
     Failure,
@@ -214,6 +216,7 @@ class Outcomes:
     ) -> None:
         self._parameters = context.parameters
         self._store = context.store
+        self._leaders = context.leaders
         self._exclusion = exclusion
         self._gate = gate
         self._catalogue = context.catalogue
@@ -383,9 +386,18 @@ class Outcomes:
             run = [each for each in self._store.lineage(task) if each.state not in FINISHED][-1]
             self.warn(run, (f"{task.envelope.skill} {LAPSES[lapse]}",), now)
 
+    def rely(self, task: Task, sources: Sources, now: Now) -> None:
+        """Add to the sources of a task, if a voter awaits it."""
+        known = task.envelope.sources
+        if known and (more := merged(known, sources)) != known:
+            task.envelope = envelope = msgspec.structs.replace(task.envelope, sources=more)
+            self._outbox.record(task, StepsRecorded(now.wall_ns, task.id, (), envelope=envelope))
+
     def pass_up(self, caller: Task, child: Task, now: Now) -> None:
         """Give a caller what comes with its child's end."""
         self.depend(caller, child.envelope.vector, now)
+        if caller.envelope.sources:
+            self.rely(caller, child.envelope.sources or _untraced(child.producer), now)
         self._pass_warning_up(caller, child, now)
         has_gap = child.state == DONE and (child.incomplete or child.account.has_gap)
         if has_gap and not caller.account.has_gap and self._store.version.allows(GAPS):
@@ -447,6 +459,8 @@ class Outcomes:
     def end_like(self, task: Task, end: Settled, now: Now) -> None:
         """End a stand-in with the outcome of its shared task."""
         self.depend(task, end.vector, now)
+        if task.envelope.sources:
+            self.rely(task, end.sources or _untraced(end.producer), now)
         if end.state != DONE:
             self.end(task, end.state, end.error_kind, end.error_message, now, None)
             return
@@ -480,6 +494,8 @@ class Outcomes:
         if task.steps is not None and task.steps.mail:
             advice = f"`mesh steps {task.id} --unread` shows what was sent"
             self.warn(task, (f"{UNREAD}{unread_in_words(task.steps)}: {advice}",), now)
+        if task.envelope.sources and task.partition != LOCAL:
+            self.rely(task, of_peers(*self._leaders.replicas(task.partition)), now)
         ended = self._ended_as(task)
         ended.ends.append(end)
         ended.settled_wall = task.settled_wall = now.latest_wall_ns
@@ -496,6 +512,7 @@ class Outcomes:
             or task.id in store.askers
             or task.id in store.children
             or task.state == DEAD
+            or task.envelope.principal == VOTER_PRINCIPAL
         ):
             self.changed.append(Change(task, OVER, task.steps))
         store.settle(task, now.monotonic_ns)
@@ -745,6 +762,8 @@ class Outcomes:
     def _paused(self, task: Task, status: str, awaited: tuple[str, ...], now: Now) -> Attempt:
         attempt = self._ended(task, status, "", now)
         attempt.is_over = True
+        if task.kept_until and task.is_kept:
+            task.kept_until = 0  # Its next attempt has not waited yet.
         self._breakers.succeeded(pool_of(task).breaker_of(attempt.peer), 1, now.monotonic_ns)
         ending = Ending(task.id, attempt.number, status, "", False, 0, awaited, attempt.agent)
         self._ended_as(task).endings.append(ending)
@@ -1044,9 +1063,12 @@ def must_compensate(task: Task) -> bool:
 
 def _leaves_nothing_to_do(task: Task, kind: str, message: str) -> bool:
     """Return whether a voter's task has failed without a bug. No ballot would count its redrive."""
-    has_key = task.key.startswith(f"{VOTER_PRINCIPAL}/")
-    is_voter = has_key and task.envelope.principal == VOTER_PRINCIPAL
-    return is_voter and (kind == "PeerGone" or re.search(OUTAGE_LINE, message) is not None)
+    return task.is_voter and (kind == "PeerGone" or re.search(OUTAGE_LINE, message) is not None)
+
+
+def _untraced(producer: bytes) -> Sources:
+    """Return the sources of a task that no voter has begun, such as one that a key has joined."""
+    return (UNKNOWN, *of_peers(producer)) if producer else (UNKNOWN,)
 
 
 def _can_replay(task: Task, kind: str, attempt: Attempt | None) -> bool:
@@ -1089,4 +1111,5 @@ def told_of(task: Task) -> Settled:
         task.id, task.state, task.value, task.error_kind, task.error_message,
         task.tries, task.incomplete, task.producer, task.confidence,
         task.elapsed_us, () if steps is None else steps.status.warnings, task.envelope.vector,
+        task.envelope.sources,
     )  # fmt: skip

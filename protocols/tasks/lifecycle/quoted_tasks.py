@@ -62,7 +62,7 @@ from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.quote_holds import QuoteHold, hold_number
 from protocols.tasks.placement.quote_ranking import Answers, Bidder, Bidders, Ranking
 from protocols.tasks.placement.scheduler import Pace, Pool, pool_of
-from protocols.tasks.state.task import ACCEPTED, DEAD, OK, Attempt, Task
+from protocols.tasks.state.task import ACCEPTED, DEAD, GONE_OUT, OK, Attempt, Task
 
 LOTS_LIMIT, LOTS_BYTES = 32, 4 * 1024 * 1024
 """The most open lots of one pool, and the most bytes of their tasks."""
@@ -290,9 +290,7 @@ class QuotedTasks(TimedPart):
     def _open(self, bidding: _Bidding, now: Now) -> None:
         task, window, envelope = bidding.task, bidding.window, bidding.task.envelope
         if self._gate.pauses.by_target and self._gate.pauses.of(task) is not None:
-            self._drop(bidding)  # A quote may cost money, or end the task.
-            _take_from_aside(task)
-            self._gate.take_back(task)
+            self.take_back(task)  # A quote may cost money, or end the task.
             return
         window.to_ask.pop(bidding, None)
         peers = window.invitees.choose(bidding.invited, self._rng)
@@ -306,7 +304,7 @@ class QuotedTasks(TimedPart):
                 task.id, task.redriven_wall or task.accepted_wall, envelope.skill, envelope.version,
                 envelope.requires, named_inputs(task.input, () if terms is None else terms.inputs),
                 envelope.space, envelope.principal, budget, bool(envelope.sensitive),
-                owner_in(envelope.cause),
+                owner_in(envelope.cause), bool(task.kept_until) and task.is_kept,
             )  # fmt: skip
             requests.append((peer, request))
         size = sum([len(request.inputs) for _, request in requests])
@@ -317,6 +315,14 @@ class QuotedTasks(TimedPart):
         window.probe_at = now.monotonic_ns + size * BYTE_NS
         bidding.is_asking, bidding.asked_at, bidding.ask_at = True, now.monotonic_ns, NEVER
         self._outbox.emit(QuotesWanted(self._number, timeout_ms, tuple(requests)))
+
+    def take_back(self, task: Task) -> bool:
+        """Send a task back to the gate if it is in a window, and return whether it was."""
+        if (bidding := self._waiting.get(task)) is not None:
+            self._drop(bidding)
+            _take_from_aside(task)
+            self._gate.take_back(task)
+        return bidding is not None
 
     def _ask_again(self, bidding: _Bidding) -> None:
         if not bidding.is_asking:
@@ -422,6 +428,10 @@ class QuotedTasks(TimedPart):
         task, window, bids = bidding.task, bidding.window, bidding.ranking.bids
         if any(peer not in bidding.invited for peer in window.hosts):
             window.to_ask[bidding] = None
+            return
+        if task.is_kept:  # The own agents have declined it, and others have not been asked.
+            task.kept_until = GONE_OUT
+            self.take_back(task)
             return
         absent = self._bidders.absent_for(task, now.monotonic_ns)
         answers = {peer: _quotes_in(bidding.answers[peer]) for peer in window.hosts}

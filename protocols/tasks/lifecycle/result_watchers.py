@@ -135,7 +135,7 @@ class ResultWatchers(Part):
         size = 0
         for end in ends:
             end_size = len(end.value) + len(end.error_message) + END_BYTES
-            end_size += sum(map(len, end.warnings)) + len(end.vector)
+            end_size += sum(map(len, (*end.warnings, *end.sources))) + len(end.vector)
             if len(end.value) > MESSAGE_BYTES:
                 # Only denials need their round. Without it, a copy is recognised and not sent.
                 self._outbox.send(peer, TasksEnded((end,)))

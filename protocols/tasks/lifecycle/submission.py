@@ -12,6 +12,7 @@ from operator import attrgetter
 import msgspec
 
 from mesh.quantities import size_text
+from protocols import sources
 from protocols.board_vectors import extended
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
@@ -146,6 +147,7 @@ class Submissions:
         may_submit: Callable[[str], bool],
     ) -> None:
         self.ids = ids
+        self._me = context.me
         self._leaders = context.leaders
         self._store = context.store
         self.partitions = context.partitions
@@ -297,6 +299,9 @@ class Submissions:
         for group in groups:
             envelope = group.envelope
             parent = store.tasks.get(envelope.parent) if envelope.parent else None
+            is_traced = command.voting_ms or (parent is not None and parent.envelope.sources)
+            if is_traced and self._version.allows(sources.FORMAT):
+                envelope = msgspec.structs.replace(envelope, sources=sources.of_peers(self._me))
             is_awaited = command.is_awaited or (parent is not None and parent.is_awaited)
             is_awaited = is_awaited and partition == LOCAL
             pool = self._pools.of(envelope)
@@ -324,6 +329,7 @@ class Submissions:
                 else:
                     self._outcomes.joined(there, spec.principal, now)
                     task, entry = there, self._joined(there, spec)
+                task.voting_ms = command.voting_ms
                 ids.append(task.id)
                 entries.append((task, entry))
                 partitions.add(task.partition)

@@ -11,6 +11,9 @@ computes it). Leading a key has nothing to do with leading a partition.
 A result whose handlers have read `ctx.principal` is stored under a key that includes the principal.
 The common key then holds a marker, which sends other tasks to their own keys.
 
+The calls that a voter's elector keeps for its own agents have keys of their own too, for which no
+other peer is asked or believed.
+
 Invariants:
     one-leader: among peers that can reach each other, at most one leads a key.
     bounded-cache: the results take at most `CACHE_BYTES`.
@@ -24,6 +27,7 @@ import msgspec
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.signals import MemberDown, MemberUp
+from protocols.sources import Sources, handed_by
 from protocols.tasks.messages import INPUT_LIMIT, CacheTold, CacheWanted
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER
@@ -47,17 +51,29 @@ PERSONAL = "*"
 
 
 class Cached(NamedTuple):
-    """A cached result, and when it expires by the monotonic clock. `source` has computed it."""
+    """A cached result, and when it expires by the monotonic clock. `source` has computed it.
+
+    `peer` has handed it over, and `sources` are as in `Envelope`.
+    """
 
     value: msgspec.Raw
     confidence: int
     until: int
     source: str = ""
+    peer: bytes = b""
+    sources: Sources = ()
+
+
+def kept_key(digest: bytes) -> bytes:
+    """Return the key under which the kept calls of voters share a result."""
+    return blake2b(digest, digest_size=16, person=b"kept").digest()
 
 
 def key_of(task: Task) -> bytes:
     """Return the key of a task's result, or no bytes if it has none yet."""
     digest = task.account.digest
+    if digest and task.is_kept:
+        return kept_key(digest)
     if not (digest and task.account.is_personal):
         return digest
     return blake2b(digest + task.envelope.principal.encode(), digest_size=16).digest()
@@ -167,7 +183,10 @@ class Cache(TimedPart):
             return
         if message.left_ms and (message.source == PERSONAL or self._fits(task, message.value)):
             left_ns = min(message.left_ms, task.bounds.skill.cache_ms) * MILLISECOND_NS
-            cached = Cached(message.value.copy(), message.confidence, now + left_ns, message.source)
+            cached = Cached(
+                message.value.copy(), message.confidence, now + left_ns, message.source, link,
+                message.sources,
+            )  # fmt: skip
             self.put(message.key, cached, now)
         elif message.is_busy:
             flight.state = WAITING
@@ -187,16 +206,18 @@ class Cache(TimedPart):
         told = CacheTold(key, number)
         if found is not None:
             left_ms = (found.until - now) // MILLISECOND_NS
+            sources = found.sources and handed_by(found.peer, found.sources)
             told = CacheTold(
-                key, number, False, left_ms, found.value, found.confidence, found.source
+                key, number, False, left_ms, found.value, found.confidence, found.source, sources
             )
         self._outbox.send(peer, told)
 
     def _ask(self, key: bytes, flight: _Flight, now: int) -> None:
         self._rounds += 1
         flight.state, flight.round, flight.tries = ASKING, self._rounds, 0
-        skill = next(iter(flight.tasks)).pool.skill
-        others = [peer for peer in self._catalogue.members if peer != self._me]
+        first = next(iter(flight.tasks))
+        skill = first.pool.skill
+        others = [] if first.is_kept else [it for it in self._catalogue.members if it != self._me]
         flight.unanswered = {peer: None for peer in others if self._catalogue.may_host(peer, skill)}
         self._send(key, flight, now)
 

@@ -14,14 +14,17 @@ from collections import OrderedDict
 
 from msgspec.structs import replace
 
+from mesh.limits import VOTER_PRINCIPAL
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.quotes import MARKET_FORMAT
+from protocols.sources import handed_by
 from protocols.tasks.actors.calls import ActorCalls
 from protocols.tasks.actors.mailboxes import Mailboxes
 from protocols.tasks.bounds import Report, call_digest
 from protocols.tasks.causes import TOO_MANY_HOPS, owner_in
 from protocols.tasks.commands import SwapRegister
 from protocols.tasks.context import LeaderContext
+from protocols.tasks.lifecycle.kept_calls import KeptCalls
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.limits.budgets import Budgets
 from protocols.tasks.limits.cache import PERSONAL, Cache, Cached, key_of
@@ -77,6 +80,7 @@ class Gatekeeper(TimedPart):
         actor_calls: ActorCalls,
         deliveries: Deliveries,
         permits: Permits,
+        kept_calls: KeptCalls,
     ) -> None:
         self._store = context.store
         self._local = local
@@ -93,6 +97,7 @@ class Gatekeeper(TimedPart):
         self._actor_calls = actor_calls
         self._deliveries = deliveries
         self._permits = permits
+        self._kept_calls = kept_calls
         self._catalogue = context.catalogue
         self._rates = Rates(gate, registers, context.version)
         self._counts: OrderedDict[tuple[str, bytes], int] = OrderedDict()
@@ -165,10 +170,10 @@ class Gatekeeper(TimedPart):
 
     def _let_through(self, task: Task, now: Now) -> None:
         """Queue a task, in another version if its own has been replaced."""
-        pool, is_cached = pool_of(task), task.bounds.skill.cache_ms
+        pool, key = pool_of(task), key_of(task) if task.bounds.skill.cache_ms else None
         self._versions.follow_host(task, now)
-        if is_cached and task.pool is not pool:
-            self._cache.leave(key_of(task), task, now.monotonic_ns)
+        if key is not None and task.pool is not pool:
+            self._cache.leave(key, task, now.monotonic_ns)
             self._gate.note(task, digest=b"")
             self._gate.touch(task)
         else:
@@ -249,6 +254,8 @@ class Gatekeeper(TimedPart):
     def _is_ready(self, task: Task, now: Now) -> bool:
         """Return whether nothing but its limits keeps a task from starting."""
         bounds, envelope = task.bounds, task.envelope
+        if envelope.principal == VOTER_PRINCIPAL and envelope.depth:
+            self._place_voters_call(task, now)
         if reason := self._local.holds_back(task):
             task.waits_for = reason
             return False
@@ -295,6 +302,12 @@ class Gatekeeper(TimedPart):
         return (not bounds.run or self._is_no_loop(task, now)) and (
             not bounds.skill.cache_ms or self._is_to_compute(task, now)
         )
+
+    def _place_voters_call(self, task: Task, now: Now) -> None:
+        before = key_of(task)
+        self._kept_calls.place(task, now)
+        if key_of(task) != before:
+            self._cache.leave(before, task, now.monotonic_ns)
 
     def _is_within_limits(self, task: Task, now: Now) -> bool:
         if task.redriven_wall and task.bounds.budgets:
@@ -419,6 +432,7 @@ class Gatekeeper(TimedPart):
         key, mono = key_of(task), now.monotonic_ns
         if (found := self._cached(task, now)) is not None:
             self._gate.note(task, is_cached=True, cached_from=found.source)
+            self._outcomes.rely(task, handed_by(found.peer, found.sources), now)
             self._outcomes.cached(task, found.value, found.confidence, now)
             self._pools.touch(pool_of(task))
             return False
@@ -444,7 +458,11 @@ class Gatekeeper(TimedPart):
         is_fit = not (has_gap or any(score.is_bad for score in task.account.feedback))
         if task.state == DONE and left > 0 and is_fit and not task.account.is_cached:
             source = task.id if self._store.version.allows(MARKET_FORMAT) else ""
-            self._cache.put(key, Cached(task.value, task.confidence, mono + left, source), mono)
+            cached = Cached(
+                task.value, task.confidence, mono + left, source, task.producer,
+                task.envelope.sources,
+            )  # fmt: skip
+            self._cache.put(key, cached, mono)
         elif not self._gate.keeps(task):
             self._cache.leave(key, task, mono)
         elif task.current is not None and self._cache.get(key, mono) is None:

@@ -26,10 +26,10 @@ its reservations at once, and that difference is refunded on the bill when its w
 from protocols.tasks.bounds import LEDGER, NOTHING, Amounts, plus
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.placement.gate import Gate
-from protocols.tasks.state.bills import bills_of, is_voting, owes_report
+from protocols.tasks.state.bills import bills_of, owes_report
 from protocols.tasks.state.contributions import BY_AGENT, UNKNOWN, cost_in, with_spent
 from protocols.tasks.state.local_store import LocalStore
-from protocols.tasks.state.task import FINISHED, Task
+from protocols.tasks.state.task import Task
 
 SKILLS_LIMIT = 64
 """How many skills an account lists separately. Further ones are counted as `OTHERS`."""
@@ -84,10 +84,8 @@ class Ledger:
             self.owing[task] = None
         if task.partition in self._partitions.by_number:
             return
-        # Nobody else can answer for a voter, so it waits for no partition until it has ended.
-        may_move = task.state in FINISHED or not is_voting(task.envelope)
-        if may_move and cost_in(task.account.own) != NOTHING and any(bills_of(task)):
-            self._local.replicate(task)
+        if cost_in(task.account.own) != NOTHING and any(bills_of(task)):
+            self._local.replicate_after_vote(task)
 
     def _add_up(self, task: Task, spent: Amounts, unbilled: Amounts) -> None:
         for each in self.payers(task):

@@ -12,6 +12,7 @@ from collections.abc import Callable
 import msgspec
 
 from protocols.machine import SECOND_NS, Now
+from protocols.sources import handed_by
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.lifecycle.result_watchers import ResultWatchers
@@ -187,6 +188,7 @@ class Imports(TimedPart):
                 return
             ids = [each.task.accepted.task for each in new]
             self._interrupted.importing(partition, ids, now.monotonic_ns)
+            new = [_from(link, it) if it.task.envelope.sources else it for it in new]
             self._restore(partition, new, left_out, now)
         mark = self._outbox.mark()
         self._outbox.send(link, ImportProgress(message.number, partition, len(transfer.data)))
@@ -239,6 +241,13 @@ class Imports(TimedPart):
     def deadline(self) -> int:
         """Return when `finish_input` is wanted."""
         return min(self.due, self._resender.due)
+
+
+def _from(link: bytes, frozen: Frozen) -> Frozen:
+    """Name the peer that has sent a task among that task's sources."""
+    replace, envelope = msgspec.structs.replace, frozen.task.envelope
+    envelope = replace(envelope, sources=handed_by(link, envelope.sources))
+    return replace(frozen, task=replace(frozen.task, envelope=envelope))
 
 
 def _first_batch(tasks: dict[str, Frozen]) -> dict[str, msgspec.Raw]:

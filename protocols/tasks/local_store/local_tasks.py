@@ -95,6 +95,8 @@ class LocalTasks(Part):
 
     def ended(self, task: Task) -> None:
         """Replicate what outlives a call, because no client would submit that again."""
+        if task.is_voter:
+            self._promotion.voter_ended(task)
         if task.state == DEAD:
             self._promotion.want_later(task)  # Somebody may redrive it.
         elif task.state == DONE and task.partition == LOCAL:
@@ -133,8 +135,12 @@ class LocalTasks(Part):
 
     def replicate(self, task: Task) -> bool:
         """Move a task with this step or as soon as possible, unless it is replicated already."""
-        self._promotion.want((task,))
+        self._promotion.need(task)
         return task.partition != LOCAL
+
+    def replicate_after_vote(self, task: Task) -> None:
+        """Move a task as soon as possible, but not while its voter is at work."""
+        self._promotion.want((task,))
 
     def destination(self, task: Task) -> int:
         """Return a task's partition. That of a local task follows from its id."""

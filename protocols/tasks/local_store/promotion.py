@@ -6,6 +6,9 @@ would make it busier. A call that is still open after `OPEN_NS` moves whatever i
 stays local unless it is a dead letter, or this peer leaves for good. All other local tasks move as
 soon as their partition has a leader. With a task goes all that is `connected` to it.
 
+A voter's task and its calls stay until the voter has answered, because a partition's leader could
+forge their results. They move earlier only if one of them cannot go on without a partition.
+
 There is one way out of the local store: the tasks are *frozen* in the journal, imported under their
 ids, which can be repeated, and then deleted from the journal. If this peer leads the partition, the
 import is the next commit and the tasks go on meanwhile. Otherwise they stop here, and `imports.py`
@@ -37,6 +40,7 @@ from protocols.tasks.rows.tombstones import keys_of_recorded
 from protocols.tasks.state.questions import Questions
 from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.task import RUNNING, UNFINISHED, Task
+from protocols.tasks.state.voters import open_voter_above
 
 LONG_NS = 100 * MILLISECOND_NS
 """An awaited attempt that has been out for this long is replicated."""
@@ -85,6 +89,10 @@ class Promotion(TimedPart):
         """The ends of ids whose partition was unreachable, and has confirmed no import since."""
         self.to_probe: tuple[int, ...] = ()
         """Those partitions. Each is sent an empty import whenever it has a leader."""
+        self._staying: dict[Task, dict[Task, None]] = {}
+        """The tasks that move when their voter has answered, by that voter's task."""
+        self._leaving: dict[Task, None] = {}
+        """The tasks of the voters that need a partition."""
         self._written: dict[int, dict[str, Frozen]] = {}
         """What this step writes to partitions that are led here."""
         self._uncommitted: list[_Uncommitted] = []
@@ -120,6 +128,34 @@ class Promotion(TimedPart):
             if task.partition == LOCAL:
                 self._wanted[task] = None
 
+    def need(self, task: Task) -> None:
+        """Move a task that cannot go on in the local store, even if it works for a voter."""
+        if task.partition == LOCAL:
+            self._wanted[task] = None
+            self._release_voter(task)
+
+    def _release_voter(self, task: Task) -> None:
+        if (voter := open_voter_above(task, self._store)) is not None:
+            self._leaving[voter] = None
+            self.want(self._staying.pop(voter, ()))
+
+    def voter_ended(self, voter: Task) -> None:
+        """Move the tasks that have stayed for a voter, and forget the voters that have gone."""
+        for task in self._staying.pop(voter, ()):
+            if task.partition == LOCAL:
+                self.put_off(task)
+        for voters in (self._staying, self._leaving):
+            for gone in [it for it in voters if open_voter_above(it, self._store) is None]:
+                del voters[gone]
+
+    def _stays(self, task: Task) -> bool:
+        """Return whether a task stays for its voter, and then have it move afterwards."""
+        voter = open_voter_above(task, self._store)
+        if voter is None or voter in self._leaving:
+            return False
+        self._staying.setdefault(voter, {})[task] = None
+        return True
+
     def want_later(self, task: Task) -> None:
         """Move a task in its turn, because nobody awaits it who could submit it again."""
         if task.partition == LOCAL:
@@ -130,6 +166,7 @@ class Promotion(TimedPart):
         """Move every local task in its turn."""
         for task in self._store.tasks.values():
             if task.partition == LOCAL:
+                self._release_voter(task)
                 self.put_off(task)
 
     def put_off(self, task: Task) -> None:
@@ -295,7 +332,8 @@ class Promotion(TimedPart):
         store = self._store
         chosen: dict[Task, None] = {}
         for task in tasks:
-            if store.tasks.get(task.id) is task and task.partition == LOCAL and task not in chosen:
+            is_here = store.tasks.get(task.id) is task and task.partition == LOCAL
+            if is_here and task not in chosen and not self._stays(task):
                 group = group_of(task, store)
                 if not self._gives_way(group, partition, now):
                     chosen |= group

@@ -31,7 +31,7 @@ from protocols.majority_clock import DOUBT_NS
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.ids import LOCAL, drawn_hint
 from protocols.tasks.lifecycle.outcomes import Outcomes
-from protocols.tasks.limits.cache import key_of
+from protocols.tasks.limits.cache import kept_key, key_of
 from protocols.tasks.messages import (
     BATCH_LIMIT,
     CALL,
@@ -45,7 +45,7 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.paging.pager import Pager
 from protocols.tasks.placement.gate import Gate
-from protocols.tasks.state.bills import owes_report
+from protocols.tasks.state.bills import is_voting, owes_report
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.steps import PARTLY_ERASED
 from protocols.tasks.state.task import UNFINISHED, Task, children_apart, steps_of, weight_of
@@ -370,6 +370,7 @@ class Erasure:
         for at in range(0, len(tasks), BATCH_LIMIT):
             batch = tasks[at : at + BATCH_LIMIT]
             cached = [key_of(t) for t in batch if t.bounds.skill.cache_ms]
+            cached += [kept_key(t.account.digest) for t in batch if _may_have_been_kept(t)]
             message = TasksErased(tuple([t.id for t in batch]), tuple(filter(None, cached)))
             for member in members:
                 self._outbox.send(member, message)
@@ -389,3 +390,8 @@ def _not_ended(subject: str, task: Task) -> Refused:
         f"{subject} is still {task.state}: wait for its end, or cancel it with "
         f"`mesh cancel {task.id}`",
     )
+
+
+def _may_have_been_kept(task: Task) -> bool:
+    """Return whether a voter's elector may have cached a task's result under a key of its own."""
+    return bool(task.bounds.skill.cache_ms) and is_voting(task.envelope)

@@ -21,7 +21,7 @@ from protocols.tasks.causes import decode_cause
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.events import ScoreCommitted
 from protocols.tasks.lifecycle.blame import claim_in
-from protocols.tasks.limits.cache import key_of
+from protocols.tasks.limits.cache import kept_key, key_of
 from protocols.tasks.messages import (
     CALL,
     NIL,
@@ -36,6 +36,7 @@ from protocols.tasks.messages import (
 from protocols.tasks.placement.agent_records import AgentRecords
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.tallies import SCORED
+from protocols.tasks.state.bills import is_voting
 from protocols.tasks.state.effects import has_voted
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.task import DONE, REFUSED, Attempt, Task, steps_of
@@ -126,8 +127,9 @@ class Feedback:
 
     def _drop_from_cache(self, task: Task) -> None:
         if task.bounds.skill.cache_ms and task.account.digest:
+            kept = (kept_key(task.account.digest),) if is_voting(task.envelope) else ()
             for member in dict.fromkeys((self._me, *self._catalogue.members)):
-                self._outbox.send(member, TasksErased((), (key_of(task),)))
+                self._outbox.send(member, TasksErased((), (key_of(task), *kept)))
 
     def _first(self, task: Task, wanted: FeedbackWanted, claim: Claim, now: Now) -> Score:
         score = Score(wanted.by, wanted.principal, wanted.value)

@@ -15,6 +15,7 @@ from typing import Any
 
 import msgspec
 
+from mesh.limits import VOTER_PRINCIPAL
 from protocols.machine import Now
 from protocols.tasks.bounds import SCOPED_LIMITS, UNUSED, SkillTerms
 from protocols.tasks.context import LeaderContext
@@ -92,6 +93,7 @@ class Gate:
             envelope.skill, envelope.version, envelope.to
         )
         is_checked = envelope.bounds is not None or may_move or self.is_paused(task)
+        is_checked = is_checked or (envelope.principal == VOTER_PRINCIPAL and envelope.depth > 0)
         is_checked = is_checked or (envelope.is_workflow and task.ending is not None)
         is_checked = is_checked or bool(self.pauses.by_target and self.pauses.of(task))
         is_checked = is_checked or bool(self.space.exhausted and self.space.cause(task))

@@ -141,6 +141,15 @@ class Pools(Part):
             if pool.has_no_lots and len(pool.queue):
                 self.touch(pool)
 
+    def transfer(self, task: Task, new: Pool) -> None:
+        """Move a task that is in no queue to another pool."""
+        old, task.pool = pool_of(task), new
+        for pool, change in ((old, -1), (new, 1)):
+            pool.running += change * (task.current is not None)
+            pool.delayed += change * (task.state == WAITING)
+            pool.aside += change * task.is_aside
+            self.dirty[pool] = None
+
     def like(self, task: Task) -> Pool:
         """Return the current pool for a task whose own pool may have been evicted."""
         return self.get(*pool_of(task).key)

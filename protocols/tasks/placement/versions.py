@@ -42,7 +42,7 @@ from protocols.tasks.placement.scheduler import Pool, pool_of
 from protocols.tasks.records import Envelope, StepsRecorded
 from protocols.tasks.skill_specs import KnownSkill, fault_of
 from protocols.tasks.skills.catalogue import Catalogue
-from protocols.tasks.state.task import WAITING, Task
+from protocols.tasks.state.task import Task
 from protocols.versions import INTRODUCED
 
 Option = TypeVar("Option")
@@ -143,13 +143,8 @@ class Versions(Part):
 
     def assign(self, task: Task, envelope: Envelope) -> None:
         """Give a task that is in no queue a new envelope, and move it to the matching pool."""
-        old, new = pool_of(task), self._pools.of(envelope)
-        task.envelope, task.pool = envelope, new
-        for pool, change in ((old, -1), (new, 1)):
-            pool.running += change * (task.current is not None)
-            pool.delayed += change * (task.state == WAITING)
-            pool.aside += change * task.is_aside
-            self._pools.touch(pool)
+        task.envelope = envelope
+        self._pools.transfer(task, self._pools.of(envelope))
 
     def hosts_changed(self, now: Now) -> None:
         """Move queued calls that named no version to the latest one, if theirs is replaced."""

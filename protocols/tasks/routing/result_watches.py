@@ -14,6 +14,7 @@ import msgspec
 
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
+from protocols.sources import Sources, handed_by, merged, of_peers
 from protocols.tasks.commands import AttachTasks, TaskSpec
 from protocols.tasks.events import ChildrenSettled, Settled, TasksAttached
 from protocols.tasks.messages import (
@@ -101,11 +102,14 @@ class ResultWatches(Part):
         pause = parameters.resend_first_ns
         self._pace = Pace(pause, pause, grid_ns=pause // 2)
         self._resender: Resender[_Followed] = Resender(leaders, outbox)
+        self._leaders = leaders
         self._locator = Locator(catalogue, leaders, self._resender, pause, is_patient=True)
         self._attaching: list[_Attaching] = []
         self._round = 1
         self._serial = 0
         self._specs_bytes = 0
+        self._readers: dict[str, list[Callable[[Sources], None]]] = {}
+        """By call of a voter, what takes its sources for the attempts that have made it."""
         self.for_custodian: list[Settled] = []
         self.lost: list[tuple[TaskSpec, int]] = []
 
@@ -187,6 +191,23 @@ class ResultWatches(Part):
             self._tasks[task].heirs += (inherit,)
         return [(task, self._tasks[task].serial) for task in tasks]
 
+    def trace(self, tasks: Iterable[str], rely: Callable[[Sources], None]) -> None:
+        """Have an attempt get the sources of all that peers say of these tasks, until `untrace`."""
+        for task in tasks:
+            self._readers.setdefault(task, []).append(rely)
+
+    def untrace(self, tasks: Iterable[str], rely: Callable[[Sources], None]) -> None:
+        """Undo `trace`."""
+        for task in tasks:
+            self._readers[task].remove(rely)
+            if not self._readers[task]:
+                del self._readers[task]
+
+    def heard(self, task: str, link: bytes, reported: Sources) -> None:
+        """Note that a peer has handed over a task's result, or some of its parts."""
+        for rely in self._readers.get(task, ()):
+            rely(handed_by(link, reported))
+
     def drop(self, awaiter: bytes, tasks: Iterable[tuple[str, int]]) -> None:
         """Stop awaiting tasks for some calls, and tell whoever waited in them.
 
@@ -226,7 +247,10 @@ class ResultWatches(Part):
                 if self._locator.denied(followed, link, message.round, UNKNOWN, now):
                     self._not_in_partition(followed, ends, now)
             elif end.state in FINISHED:
-                self._ended(settled_of(end), ends)
+                if self._readers:
+                    self.heard(end.task, link, end.sources)
+                is_traced = end.sources or CUSTODIAN in followed.awaiters
+                self._ended(self._sourced(link, end) if is_traced else settled_of(end), ends)
             elif end.state in (OPEN, LATER):
                 self._found(link, followed, now if end.state == LATER else self._next_poll(now))
                 if end.state == OPEN:
@@ -242,6 +266,14 @@ class ResultWatches(Part):
                 self.for_custodian += settled
             else:
                 self._outbox.emit(ChildrenSettled(tuple(settled), awaiter))
+
+    def _sourced(self, link: bytes, end: TaskEnd) -> Settled:
+        """Name the sender of an end, and for a stand-in also the peers that store its task."""
+        sources = handed_by(link, end.sources)
+        if CUSTODIAN in self._tasks[end.task].awaiters:
+            replicas = self._leaders.replicas(self._leaders.partition_of(end.task))
+            sources = merged(sources, of_peers(*replicas))
+        return msgspec.structs.replace(settled_of(end), sources=sources)
 
     def _found(self, link: bytes, followed: _Followed, ask_at: int) -> None:
         self._locator.restart(followed, link, ask_at)

@@ -17,7 +17,7 @@ import msgspec
 from protocols.hosting import HostingLimit, allows_skill
 from protocols.identity import text_id
 from protocols.machine import Now
-from protocols.quotes import agent_of
+from protocols.quotes import agent_of, is_own
 from protocols.signals import AgentAdvert, Labels, LoadChanged, MemberUp, QuoteTerms, SkillAdvert
 from protocols.tasks.bounds import ActorTerms, ReactionTerms, SubscriptionTerms
 from protocols.tasks.commands import HostSkills
@@ -100,6 +100,9 @@ class Catalogue(Part):
         self._versions: dict[str, dict[str, None]] = {}
         """The keys of `_hosts`, by skill."""
         self._own: dict[tuple[str, str], SkillSpec] = {}
+        self._own_slots: dict[tuple[str, str], int] = {}
+        """The slots of this peer's healthy own agents, which have `_own_labels`."""
+        self._own_labels: frozenset[str] = frozenset()
         self.ever_own: dict[str, None] = {}
         """The latest skills that this peer has hosted, up to `SPECS_LIMIT`."""
         self.recorded_own: frozenset[str] = frozenset()
@@ -227,6 +230,12 @@ class Catalogue(Part):
         adverts = advertised(command)
         quoting = [group for group in command.groups if agent_of(group.labels)]
         self.withheld = {(group.skill, group.version) for group in quoting if group.quote is None}
+        self._own_labels, sick = frozenset(command.labels), frozenset(command.sick)
+        self._own_slots = {(spec.name, spec.version): slots for spec, slots in command.skills}
+        self._own_slots |= dict.fromkeys(sick, 0)
+        for group in quoting:
+            if is_own(group.labels):
+                self._own_slots[group.skill, group.version] += group.slots
         self._unhost(self._me, tuple(self._own))
         self._label(self._me, command.labels, adverts)
         deployed = [spec for spec in specs if self._own.get((spec.name, spec.version)) != spec]
@@ -244,6 +253,11 @@ class Catalogue(Part):
         self._ail(self._me, tuple(skill.key for skill in adverts if skill.sick))
         for spec in deployed:
             self._declare_waiting(spec)
+
+    def own_slots(self, skill: str, version: str, requires: Labels = ()) -> int:
+        """Return the slots that this peer's healthy own agents have for a call."""
+        has_labels = self._own_labels.issuperset(requires)
+        return self._own_slots.get((skill, version), 0) if has_labels else 0
 
     def _declare_waiting(self, spec: SkillSpec) -> None:
         """Let the newest hosted version of a skill decide whether its calls wait for workers."""

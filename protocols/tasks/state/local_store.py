@@ -31,7 +31,7 @@ class LocalStore(Protocol):
         """Note that these attempts go to one worker. Their tasks are all stored together."""
 
     def ended(self, task: Task) -> None:
-        """Note that a task has ended, if it is a dead letter or has relatives."""
+        """Note the end of a task that is a dead letter, works for a voter or has relatives."""
 
     def accounts_changed(self, tasks: Iterable[Task]) -> None:
         """Note that these tasks have new accounts."""
@@ -49,6 +49,9 @@ class LocalStore(Protocol):
 
     def replicate(self, task: Task) -> bool:
         """Have a task replicated as soon as possible, and return whether it is already."""
+
+    def replicate_after_vote(self, task: Task) -> None:
+        """Have a task replicated as soon as possible, but not while its voter is at work."""
 
     def destination(self, task: Task) -> int:
         """Return the partition that a task is in, or will move to."""

@@ -31,6 +31,7 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
+from mesh.limits import VOTER_PRINCIPAL
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.awards import Claim
 from protocols.tasks.bounds import NOTHING, UNBOUND, UNUSED, Amounts, BidLimits, Bounds, TurnState
@@ -93,6 +94,9 @@ CRASHED = "crashed"
 RETRIED_STATUSES = ("failed", "timeout", CRASHED)
 OWN_STATUSES = ("failed", "timeout")
 """Failures of the attempt itself, after which a plain handler's retry repeats all its steps."""
+
+GONE_OUT = -1
+"""The `kept_until` of a voter's call that no longer waits for its elector's own agents."""
 
 STEPS_LIKE_A_TASK = 8
 """Loading this many steps takes about as long as loading one task."""
@@ -303,6 +307,7 @@ class Task:
         "is_fresh",
         "is_unasked",
         "is_watched",
+        "kept_until",
         "key",
         "lease",
         "losses",
@@ -319,6 +324,7 @@ class Task:
         "steps",
         "suspicions",
         "value",
+        "voting_ms",
         "waits_for",
         "weight_us",
         "window",
@@ -392,6 +398,21 @@ class Task:
         """A description of the limit that is holding it back."""
         self.window: LaneSection | None = None
         """Its part of its lane of the queue, while it waits there in memory."""
+        self.voting_ms = 0
+        """For a voter's task, the time that its ballot has given it, if this process knows that."""
+        self.kept_until = 0
+        """For a voter's call, until when it waits for the own agents, or 0 if that is undecided."""
+
+    @property
+    def is_voter(self) -> bool:
+        """Whether it gives an elector's answer in a ballot."""
+        has_key = self.key.startswith(f"{VOTER_PRINCIPAL}/")
+        return has_key and self.envelope.principal == VOTER_PRINCIPAL
+
+    @property
+    def is_kept(self) -> bool:
+        """Whether it is a voter's call that only this peer's own agents may run."""
+        return bool(self.pool.to) and not self.envelope.to
 
     @property
     def bounds(self) -> Bounds:

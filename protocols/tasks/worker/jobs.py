@@ -16,6 +16,7 @@ from typing import NamedTuple
 from protocols.board_vectors import Lapse, dated, extended, joined
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.signals import Group
+from protocols.sources import Sources, merged
 from protocols.tasks.messages import Job, JobKey, Progress
 from protocols.tasks.parameters import (
     CHUNK_LIMIT,
@@ -77,7 +78,9 @@ class HeldJob:
         "origin",
         "progress",
         "seller",
+        "shuns_restricted",
         "size",
+        "sources",
         "state",
         "taken_at",
         "taken_ms",
@@ -138,6 +141,14 @@ class HeldJob:
         self.lapse: Lapse = ""
         self.has_put = self.is_replaced = False
         self.taken_ms = at.wall_ns // MILLISECOND_NS
+        self.sources: Sources = job.sources
+        """The parties that it has relied on, or none unless a voter awaits it."""
+        self.shuns_restricted = False
+
+    def rely(self, sources: Sources) -> None:
+        """Add to its sources, if a voter awaits it."""
+        if self.sources:
+            self.sources = merged(self.sources, sources)
 
     def depend(self, vector: bytes) -> None:
         """Extend its vector."""
@@ -170,6 +181,7 @@ class Hosted:
         "handed_at",
         "held",
         "is_left_to_others",
+        "is_restricted",
         "is_sick",
         "mean_us",
         "observed_at",
@@ -192,6 +204,8 @@ class Hosted:
         """The number of its jobs that have not ended."""
         self.spec = spec
         self.slots = slots
+        self.is_restricted = False
+        """Whether all its workers have restricted tokens."""
         self.is_sick = self.is_left_to_others = False
         """Whether its agent is unhealthy. Running jobs continue, and no new ones are accepted."""
         self.queue: ServiceOrder[HeldJob] = ServiceOrder()
@@ -433,6 +447,11 @@ class Hosted:
         assert 0 <= self.slotless <= self.queued, "within-capacity: slotless jobs"
         for job in self.queue:
             assert job.state in (QUEUED, RETURNING), "within-capacity: a queued job does not wait"
+
+
+def busyness(hosted: Hosted) -> tuple[bool, float]:
+    """Return a key that puts healthy groups first, and of those the least loaded."""
+    return hosted.is_sick, hosted.queued / hosted.slots
 
 
 def lease_until(ends_ms: int, now: Now) -> int:

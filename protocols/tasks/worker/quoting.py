@@ -12,7 +12,7 @@ from hashlib import blake2b
 import msgspec
 from msgspec.structs import replace
 
-from mesh.limits import UNDECODABLE, NotAValue, check_value
+from mesh.limits import UNDECODABLE, VOTER_PRINCIPAL, NotAValue, check_value
 from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.quotes import (
@@ -26,6 +26,7 @@ from protocols.quotes import (
     QuotesMade,
     agent_of,
     bidder_id,
+    is_own,
     labels_of,
     named_inputs,
     share_of,
@@ -125,6 +126,14 @@ class Quoting(TimedPart):
             for group, terms in (self._groups.get(skill, {}) | gone).items()
             if wanted.issubset(labels_of(group, self._labels))
         ][:most]
+        if request.principal == VOTER_PRINCIPAL and any(is_own(group) for group, _ in groups):
+            fitting = self._worker.fitting(*skill, request.requires)  # See `voter_jobs.py`.
+            barred = {each.group for each in fitting if each.is_restricted}
+            groups = [
+                (group, terms)
+                for group, terms in groups
+                if is_own(group) or not (request.is_kept or group in barred)
+            ]
         try:
             check_value(msgspec.Raw(request.inputs))
         except NotAValue:

@@ -151,7 +151,7 @@ class _Attempt:
 
     __slots__ = (
         "asked", "children", "counts", "custodian", "held", "is_disowned", "key", "look_at",
-        "origin", "pause", "reports_writes", "spare", "waiting", "worker_version",
+        "origin", "pause", "reports_writes", "spare", "traced", "waiting", "worker_version",
     )  # fmt: skip
 
     def __init__(self, job: HeldJob) -> None:
@@ -167,6 +167,8 @@ class _Attempt:
         """The places of recorded steps that are open, with the requests that await their end."""
         self.children: list[tuple[str, int]] = []
         """The children that had not ended when the leader accepted them, with their serials."""
+        self.traced: list[str] = []
+        """The same children, if a voter awaits this attempt."""
         self.counts: dict[str, int] = {}
         """How many equal calls the attempt has made, by their digest."""
         self.spare: dict[str, list[int]] = {}
@@ -326,6 +328,8 @@ class StepClient(Part):
         held = attempt.held
         if (held.vector != held.told_vector or held.lapse) and self._version.allows(TASK_VECTORS):
             message = msgspec.structs.replace(message, vector=held.vector, lapse=held.lapse)
+        if held.sources:
+            message = msgspec.structs.replace(message, sources=held.sources)
         if isinstance(command, SubmitTasks) and command.actors is not None:
             budget = command.tasks[0].token_budget
             message = msgspec.structs.replace(message, actors=command.actors, token_budget=budget)
@@ -349,6 +353,8 @@ class StepClient(Part):
         if attempt is None:
             return
         _hear(attempt.held, message.steps)
+        if message.sources:
+            attempt.held.rely(message.sources)
         if message.vector:
             attempt.held.told_vector = message.vector
             attempt.held.depend(message.vector)
@@ -409,6 +415,9 @@ class StepClient(Part):
         if is_open:
             self._watches.add(attempt.origin, is_open, attempt.custodian, now, is_known=True)
             attempt.children += self._watches.for_attempt(is_open, attempt.held.depend)
+            if attempt.held.sources:
+                attempt.traced += is_open
+                self._watches.trace(is_open, attempt.held.rely)
         if len(is_open) < len(steps):
             ended = [child_of(step) for step in steps if step.state != OPEN]
             self._outbox.emit(ChildrenSettled(tuple(ended), attempt.origin))
@@ -457,6 +466,8 @@ class StepClient(Part):
         attempt = self._attempts.pop((job.custodian, *job.key), None) if self._attempts else None
         if attempt is None:
             return
+        if attempt.traced:
+            self._watches.untrace(attempt.traced, job.rely)
         if status != "ok":
             self._watches.drop(attempt.origin, attempt.children)
         text = "the attempt that asked has ended; its leader may have carried out the request"
@@ -539,7 +550,8 @@ class StepClient(Part):
         places = tuple(attempt.waiting)
         for at in range(0, len(places), BATCH_LIMIT):
             steps = tuple([Step(place, "", "") for place in places[at : at + BATCH_LIMIT]])
-            self._outbox.send(attempt.custodian, StepsWanted(*attempt.key, 0, steps))
+            poll = StepsWanted(*attempt.key, 0, steps, sources=attempt.held.sources)
+            self._outbox.send(attempt.custodian, poll)
 
     def work_lists(self) -> WorkLists:
         """Return the attempts that have made steps."""

@@ -15,12 +15,14 @@ Invariants:
 import msgspec
 
 from protocols.machine import SECOND_NS, Now
+from protocols.sources import Sources
 from protocols.tasks.commands import AddPart, ReadParts
 from protocols.tasks.events import PartsRead
 from protocols.tasks.messages import BATCH_LIMIT, INPUT_LIMIT, PartsTold, PartsWanted
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, PAGE_BYTES
 from protocols.tasks.parts import TimedPart
+from protocols.tasks.routing.result_watches import ResultWatches
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.skill_specs import fault_of
 from protocols.tasks.skills.catalogue import Catalogue
@@ -52,6 +54,7 @@ class _Source(msgspec.Struct):
     is_replay: bool
     parts: list[msgspec.Raw] = []
     size: int = 0
+    sources: Sources = ()
 
 
 class _Read(msgspec.Struct):
@@ -74,7 +77,9 @@ class Streams(TimedPart):
         store: ResidentTasks,
         partitions: LedPartitions,
         outbox: TaskOutbox,
+        watches: ResultWatches,
     ) -> None:
+        self._watches = watches
         self._partitions = partitions
         self._me = me
         self._catalogue = catalogue
@@ -94,7 +99,7 @@ class Streams(TimedPart):
     def add(self, command: AddPart, now: int) -> None:
         """Store the parts that a handler has yielded, and answer the waiting requests."""
         source = self._sources.get(command.task)
-        if self._worker.running(command.task, command.attempt) is None:
+        if (job := self._worker.running(command.task, command.attempt)) is None:
             return
         if not command.number and (source is None or source.attempt <= command.attempt):
             take = 1 if source is None else self._drop(command.task).take + 1
@@ -104,6 +109,7 @@ class Streams(TimedPart):
             return
         if len(source.parts) != command.number:
             return
+        source.sources = job.sources
         for value in (command.value, *command.following):
             size = len(value) + PART_BYTES
             if size > min(INPUT_LIMIT, STREAMS_BYTES - self._bytes) or fault_of(None, value):
@@ -161,7 +167,7 @@ class Streams(TimedPart):
             if parts:
                 told = PartsTold(
                     message.request, message.task, source.attempt, source.take, first,
-                    tuple(parts), source.is_replay,
+                    tuple(parts), source.is_replay, source.sources,
                 )  # fmt: skip
                 self._outbox.send(link, told, prompt=True)
                 return
@@ -196,6 +202,7 @@ class Streams(TimedPart):
             self._outbox.blame(link, "sent a stream part that is not a valid value")
             return
         del self._reading[message.request]
+        self._watches.heard(read.task, link, message.sources)
         self._outbox.emit(PartsRead(message.request, link, message))
 
     def _drop(self, task: str) -> _Source:
@@ -234,4 +241,6 @@ def _stored(task: Task | None) -> _Source | None:
     """Return the stored parts of a workflow that has no running attempt."""
     if task is None or task.current is not None or task.steps is None or not task.steps.parts:
         return None
-    return _Source(task.attempts, STORED_TAKE, True, list(task.steps.parts))
+    return _Source(
+        task.attempts, STORED_TAKE, True, list(task.steps.parts), 0, task.envelope.sources
+    )

@@ -20,7 +20,7 @@ from collections.abc import Container, Iterable, Sized
 
 import msgspec
 
-from mesh.limits import NotAValue, check_value
+from mesh.limits import VOTER_PRINCIPAL, NotAValue, check_value
 from mesh.quantities import size_text
 from protocols.board_vectors import TASK_VECTORS, dated, extended
 from protocols.board_view import BoardView
@@ -35,6 +35,7 @@ from protocols.signals import (
     SlotsGranted,
     VectorAwaited,
 )
+from protocols.sources import of_peers
 from protocols.tasks import commands
 from protocols.tasks.bounds import LEDGER
 from protocols.tasks.causes import awaited_by, chains_in
@@ -105,6 +106,7 @@ from protocols.tasks.worker.jobs import (
     Hosted,
     HostedKey,
     Occupancy,
+    busyness,
     key_of,
     lease_left_ns,
     lease_until,
@@ -115,6 +117,7 @@ from protocols.tasks.worker.replaced_entries import (
     passes_writes_on,
 )
 from protocols.tasks.worker.step_client import StepClient
+from protocols.tasks.worker.voter_jobs import group_for, shuns_restricted
 from protocols.tasks.worker.workload import OwnLoad, SkillWorkloads
 from protocols.trace_context import is_sampled
 from protocols.versions import ActiveVersion
@@ -243,6 +246,9 @@ class Worker(Part):
         given = {key: slots for key, slots in given.items() if slots}
         sick = frozenset((*key, None) for key in command.sick)
         left = frozenset(command.left_to_others)
+        restricted = {
+            (it.skill, it.version, it.labels) for it in command.groups if it.is_restricted
+        }
         for key, hosted in tuple(self._hosted.items()):
             if key not in given:
                 self._withdraw(hosted)
@@ -252,7 +258,7 @@ class Worker(Part):
             if known is None:
                 known = self._hosted[key] = Hosted(spec, slots, key[2])
             known.spec, known.slots, known.is_sick = spec, slots, key in sick
-            known.is_left_to_others = key[:2] in left
+            known.is_left_to_others, known.is_restricted = key[:2] in left, key in restricted
             self._touched[known] = None
             if known.offered != before:
                 self._offer(known, known.offered)
@@ -343,13 +349,14 @@ class Worker(Part):
         grant = self._grants.get((message.lot, link)) if message.lot else None
         version = message.version or (grant.version if grant is not None else "")
         may_move = bool(message.lot) and not message.lot.endswith(PINNED)
+        is_won = bool(message.lot)
         if grant is None:
             groups = self.fitting(message.skill, version, message.requires)
             if message.lot.startswith(QUOTED):
                 bidder = message.lot.removesuffix(PINNED)
                 groups = [each for each in groups if bidder_id(each.group) == bidder]
                 message = msgspec.structs.replace(message, lot="")
-            hosted = min(groups, key=_busyness, default=None)
+            hosted = min(groups, key=busyness, default=None)
         else:
             groups, hosted = [], self._hosted.get((message.skill, version, grant.group))
         reason = reason_against(hosted, message, grant, self.is_draining)
@@ -363,6 +370,14 @@ class Worker(Part):
                 if held.state == ENDED:
                     self._delivery.hurry(link, now.monotonic_ns)
                 continue
+            group, assigned, why, shuns = hosted, message, reason, False
+            if job.principal == VOTER_PRINCIPAL and not (is_won and reason):
+                fitting = self.fitting(message.skill, version, message.requires)
+                shuns = shuns_restricted(job, message.skill, fitting, self._hosted.values())
+                group = group_for(job, fitting, hosted if is_won else None, shuns)
+                if group is not hosted:
+                    assigned = msgspec.structs.replace(message, lot="")
+                    why = reason_against(group, assigned, None, self.is_draining)
             if self._fences and job.term < (fence := self._fences.get(key, 0)):
                 if job.term > TERM and generation_of(job.term) < generation_of(fence):
                     # The later generation may have been a restored backup that has given way.
@@ -375,8 +390,8 @@ class Worker(Part):
                 refused.setdefault(RETURNED, []).append(JobKey(job.task, job.attempt))
             elif fault := _fault_of(job):
                 self._answers.setdefault(link, []).append(fault)
-            elif reason or hosted is None or is_full(hosted, message, jobs, job, self._bytes):
-                refused.setdefault(reason or "busy", []).append(JobKey(job.task, job.attempt))
+            elif why or group is None or is_full(group, assigned, jobs, job, self._bytes):
+                refused.setdefault(why or "busy", []).append(JobKey(job.task, job.attempt))
             elif job.fencing_token and lease_left_ns(job.lease_ends_ms, now.wall_ns) <= 0:
                 refused.setdefault(LEASE_OVER, []).append(JobKey(job.task, job.attempt))
             elif job.is_suspect and holds_suspect((*self._jobs.values(), jobs)):
@@ -386,17 +401,17 @@ class Worker(Part):
                 # only by task and number, so this one has to be sent again with the next number.
                 refused.setdefault(RETURNED, []).append(JobKey(job.task, job.attempt))
             else:
-                held = HeldJob(link, key, job, hosted, message.lot, now)
-                held.may_move = may_move
+                held = HeldJob(link, key, job, group, assigned.lot, now)
+                held.may_move, held.shuns_restricted = may_move, shuns
                 jobs[key] = held
-                if grant is not None:
+                if grant is not None and group is hosted:
                     held.seller = grant.seller
                 self._bytes += held.size
                 may_wait = job.needs or job.inherits or job.cause
-                hosted.take(held, self._await_board(held) if may_wait else b"")
+                group.take(held, self._await_board(held) if may_wait else b"")
+                self._touched[group] = None
                 if len(groups) > 1:
-                    self._touched[hosted] = None
-                    hosted = min(groups, key=_busyness)
+                    hosted = min(groups, key=busyness)
         if jobs:
             self._jobs[link] = jobs
             if self._beat_at == NEVER:
@@ -477,6 +492,7 @@ class Worker(Part):
 
     def _move(self, job: HeldJob, custodian: bytes, now: int) -> None:
         before, job.custodian = job.custodian, custodian
+        job.rely(of_peers(before, custodian))  # Either may have told it the ends of its steps.
         del self._jobs[before][job.key]
         if not self._jobs[before]:
             del self._jobs[before]
@@ -651,6 +667,8 @@ class Worker(Part):
             outcome = fit_to_send(outcome)
             if (job.vector or job.lapse) and self._version.allows(TASK_VECTORS):
                 outcome = msgspec.structs.replace(outcome, vector=job.vector, lapse=job.lapse)
+            if job.sources:
+                outcome = msgspec.structs.replace(outcome, sources=job.sources)
             if job.has_put and outcome.status == "ok":
                 outcome = msgspec.structs.replace(outcome, has_written=True)
             is_passed_on = job.lease_until < NEVER or passes_writes_on(job.job, outcome)
@@ -701,6 +719,12 @@ class Worker(Part):
         self._bytes -= job.size
         self._answers.setdefault(job.custodian, []).append(outcome)
         self._touched[job.hosted] = None
+
+    def given(self, command: commands.JobsGiven) -> None:
+        """Name the principal of a remote worker's token among the sources of its jobs."""
+        for key in command.jobs:
+            if (job := self._named(*key)) is not None:
+                job.rely((command.source,))
 
     def parked(self, command: commands.JobParked) -> None:
         """Park a job that awaits a child, or queue it to resume."""
@@ -883,10 +907,6 @@ class Worker(Part):
         self._delivery.check()
 
 
-def _busyness(hosted: Hosted) -> tuple[bool, float]:
-    return hosted.is_sick, hosted.queued / hosted.slots
-
-
 def reason_against(
     hosted: Hosted | None, message: Assign, grant: SlotsGranted | None, is_draining: bool
 ) -> str:
@@ -947,6 +967,7 @@ def run_of(held: HeldJob, now: int) -> RunJob:
         job.workflow, job.scheduled_ms, job.event, job.keyed_ms, held.hosted.group, job.sensitive,
         left=job.left, began_ms=job.began_ms,
         seller=held.seller, is_board_stale=held.is_board_stale, cause=job.cause,
+        shuns_restricted=held.shuns_restricted,
     )  # fmt: skip
 
 
@@ -977,7 +998,7 @@ def _rejected(outcome: Outcome, kind: str, message: str) -> Outcome:
 
 def outcome_without_value(job: HeldJob, status: str, kind: str, message: str) -> Outcome:
     """Build the outcome of an attempt that produced no value."""
-    return Outcome(job.key[0], job.key[1], status, NIL, 0, kind, message)
+    return Outcome(job.key[0], job.key[1], status, NIL, 0, kind, message, sources=job.sources)
 
 
 def beat_of(boot: int, jobs: Iterable[HeldJob]) -> Beat:

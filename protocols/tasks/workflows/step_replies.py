@@ -64,7 +64,8 @@ class StepReplies(Part):
     def _send(self, task: Task, to: bytes, attempt: int, number: int, told: list[StepTold]) -> None:
         if self._pauses.by_target and self._pauses.of(task) is not None:
             told = [replace(step, is_paused=True) for step in told]
-        reply = StepsTold(task.id, attempt, number, tuple(told), vector=task.envelope.vector)
+        vector, sources = task.envelope.vector, task.envelope.sources
+        reply = StepsTold(task.id, attempt, number, tuple(told), vector=vector, sources=sources)
         self._outbox.send_about(task, to, reply)
 
     def add(self, task: Task, place: str) -> None:

@@ -33,6 +33,7 @@ from mesh.limits import BUSY, HELD, HELD_WITH_FALLBACK, UNDECODABLE, VOTER_PRINC
 from mesh.quantities import size_text
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
+from protocols.sources import handed_by
 from protocols.tasks.actors.turn_steps import TurnSteps
 from protocols.tasks.chain_messages import CHAINS
 from protocols.tasks.commands import TaskSpec
@@ -168,6 +169,8 @@ class StepRequests(Part):
             self._parked.pop(key, None)
             self._supersede(link, message, now)
             return
+        if task.envelope.sources:
+            self._outcomes.rely(task, handed_by(link, message.sources), now)
         if message.vector or message.lapse:
             self._outcomes.depend(task, message.vector, now, message.lapse)
         if message.writes:
@@ -223,10 +226,10 @@ class StepRequests(Part):
                 break
             told.append(told_of(step))
         left = count - len(told)
-        vector = task.envelope.vector
         page = StepsTold(
-            task.id, message.attempt, message.number, tuple(told), left=left, vector=vector
-        )
+            task.id, message.attempt, message.number, tuple(told), left=left,
+            vector=task.envelope.vector, sources=task.envelope.sources,
+        )  # fmt: skip
         self._outbox.send_about(task, link, page)
 
     def _current(self, link: bytes, message: StepsWanted | HistoryWanted, now: Now) -> Task | None:

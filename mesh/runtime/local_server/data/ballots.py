@@ -3,8 +3,8 @@
 A voter's answer is a task like any other: submitted to this peer itself, run by its own
 agents, once for each ballot however often the peer restarts (the ids of ballot and voter are
 the idempotency key). The answers of all voters are one trace, whose id is the beginning of the
-ballot's. A task's end, or its refusal, goes back to the core as this voter's answer. A
-client that decides waits here for the certificate, which is told as plain values.
+ballot's. A task's end, or its refusal, goes back to the core as this voter's answer, with
+its sources. A client that decides waits here for the certificate, which is told as plain values.
 """
 
 import contextlib
@@ -33,6 +33,7 @@ from mesh.storage.folder import MeshFolder
 from protocols.errors import Refused
 from protocols.identity import text_id
 from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.sources import UNKNOWN, Sources, merged, of_peers
 from protocols.tasks.causes import origin_in, with_vector
 from protocols.tasks.commands import CancelTasks, SubmitTasks, TaskSpec
 from protocols.tasks.events import (
@@ -124,6 +125,7 @@ class Wanted(msgspec.Struct, forbid_unknown_fields=True):
     total_ms: Annotated[int, msgspec.Meta(ge=0)] = 0
     may_close_early: bool = False
     is_version_implied: bool = False
+    independent: bool = False
     origin: Annotated[bytes, msgspec.Meta(max_length=ORIGIN_LIMIT)] = b""
 
 
@@ -144,6 +146,8 @@ class _Answering(msgspec.Struct):
 
     job: AskVoter
     since: float
+    replicas: Sources = ()
+    """The peers that have held its partition meanwhile, any of which may have led the task."""
 
     @property
     def is_in_chain(self) -> bool:
@@ -283,7 +287,7 @@ class BallotService:
         if lacks := lack_in(decision):
             told["lacks"] = lacks
         if lacking is not None and len(decision.electors) < lacking.expected:
-            told["warning"] = lacking.text
+            told["warning"] = "; ".join(filter(None, (lacking.text, told.get("warning"))))
         return told | {"certificate": end.certificate}
 
     async def _vote(
@@ -496,6 +500,7 @@ class BallotService:
             deadline_ms=wanted.deadline_ms or wanted.close_ms + max(30_000, wanted.close_ms // 2),
             grace_ms=GRACE_MS if wanted.may_close_early else 0,
             origin=_with_callers_vector(wanted.origin),
+            is_independent=wanted.independent,
         )
 
     # From the core.
@@ -504,6 +509,9 @@ class BallotService:
         """Has this peer's own agents answer; False where it is another job."""
         if not isinstance(job, AskVoter):
             return False
+        if not (self._is_up or self._core.tasks.has_own_agent(job.skill, job.version)):
+            self._early.append(job)  # A remote worker must not answer only because it is up first.
+            return True
         # Below zero: the service for tasks counts up from one.
         self._number -= 1
         number = self._number
@@ -526,7 +534,11 @@ class BallotService:
         )
         try:
             # Nobody else can answer in this voter's name, so it must not wait for a partition.
-            self._driver.submit(SubmitTasks(number, (task,), is_awaited=True, is_local=True))
+            self._driver.submit(
+                SubmitTasks(
+                    number, (task,), is_awaited=True, is_local=True, voting_ms=job.timeout_ms
+                )
+            )
         except Refused as error:
             self._no_answer(number, error.kind, error.message)
         return True
@@ -537,13 +549,14 @@ class BallotService:
             case TasksAccepted() | ChildrenAccepted() if event.request in self._asked:
                 job = self._asked.pop(event.request)
                 self._away.pop(job, None)
-                self._tasks[event.tasks[0]] = _Answering(job, self._waits.time())
+                answering = self._tasks[event.tasks[0]] = _Answering(job, self._waits.time())
+                self._note_replicas(event.tasks[0], answering)
                 self._has_tasks.set()
             case SubmissionRefused() if event.request in self._asked:
                 self._no_answer(event.request, event.kind, event.message)
             case TasksSettled() | ChildrenSettled(custodian=b"") if self._tasks:
                 for end in event.settled:
-                    self._settled(end)
+                    self._settled(end, is_from_here=isinstance(event, TasksSettled))
             case BallotDecided() | BallotEnded():
                 if isinstance(event, BallotDecided):
                     self._decided.append((event.ballot, time.time()))
@@ -565,13 +578,22 @@ class BallotService:
 
     # Inside.
 
-    def _settled(self, end: Settled) -> None:
+    def _note_replicas(self, task: str, answering: _Answering) -> None:
+        new = of_peers(*self._core.tasks.replicas_for(task))
+        answering.replicas = tuple(dict.fromkeys(answering.replicas + new))
+
+    def _settled(self, end: Settled, *, is_from_here: bool) -> None:
         answering = self._tasks.pop(end.task, None)
         if answering is None:
             return
-        ballot = answering.job.ballot
+        ballot, sources = answering.job.ballot, end.sources or (UNKNOWN,)
+        # As a leader, this peer has named the present replicas if the task was in its partition.
+        replicas = of_peers(*self._core.tasks.replicas_for(end.task))
+        if not is_from_here or {*replicas} <= {*sources}:
+            sources = merged(sources, replicas, answering.replicas)
         if end.state == "done":
-            self._driver.submit(CastAnswer(ballot, bytes(end.value), end.confidence))
+            value = bytes(end.value)
+            self._driver.submit(CastAnswer(ballot, value, end.confidence, sources=sources))
             return
         self._driver.submit(
             CastAnswer(
@@ -581,6 +603,7 @@ class BallotService:
                 is_invalid=end.error_kind == "InvalidOutput",
                 is_cut_short=True,
                 is_outage=re.search(OUTAGE_LINE, end.error_message) is not None,
+                sources=end.sources,
             )
         )
 
@@ -596,6 +619,7 @@ class BallotService:
             now, queued = self._waits.time(), self._queued_tasks()
             for task, answering in list(self._tasks.items()):
                 job = answering.job
+                self._note_replicas(task, answering)
                 if task in queued and self._core.voting.is_open(job.ballot):
                     answering.since = now + REPORT_S
                     self._driver.submit(ReportQueued(job.ballot))

@@ -13,12 +13,15 @@ from typing import Any
 
 import msgspec
 
-from mesh.local.deciding import LACKS_ANSWERS, LACKS_PROVIDER
+from mesh.local.deciding import LACKS_ANSWERS, LACKS_PROVIDER, PRINCIPAL_PREFIX, UNKNOWN_PARTIES
+from protocols import sources
 from protocols.identity import Ed25519Keyring, text_id
 from protocols.quorum import quorum
 from protocols.voting.answers import UNAVAILABLE, Answered, SignedAnswer, choices_in
 from protocols.voting.certificate import Decision, verify
 from protocols.voting.normalising import NUMBERS, choice_of, normalised_text, number_value
+from protocols.voting.parties import countable, deciders, sources_of
+from protocols.voting.requests import Request3
 from protocols.voting.rules import CERTIFIED, NO_CHOICE, number_choice, parse_rule
 from protocols.voting.rules import tally as count
 from protocols.wire import encode
@@ -61,6 +64,7 @@ def described(
     winner = _shown(decision, tally.choice)
     there = {answered.elector for answered in decision.answers}
     counts = [[_shown(decision, choice), votes] for choice, votes in tally.counts]
+    counted = countable(request, decision.electors, decision.answers)
     return {
         "ballot": decision.ballot.hex(),
         "outcome": winner,
@@ -74,7 +78,9 @@ def described(
             if answered.is_invalid or answered.counted not in (NO_CHOICE, tally.choice)
         ],
         "invalid": [vote for vote, answered in pairs if answered.is_invalid],
-        "unanswered": [vote["peer"] for vote, answered in pairs if answered.is_unanswered],
+        "unanswered": [
+            vote["peer"] for vote, it in pairs if it.is_unanswered or it not in counted
+        ],
         "missing": [name_of(decision.electors[v]) for v in decision.voters if v not in there],
         "counts": counts,
         "look_alikes": look_alikes(answer for answer, _ in counts),
@@ -90,19 +96,54 @@ def described(
         "tolerates": tally.liars,
         "honest_majority": _has_honest_majority(decision),
         "signers": [name_of(decision.electors[signer]) for signer in decision.signers],
+        **_parties(decision, name_of),
     }  # fmt: skip
+
+
+def _parties(decision: Decision, name_of: Callable[[bytes], str]) -> dict[str, Any]:
+    """Describe whom the answers rely on, if the certificate is new enough to say so."""
+    request, electors, answers = decision.request, decision.electors, decision.answers
+    if not isinstance(request, Request3):
+        return {}
+
+    def named(source: bytes) -> str:
+        if source == sources.UNKNOWN:
+            return UNKNOWN_PARTIES
+        if source.startswith(sources.PEER):
+            return name_of(source[1:])
+        return PRINCIPAL_PREFIX + source[1:].decode(errors="replace")
+
+    alone = deciders(request, electors, len(decision.voters), answers)
+    told: dict[str, Any] = {
+        "independent": request.is_independent,
+        "sources": {
+            name_of(electors[each.elector]): [
+                *dict.fromkeys(map(named, sources_of(each, electors)))
+            ]
+            for each in answers
+        },
+        "relies_on": [*map(named, alone)],
+    }
+    if restricted := [named(source) for source in alone if sources.is_restricted(source)]:
+        told["warning"] = (
+            f"the restricted workers of {' and of '.join(restricted)} could have decided this vote "
+            "alone: host the skill and those that it calls on the electors' own agents, or pass "
+            "independent=True"
+        )
+    return told
 
 
 def lack_in(decision: Decision) -> str:
     """Return what an uncertified vote lacks, or "" if its silent voters could not have helped."""
     tally, answers = decision.tally, decision.answers
-    said, invalid = choices_in(answers), sum(each.is_invalid for each in answers)
+    said = choices_in(countable(decision.request, decision.electors, answers))
+    invalid = sum(each.is_invalid for each in answers)
     leading = tally.counts[0][0] if tally.counts else number_choice(0)
-    said += [leading] * (tally.voters - len(said) - invalid)
+    said += [leading] * (tally.voters - len(choices_in(answers)) - invalid)
     best = count(parse_rule(decision.request.rule), tally.voters, tally.liars, said, invalid > 0)
     if tally.status == CERTIFIED or best.status != CERTIFIED:
         return ""
-    has_outage = any(it.is_unanswered and it.answers[0].choice == UNAVAILABLE for it in answers)
+    has_outage = any(it.is_unanswered and it.answers[0].plain == UNAVAILABLE for it in answers)
     return LACKS_PROVIDER if has_outage else LACKS_ANSWERS
 
 

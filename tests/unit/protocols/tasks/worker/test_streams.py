@@ -20,7 +20,7 @@ def outbox():
 
 @pytest.fixture
 def peer(outbox):
-    return streams.Streams(b"me", SimpleNamespace(members=()), None, None, None, outbox)
+    return streams.Streams(b"me", SimpleNamespace(members=()), None, None, None, outbox, Mock())
 
 
 def read(peer, request, task):
@@ -57,7 +57,7 @@ def test_only_the_newest_redirects_are_remembered(peer, outbox, monkeypatch):
 def test_a_batch_is_one_answer_and_ends_before_a_part_that_is_not_kept(outbox, monkeypatch, bad):
     monkeypatch.setattr(streams, "STREAMS_BYTES", 2000)
     no_disk, one = None, Raw(b"\x01")
-    peer = streams.Streams(b"me", None, Mock(), SimpleNamespace(tasks={}), no_disk, outbox)
+    peer = streams.Streams(b"me", None, Mock(), SimpleNamespace(tasks={}), no_disk, outbox, Mock())
     peer.add(AddPart("a", 1, 0, one), 0)
     peer.wanted(b"other", PartsWanted(1, "a", 1, 1, 1), 0)
     peer.add(AddPart("a", 1, 1, one, following=(one, Raw(bad), one)), 0)
