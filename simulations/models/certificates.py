@@ -147,11 +147,16 @@ def audit(world: World, electorate: Electorate, file: bytes) -> Audited:
             fault = fault or electorate.answer_fault(epoch, ballot, elector, each)
     if fault:
         raise Violation(f"certificate-soundness: {fault}")
-    choices = tuple((elector, tuple(each[0] for each in said)) for elector, said in answers)
+    choices = tuple((elector, tuple(_plain(it[0]) for it in said)) for elector, said in answers)
     return Audited(
         ballot, electors, payload, choices, asked[7], asked[10], lot, status, choice, margin,
-        asked[0] == "voting.request-2",
+        asked[0] != "voting.request",
     )  # fmt: skip
+
+
+def _plain(choice: bytes) -> bytes:
+    """Return a signed choice without its sources."""
+    return choice[1 : 1 + choice[0]] if len(choice) > 64 else choice
 
 
 def ballot_of(request: bytes) -> bytes:

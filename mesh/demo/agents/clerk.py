@@ -12,6 +12,7 @@ agent = Agent("clerk")
 async def hold_vote(ctx: Context, value: Case) -> None:
     """Closes a case with the jurors' decision and its certificate."""
     question = {"root": value.root, "finding": value.finding}
-    decision = await ctx.decide("judge_finding", question, options=(CONFIRMED, REJECTED))
+    options = (CONFIRMED, REJECTED)
+    decision = await ctx.decide("judge_finding", question, options=options, independent=True)
     settled = settled_of(value.finding, decision)
     await ctx.board.put(value.key(VERDICTS), Ruling(value, settled))

@@ -55,8 +55,10 @@ def verify(data: bytes, mesh: bytes) -> dict[str, Any]:
         certificate, "stigmesh.certificate.1", 8
     )
     epoch, electors = open_roll(bundle, mesh)
-    is_second = b"voting.request-2" in request[:18]
-    asked = unpack(request, *(("voting.request-2", 15) if is_second else ("voting.request", 13)))
+    forms = (("voting.request-3", 16), ("voting.request-2", 15))
+    form = next((each for each in forms if each[0].encode() in request[:18]), None)
+    is_second, asked = form is not None, unpack(request, *(form or ("voting.request", 13)))
+    need(asked[14:] in ([], [False]), "this verifier does not count independent answers")
     need(asked[0] == epoch, "epoch")
     ballot, voters = digest("voting.ballot", request), list(range(len(electors)))
     need(len(draw) == (32 if asked[9] else 0) and asked[9] < len(electors), "panel")

@@ -52,9 +52,9 @@ ACCOUNT = Account(
 FROZEN = [
     (
         Envelope("s", "1", "auction", b"", 0, 0, 0, 0, 0, "", "", 0, "", "", bounds=BOUNDS),
-        "dc0022a173a131a761756374696f6ec4000000000000a0a000a0a090a0c0a090c29c84a472617465933ca674"
+        "dc0023a173a131a761756374696f6ec4000000000000a0a000a0a090a0c0a090c29c84a472617465933ca674"
         "6f6b656e73cd03e8a863616368655f6d7301a7726573657276659401020304a7726570656174730203919894"
-        "05060708c3a170a174c2c2c20004a17205c090c0c0a0a0c2a09000a000c400c000c400c0c0c400",
+        "05060708c3a170a174c2c2c20004a17205c090c0c0a0a0c2a09000a000c400c000c400c0c0c40090",
     ),
     (
         AccountsRecorded((("t", ACCOUNT),)),
@@ -96,7 +96,7 @@ FROZEN = [
     ),
     (
         CacheTold(key=KEY, round=1, is_busy=False, left_ms=2, value=SEVEN, confidence=3),
-        "98b07461736b732e63616368652d746f6c64c4106b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b01c2020703a0",
+        "99b07461736b732e63616368652d746f6c64c4106b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b01c2020703a090",
     ),
     (
         PartsWanted(request=1, task="t", attempt=2, take=3, count=4),
@@ -104,7 +104,7 @@ FROZEN = [
     ),
     (
         PartsTold(request=1, task="t", attempt=2, take=3, first=4, parts=(SEVEN,), is_replay=True),
-        "98b07461736b732e70617274732d746f6c6401a1740203049107c3",
+        "99b07461736b732e70617274732d746f6c6401a1740203049107c390",
     ),
     (
         StatedOptions(timeout=False, retries=True, backoff=False, requires=("eu",)),

@@ -7,12 +7,14 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from mesh import Client
+from mesh.client import Refused
 from mesh.local.exit_statuses import NEEDS_REPAIR
 from protocols.versions import NEWEST_VERSION
 from tests.compatibility.released.bank import BANK, Bank
 from tests.compatibility.released.claims import CLAIMS, Claims
 from tests.compatibility.released.flows import AGENT, EXPECTED, PATIENCE_S, Runs
 from tests.compatibility.released.studies import STUDIES, Studies
+from tests.support.processes import rig
 from tests.support.processes.fleet import first_line
 from tests.support.processes.rig import until
 from tests.support.releases.release import (
@@ -30,6 +32,7 @@ from tests.support.releases.rolling_work import result_of
 pytestmark = [pytest.mark.slow, pytest.mark.processes]
 AGENTS = {THIRD: [BANK], FOURTH: [BANK, CLAIMS], FIFTH: [BANK, CLAIMS, STUDIES]}
 AGENTS[SIXTH] = AGENTS[FIFTH]
+PANEL = str(rig.AGENTS / "panel.py")
 
 
 class Host:
@@ -163,3 +166,26 @@ def test_hosts_roll_forward_and_back_and_are_then_finalised(release, hosts):
     (anna.folder / "mesh.toml").write_text(f"dir = {str(anna.folder / 'mesh')!r}")
     refused = older.run("-m", "mesh.cli", "serve", "--config", "mesh.toml")
     assert (refused.status, "newer release" in refused.err) == (NEEDS_REPAIR, True), refused.err
+
+
+def test_open_votes_outlast_the_upgrade_and_later_ones_have_sources():
+    with mesh_folder() as folder, ThreadPoolExecutor(2) as threads:
+        old, new, hold = SIXTH.at(folder), at_hand(folder), folder / "hold"
+        old.mesh("up", "--peers", "4", "--agents", PANEL, "--detach")
+        earlier = old.mesh("decide", "verdict").rows[0]["certificate"]
+        hold.touch()
+        with Client(address=socket_of(folder, "peer-1"), restart_timeout=PATIENCE_S) as client:
+            vote = threads.submit(client.decide, "verdict", {"hold": str(hold)}, close=600)
+            until(lambda: client.ask("decide.queues"), "the vote", PATIENCE_S)
+            old.stop("kill")
+            new.mesh("up", "--detach")
+            new.mesh("upgrade", "status", "--wait")
+            with pytest.raises(Refused, match="mesh upgrade finalize"):
+                client.decide("verdict", independent=True)
+            new.mesh("upgrade", "finalize")
+            hold.unlink()
+            assert (vote.result().status, vote.result().choice) == ("certified", "reject")
+            decision = client.decide("verdict", independent=True)
+        assert (decision.status, len(decision.sources)) == ("certified", len(decision.votes))
+        verified = new.mesh("verify", earlier).rows[0]
+        assert (verified["status"], "sources" in verified) == ("certified", False)

@@ -47,11 +47,17 @@ class Swarm:
         agent = Agent("voters")
 
         @agent.skill(slots=16)
+        async def opinion(ctx: Context, edit: str) -> str:
+            await ctx.sleep(0.2)
+            await self._spend(ctx, edit, is_workflow=False)
+            return "yes"
+
+        @agent.skill(slots=16)
         async def review(ctx: Context, edit: str, notes: list[str]) -> str:
             self._diary.voted.add(edit)
             await self._look(ctx, notes)
             await self._spend(ctx, edit, is_workflow=False)
-            return "yes"
+            return await ctx.call("opinion", edit=edit) if self._program.voters_call else "yes"
 
         return agent
 

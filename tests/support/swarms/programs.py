@@ -59,6 +59,7 @@ class Program(NamedTuple):
     money: bool = False
     erases: str | None = None
     seed: int = 0
+    voters_call: bool = False
 
 
 _hosts = st.sampled_from((None, None, *PEERS))
@@ -117,5 +118,6 @@ def programs(draw, *, has_faults, without=frozenset()):
         draw(st.sampled_from((0, 0.005, 0.05))) if has_faults else 0,
         money,
         draw(st.sampled_from((None, None, *OWNERS)).map(if_money)),
-        draw(st.integers(0, 999)),
+        seed := draw(st.integers(0, 999)),
+        voters_call=seed % 2 == 1,
     )
