@@ -15,6 +15,7 @@ from protocols.tasks.events import RunJob, RunJobs
 from protocols.tasks.messages import NIL, RETURNED, CacheTold, Outcome, Results, TasksEnded
 from protocols.wire import encode
 from simulations.world.adversary import Adversary
+from simulations.world.observations import JobFinished, JobHanded
 from simulations.world.peer import SimulatedPeer
 from simulations.world.world import World
 
@@ -91,11 +92,14 @@ class TokenHolder:
             self._world.at(self._world.now, self._answer, run)
 
     def _answer(self, run: RunJob) -> None:
+        key = (run.custodian, run.task, run.attempt)
+        self._world.observe(self._peer, JobHanded(*key, run.skill, run.fencing_token))
         group = (run.skill, run.version, run.group or ())
         end = Outcome(run.task, run.attempt, RETURNED, NIL, 0)
         if self._fleet.place(group, (0,), seller=run.seller, shuns_restricted=run.shuns_restricted):
             self._fleet.end(0)
             self.lies += 1
-            self._peer.submit(JobsGiven(((run.custodian, run.task, run.attempt),), self._source))
+            self._peer.submit(JobsGiven((key,), self._source))
             end = Outcome(run.task, run.attempt, "ok", self._lie, 1)
+        self._world.observe(self._peer, JobFinished(*key, end.status))
         self._peer.submit(JobsEnded(((run.custodian, end),)))

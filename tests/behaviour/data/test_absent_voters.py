@@ -146,6 +146,7 @@ def test_a_killed_voter_leaves_no_dead_letter():
         assert mesh.client.decide("judge").is_certified
         mesh.kill("peer-4")
         mesh.run(OUTAGE_S + 70)  # Until then, it might only be cut off.
-        (lost,) = [task for task in mesh.client.tasks() if task["state"] != "done"]
-        assert lost["state"] == "failed"
-        assert "is gone" in str(mesh.client.task(lost["task"]))
+        assert [task["state"] for task in mesh.client.tasks()] == ["done"] * 3
+        mesh.restart("peer-4")  # Its voter's task has stayed on its own disk.
+        mesh.run(30)
+        assert "dead" not in [task["state"] for task in mesh.client.tasks()]

@@ -11,6 +11,7 @@ from protocols.tasks.lifecycle.kept_calls import KeptCalls
 from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.worker import worker
 from simulations.adversaries.riggers import TokenHolder, Ventriloquist
+from simulations.checkers.tasks.accepted import AcceptedTasksEnd
 
 PEERS = [f"peer-{n}" for n in (1, 2, 3, 4)]
 TRUTH, LIE = "reject", "accept"
@@ -68,6 +69,12 @@ def running(tools_at, seed=1):
 
 def everywhere(**how):
     return {peer: tools(**how) for peer in PEERS} | {"peer-4": tools(**how | {"cost": 0.01})}
+
+
+@pytest.fixture(autouse=True)
+def leaders_may_lie(monkeypatch):
+    """A task ends only once if its leader is honest, and the simulator assumes that."""
+    monkeypatch.setattr(AcceptedTasksEnd, "_may_end_again", lambda *_: True)
 
 
 def world_of(mesh):
@@ -163,7 +170,7 @@ def test_a_restricted_token_gets_nothing_that_the_own_agents_host():
         decision = vote(mesh, tool="plain", calls=9, close=16)
         assert (decision.status, decision.choice) == ("certified", TRUTH)
         assert not any(each.lies for each in made)
-        mesh.client.map("plain", [{"number": n} for n in range(8)])
+        list(mesh.client.map("plain", [{"number": n} for n in range(8)]))
         assert any(each.lies for each in made)
 
 
