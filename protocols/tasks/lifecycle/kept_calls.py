@@ -73,9 +73,10 @@ class KeptCalls(Part):
     def let_out(self, tasks: Iterable[Task]) -> None:
         """Send the kept ones of these tasks back through the gate, unless they have begun."""
         for task in tasks:
+            if task.kept_until:
+                task.kept_until = GONE_OUT
             if task.state not in UNFINISHED or not task.is_kept:
                 continue
-            task.kept_until = GONE_OUT
             if task.current is not None:
                 reclaim = ReclaimJobs((JobKey(task.id, task.current.number),))
                 self._outbox.send_about(task, self._me, reclaim)
