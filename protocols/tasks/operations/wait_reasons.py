@@ -165,6 +165,8 @@ def _of_retry(task: Task, now: Now) -> str:
 def _of_queued(task: Task, now: Now) -> str:
     """Return why a queued task may be passed over although a slot is free."""
     pool = pool_of(task)
+    if task.is_kept:
+        return "a free slot at its elector's own agents, for at most a quarter of the voting time"
     if pool.is_saturated and pool.queue.holds(task):
         return f"some of the {pool.parked} tasks of its skill that are waiting for their own calls"
     if any(avoids(task, peer, now.monotonic_ns) for peer in task.avoid):
