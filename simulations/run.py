@@ -106,6 +106,7 @@ from simulations.handlers.hosting import Handlers
 from simulations.handlers.operators import Operators
 from simulations.handlers.remote_workers import RemoteWorkers
 from simulations.handlers.specialists import plan_questions
+from simulations.handlers.takers import Takers
 from simulations.models.certificates import Electorate
 from simulations.plan import Plan, draw
 from simulations.scenario import SCENARIOS
@@ -408,6 +409,9 @@ class Run:
         self.operators = Operators(
             scenario.operators, random.Random(f"{scenario.name} {plan.seed} operators")
         )
+        self.takers = Takers(
+            scenario.takers, callers, random.Random(f"{scenario.name} {plan.seed} takers")
+        )
         searchers = Searchers(
             scenario.load.indexed, random.Random(f"{scenario.name} {plan.seed} searches")
         )
@@ -439,6 +443,7 @@ class Run:
                 self._priced,
                 erasers,
                 self.operators,
+                self.takers,
                 searchers,
                 self.archivers,
                 RunsAreArchivedOnce(self.archivers),
@@ -519,6 +524,7 @@ class Run:
         self.queries.begin(world, duration_ns)
         self.archivers.begin(world, duration_ns)
         self.operators.begin(world, duration_ns)
+        self.takers.begin(world, duration_ns)
         self.voters.begin(world, duration_ns)
         world.run(duration_ns)
         self.injector.make_peace(world)

@@ -32,6 +32,7 @@ from simulations.workloads.operators import OperatorLoad
 from simulations.workloads.quotes import QuoteLoad
 from simulations.workloads.reactions import ReactionLoad
 from simulations.workloads.refunds import RefundLoad
+from simulations.workloads.takers import TakerLoad
 from simulations.world.keyrings import Signatures
 from simulations.world.modelled_agents import Behaviour
 from simulations.world.world import PARTITIONS
@@ -208,6 +209,7 @@ class Scenario(
     archive: ArchiveLoad = ArchiveLoad()
     erasure: EraseLoad = EraseLoad()
     operators: OperatorLoad = OperatorLoad()
+    takers: TakerLoad = TakerLoad()
     board: BoardLoad = BoardLoad()
     blobs: BlobLoad = BlobLoad()
     voting: VotingLoad = VotingLoad()

@@ -80,6 +80,7 @@ from mesh.local.errors import (
 )
 from mesh.local.requests.actor_pages import ActorPage
 from mesh.local.requests.task_search import TaskPage
+from mesh.local.requests.work import Work
 
 if TYPE_CHECKING:
     from mesh.client.async_client import AsyncClient as AsyncClient
@@ -114,4 +115,5 @@ __all__ = [
     "TaskPage",
     "Unauthorized",
     "Vote",
+    "Work",
 ]

@@ -7,6 +7,7 @@ from mesh.client.calls.async_decisions import AsyncDecisionCalls
 from mesh.client.calls.async_market import AsyncMarketCalls
 from mesh.client.calls.async_queue import AsyncQueueCalls
 from mesh.client.calls.async_schedules import AsyncScheduleCalls
+from mesh.client.calls.async_work import AsyncWorkCalls
 from mesh.local.errors import (
     Refused,
 )
@@ -19,7 +20,12 @@ T = TypeVar("T")
 
 @former_names("attach", "give_up", "parts_of", "stream_of", "wait_for")
 class AsyncCalls(
-    AsyncDecisionCalls, AsyncScheduleCalls, AsyncActorCalls, AsyncQueueCalls, AsyncMarketCalls
+    AsyncDecisionCalls,
+    AsyncScheduleCalls,
+    AsyncActorCalls,
+    AsyncQueueCalls,
+    AsyncMarketCalls,
+    AsyncWorkCalls,
 ):
     """The methods of `AsyncClient`, except those that open and close the connection."""
 
@@ -76,6 +82,8 @@ class AsyncCalls(
                 correction by its agent's record.
             usd_per_second: What a second is worth in dollars when bids are compared.
             usd_per_error: What a wrong answer costs in dollars. Both override the skill's values.
+            after: The tasks, as ids or handles, that have to be done before a taker gets a queue's
+                task. One that has failed, was cancelled or is unknown blocks it.
             tags: Names and values by which `tasks` finds a task later, such as
                 ``{"ticket": "T-7"}``. They are added to those of earlier calls of `options`, and
                 a task's children inherit them.

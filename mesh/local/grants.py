@@ -126,6 +126,10 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         """Returns whether the token covers votes on this skill. This ignores `read_only`."""
         return any(_matches(pattern, skill) for pattern in self.votes or ())
 
+    def is_among(self, principals: Sequence[str]) -> bool:
+        """Returns whether one of these patterns matches the token's principal."""
+        return any(_matches(pattern, self.principal) for pattern in principals)
+
     def may_publish(self, topic: str) -> bool:
         """Returns whether the token covers publishing to this topic. This ignores `read_only`."""
         return any(_matches(pattern, topic) for pattern in self.topics)

@@ -122,6 +122,7 @@ class Terms(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
     min_confidence: int | msgspec.UnsetType = msgspec.UNSET
     usd_per_second: int | msgspec.UnsetType = msgspec.UNSET
     usd_per_error: int | msgspec.UnsetType = msgspec.UNSET
+    after: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
 
 
 class Submit(LocalMessage, frozen=True, tag="submit"):

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, TypedDict, TypeVar, cast
 
 import msgspec
 
-from mesh.limits import LATEST_MS, UNITS, Tags, fault_of_tags, merged_tags
+from mesh.limits import AFTER_LIMIT, LATEST_MS, UNITS, Tags, fault_of_tags, merged_tags
 from mesh.local.amounts import budget_of
 from mesh.local.messages import Terms
 from mesh.local.parsing.durations import (
@@ -65,6 +65,7 @@ class Changes(TypedDict, total=False):
     min_confidence: float | None
     usd_per_second: float | None
     usd_per_error: float | None
+    after: Any
 
 
 class HandlerChanges(Changes, total=False):
@@ -181,6 +182,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
             correction by its agent's record.
         usd_per_second: What a second is worth when bids are compared. None uses the skill's.
         usd_per_error: What a wrong answer costs when bids are compared. None uses the skill's.
+        after: The ids of the tasks that have to be done before a taker gets a queue's task.
         undoes: The step that `Context.compensate` registers an undo step for: its `name`, or that
             of its function or skill. Forks use it to tell shared work from their own.
     """
@@ -216,6 +218,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     min_confidence: float = 0
     usd_per_second: float | None = None
     usd_per_error: float | None = None
+    after: tuple[str, ...] = ()
 
     def over(self, others: "Options") -> "Options":
         """Returns these options, with the values of `others` wherever these have their defaults."""
@@ -270,18 +273,18 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def terms(self) -> Terms | None:
         """The budget, start time and call limits to send with a task, or None if none is set."""
-        on_bids = {}
+        named: dict[str, Any] = {"after": self.after} if self.after else {}
         if self.max_cost < math.inf:
-            on_bids["max_cost"] = round(self.max_cost * MILLION)
+            named["max_cost"] = round(self.max_cost * MILLION)
         if self.min_confidence:
-            on_bids["min_confidence"] = round(self.min_confidence * MILLION)
+            named["min_confidence"] = round(self.min_confidence * MILLION)
         if self.usd_per_second is not None or self.usd_per_error is not None:
-            on_bids |= worth_of(self.usd_per_second, self.usd_per_error)
-        if not (self.budget or self.delay or self.at or self.repeats or self.depth or on_bids):
+            named |= worth_of(self.usd_per_second, self.usd_per_error)
+        if not (self.budget or self.delay or self.at or self.repeats or self.depth or named):
             return None
         limits, asks = self.budget or (None, False)
         delay_ms, at_ms = milliseconds(self.delay), milliseconds(self.at)
-        return Terms(delay_ms, at_ms, limits, asks, self.repeats, self.depth, **on_bids)
+        return Terms(delay_ms, at_ms, limits, asks, self.repeats, self.depth, **named)
 
     def meant(self, skill: "SkillLike") -> tuple[str, str]:
         """Returns the name and the version of the skill to call. "" means the highest version.
@@ -344,9 +347,27 @@ def _option(name: str, value: Any) -> Any:
         return budget_of(value)
     if name == "tags":
         return tags_of(value)
+    if name == "after":
+        return predecessors_of(value)
     if name == "at":
         return moment_of(name, value)
     return typed(name, value, _NUMBERS.get(name, str))
+
+
+def predecessors_of(given: Any) -> tuple[str, ...]:
+    """Returns the ids of a task or of several, which are given as ids or as handles.
+
+    Raises:
+        TypeError, ValueError: One is neither, or there are too many.
+    """
+    several = given if isinstance(given, Iterable) and not isinstance(given, str) else [given]
+    ids = tuple(dict.fromkeys(typed("after", getattr(it, "id", it), str) for it in several))
+    for task in ids:
+        if not re.fullmatch(r"[a-z2-7]{16,64}", task):
+            raise ValueError(f"after={task!r}: expected the whole id of a task, or its handle")
+    if len(ids) > AFTER_LIMIT:
+        raise ValueError(f"after= can name at most {AFTER_LIMIT} tasks, and not {len(ids)}")
+    return ids
 
 
 def worth_of(usd_per_second: float | None, usd_per_error: float | None) -> dict[str, int]:

@@ -35,6 +35,7 @@ from mesh.runtime.local_server.tasks.outcomes import OutcomeService
 from mesh.runtime.local_server.tasks.questions import QuestionService
 from mesh.runtime.local_server.tasks.queue import QueueService
 from mesh.runtime.local_server.tasks.runs import RunService
+from mesh.runtime.local_server.tasks.work import WorkService
 from mesh.runtime.local_server.views.core_views import Views
 from mesh.runtime.local_server.waits import Waits
 from mesh.runtime.membership.token_admin import Signer, TokenAdmin
@@ -157,6 +158,7 @@ def wire_services(host: ServiceHost) -> Services:
         **chains.verbs(),
         **ballots.verbs(),
         **BacklogService(core, driver, leaders).verbs(),
+        **WorkService(core, driver, leaders, waits).verbs(),
         **TopicService(core, leaders).verbs(),
         **ReactionService(core, leaders).verbs(),
         **ActorService(leaders).verbs(),

@@ -17,6 +17,7 @@ from mesh.testing.unnoticed import Trouble, deadlocks
 from protocols.machine import SECOND_NS
 from protocols.tasks.commands import AttachTasks, CancelTasks
 from protocols.tasks.events import TasksAccepted, TaskView
+from protocols.tasks.options import QUEUE
 from protocols.tasks.state.task import WAITING
 from simulations.checkers.actors.turns import TurnsEndByTheRules
 from simulations.checkers.blackboard.board import (
@@ -226,12 +227,15 @@ def _stuck(world: World, tasks: list[str]) -> list[str]:
 
     A task may wait for somebody, for the time, a retry or its turn, or for the key of a suspended
     workflow. A workflow, a handler's call and a delivery may wait for a peer that hosts its skill.
+    A queue's task may wait for a taker, or for its holder.
     """
     views = {task: found[1] for task in tasks if (found := kept(world, task)) is not None}
     keys = [view.exclusive for view in views.values() if view.exclusive and is_away(view)]
 
     def may_wait(view: TaskView) -> bool:
         if view.state == WAITING or view.is_held or view.exclusive in keys:
+            return True
+        if view.strategy == QUEUE:
             return True
         tags = dict(view.tags).keys()
         is_delivery = {"topic", "event"} <= tags or {"reaction", "key"} <= tags

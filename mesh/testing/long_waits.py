@@ -12,6 +12,7 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant
 from protocols.majority_clock import TimeSkipped
 from protocols.tasks.events import TaskView
 from protocols.tasks.messages import AWAY, OPEN
+from protocols.tasks.options import QUEUE
 from simulations.executor.executor import HandlerExecutor
 from simulations.world.peer import SimulatedPeer
 from simulations.world.world import World
@@ -126,7 +127,7 @@ class LongWaits:
                 yield FOR_EVER_NS if world.now - since > LEFT_NS else 0
                 continue
             self._missing.pop(task, None)
-            if found is None or not is_away(found[1]):
+            if found is None or not (is_away(found[1]) or found[1].strategy == QUEUE):
                 yield 0
                 return
             peer, view = found

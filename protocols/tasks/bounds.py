@@ -8,13 +8,18 @@ from typing import Annotated, Any, Literal, NamedTuple
 import msgspec
 
 from mesh.limits import (
+    AFTER_LIMIT,
     AMOUNT_LIMIT,
     CAUSE_BYTES,
     CONCURRENCY_LIMIT,
     DURATION_LIMIT_MS,
     HOPS_LIMIT,
     LATEST_MS,
+    LEASE_LEAST_MS,
+    LEASE_MOST_MS,
+    TAKERS_LIMIT,
     UNITS,
+    USUAL_LEASE_MS,
     WRITTEN_LIMIT,
 )
 from mesh.quantities import amounts_text
@@ -124,6 +129,29 @@ class Worth(NamedTuple):
 NO_WORTH = Worth()
 
 
+QUEUES = "work.take"
+"""The entry of queues in `protocols/versions.py`."""
+LeaseMs = Annotated[int, msgspec.Meta(ge=LEASE_LEAST_MS, le=LEASE_MOST_MS)]
+After = Annotated[
+    tuple[Annotated[str, msgspec.Meta(pattern=r"\A[a-z2-7]{1,64}\Z")], ...],
+    msgspec.Meta(max_length=AFTER_LIMIT),
+]
+
+
+class QueueTerms(msgspec.Struct, frozen=True):
+    """What makes a skill a queue: the patterns of the principals that may take, and their lease."""
+
+    takers: Annotated[tuple[NameField, ...], msgspec.Meta(max_length=TAKERS_LIMIT)] = ()
+    lease_ms: LeaseMs = USUAL_LEASE_MS
+
+
+class Hold(msgspec.Struct, frozen=True, array_like=True):
+    """The length of a taker's lease, and its end by the wall clock of the leader that gave it."""
+
+    lease_ms: LeaseMs
+    until_wall_ns: int
+
+
 class Terms(msgspec.Struct, frozen=True):
     """The limits that a caller sets on a task. 0 means no limit.
 
@@ -136,6 +164,7 @@ class Terms(msgspec.Struct, frozen=True):
         depth: The maximum number of levels of calls below it.
         max_cost, min_confidence: See `BidLimits`. A `max_cost` of 0 accepts only free hosts.
         usd_per_second, usd_per_error: See `Worth`.
+        after: The tasks that have to be done before a taker gets it.
     """
 
     delay_ms: Duration = 0
@@ -148,6 +177,7 @@ class Terms(msgspec.Struct, frozen=True):
     min_confidence: Confidence | msgspec.UnsetType = msgspec.UNSET
     usd_per_second: Amount | msgspec.UnsetType = msgspec.UNSET
     usd_per_error: Amount | msgspec.UnsetType = msgspec.UNSET
+    after: After | msgspec.UnsetType = msgspec.UNSET
 
     @property
     def worth(self) -> Worth | None:
@@ -464,6 +494,7 @@ class Bounds(msgspec.Struct, frozen=True, array_like=True):
         inside: The actor of the nearest turn above it. Only a principal's tasks record that.
         chain_fault: Why this hop of a chain does not run unless it is redriven (`causes.py`).
         asker: For a voter and all that it calls, the task that holds the vote.
+        after: Its predecessors (`takers/predecessors.py`).
     """
 
     skill: SkillTerms = NO_SKILL_TERMS
@@ -478,6 +509,7 @@ class Bounds(msgspec.Struct, frozen=True, array_like=True):
     inside: Address | None = None
     chain_fault: str = ""
     asker: Annotated[str, msgspec.Meta(max_length=64)] = ""
+    after: After = ()
 
     def below(self, task: str) -> "Bounds":
         """What the children of a task with these bounds inherit."""
@@ -670,6 +702,8 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
         has_register: Its budget has been shared with voters or a posted chain.
         is_personal: Its skill is cached, and its result depends on its principal.
         has_gap: It or one of its descendants has got an incomplete result, so it is not cached.
+        hold: The lease of its last taker (`takers/tickets.py`).
+        after_done: One bit for each of its predecessors that is done, beginning with the lowest.
     """
 
     spent_by: tuple[tuple[str, Amounts], ...] = ()
@@ -712,6 +746,8 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
     has_register: bool = False
     is_personal: bool = False
     has_gap: bool = False
+    hold: Hold | None = None
+    after_done: CountField = 0
 
     @property
     def spent(self) -> Amounts:

@@ -21,7 +21,7 @@ from mesh.sensitive_spans import SPANS_BYTES
 from protocols.quotes import MARKET_FORMAT
 from protocols.signals import VectorField
 from protocols.sources import SourcesField
-from protocols.tasks.bounds import BidLimits, Bounds, Budget, CauseField, Terms, Worth
+from protocols.tasks.bounds import QUEUES, BidLimits, Bounds, Budget, CauseField, Terms, Worth
 from protocols.tasks.messages import KeyField, SpansField, TagsField, VersionField
 from protocols.tasks.parameters import EXCLUSIVE_LIMIT
 from protocols.tasks.skill_specs import LABEL_LIMIT, REQUIRES_LIMIT, fault_of_backoff
@@ -32,7 +32,10 @@ from protocols.wire import NAME_LIMIT, CountField, NameField
 Target = TypeVar("Target", bound=msgspec.Struct)
 
 ROLLBACKS = "calls follow rollbacks"
+QUEUE = "queue"
+"""The strategy in the envelope of a queue's task. No caller can name it."""
 TRACE_LIMIT = 64
+NEEDS_QUEUES = "needs a newer mesh version: upgrade all hosts, and run `mesh upgrade finalize`"
 NUMBER_LIMIT = DURATION_LIMIT_MS
 """The limit on milliseconds, priorities and weights, far below where arithmetic overflows."""
 
@@ -272,6 +275,8 @@ def spans_of(spec: TaskSpec, version: ActiveVersion) -> bytes:
 
 def fault_of_bid_limits(spec: TaskSpec, version: ActiveVersion) -> tuple[str, str] | None:
     """Return the kind and message of the refusal if a task's limits on bids cannot be kept."""
+    if spec.terms is not None and spec.terms.after and not version.allows(QUEUES):
+        return "OlderPeer", f"after= {NEEDS_QUEUES}"
     if spec.terms is not None and spec.terms.worth and not version.allows(MARKET_FORMAT):
         return "InvalidInput", (
             "usd_per_second and usd_per_error need a newer mesh version: upgrade all hosts, and "
@@ -288,6 +293,19 @@ def fault_of_bid_limits(spec: TaskSpec, version: ActiveVersion) -> tuple[str, st
         return "InvalidInput", (
             "max_cost and min_confidence limit bids, which only an auction has: leave out `to` "
             "and `strategy`"
+        )
+    return None
+
+
+def fault_of_queue_options(spec: TaskSpec, version: ActiveVersion) -> tuple[str, str] | None:
+    """Return the kind and message of the refusal if a queue cannot accept a task."""
+    if not version.allows(QUEUES):
+        return "OlderPeer", f"the queue {spec.skill} {NEEDS_QUEUES}"
+    has_bid_limits = spec.terms is not None and spec.terms.bid_limits is not None
+    if spec.strategy != "auction" or spec.exclusive is not None or has_bid_limits:
+        return "InvalidInput", (
+            f"{spec.skill} is a queue, whose tasks go to whoever takes them: leave out "
+            "`to`, `strategy`, `exclusive`, `max_cost` and `min_confidence`"
         )
     return None
 

@@ -55,6 +55,7 @@ from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.task import Task
 from protocols.tasks.state.timers import Timers
+from protocols.tasks.takers.predecessors import Predecessors
 from protocols.tasks.topics.deliveries import Deliveries
 from protocols.tasks.worker.board_claims import BoardClaims
 from protocols.tasks.worker.worker import Worker
@@ -78,6 +79,7 @@ class Phases:
     claims: KeyClaims
     step_requests: StepRequests
     strays: StrayResults
+    predecessors: Predecessors
     shared: SharedChildren
     consequences: Consequences
     deliveries: Deliveries
@@ -212,6 +214,7 @@ class Phases:
         if any(self.strays.work):
             self.strays.finish_input()
         if any(self.shared.work):
+            self.predecessors.finish_input(now)
             self.shared.finish_input(now)
         if any(self.consequences.work):
             self.consequences.follow(now)

@@ -15,7 +15,7 @@ from typing import Annotated
 
 import msgspec
 
-from mesh.limits import DURATION_LIMIT_MS, NotAValue, TooMuchWork, check_value
+from mesh.limits import DURATION_LIMIT_MS, VALUE_LIMIT, NotAValue, TooMuchWork, check_value
 from mesh.selection import LATER_REACTIONS, ONLY_CALLS, SCHEMAS_REMEMBERED, selection_in
 from mesh.topic_format import SKILL_SUBSCRIPTIONS_LIMIT
 from mesh.where import parse
@@ -25,6 +25,7 @@ from protocols.tasks.bounds import (
     NO_SKILL_TERMS,
     NO_WORTH,
     ActorTerms,
+    QueueTerms,
     ReactionTerms,
     SkillTerms,
     SubscriptionTerms,
@@ -39,6 +40,8 @@ REQUIRES_LIMIT = 16
 """The maximum number of labels that a skill or a call may require."""
 LABEL_LIMIT = 64
 USUAL_RETRIES = 2
+QUEUE_INPUT_LIMIT = VALUE_LIMIT - 64 * 1024
+"""A taker gets the input and the rest of its task in one answer of at most `VALUE_LIMIT`."""
 
 
 class SkillSpec(msgspec.Struct, frozen=True, array_like=True):
@@ -123,6 +126,7 @@ class KnownSkill:
         retention_ms: How long the skill's ended tasks are kept, or 0 for the mesh's default.
         wants_index: Whether the text of its ended tasks is to be indexed.
         input_names: The only inputs that a subscriber takes, or None if it takes any.
+        queue: Who may take its tasks, or None if workers run them.
     """
 
     __slots__ = (
@@ -131,9 +135,11 @@ class KnownSkill:
         "backoff",
         "check_input",
         "check_output",
+        "input_limit",
         "input_names",
         "is_strict",
         "is_workflow",
+        "queue",
         "queue_age_ms",
         "reactions",
         "retention_ms",
@@ -176,6 +182,11 @@ class KnownSkill:
         self.reactions = _reactions_of(parsed)
         if self.reactions and (self.terms.cache_ms or self.actor):
             raise ValueError("x-mesh: a reaction cannot have a cache, or belong to an actor")
+        self.queue = _queue_of(parsed)
+        if self.queue is not None and (self.is_workflow or self.subscriptions or self.reactions):
+            raise ValueError("x-mesh: a queue cannot be a workflow, a subscriber or a reaction")
+        self.waits_for_workers |= self.queue is not None
+        self.input_limit = VALUE_LIMIT if self.queue is None else QUEUE_INPUT_LIMIT
 
 
 KIND = b'"x-mesh"'
@@ -302,6 +313,16 @@ def _actor_of(schema: object) -> ActorTerms | None:
                 return msgspec.convert(actor, ActorTerms)
             except msgspec.ValidationError as error:
                 raise ValueError(f"x-mesh: actor: {error}") from None
+    return None
+
+
+def _queue_of(schema: object) -> QueueTerms | None:
+    match schema:
+        case {"x-mesh": {"queue": queue}}:
+            try:
+                return msgspec.convert(queue, QueueTerms)
+            except msgspec.ValidationError as error:
+                raise ValueError(f"x-mesh: queue: {error}") from None
     return None
 
 

@@ -105,6 +105,9 @@ from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.questions import Questions
 from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.timers import Timers
+from protocols.tasks.takers.offers import Offers
+from protocols.tasks.takers.predecessors import Predecessors
+from protocols.tasks.takers.tickets import Tickets
 from protocols.tasks.tokens.expiry import TokenExpiry
 from protocols.tasks.tokens.requests import TokenRegistration
 from protocols.tasks.topics.deliveries import Deliveries
@@ -316,10 +319,13 @@ class TaskLeader:
         self.chains = ChainAnswers(
             context, self.cleaning, self.reactions, self.open_work, chain_cancels, board
         )
+        self.predecessors = Predecessors(gate, watches)
+        offers = Offers(context, pools, reasons)
+        tickets = Tickets(context, pools, gate, outcomes, timers, self.budgets, offers)
         self.partition_handlers = PartitionHandlers(
             context, gate, self.cleaning, self.retention, topic_requests,
             ReactionRequests(context, self.cleaning, self.reactions), token_registration,
-            self.pause_replication, self.chains,
+            self.pause_replication, self.chains, tickets,
         )  # fmt: skip
 
         # The upcalls: these parts call one that is built on top of them.
@@ -335,6 +341,7 @@ class TaskLeader:
         self.unloading.forget_idle = self.pager.forget
         workflow_outcomes.take_outage = outages.take
         workflow_outcomes.drop_stale_reads = outages.drop_stale_reads
+        self.gatekeeper.is_unblocked = self.predecessors.admits
         self.pager.is_needed = self.redrives.need
 
         self.parts: tuple[Part, ...] = (
@@ -347,7 +354,7 @@ class TaskLeader:
             gate.space, self.pause_replication, chain_cancels,
             self.settlements, self.watchers, replies, self.questions, partitions, self.backlog,
             self.dispatcher, self.claims, self.channels, permits, store.adoptions, outbox,
-            self.shared, self.strays, self.reports, self.kept_calls,
+            self.shared, self.strays, self.reports, self.kept_calls, self.predecessors,
         )  # fmt: skip
         """The parts that are notified, in this order."""
 

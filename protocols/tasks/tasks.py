@@ -73,7 +73,7 @@ from protocols.tasks.rosters import ListWorkers, WorkersListed
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.routing.result_watches import CLIENTS, ResultWatches
 from protocols.tasks.rows.rows import RowsOf, StandbyHas
-from protocols.tasks.skill_specs import Compile, SkillSpec, fault_of
+from protocols.tasks.skill_specs import Compile, KnownSkill, SkillSpec, fault_of
 from protocols.tasks.skills.adverts import advertised
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.skills.remote_skills import RECONNECT_NS, SILENT_RECONNECT_NS
@@ -194,7 +194,7 @@ class Tasks:
             task_timers=leader.task_timers, claims=leader.claims,
             step_requests=leader.step_requests, strays=leader.strays, shared=leader.shared,
             consequences=leader.consequences, deliveries=leader.deliveries,
-            reactions=leader.reactions, reports=leader.reports,
+            reactions=leader.reactions, reports=leader.reports, predecessors=leader.predecessors,
             gate=leader.gate, gatekeeper=leader.gatekeeper, settlements=leader.settlements,
             open_steps=leader.open_steps, replies=leader.replies, outcomes=leader.outcomes,
             watchers=leader.watchers, dispatcher=leader.dispatcher,
@@ -395,6 +395,15 @@ class Tasks:
     def actor_of(self, skill: str, version: str = "") -> ActorTerms | None:
         """Return the actor that a skill belongs to, by default in its newest version."""
         return self._catalogue.actor_of(skill, version)
+
+    def queue(self, name: str) -> KnownSkill | None:
+        """Return the newest version of a skill if that is a queue."""
+        return self._catalogue.queue(name)
+
+    def fault_of_spec(self, spec: SkillSpec) -> str:
+        """Return why a schema of a spec does not compile, or ""."""
+        fault_of_schema = self._catalogue.fault_of_schema
+        return fault_of_schema(spec.input_schema) or fault_of_schema(spec.output_schema)
 
     def subscribers(self, topic: str) -> list[str]:
         """Return the hosted skills that are known to subscribe to a topic."""

@@ -74,6 +74,7 @@ class VirtualServices:
         )  # fmt: skip
         self.tokens, self.queue, self._ballots = services.tokens, services.queue, services.ballots
         self.sessions, self.lookups = services.sessions, services.lookups
+        self.answers = services.answers
         self._listeners = by_event(services.listeners)
         self._verbs: dict[str, Callable[[Any], Any]] = {
             **services.answers,

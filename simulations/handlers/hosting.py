@@ -2,7 +2,7 @@
 
 import random
 from collections import ChainMap, Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager
 from contextvars import copy_context
 from functools import partial
@@ -18,6 +18,7 @@ from mesh.local.errors import TaskFailed
 from mesh.local.messages import Ask, Cancel, JobEnd, Keep, Part, Recall, Submit
 from mesh.local.options import Backoff
 from mesh.runtime.local_server.connection import InsideLink
+from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.actors import mailboxes
 from protocols.tasks.chains import verdicts
@@ -27,6 +28,7 @@ from protocols.tasks.messages import NOTE, Noted
 from protocols.tasks.reactions import reactions, share
 from protocols.tasks.state.failures import is_providers_fault
 from simulations.clients.tenants import TenantLoad
+from simulations.executor.coroutines import DrivenCoroutine
 from simulations.executor.executor import HandlerExecutor, Job
 from simulations.executor.hosted_agents import HandlerSkill, HostedAgents
 from simulations.executor.services import VirtualServices
@@ -258,3 +260,35 @@ def _call(skill: str, inputs: msgspec.Raw) -> str:
 def _without_traceback(text: str) -> str:
     first, _, rest = text.partition("\n")
     return f"{first}\n{rest.splitlines()[-1]}" if is_providers_fault(text) else first
+
+
+def ask_some_peer(
+    world: World,
+    rng: random.Random,
+    request: Callable[[VirtualServices], Any],
+    then: Callable[[Any, Refused | None], None],
+) -> None:
+    """Run a request at a random peer's services, and call `then` once with its answer or refusal.
+
+    If no peer runs or that peer dies, the refusal is ``Unavailable``.
+    """
+    peer, gone = rng.choice(world.homes) if world.homes else None, Refused("Unavailable", "no peer")
+    if peer is None or not isinstance(peer.workers, Executors):
+        then(None, gone)
+        return
+    core, services, waiting = peer.core, peer.workers.services, [then]
+
+    def ended(done: DrivenCoroutine) -> None:
+        if done.error is not None and not isinstance(done.error, Refused):
+            raise done.error
+        if waiting:
+            waiting.pop()(None if done.error else done.value, done.error)
+
+    def watch() -> None:
+        if waiting and peer.core is core:
+            world.after(SECOND_NS, watch)
+        elif waiting:
+            waiting.pop()(None, gone)
+
+    services.run(request(services), ended)
+    watch()

@@ -16,11 +16,9 @@ from typing import Any
 
 import msgspec
 
-from protocols.errors import Refused
 from protocols.machine import SECOND_NS
 from protocols.tasks.events import AttemptsStarted
-from simulations.executor.coroutines import DrivenCoroutine
-from simulations.handlers.hosting import Executors
+from simulations.handlers.hosting import ask_some_peer
 from simulations.workloads.operators import OperatorLoad
 from simulations.world.observations import CancelAsked, JobHanded
 from simulations.world.peer import SimulatedPeer
@@ -115,23 +113,9 @@ class Operators:
         self, world: World, verb: str, arguments: dict[str, Any], then: Callable[[Any], None]
     ) -> None:
         """Call `then` once: with the answer, or with None after a refusal or the peer's death."""
-        peer = self._rng.choice(world.homes) if world.homes else None
-        if peer is None or not isinstance(peer.workers, Executors):
-            then(None)
-            return
-        core, services, waiting = peer.core, peer.workers.services, [then]
-
-        def ended(request: DrivenCoroutine) -> None:
-            if request.error is not None and not isinstance(request.error, Refused):
-                raise request.error
-            if waiting:
-                waiting.pop()(None if request.error else request.value)
-
-        def watch() -> None:
-            if waiting and peer.core is core:
-                world.after(SECOND_NS, watch)
-            elif waiting:
-                waiting.pop()(None)
-
-        services.run(services.queue.verbs()[f"queue.{verb}"](arguments, "operator"), ended)
-        watch()
+        ask_some_peer(
+            world,
+            self._rng,
+            lambda services: services.queue.verbs()[f"queue.{verb}"](arguments, "operator"),
+            lambda told, _: then(told),
+        )

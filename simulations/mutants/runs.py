@@ -17,11 +17,17 @@ from protocols.tasks.records import StepSnapshot
 from protocols.tasks.state.pauses import Pauses
 from protocols.tasks.state.resident_tasks import CLIENT, Asker, ResidentTasks
 from protocols.tasks.state.task import Task
+from protocols.tasks.takers import tickets
+from protocols.tasks.takers.predecessors import Predecessors
 from protocols.tasks.workflows import open_steps
 from protocols.tasks.workflows.consequences import Consequences
 from protocols.tasks.workflows.open_steps import OpenSteps
 from protocols.tasks.workflows.step_requests import StepRequests
 from simulations.mutants.patches import Mutant, Patch, nothing
+
+
+def _always(*_: object) -> bool:
+    return True
 
 
 def _any_attempt() -> Patch:
@@ -108,6 +114,7 @@ def _kept_letter(letter: StepSnapshot, task: Task) -> StepSnapshot:
     return letter
 
 
+_QUEUE = ("takers",)
 _FLOWS = ("workflows",)
 
 RUN_MUTANTS = (
@@ -145,6 +152,12 @@ RUN_MUTANTS = (
         "a shared child stops with the first who asked", _first_asker_stops_all, ("runs", "tree")
     ),
     Mutant("a pause holds nothing", lambda: patch.object(Pauses, "of", nothing), ("operators",)),
+    Mutant(
+        "a void ticket is accepted", lambda: patch.object(tickets, "_is_repeat", _always), _QUEUE
+    ),
+    Mutant(
+        "predecessors hold nothing", lambda: patch.object(Predecessors, "admits", _always), _QUEUE
+    ),
     Mutant("a redriven child stops with its parents", _redriven_for_nobody, ("tree",)),
     Mutant("a second answer is acknowledged too", _acknowledges_every_answer, _FLOWS),
     Mutant(

@@ -21,6 +21,7 @@ from mesh.agent.declaration.filter_types import decimals_in, filter_warnings
 from mesh.agent.declaration.generator_handlers import STREAMS, collecting, yields
 from mesh.agent.declaration.handler_options import Bounds, HandlerOptions, check_options
 from mesh.agent.declaration.pricing import EVERY_S, HEALTH_TIMEOUT_S, TIMEOUT_S, Handler, asked
+from mesh.agent.declaration.queues import queue_handler
 from mesh.agent.declaration.quotes import (
     QUOTE_SLOTS,
     QUOTE_TIMEOUT_S,
@@ -65,6 +66,7 @@ from mesh.local.parsing.durations import (
 )
 from mesh.local.parsing.sizes import worker_limit
 from mesh.local.requests.topics import checked_name
+from mesh.local.requests.work import USUAL_LEASE, queue_terms
 from mesh.local.workers.checkpointer_skills import as_sent
 from mesh.selection import LATER_REACTIONS, ONLY_CALLS, Selection, selection_in
 from mesh.topic_format import SKILL_SUBSCRIPTIONS_LIMIT, BoardChange
@@ -127,6 +129,7 @@ class Skill:
         is_strict: bool = False,
         provider_wait: Duration | None = None,
         actor: ActorTerms | None = None,
+        queue: dict[str, Any] | None = None,
         **bounds: Unpack[Bounds],
     ) -> None:
         is_stated = type(slots) is not Default
@@ -147,6 +150,8 @@ class Skill:
                     "fallback=True has no effect with retries=0 or in an actor: remove it"
                 )
             self._terms = _terms_of(bounds)
+            if queue is not None:
+                self._terms |= {"queue": queue, "wait_for_workers": True}
             if is_workflow and bounds.get("reserve"):
                 raise ValueError(
                     "a workflow cannot use reserve=: reserve around its steps with "
@@ -903,6 +908,52 @@ class Agent:
             The handler, which callers can pass instead of the skill's name.
         """
         return import_module("mesh.commands.skills").add_command(self, name, words, **how)
+
+    def add_queue(
+        self,
+        queue: str | Callable[..., Any],
+        /,
+        *,
+        takers: str | Iterable[str] = (),
+        lease: Duration = USUAL_LEASE,
+        version: str = "1",
+        timeout: Duration | None = None,
+        retries: int = 2,
+        description: str | None = None,
+        requires: str | Iterable[str] = (),
+        backoff: Backoff | Duration | None = None,
+        **bounds: Unpack[Bounds],
+    ) -> Any:
+        """Declares a skill whose tasks wait until somebody takes them with `Client.take`.
+
+        For its callers it is a skill like any other. It stays when this agent's workers stop.
+
+        Args:
+            queue: The queue's name, or a function that is never called. That gives the queue its
+                name and description, and its hints check the inputs and the results.
+            takers: The principals whose tokens may take its tasks. A name may end with ``*``.
+                Clients without a token always may.
+            lease: How long a taker holds a task without renewing it. A lapse uses a retry.
+            version: As for `skill`.
+            timeout: How long a taker may hold a task, however often it renews the lease.
+            retries: As for `skill`.
+            description: As for `skill`.
+            requires: Labels that a taker must have.
+            backoff: As for `skill`.
+            **bounds: As for `skill`.
+
+        Returns:
+            A function that callers can pass instead of the queue's name.
+
+        Raises:
+            ValueError: As for `skill`.
+        """
+        check_options(self.add_queue, bounds, Bounds)
+        return self._declared(
+            queue_handler(queue), name=None, description=description, requires=requires,
+            version=version, timeout=timeout, retries=retries, slots=1, inline=False,
+            backoff=backoff, queue=queue_terms(takers, lease), **bounds,
+        )  # fmt: skip
 
     def add_mcp(self, server: str | Sequence[str], /, **how: Any) -> list[Any]:
         """Registers each tool of a Model Context Protocol (MCP) server as a skill.

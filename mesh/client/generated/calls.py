@@ -8,6 +8,7 @@ from mesh.client.generated.decisions import DecisionCalls
 from mesh.client.generated.market import MarketCalls
 from mesh.client.generated.queue import QueueCalls
 from mesh.client.generated.schedules import ScheduleCalls
+from mesh.client.generated.work import WorkCalls
 from mesh.local.errors import (
     Refused,
 )
@@ -19,7 +20,14 @@ T = TypeVar("T")
 
 
 @former_names("attach", "give_up", "parts_of", "stream_of", "wait_for")
-class Calls(DecisionCalls, ScheduleCalls, ActorCalls, QueueCalls, MarketCalls):
+class Calls(
+    DecisionCalls,
+    ScheduleCalls,
+    ActorCalls,
+    QueueCalls,
+    MarketCalls,
+    WorkCalls,
+):
     """The methods of `Client`, except those that open and close the connection."""
 
     def options(self, **changes: Unpack[Changes]) -> Self:
@@ -75,6 +83,8 @@ class Calls(DecisionCalls, ScheduleCalls, ActorCalls, QueueCalls, MarketCalls):
                 correction by its agent's record.
             usd_per_second: What a second is worth in dollars when bids are compared.
             usd_per_error: What a wrong answer costs in dollars. Both override the skill's values.
+            after: The tasks, as ids or handles, that have to be done before a taker gets a queue's
+                task. One that has failed, was cancelled or is unknown blocks it.
             tags: Names and values by which `tasks` finds a task later, such as
                 ``{"ticket": "T-7"}``. They are added to those of earlier calls of `options`, and
                 a task's children inherit them.

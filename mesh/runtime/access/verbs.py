@@ -9,7 +9,7 @@ from mesh.limits import NotAValue, check_value
 from mesh.local.ipc.codec import ARGUMENTS_DEPTH, WITHDRAW, encode_value
 from mesh.local.messages import Answer, Ask
 from mesh.local.verbs import VERBS, Sender, verbs_of
-from mesh.runtime.access import blobs, board, chains, locks, masking, questions, runs
+from mesh.runtime.access import blobs, board, chains, locks, masking, questions, runs, work
 from mesh.runtime.access.requests import Request, forbidden
 from mesh.runtime.access.scopes import scoped
 from mesh.runtime.access.submissions import require_voting_skill, require_writer
@@ -182,6 +182,14 @@ CHECKS: dict[str, Check] = {
     "export": runs.export,
     "questions": questions.listed,
     "answer": questions.answer,
+    "work.queues": work.queues,
+    "work.list": work.look,
+    "work.wait": work.look,
+    "work.take": work.take,
+    "work.renew": work.report,
+    "work.finish": work.report,
+    "work.fail": work.report,
+    "work.give_back": work.report,
     "publish": _publish,
     "actors.list": _actors,
     "actors.show": _actor,

@@ -42,6 +42,8 @@ class SkillCount(msgspec.Struct, array_like=True):
     oldest_ms: CountField = 0
     paused: CountField = 0
     """These are not among the queued ones, because more workers would not start them."""
+    blocked: CountField = 0
+    """Nor are the tasks of a queue that wait for their predecessors."""
 
 
 class BacklogCounted(msgspec.Struct, frozen=True, array_like=True):
@@ -62,11 +64,16 @@ def count_backlog(
     queued: dict[str, list[int]] = {}
     running: dict[str, int] = {}
     paused: dict[str, int] = {}
+    blocked: dict[str, int] = {}
     for task in map(store.tasks.get, partition.in_memory):
         if task is None or task.envelope.stands_for:
             continue
         if task.state == ACCEPTED and pauses.by_target and pauses.of(task) is not None:
             paused[task.envelope.skill] = paused.get(task.envelope.skill, 0) + 1
+        elif task.state == ACCEPTED and task.account.after_done.bit_count() < len(
+            task.bounds.after
+        ):
+            blocked[task.envelope.skill] = blocked.get(task.envelope.skill, 0) + 1
         elif task.state == ACCEPTED:
             queued.setdefault(task.envelope.skill, []).append(task.accepted_wall)
         elif task.state == RUNNING:
@@ -78,7 +85,7 @@ def count_backlog(
             paused[skill] = paused.get(skill, 0) + partition.index.counts[range_]
         else:
             on_disk.setdefault(skill, []).append(range_)
-    names = sorted({*queued, *running, *paused, *on_disk} - {PEOPLE, SCHEDULE})
+    names = sorted({*queued, *running, *paused, *blocked, *on_disk} - {PEOPLE, SCHEDULE})
     names = [name for name in names if name > request.after and request.skill in ("", name)]
     counts = {}
     for name in names[:SKILLS_LIMIT]:
@@ -86,7 +93,9 @@ def count_backlog(
         oldest = min([now.wall_ns, *times, *(_oldest(partition, r, now.wall_ns) for r in ranges)])
         total = len(times) + sum(partition.index.counts[range_] for range_ in ranges)
         age_ms = (now.wall_ns - oldest) // MILLISECOND_NS
-        counts[name] = SkillCount(total, running.get(name, 0), age_ms, paused.get(name, 0))
+        counts[name] = SkillCount(
+            total, running.get(name, 0), age_ms, paused.get(name, 0), blocked.get(name, 0)
+        )
     return BacklogCounted(counts)
 
 

@@ -57,6 +57,8 @@ from protocols.tasks.reactions.requests import (
 from protocols.tasks.rows.bill_rows import ReadBill
 from protocols.tasks.rows.partition import Partition
 from protocols.tasks.rows.tables import UNREADABLE
+from protocols.tasks.takers.messages import FindWork, ListWork, ReportWork, TakeWork, WorkRequest
+from protocols.tasks.takers.tickets import Tickets
 from protocols.tasks.tokens import requests as tokens
 from protocols.tasks.tokens.requests import TokenRegistration
 from protocols.tasks.topics import requests as topics
@@ -99,6 +101,7 @@ Request = (
     | ListChainTasks
     | ListOwnedChains
     | ForgetChain
+    | WorkRequest
 )
 _decoder: msgspec.msgpack.Decoder[Request] = msgspec.msgpack.Decoder(Request)
 
@@ -117,6 +120,7 @@ class PartitionHandlers:
         token_registration: TokenRegistration,
         pauses: PauseReplication,
         chains: ChainAnswers,
+        tickets: Tickets,
     ) -> None:
         self._me = context.me
         self._catalogue = context.catalogue
@@ -125,6 +129,7 @@ class PartitionHandlers:
         self._gate = gate
         self._pauses = pauses
         self._chains = chains
+        self._tickets = tickets
         self._cleaning = cleaning
         self._retention = retention
         self._topic_requests = topic_requests
@@ -153,7 +158,7 @@ class PartitionHandlers:
                 tokens.require_administrator(self._catalogue, link, "remove reactions")
             elif isinstance(request, RetryFailed):
                 tokens.require_administrator(self._catalogue, link, "retry reactions")
-            answer = self._carry_out(partition, request, now)
+            answer = self._carry_out(link, partition, request, now)
         except Refused as refused:
             retry_ns, text = refused.retry_after_ns, refused.message[:TEXT_LIMIT]
             retry_ms = -1 if retry_ns is None else retry_ns // MILLISECOND_NS
@@ -166,8 +171,12 @@ class PartitionHandlers:
         else:
             outbox.send_for(partition.number, link, LeaderAnswer(number, encode(answer)))
 
-    def _carry_out(self, partition: Partition, request: Request, now: Now) -> msgspec.Struct | None:
+    def _carry_out(
+        self, link: bytes, partition: Partition, request: Request, now: Now
+    ) -> msgspec.Struct | None:
         match request:
+            case FindWork() | TakeWork() | ReportWork() | ListWork():
+                return self._tickets.answer(link, partition, request, now)
             case administration.ListActors():
                 return administration.list_actors(partition, request)
             case administration.ShowActor():

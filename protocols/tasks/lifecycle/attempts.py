@@ -118,13 +118,14 @@ from protocols.tasks.state.task import (
     OUTCOME_STATUSES,
     REFUSED,
     RUNNING,
+    TAKER,
     TOLD_TO_STOP,
     Attempt,
     Pending,
     Task,
     steps_of,
 )
-from protocols.tasks.state.timers import Timers
+from protocols.tasks.state.timers import FAILOVER_GRACE_NS, Timers
 from protocols.wire import encode
 
 JOB_BYTES = 280
@@ -333,10 +334,14 @@ class Attempts:
         """Adopt abandoned attempts too, at once or when their workers are back.
 
         Such a worker may not know that its attempt was abandoned, and would wait for the earlier
-        leader for ever.
+        leader for ever. A taker finds the new leader by itself, and only its lease is timed again.
         """
         for task in tasks:
+            if task.current is not None and task.current.peer == TAKER:
+                self._timers.lease(task, now, FAILOVER_GRACE_NS)
             for attempt in task.history if task.partition != LOCAL else ():
+                if attempt.peer == TAKER:
+                    continue
                 if attempt is task.current or attempt.status in GIVEN_UP:
                     keys = self._inherited.setdefault(attempt.peer, {})
                     keys[JobKey(task.id, attempt.number)] = None
@@ -448,6 +453,7 @@ class Attempts:
         attempt = task.current
         if attempt is not None:
             attempt.status = "cancelled"
+        if attempt is not None and attempt.peer != TAKER:  # A taker is told when it next reports.
             self._cancel(task, attempt)
             self._lingering.add(task, attempt, now)
         return attempt
@@ -1029,7 +1035,7 @@ class Attempts:
 
     def sweep(self, now: Now) -> None:
         """Look for attempts whose heartbeats have stopped, and for those that have timed out."""
-        for peer in tuple(self._store.flights):
+        for peer in [peer for peer in self._store.flights if peer != TAKER]:
             self._sweep_peer(peer, tuple(self._store.flights[peer]), now)
             self.adopt(peer, self._store.flights.get(peer, ()))
         for peer in [peer for peer in self._suspected if peer not in self._store.flights]:
@@ -1105,7 +1111,10 @@ class Attempts:
 
     def sweep_at(self, now: int) -> int:
         """Return when to sweep next, or `NEVER` if no attempt is in flight or lingers."""
-        is_needed = self._store.flights or self._lingering.attempts
+        flights = self._store.flights
+        is_needed = (flights and (TAKER not in flights or len(flights) > 1)) or (
+            self._lingering.attempts
+        )
         return now + min(self._parameters.beat_ns, SECOND_NS) if is_needed else NEVER
 
 

@@ -48,17 +48,18 @@ from protocols.tasks.lifecycle.addressing import (
 from protocols.tasks.lifecycle.direct import waits_for_peer
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.messages import (
-    INPUT_LIMIT,
     Question,
 )
 from protocols.tasks.options import (
     NUMBER_LIMIT,
+    QUEUE,
     ROLLBACKS,
     TRACE_LIMIT,
     Call,
     envelope_of,
     fault_of_bid_limits,
     fault_of_options,
+    fault_of_queue_options,
     leaves_version_open,
     likeness_of,
     spans_of,
@@ -472,11 +473,11 @@ class Checks:
                     "InvalidInput",
                     f"the task's weight must be from 0 to {NUMBER_LIMIT} microseconds",
                 )
-            if len(spec.input) > INPUT_LIMIT:
+            if len(spec.input) > (most := group.known.input_limit):
                 raise _refused(
                     index, "TooLarge",
-                    f"an input of {size_text(len(spec.input), INPUT_LIMIT)} is over the limit of "
-                    f"{size_text(INPUT_LIMIT)}; store it as a blob, and pass the reference",
+                    f"an input of {size_text(len(spec.input), most)} is over the limit of "
+                    f"{size_text(most)}; store it as a blob, and pass the reference",
                 )  # fmt: skip
             fault = fault_of(group.known.check_input, spec.input)
             if fault is None and group.known is KNOWN:
@@ -707,12 +708,15 @@ class Checks:
                 spec.parent, spec.depth, spec.space, spec.principal, stands_for=spec.stands_for,
                 tags=spec.tags, sensitive=spans_of(spec, self._version),
             )  # fmt: skip
+        if known.queue is not None and (fault := fault_of_queue_options(spec, self._version)):
+            raise _refused(0, *fault)
         deadline = now.wall_ns + spec.deadline_ms * MILLISECOND_NS if spec.deadline_ms else 0
         return envelope_of(
             spec,
             cause=self._cause(spec, known),
             vector=self._vector(spec),
             version=version,
+            strategy=spec.strategy if known.queue is None else QUEUE,
             to=to,
             timeout_ms=spec.timeout_ms or known.spec.timeout_ms,
             deadline_wall_ns=deadline,
@@ -790,6 +794,9 @@ class Checks:
                 f"{spec.skill} has concurrency= or per=, which older peers would ignore: upgrade "
                 "all hosts, and run `mesh upgrade finalize`",
             )
+        if terms.after and known.queue is None:
+            text = f"after= is only for queues, and {spec.skill} is none: call it from a workflow"
+            raise _refused(0, "InvalidInput", f"{text} that has awaited the other tasks")
         if spec.to:
             # The caller wants this peer's own answer (a vote, for example), so skip the cache.
             skill = msgspec.structs.replace(skill, cache_ms=0)
@@ -807,6 +814,7 @@ class Checks:
             chain=above.chain,
             inside=above.inside,
             asker=above.asker,
+            after=tuple(dict.fromkeys(terms.after)) if terms.after else (),
         )
 
 

@@ -7,6 +7,7 @@ from protocols.tasks.context import LeaderContext
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.stopping import Stopping
+from protocols.tasks.options import QUEUE
 from protocols.tasks.parameters import LATE_NS
 from protocols.tasks.parts import Part, WorkLists
 from protocols.tasks.placement.exclusive import waits_for
@@ -14,8 +15,8 @@ from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.scheduler import pool_of
 from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.pauses import Pauses
-from protocols.tasks.state.task import DEAD, EXPIRED, RUNNING, WAITING, Task
-from protocols.tasks.state.timers import CLAIM, QUEUE_AGE, RETRY, Timers
+from protocols.tasks.state.task import DEAD, EXPIRED, LAPSED, RUNNING, WAITING, Task
+from protocols.tasks.state.timers import CLAIM, LEASE, QUEUE_AGE, RETRY, Timers
 from protocols.tasks.state.waiting import awaits
 
 
@@ -71,6 +72,9 @@ class TaskTimers(Part):
                 self._attempts.await_claims(task, now)
             elif what == CLAIM:
                 self._stopping.claimed(task, now)
+            elif what == LEASE:
+                why = f"{task.history[-1].agent} did not finish it before its lease ended"
+                self._outcomes.failed(task, LAPSED, "LeaseExpired", why, now)
             elif what == QUEUE_AGE:
                 limit = f"max_queue_age of {task.envelope.queue_age_ms / 1000:g} s"
                 meanwhile = _meanwhile(task, self._pauses, self._outbox)
@@ -96,4 +100,5 @@ def _meanwhile(task: Task, pauses: Pauses, outbox: CommitOutbox) -> str:
     if task.state == WAITING:
         awaited = awaits(task)
         return f"while it waited for {awaited}" if awaited else "before the next attempt was due"
-    return f"while it waited for {waits_for(task) or 'a free slot'}"
+    usual = "a taker" if task.envelope.strategy == QUEUE else "a free slot"
+    return f"while it waited for {waits_for(task) or usual}"

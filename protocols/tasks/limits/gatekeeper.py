@@ -1,9 +1,10 @@
 """Admits tasks through the gate. See docs/design/tasks.md#the-gate.
 
-The checks run in this order: the task's start time has come, it holds its actor's key, it is not
-part of a loop, no equal task has or is computing its result, it has a permit under its concurrency
-limit, it fits into its budgets, and it has a turn under its rate limit. A task that has to wait is
-touched when the wait may be over, and then goes through all checks again.
+The checks run in this order: the task's start time has come, its predecessors are done, it holds
+its actor's key, it is not part of a loop, no equal task has or is computing its result, it has a
+permit under its concurrency limit, it fits into its budgets, and it has a turn under its rate
+limit. A task that has to wait is touched when the wait may be over, and then goes through all
+checks again.
 
 Loop detection, which limits the number of identical calls in a run, is off unless a skill or a call
 sets `repeats=`. Programs that poll, or that sample one prompt many times, must keep working.
@@ -11,6 +12,7 @@ sets `repeats=`. Programs that poll, or that sample one prompt many times, must 
 
 import heapq
 from collections import OrderedDict
+from collections.abc import Callable
 
 from msgspec.structs import replace
 
@@ -62,6 +64,9 @@ class Gatekeeper(TimedPart):
     Attributes:
         due: When `follow` should be called even if no task was touched.
     """
+
+    is_unblocked: Callable[[Task, Now], bool]
+    """An upcall: says whether the tasks that a queue's task comes after are done."""
 
     def __init__(
         self,
@@ -278,6 +283,8 @@ class Gatekeeper(TimedPart):
         if not (task.attempts or task.turn.has_arrived) and now.wall_ns < bounds.not_before_wall_ns:
             task.waits_for = "its time"
             self._put_off(task, bounds.not_before_wall_ns)
+            return False
+        if bounds.after and not self.is_unblocked(task, now):
             return False
         if bounds.event is not None and not self._deliveries.admits(task, bounds.event, now):
             return False

@@ -21,6 +21,7 @@ from protocols.tasks.ids import HINT_LENGTH, LOCAL, hint_for, peer_tag, was_draw
 from protocols.tasks.lifecycle.submission import Group, Submissions
 from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.messages import ANY_PARTITION, NOT_HERE, PENDING, SubmitBatch
+from protocols.tasks.options import QUEUE
 from protocols.tasks.rows.rows import StandbyHas
 from protocols.tasks.rows.tombstones import keys_of_recorded
 from protocols.tasks.state.local_store import LocalStore
@@ -30,10 +31,11 @@ from protocols.tasks.state.task import Task
 def suits_fast_path(groups: Iterable[Group]) -> bool:
     """Return whether a client could make up for the loss of these tasks by repeating them.
 
-    Tasks that need a permit, or may have to wait on disk for their input's value, do not suit it.
+    Tasks that need a permit or a taker, or may wait on disk for their input's value, do not.
     """
     return not any(
         group.envelope.is_workflow
+        or group.envelope.strategy == QUEUE
         or ((bounds := group.envelope.bounds) is not None and bounds.skill.is_scoped)
         for group in groups
     )

@@ -18,6 +18,7 @@ from protocols.tasks.local_store.interrupted import WAITS_FOR, InterruptedCalls
 from protocols.tasks.local_store.promotion import Promotion, group_of
 from protocols.tasks.local_store.shelves import Shelves
 from protocols.tasks.messages import PARTITIONS_LIMIT, JobKey
+from protocols.tasks.options import QUEUE
 from protocols.tasks.parts import Part
 from protocols.tasks.records import (
     Accepted,
@@ -72,7 +73,7 @@ class LocalTasks(Part):
                 recorded.append((envelope, tuple(entries)))
             if is_awaited:
                 self._promotion.awaited([entry.task for entry in entries], now.monotonic_ns)
-            if not is_awaited or envelope.is_workflow:
+            if not is_awaited or envelope.is_workflow or envelope.strategy == QUEUE:
                 self._promotion.want([task for task, _ in tasks])
         if recorded:
             self._outbox.persist(TasksRecorded(now.wall_ns, tuple(recorded)))

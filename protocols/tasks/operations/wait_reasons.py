@@ -10,6 +10,7 @@ from protocols.quotes import QUOTES_FORMAT
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.lifecycle.quoted_tasks import QuotedTasks
 from protocols.tasks.messages import AWAY, CALL, OUTDATED
+from protocols.tasks.options import QUEUE
 from protocols.tasks.parameters import CALLS_CHECKED
 from protocols.tasks.placement import exclusive
 from protocols.tasks.placement.breakers import CLOSED, Breakers
@@ -17,7 +18,7 @@ from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.scheduler import avoids, pool_of, runs_in_group
 from protocols.tasks.routing.space import awaited_space
 from protocols.tasks.rows.index import QUEUED, PagedOut
-from protocols.tasks.state.task import ACCEPTED, REFUSED, UNFINISHED, Attempt, Task
+from protocols.tasks.state.task import ACCEPTED, REFUSED, TAKER, UNFINISHED, Attempt, Task
 from protocols.tasks.state.waiting import AWAITED, awaited_steps, awaits
 from protocols.tasks.stored.reading import peek_anywhere
 
@@ -86,6 +87,8 @@ class WaitReasons:
         return reason or ("" if paged_out else _of_queued(task, now))
 
     def _of_attempt(self, task: Task, attempt: Attempt) -> str:
+        if attempt.peer == TAKER:
+            return f"{attempt.agent}, who has taken it"
         if task.lease is not None and task.lease.pending is not None:
             return "the electors to confirm that it held its lease until its result"
         if attempt.queued_at == attempt.seen and not attempt.is_parked:
@@ -124,6 +127,9 @@ class WaitReasons:
     def _of_hosts(self, task: Task) -> str:
         """Return why no host can take a task, or "" if one can."""
         envelope, catalogue = task.envelope, self._catalogue
+        if envelope.strategy == QUEUE:
+            labels = " and ".join(envelope.requires)
+            return f"a taker with the label {labels}" if labels else "a taker"
         wanted = (envelope.skill, envelope.version, envelope.requires)
         name, hosts = f"{envelope.skill}@{envelope.version}", catalogue.hosts(*wanted)
         if envelope.to:

@@ -15,7 +15,7 @@ from protocols.tasks.placement.backlog import Overflow
 from protocols.tasks.state.bills import owes_report
 from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.schedule import SCHEDULE
-from protocols.tasks.state.task import DONE, FINISHED, WAITING, Task
+from protocols.tasks.state.task import DONE, FINISHED, TAKER, WAITING, Task
 from protocols.tasks.workflows.shared_children import REMOTE
 
 
@@ -142,7 +142,7 @@ def given_up_wall(family: list[Task]) -> int:
     latest = 0
     for task in family:
         for attempt in task.history:
-            if attempt.status in GIVEN_UP:
+            if attempt.status in GIVEN_UP and attempt.peer != TAKER:
                 latest = max(latest, attempt.ended_wall)
     return latest
 

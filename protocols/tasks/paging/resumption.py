@@ -10,7 +10,7 @@ from protocols.tasks.lifecycle.stopping import Stopping
 from protocols.tasks.lifecycle.submission import Submissions
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.state.local_store import LocalStore
-from protocols.tasks.state.task import ACCEPTED, FINISHED, WAITING, Task
+from protocols.tasks.state.task import ACCEPTED, FINISHED, TAKER, WAITING, Task
 from protocols.tasks.workflows.open_steps import OpenSteps
 from protocols.tasks.workflows.shared_children import SharedChildren
 
@@ -69,7 +69,7 @@ class Resumption:
         """Adopt the attempts and steps of tasks. An attempt is lost if its peer is gone."""
         flights: dict[bytes, list[Task]] = {}
         for task in tasks:
-            if task.current is not None and task.current.is_restored:
+            if task.current is not None and task.current.is_restored and task.current.peer != TAKER:
                 flights.setdefault(task.current.peer, []).append(task)
         self._attempts.inherit(tasks, now)
         for peer, out in flights.items():

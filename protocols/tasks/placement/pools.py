@@ -41,6 +41,7 @@ from protocols.tasks.commands import ClaimSeen
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.events import ClaimsDecided, OfferPosted
 from protocols.tasks.messages import BATCH_LIMIT
+from protocols.tasks.options import QUEUE
 from protocols.tasks.parameters import NEVER, OFFER_UNITS_LIMIT, PLACES_LIMIT, TaskParameters
 from protocols.tasks.parts import Part, WorkLists
 from protocols.tasks.placement.breakers import CLOSED, HALF_OPEN, OPEN, Breakers
@@ -759,7 +760,7 @@ def tag_of(key: Key) -> str:
 
 
 def _key_of(envelope: Envelope) -> Key:
-    placing = envelope.strategy if envelope.strategy in (LEAST_LOADED, BOARD) else ""
+    placing = envelope.strategy if envelope.strategy in (LEAST_LOADED, BOARD, QUEUE) else ""
     key = (envelope.skill, envelope.version, envelope.to, envelope.requires, placing)
     band = 0 if envelope.bid_limits is None else band_of(envelope.bid_limits)
     return (*key, band) if band else key

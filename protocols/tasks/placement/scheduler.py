@@ -35,12 +35,12 @@ from protocols.tasks.placement.breakers import CLOSED, HALF_OPEN, Breaker, Break
 from protocols.tasks.placement.queue import Queue
 from protocols.tasks.placement.tiers import Tiers, needs_of
 from protocols.tasks.skill_specs import KnownSkill
-from protocols.tasks.state.task import LOST, Attempt, Task
+from protocols.tasks.state.task import LOST, TAKER, Attempt, Task
 
 Key = tuple[str, str, bytes, tuple[str, ...], str, *tuple[int, ...]]
 """The skill, its version, the peer for ``direct`` (otherwise empty), the required labels, and the
-strategy if it is ``least_loaded`` or ``board`` (otherwise empty). The band follows only for tasks
-with limits on bids, because the names of stored lanes are made from these keys."""
+strategy if it is ``least_loaded``, ``board`` or ``queue`` (otherwise empty). The band follows only
+for tasks with limits on bids, because the names of stored lanes are made from these keys."""
 
 MEMORY = 32
 """After this many samples, the mean becomes a moving average with a weight of 1/32 per sample."""
@@ -314,9 +314,9 @@ class Pool:
     # Slots.
 
     def breaker_of(self, peer: bytes) -> Breaker:
-        """Return a peer's breaker. A ``direct`` pool gets a new one, so it is never barred."""
+        """Return a peer's breaker. A named peer or a taker gets a new one, and is never barred."""
         key = (self.skill, self.version, peer)
-        return Breaker(key) if self.to else self._breakers.of(key)
+        return Breaker(key) if self.to or peer == TAKER else self._breakers.of(key)
 
     def hold(self, lot: str, peer: bytes, count: int, claimed_us: int) -> Slots:
         """Add slots to those that are held."""

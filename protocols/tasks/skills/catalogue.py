@@ -552,6 +552,11 @@ class Catalogue(Part):
         known = self.hosted_or_remembered(name, version)
         return None if known is None else known.actor
 
+    def queue(self, name: str) -> KnownSkill | None:
+        """Return the newest version of a skill if that is a queue."""
+        known = self.hosted_or_remembered(name, self.newest(name) or self.last_version(name) or "")
+        return known if known is not None and known.queue is not None else None
+
     def is_strict(self, name: str, version: str) -> bool:
         """Return whether a skill is a workflow that was declared with ``strict=True``."""
         known = self.hosted_or_remembered(name, version)

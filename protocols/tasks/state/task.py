@@ -55,6 +55,10 @@ TOLD_TO_STOP = ("cancelled", "timeout")
 """The statuses of attempts whose handlers may still be running."""
 SUPERSEDED = "Superseded"
 """The error of a reaction's task that was cancelled because its entry had changed."""
+TAKER = b""
+"""Stands for the peer of an attempt that a taker holds (`takers/tickets.py`)."""
+LAPSED = "timeout"
+"""The status of such an attempt once its lease has run out."""
 LEFT = "left"
 """The state of a task that is paged out, or led elsewhere. Timers that remain here ignore it."""
 UNFINISHED = (ACCEPTED, RUNNING, WAITING)

@@ -1,4 +1,4 @@
-"""Timers for the few tasks that need one: retries, deadlines, queue ages and claims.
+"""Timers for the few tasks that need one: retries, deadlines, queue ages, claims and leases.
 
 A claim timer limits how long a new attempt has to ask for the children of earlier ones. The timers
 are a heap with lazy deletion: an entry is ignored if its task has moved on.
@@ -7,13 +7,21 @@ are a heap with lazy deletion: an entry is ignored if its task has moved on.
 import heapq
 from collections.abc import Iterator
 
-from protocols.machine import Now
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.state.task import RUNNING, UNFINISHED, WAITING, Task
 
-RETRY, DEADLINE, CLAIM, QUEUE_AGE = range(4)
+RETRY, DEADLINE, CLAIM, QUEUE_AGE, LEASE = range(5)
 STALE_LIMIT = 1024
-_LIVE = {RETRY: (WAITING,), DEADLINE: UNFINISHED, CLAIM: (RUNNING,), QUEUE_AGE: UNFINISHED}
+FAILOVER_GRACE_NS = 10 * SECOND_NS
+"""What a new leader leaves of a lease at least, because its holder could not renew meanwhile."""
+_LIVE = {
+    RETRY: (WAITING,),
+    DEADLINE: UNFINISHED,
+    CLAIM: (RUNNING,),
+    QUEUE_AGE: UNFINISHED,
+    LEASE: (RUNNING,),
+}
 Entry = tuple[int, int, int, Task, int]
 """The due time, a tie-breaker, the kind of timer, the task, and its `_occasion` at the time."""
 
@@ -46,6 +54,13 @@ class Timers:
     def claim(self, at: int, task: Task) -> None:
         """Schedule when to stop the children of earlier attempts that were not asked for again."""
         self._put(at, CLAIM, task)
+
+    def lease(self, task: Task, now: Now, least_ns: int = 0) -> None:
+        """Schedule the end of a taker's lease. Another leader's clock cannot lengthen it."""
+        hold = task.account.hold
+        left = 0 if hold is None else max(least_ns, hold.until_wall_ns - now.wall_ns)
+        most = 0 if hold is None else hold.lease_ms * MILLISECOND_NS
+        self._put(now.monotonic_ns + min(left, most), LEASE, task)
 
     def _put(self, at: int, what: int, task: Task) -> None:
         self._order += 1
@@ -81,6 +96,9 @@ def _occasion(what: int, task: Task) -> int:
     """Return a value that tells this timer from that of a later retry or of a redrive."""
     if what == QUEUE_AGE:
         return task.start_by_wall
+    if what == LEASE:
+        hold = task.account.hold
+        return task.attempts + (0 if hold is None else hold.until_wall_ns << 64)
     return task.due_wall if what == RETRY else task.redriven_wall
 
 

@@ -7,14 +7,16 @@ Invariants:
         may bring the attempt back.
     earned-result: a task is done only by a peer whose own handler ended it well, or by people where
         it is put to them. A call of an actor may take its result from a turn that earned it.
+        A queue's task is done by its last taker.
 """
 
 import msgspec
 
 from protocols.partitions.events import LeadershipStarted
-from protocols.tasks.events import AttemptsStarted, QuestionOpened, TasksSettled
+from protocols.tasks.events import AttemptsStarted, QuestionOpened, TasksSettled, TaskView
+from protocols.tasks.options import QUEUE
 from protocols.tasks.state.people import PEOPLE
-from protocols.tasks.state.task import CANCELLED, LOST
+from protocols.tasks.state.task import CANCELLED, LOST, OK
 from simulations.world.observations import JobFinished, JobHanded
 from simulations.world.peer import SimulatedPeer
 from simulations.world.world import Violation, World
@@ -91,6 +93,10 @@ class AttemptsRunOnce:
         """Nothing is left to say."""
 
 
+def _was_finished_by_taker(view: TaskView) -> bool:
+    return view.strategy == QUEUE and bool(view.history) and view.history[-1].status == OK
+
+
 class ResultsAreEarned:
     """A task is done only by a peer whose own handler ended it well.
 
@@ -131,6 +137,8 @@ class ResultsAreEarned:
     def _check(self, world: World, peer: SimulatedPeer, task: str, producer: bytes) -> None:
         if not producer and any(view.is_cached for _, view in world.views(task)):
             return
+        if not producer and any(_was_finished_by_taker(view) for _, view in world.views(task)):
+            return  # `handlers/takers.py` compares its result with what the takers have sent.
         if task in world.turns.calls:
             turns = () if producer else world.turns.answerers(task)
             if any((turn, each.peer) in self._finished for turn in turns for each in world.peers):

@@ -8,6 +8,7 @@ Invariants:
 import msgspec
 
 from protocols.tasks.events import ChildrenAccepted, TasksAccepted, TasksSettled
+from simulations.workloads.takers import QUEUE
 from simulations.world.modelled_agents import WRONG, answer
 from simulations.world.observations import WrongAnswer
 from simulations.world.peer import SimulatedPeer
@@ -35,8 +36,8 @@ class ResultsAreRight:
             if len(specs) != len(event.tasks):
                 raise Violation(f"right-result: {len(event.tasks)} ids for {len(specs)} tasks")
             for task, spec in zip(event.tasks, specs, strict=True):
-                expected = answer(spec.skill, msgspec.msgpack.decode(spec.input))
-                self._expected[task] = expected
+                if spec.skill != QUEUE:  # `handlers/takers.py` checks its results.
+                    self._expected[task] = answer(spec.skill, msgspec.msgpack.decode(spec.input))
         elif isinstance(event, WrongAnswer):
             self._wrong[event.task] = None
         elif isinstance(event, TasksSettled):

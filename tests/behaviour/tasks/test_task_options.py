@@ -55,6 +55,7 @@ EXAMPLES = {
     "usd_per_error": (2, lambda task: task.envelope.worth == (None, 2 * 10**9)),
     "repeats": (6, lambda task: task.bounds.repeats == 6),
     "depth": (2, lambda task: task.bounds.deepest == task.envelope.depth + 2),
+    "after": ("a" * 20, lambda task: task.bounds.after == ("a" * 20,)),
     "tags": ({"ticket": 7}, lambda task: task.envelope.tags == (("ticket", "7"),)),
 }
 """For each option, a value, and whether a stored task shows that value."""
@@ -73,16 +74,21 @@ def options_with(name: str) -> dict[str, Any]:
     return {**trace, name: EXAMPLES[name][0]} if name else {}
 
 
+def leaf_for(option: str) -> str:
+    return "queued_leaf" if option == "after" else "leaf"
+
+
 def callers() -> Agent:
     agent = Agent("callers", labels=["gpu"])
 
     async def leaf() -> None: ...
 
     async def parent(ctx: Context, option: str) -> None:
-        await ctx.options(**options_with(option)).call("leaf")
+        await ctx.options(**options_with(option)).call(leaf_for(option))
 
     agent.skill(version="1")(leaf)
     agent.skill(version="2")(leaf)
+    agent.add_queue("queued_leaf")
     agent.skill(name="handler")(parent)
     agent.workflow(name="workflow")(parent)
     return agent
@@ -99,7 +105,7 @@ def test_every_option_reaches_the_stored_task(caller: str, monkeypatch: pytest.M
 
     def add_and_note(store: ResidentTasks, task: Task) -> None:
         add(store, task)
-        if task.envelope.skill == "leaf":
+        if task.envelope.skill.endswith("leaf"):
             leaves.setdefault(task.id, task)
 
     monkeypatch.setattr(ResidentTasks, "add", add_and_note)
@@ -108,9 +114,9 @@ def test_every_option_reaches_the_stored_task(caller: str, monkeypatch: pytest.M
         def stored_with(option: str) -> Task:
             before, client = len(leaves), mesh.client.options(**options_with(option))
             if caller == "client":
-                top = client.submit("leaf").id
+                top = client.submit(leaf_for(option)).id
             elif caller == "schedule":
-                top = client.schedule("@yearly", "leaf", name=f"with-{option}")["task"]
+                top = client.schedule("@yearly", leaf_for(option), name=f"with-{option}")["task"]
                 mesh.client.trigger_schedule(f"with-{option}")
             else:
                 top = mesh.client.submit(caller, option=option).id

@@ -95,6 +95,7 @@ def _row(skill: str, counts: list[SkillCount], waits: bool) -> dict[str, Any]:
         "queued": queued,
         "running": running,
         "paused": sum(each.paused for each in counts),
+        **({"blocked": blocked} if (blocked := sum(each.blocked for each in counts)) else {}),
         "oldest_seconds": max((each.oldest_ms for each in counts), default=0) / 1000,
         "wait_for_workers": waits,
     }

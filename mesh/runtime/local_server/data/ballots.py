@@ -478,6 +478,9 @@ class BallotService:
         version = wanted.version or version or self._views.newest_version(name)
         if wanted.is_version_implied and (current := self._core.tasks.current_version(name)):
             version = min(version, current, key=version_order)
+        if self._core.tasks.queue(name) is not None:
+            text = f"{name} is a queue, and one taker could answer for all voters: use a skill"
+            raise Refused("InvalidBallot", text)
         if wanted.will_retry:
             self._check_hosts(name, version)
         if not version:

@@ -1,0 +1,146 @@
+"""The requests of takers to the leaders of partitions, and their answers."""
+
+import hashlib
+from typing import Annotated, Literal
+
+import msgspec
+
+from mesh.limits import AFTER_LIMIT, TAKER_LABELS_LIMIT, WORK_LISTED_LIMIT, Tags
+from protocols.tasks.bounds import Amounts, LeaseMs
+from protocols.tasks.messages import NIL, TaskId
+from protocols.wire import CountField, NameField, TextField, encode
+
+OFFERS_LIMIT = 16
+"""How many tasks a leader offers at once, so that takers who ask together all get one."""
+
+Labels = Annotated[tuple[NameField, ...], msgspec.Meta(max_length=TAKER_LABELS_LIMIT)]
+Action = Literal["renew", "finish", "fail", "reject", "give back"]
+"""What a holder reports. After ``fail`` a task may be retried, and after ``reject`` it is not."""
+
+
+def lot_of(principal: str, secret: str) -> str:
+    """Return the name under which an attempt is stored, which binds its ticket to a principal.
+
+    Whoever may see a task sees this name, and cannot derive the ticket from it.
+    """
+    digest = hashlib.blake2b(encode((principal, secret)), digest_size=12, person=b"mesh ticket")
+    return f"taken-{digest.hexdigest()}"
+
+
+class FindWork(msgspec.Struct, frozen=True, array_like=True, tag="work.find"):
+    """Asks which tasks a taker with these labels could get, or whether it holds one as `lot`."""
+
+    queue: NameField
+    labels: Labels = ()
+    lot: NameField = ""
+
+
+class Offer(msgspec.Struct, frozen=True, array_like=True):
+    """A ready task after so many attempts. `place` counts the tasks before it at its leader."""
+
+    task: TaskId
+    attempts: CountField
+    priority: int = 0
+    place: CountField = 0
+    accepted_wall_ns: int = 0
+
+    @property
+    def order(self) -> tuple[int, int, int]:
+        """The key by which the offers of several leaders are sorted, the best first."""
+        return -self.priority, self.place, self.accepted_wall_ns
+
+
+Offers = Annotated[tuple[Offer, ...], msgspec.Meta(max_length=OFFERS_LIMIT)]
+
+
+class WorkFound(msgspec.Struct, frozen=True, array_like=True):
+    """A partition's offers.
+
+    Attributes:
+        is_held: The only offer is the task that the taker holds already.
+        digest: That of the queue's declaration, as this leader knows it.
+    """
+
+    offers: Offers = ()
+    is_held: bool = False
+    digest: bytes = b""
+
+
+class TakeWork(msgspec.Struct, frozen=True, array_like=True, tag="work.take"):
+    """Takes the first of these offers that still stands. A repeat gets the same task."""
+
+    queue: NameField
+    offers: Offers
+    lot: Annotated[str, msgspec.Meta(pattern=r"\Ataken-[0-9a-f]{24}\Z")]
+    taker: NameField
+    lease_ms: LeaseMs
+
+
+class WorkItem(msgspec.Struct, frozen=True, array_like=True):
+    """A queue's task, as a taker sees it.
+
+    Attributes:
+        state: ``ready``, ``blocked`` or ``held``; after a report also the task's own state.
+        input: In a list it is left out if it is large or sensitive.
+        lease_ends_ms: When the lease of `taker` ends, by the leader's wall clock, or 0.
+        last_error: How the last attempt has failed, if it has.
+    """
+
+    task: TaskId
+    queue: NameField
+    state: NameField
+    input: msgspec.Raw = NIL
+    attempts: CountField = 0
+    retries_left: CountField = 0
+    priority: int = 0
+    accepted_wall_ns: int = 0
+    requires: Labels = ()
+    tags: Tags = ()
+    after: Annotated[tuple[TaskId, ...], msgspec.Meta(max_length=AFTER_LIMIT)] = ()
+    taker: NameField = ""
+    lease_ends_ms: int = 0
+    waits_for: TextField = ""
+    progress: TextField = ""
+    last_error: TextField = ""
+
+
+class WorkTaken(msgspec.Struct, frozen=True, array_like=True):
+    """The task that was taken, or None if others have been faster."""
+
+    item: WorkItem | None = None
+
+
+class ReportWork(msgspec.Struct, frozen=True, array_like=True, tag="work.report"):
+    """Renews or ends the attempt that a ticket names. The answer is a `WorkItem`.
+
+    Attributes:
+        text: The progress of a renewal, or why the attempt has failed.
+        lease_ms: The length of the lease from now on, or None to keep it.
+        spent: What the attempt has cost in all.
+    """
+
+    task: TaskId
+    attempt: CountField
+    lot: NameField
+    action: Action
+    value: msgspec.Raw = NIL
+    text: TextField = ""
+    lease_ms: LeaseMs | None = None
+    spent: Amounts | None = None
+
+
+class ListWork(msgspec.Struct, frozen=True, array_like=True, tag="work.list"):
+    """Asks for the first `most` tasks of a queue in each of the three states."""
+
+    queue: NameField
+    most: Annotated[int, msgspec.Meta(ge=0, le=WORK_LISTED_LIMIT)]
+
+
+class WorkListed(msgspec.Struct, frozen=True, array_like=True):
+    """How many tasks a partition has in each state, and the first of them."""
+
+    counts: Annotated[dict[NameField, CountField], msgspec.Meta(max_length=3)]
+    items: Annotated[tuple[WorkItem, ...], msgspec.Meta(max_length=3 * WORK_LISTED_LIMIT)]
+
+
+WorkRequest = FindWork | TakeWork | ReportWork | ListWork
