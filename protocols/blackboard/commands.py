@@ -77,6 +77,8 @@ class WriteBoard(msgspec.Struct, frozen=True, gc=False):
     attempt: Attempt | None = None
     lacks_claim: bool = False
     """The refusal is Unclaimed if it would put or delete a new version over `replaces`."""
+    is_replaced: bool = False
+    """Its `attempt` has a successor. The refusal is Superseded unless it only cleans up."""
 
 
 class WriteRows(msgspec.Struct, frozen=True, tag="board.write-rows", gc=False):

@@ -26,6 +26,7 @@ from mesh.runtime.local_server.connection import Link
 from mesh.runtime.local_server.vector_waits import VectorWaits
 from protocols.blackboard.events import BoardWritten
 from protocols.blackboard.log.ops import Attempt
+from protocols.blackboard.values.attempts import superseded
 from protocols.board_vectors import (
     TASK_VECTORS,
     Dependency,
@@ -65,11 +66,16 @@ class Session:
         """Whether its attempt has ended since the request came."""
         return False
 
-    def admit_put(self) -> Attempt | None:
-        """Return the attempt that a put has to carry.
+    @property
+    def is_replaced(self) -> bool:
+        """Whether its attempt is known to have a successor."""
+        return False
+
+    def admit_put(self, only_removes: bool) -> Attempt | None:
+        """Return the attempt that a put or a delete has to carry.
 
         Raises:
-            Refused: Superseded, if that is known to have been replaced.
+            Refused: Superseded, if that is known to have been replaced, and would put something.
         """
         return None
 
@@ -121,7 +127,7 @@ class _StoppedSession(Session):
     def __init__(self, attempt: Attempt) -> None:
         self._attempt = attempt
 
-    def admit_put(self) -> Attempt | None:
+    def admit_put(self, only_removes: bool) -> Attempt | None:
         return self._attempt
 
 
@@ -137,10 +143,15 @@ class _AttemptSession(Session):
     def has_ended(self) -> bool:
         return self._held.job is None
 
-    def admit_put(self) -> Attempt | None:
+    @property
+    def is_replaced(self) -> bool:
+        return self._held.is_replaced
+
+    def admit_put(self, only_removes: bool) -> Attempt | None:
         if self._held.is_replaced:
             self.extend(b"", is_put=True)  # Its result must not count even if it goes on.
-            raise superseded()
+            if not only_removes:
+                raise superseded()
         return _attempt(*self._held.key, self.job.began_ms) if self.job.began_ms else None
 
     @property
@@ -167,15 +178,6 @@ class _AttemptSession(Session):
 
     def extend(self, vector: bytes, lapse: Lapse = "", is_put: bool = False) -> None:
         self._driver.submit(ExtendVector(*self._held.key, vector, lapse, is_put))
-
-
-def superseded() -> Refused:
-    """Return the refusal of a write whose attempt no longer counts."""
-    return Refused(
-        "Superseded",
-        "nothing was written, because this attempt has ended or another has taken over its task; "
-        "let the handler end",
-    )
 
 
 def _attempt(task: str, number: int, began_ms: int) -> Attempt:

@@ -10,8 +10,9 @@ four retries of other tasks. It is late in a cell that shows an attempt at the s
 higher number and no earlier start.
 
 When a leader hears of a replaced attempt, it tells that attempt's peer, which then refuses its
-`put`, `delete`, `set` and `unset` as `Superseded`. Other writes overwrite nothing and still count,
-so that a handler can take back an increment in a `finally` block.
+`put` and `set` as `Superseded`, and any `delete` or `unset` that would remove what others have
+written. All other writes still count, so that a handler can remove its own marks and take back an
+increment in a `finally` block.
 """
 
 from collections.abc import Iterable
@@ -27,10 +28,12 @@ from protocols.blackboard.log.ops import (
     Op,
     WriteBackOp,
 )
+from protocols.errors import Refused
 
 ORDERED_TYPES = (*WHOLE_VALUES, MAP)
 """The types in which one write replaces another's value."""
-REPLACING = ("put", "delete", "set", "unset")
+REMOVING = ("delete", "unset")
+REPLACING = ("put", "set", *REMOVING)
 """The actions that do so."""
 
 _WITH_ATTEMPTS = (AttemptOp, AttemptWriteBackOp)
@@ -56,6 +59,28 @@ def shows_successor(op: Op, attempt: Attempt) -> bool:
     return any(
         it.task == attempt.task and it.number > attempt.number and it.began_ms >= attempt.began_ms
         for it in _attempts_in(op)
+    )
+
+
+def may_remove(op: Op, attempt: Attempt, writer: bytes) -> bool:
+    """Return whether a replaced attempt at the peer `writer` may delete in the cell of an op.
+
+    It may if the op is its own or holds nothing, or if the delete loses to it anyway. An addition
+    names no attempt, so it counts as its own if its peer has made it since the attempt began.
+    """
+    if op.is_tombstone or shows_successor(op, attempt):
+        return True
+    if op.type in ORDERED_TYPES:
+        return attempt_of(op) == attempt
+    return op.writer == writer and op.stamp >> 16 >= attempt.began_ms
+
+
+def superseded() -> Refused:
+    """Return the refusal of a write whose attempt no longer counts."""
+    return Refused(
+        "Superseded",
+        "nothing was written, because this attempt has ended or another has taken over its task; "
+        "let the handler end",
     )
 
 

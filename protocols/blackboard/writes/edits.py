@@ -45,7 +45,15 @@ from protocols.blackboard.log.ops import (
     parted,
 )
 from protocols.blackboard.storage.rows import FEW_ROWS
-from protocols.blackboard.values.attempts import ORDERED_TYPES, shows_successor, with_attempts
+from protocols.blackboard.values.attempts import (
+    ORDERED_TYPES,
+    REMOVING,
+    REPLACING,
+    may_remove,
+    shows_successor,
+    superseded,
+    with_attempts,
+)
 from protocols.blackboard.values.crdts import (
     COUNT_LIMIT,
     count_in,
@@ -127,8 +135,10 @@ class OpBuilder:
         replaces: SeenVersion | None = None,
         mark: Turn | None = None,
         attempt: Attempt | None = None,
+        is_replaced: bool = False,
     ) -> None:
         self._attempt = attempt
+        self._is_replaced = is_replaced
         self._turn = turn
         self._mark = mark
         self._replaces = replaces
@@ -159,7 +169,7 @@ class OpBuilder:
 
         Raises:
             Refused: BadKey, BadValue, TooLarge, WrongType, NotAllowed, OverQuota,
-                SchemaMismatch.
+                SchemaMismatch, Superseded.
         """
         key = full_key(edit.key)
         policies = self._policies
@@ -172,6 +182,8 @@ class OpBuilder:
         if types is None:
             raise Refused("BadValue", f"no action {edit.action!r}; there are: {', '.join(ACTIONS)}")
         self._state = self._replica.state(key)
+        if self._is_replaced and edit.action in REPLACING and not self._cleans_up(edit, key):
+            raise superseded()
         if edit.action == "delete":
             self._delete(key)
             return
@@ -195,6 +207,18 @@ class OpBuilder:
                 self._increment(edit, key)
             case _:
                 self._deposit(edit, key)
+
+    def _cleans_up(self, edit: Edit, key: str) -> bool:
+        """Returns whether an edit of a replaced attempt removes nothing but its own writes."""
+        if (attempt := self._attempt) is None or edit.action not in REMOVING:
+            return False
+        named = edit.field.encode(errors="replace")
+        return all(
+            may_remove(op, attempt, self._writer)
+            for type_, field in self._filled_cells(key)
+            if edit.action == "delete" or field == named
+            for op in self._shown_in(key, type_, field)
+        )
 
     def add_receipts(self, once: Once, added: list[tuple[int, Edit, Op]]) -> None:
         """Makes a receipt for each edit that has added something, given with its place and op."""
@@ -809,6 +833,7 @@ def make_ops(
     replaces: SeenVersion | None = None,
     mark: Turn | None = None,
     attempt: Attempt | None = None,
+    is_replaced: bool = False,
 ) -> list[EncodedOp]:
     """The ops of a local request, numbered from `first`. There are none if all of it is late.
 
@@ -819,7 +844,7 @@ def make_ops(
     """
     builder = OpBuilder(
         replica, writer, generation, first, wall_ms, policies, once is not None, cause, has_resets,
-        turn, replaces, mark, attempt,
+        turn, replaces, mark, attempt, is_replaced,
     )  # fmt: skip
     if len(edits) > FEW_ROWS:
         replica.read_ahead(full_key(edit.key) for edit in edits)

@@ -271,7 +271,7 @@ class LocalWrites:
             has_resets=self._version.allows(RESETS),
             turn=command.turn if self._version.allows(TURNS) else None, later=later,
             replaces=replaces,
-            mark=mark, attempt=command.attempt,
+            mark=mark, attempt=command.attempt, is_replaced=command.is_replaced,
         )  # fmt: skip
         turn = command.turn
         overtaken_by = max(number_in(op, turn.source) for op in later) if later and turn else 0

@@ -44,3 +44,34 @@ def test_an_attempt_that_was_cut_off_does_not_overwrite_its_successor(first_s, s
         mesh.run(25)
         assert [client.board.get(key) for key in ("estimates/1", "tries")] == [-2, 2]
     assert (paid, refused) == ([2], ["Superseded"] * (first_s > healed_s))
+
+
+def test_a_replaced_attempt_removes_its_own_mark_but_not_the_input_of_its_successor():
+    agent, refused = Agent("importer"), []
+
+    @agent.skill(timeout=200)
+    async def load(ctx: Context) -> str:
+        await ctx.board.put(mark := f"busy/{ctx.attempt}", True)
+        try:
+            await ctx.sleep(40)
+            rows = await ctx.board.get("inbox/1")
+            await ctx.board.delete("inbox/1")
+        except Refused as error:
+            refused.append(error.kind)
+            raise
+        finally:
+            await ctx.board.delete(mark)
+        return rows
+
+    with LocalMesh(agents={"peer-2": [agent], "peer-3": [agent]}, seed=1) as mesh:
+        mesh.run(3)
+        mesh.client.board.put("inbox/1", "rows")
+        task = mesh.client.submit("load")
+        mesh.run(2)
+        (slow,) = mesh.running(task)
+        mesh.partition([slow], [peer for peer in mesh.peers if peer != slow])
+        mesh.run(25)
+        mesh.heal()
+        assert task.result() == "rows"
+        mesh.run(5)
+        assert (list(mesh.client.board.ls("busy/")), refused) == ([], ["Superseded"])

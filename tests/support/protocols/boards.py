@@ -193,12 +193,14 @@ class Boards:
         turn: Turn | None = None,
         step: bytes = b"",
         attempt: Attempt | None = None,
+        is_replaced: bool = False,
     ) -> int:
         """A request at a peer; its number."""
         self._requests += 1
         command = WriteBoard(
-            self._requests, edits, once=once, turn=turn, step=step, attempt=attempt
-        )
+            self._requests, edits, once=once, turn=turn, step=step, attempt=attempt,
+            is_replaced=is_replaced,
+        )  # fmt: skip
         self.carry(peer, peer.board.submit(command, self.clock(peer)))
         return self._requests
 

@@ -26,7 +26,7 @@ from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.data.claims import Claims
 from mesh.runtime.local_server.data.strong import StrongService
 from mesh.runtime.local_server.data.write_back_warnings import KEEPS_EMBEDDING, RESTS, Writer
-from mesh.runtime.local_server.sessions import SESSION, superseded
+from mesh.runtime.local_server.sessions import SESSION
 from mesh.runtime.local_server.vector_waits import VectorWaits
 from mesh.runtime.local_server.waits import Happening, TrioWaits, Waits
 from mesh.where import (
@@ -44,7 +44,7 @@ from protocols.blackboard.events import BoardWritten, EntriesChanged
 from protocols.blackboard.key_versions import KeyVersions
 from protocols.blackboard.keys import DEFAULT_SPACE, LOG, MULTIVALUE, PHEROMONE, SET, full_key
 from protocols.blackboard.log.ops import Turn
-from protocols.blackboard.values.attempts import REPLACING
+from protocols.blackboard.values.attempts import REMOVING, REPLACING, superseded
 from protocols.blackboard.values.crdts import Entry
 from protocols.blackboard.values.replica import MESH_PREFIX, Replica
 from protocols.blackboard.values.write_backs import UNCLAIMED, YIELDED
@@ -497,10 +497,11 @@ class BoardService:
         cause = stamped(wanted.cause, seen, session.vector, session.for_write())
         if (replaces := wanted.replaces) is not None:
             replaces = msgspec.structs.replace(replaces, signature=signature_of(cause))
-        is_put = any(edit.action in REPLACING for edit in edits)
+        replacing = {edit.action for edit in edits}.intersection(REPLACING)
+        attempt = session.admit_put(replacing.issubset(REMOVING)) if replacing else None
         command = WriteBoard(
             number, edits, wanted.durability, wanted.once, cause, wanted.turn, replaces,
-            wanted.step, session.admit_put() if is_put else None, lacks_claim,
+            wanted.step, attempt, lacks_claim, session.is_replaced,
         )  # fmt: skip
         waiting = self._waiting[number] = _Waiting(self._waits.event())
         try:

@@ -1,5 +1,7 @@
 """An abandoned write does not take effect after a newer one."""
 
+from contextlib import nullcontext
+
 import pytest
 
 from protocols.blackboard.commands import Edit
@@ -14,6 +16,7 @@ from protocols.blackboard.log.ops import (
 )
 from protocols.blackboard.messages import Delta, Push
 from protocols.board_view import Extent
+from protocols.errors import Refused
 from protocols.versions import ActiveVersion
 from protocols.wire import encode
 from tests.support.protocols.boards import Boards, told
@@ -174,4 +177,39 @@ def test_a_put_loses_to_a_later_attempt_that_is_remembered(began_ms, retries, wa
     boards.loses = lambda *_: False
     boards.wait(30)
     replaced.restart(boards.now)
+    assert [boards.value(peer, "k") for peer in boards.peers] == [wanted] * 2
+
+
+REPLACED, SUCCESSOR = Attempt(b"task", 1, 10), Attempt(b"task", 2, 20)
+OWN_FIELD, OTHER_FIELD = (Edit(KEY, "set", encode(1), name) for name in "fg")
+COUNT = Edit(KEY, "increment", encode(1))
+
+
+@pytest.mark.parametrize(
+    ("writes", "edit", "is_refused", "wanted"),
+    [
+        ([(0, OLD, REPLACED)], DELETE, False, None),
+        ([], DELETE, False, None),
+        ([(0, COUNT, None)], DELETE, False, None),
+        ([(0, OLD, REPLACED), (1, NEW, SUCCESSOR)], DELETE, False, "new"),
+        ([(0, OLD, REPLACED)], NEW, True, "old"),
+        ([(0, OLD, None)], DELETE, True, "old"),
+        ([(1, COUNT, None)], DELETE, True, 1),
+        ([(0, OWN_FIELD, REPLACED), (1, OTHER_FIELD, None)], DELETE, True, {"f": 1, "g": 1}),
+        (
+            [(0, OWN_FIELD, REPLACED), (1, OTHER_FIELD, None)],
+            Edit(KEY, "unset", field="f"),
+            False,
+            {"g": 1},
+        ),
+    ],
+)
+def test_a_replaced_attempt_removes_only_its_own_writes(writes, edit, is_refused, wanted):
+    boards = Boards(2)
+    for peer, earlier, attempt in writes:
+        boards.write(boards.peers[peer], earlier, attempt=attempt)
+        boards.wait(1)
+    with pytest.raises(Refused, match="taken over") if is_refused else nullcontext():
+        boards.write(boards.peers[0], edit, attempt=REPLACED, is_replaced=True)
+    boards.wait(1)
     assert [boards.value(peer, "k") for peer in boards.peers] == [wanted] * 2
