@@ -349,6 +349,8 @@ class SkillDeclaration(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=
     """Set if the agent bids for each task. It is asked by a job with a negative number."""
     default_slot: bool = False
     """Whether it has one slot only because its author has not chosen a number."""
+    stated_retries: bool = False
+    """Whether its author has written `retries`, although that is the default number."""
 
 
 class Register(LocalMessage, frozen=True, tag="register"):

@@ -124,6 +124,7 @@ class KnownSkill:
     Attributes:
         agent: The agent that declares its subscriptions or reactions, if its peer has said so.
         retention_ms: How long the skill's ended tasks are kept, or 0 for the mesh's default.
+        states_retries: Whether its author has written the usual number of retries.
         wants_index: Whether the text of its ended tasks is to be indexed.
         input_names: The only inputs that a subscriber takes, or None if it takes any.
         queue: Who may take its tasks, or None if workers run them.
@@ -144,6 +145,7 @@ class KnownSkill:
         "reactions",
         "retention_ms",
         "spec",
+        "states_retries",
         "subscriptions",
         "target_ms",
         "terms",
@@ -169,6 +171,7 @@ class KnownSkill:
         self.queue_age_ms = _duration_of(parsed, "queue_age_ms")
         self.worth = _worth_of(parsed)
         self.is_strict = _is_set(parsed, "strict")
+        self.states_retries = _is_set(parsed, STATED_RETRIES)
         self.wants_index = _is_set(parsed, INDEX_TEXT)
         self.waits_for_workers = _is_set(parsed, WAIT_FOR_WORKERS)
         self.agent = agent_in(spec)
@@ -192,6 +195,7 @@ class KnownSkill:
 KIND = b'"x-mesh"'
 """The key under which an input schema holds the skill's kind and options."""
 INDEX_TEXT = "index_text"
+STATED_RETRIES = "stated_retries"
 WAIT_FOR_WORKERS = "wait_for_workers"
 SUBSCRIPTIONS = "subscriptions"
 _Subscriptions = Annotated[
@@ -284,21 +288,31 @@ def forbidden_part(limit: HostingLimit, spec: SkillSpec) -> str:
 
 
 @lru_cache(SCHEMAS_REMEMBERED)
-def naming_agent(spec: SkillSpec, agent: str) -> SkillSpec:
-    """Return a spec as it is advertised: a subscriber's names its agent, for reports of clashes."""
-    schema = spec.input_schema
+def as_advertised(spec: SkillSpec, agent: str, states_retries: bool) -> SkillSpec:
+    """Return a spec with the options in which two declarations of one skill may differ.
+
+    A subscriber's spec names its agent, for reports of clashes.
+    """
+    schema, added = spec.input_schema, dict[str, object]()
     may_select = REACTIONS in schema or SUBSCRIPTIONS.encode() in schema
-    if not (agent and may_select) or selection_in(schema) == ONLY_CALLS:
+    if agent and may_select and selection_in(schema) != ONLY_CALLS:
+        added["agent"] = agent[:NAME_LIMIT]
+    if states_retries:
+        added[STATED_RETRIES] = True
+    if not added:
         return spec
-    parsed = json.loads(schema)
-    parsed["x-mesh"]["agent"] = agent[:NAME_LIMIT]
+    try:
+        parsed = json.loads(schema)
+        parsed.setdefault("x-mesh", {}).update(added)
+    except (ValueError, AttributeError, RecursionError):  # It has no place for options.
+        return spec
     schema = json.dumps(parsed, separators=(",", ":")).encode()
     named = msgspec.structs.replace(spec, input_schema=schema)
     return named if len(encode(named)) <= SKILL_SPEC_LIMIT else spec
 
 
 def agent_in(spec: SkillSpec) -> str:
-    """Return the agent that `naming_agent` has named, or ""."""
+    """Return the agent that `as_advertised` has named, or ""."""
     schema = spec.input_schema
     match b'"agent"' in schema and selection_in(schema) != ONLY_CALLS and json.loads(schema):
         case {"x-mesh": {"agent": str(agent)}} if agent.isprintable():

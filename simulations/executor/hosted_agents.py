@@ -26,7 +26,7 @@ from mesh.runtime.workers.hosted_skills import (
 from protocols.quotes import own_group
 from protocols.tasks.commands import HostSkills
 from protocols.tasks.reactions.reactions import excess_of_reactions
-from protocols.tasks.skill_specs import SkillSpec, SlotGroup, naming_agent
+from protocols.tasks.skill_specs import SkillSpec, SlotGroup, as_advertised
 from simulations.executor.foreign_awaits import RefusingLoop
 from simulations.executor.probes import Probe
 from simulations.executor.queries import EventFiles
@@ -102,7 +102,8 @@ class HandlerSkill:
 
     def spec(self) -> SkillSpec:
         """The skill as peers advertise it."""
-        return naming_agent(skill_spec(self.declaration), self.agent.name)
+        declared = self.declaration
+        return as_advertised(skill_spec(declared), self.agent.name, declared.stated_retries)
 
 
 class HostedAgents:

@@ -81,7 +81,7 @@ class Default(int):
     """A number that the agent's author has not chosen."""
 
 
-SKILL_SLOTS = Default(1)
+SKILL_SLOTS, SKILL_RETRIES = Default(1), Default(2)
 WORKFLOW_RETRIES = Default(2)
 WORKFLOW_SLOTS, MOST_SLOTS = Default(16), 1000
 """The default slots of a workflow, and what they grow to while its attempts only wait."""
@@ -133,6 +133,7 @@ class Skill:
         **bounds: Unpack[Bounds],
     ) -> None:
         is_stated = type(slots) is not Default
+        self._states_retries = type(retries) is not Default
         try:
             name, version = typed("name", name, str), typed("version", version, str)
             self.provider_wait = PROVIDER_WAIT_S if retries is WORKFLOW_RETRIES else None
@@ -304,6 +305,7 @@ class Skill:
             default_slot=self.has_default_slot,
             timeout_ms=milliseconds(self.timeout or 0),
             retries=self.retries,
+            stated_retries=self._states_retries and self.retries == SKILL_RETRIES,
             description=self.description,
             inline=self.inline and self.quote is None,
             quote=None if self.quote is None else self.quote.terms,
@@ -423,7 +425,7 @@ class Agent:
         version: str = "1",
         name: str | None = None,
         timeout: Duration | None = None,
-        retries: int = 2,
+        retries: int = SKILL_RETRIES,
         slots: int = SKILL_SLOTS,
         inline: bool = False,
         description: str | None = None,
@@ -440,7 +442,7 @@ class Agent:
         version: str = "1",
         name: str | None = None,
         timeout: Duration | None = None,
-        retries: int = 2,
+        retries: int = SKILL_RETRIES,
         slots: int = SKILL_SLOTS,
         inline: bool = False,
         description: str | None = None,

@@ -15,7 +15,7 @@ from zlib import crc32
 
 import msgspec
 
-from mesh.local.messages import Health, LocalJob, Price, Register
+from mesh.local.messages import Health, LocalJob, Price, Register, SkillDeclaration
 from mesh.local.values.schema_keywords import is_same_type
 from mesh.runtime.workers.agent_reports import PRICES_LIMIT, REASON_LIMIT, valid_s
 from mesh.runtime.workers.hosted_skills import (
@@ -46,7 +46,7 @@ from protocols.signals import (
 from protocols.sources import is_restricted
 from protocols.tasks.commands import HostSkills
 from protocols.tasks.rosters import WorkerRow
-from protocols.tasks.skill_specs import PlainAgent, SkillSpec, SlotGroup, agent_in, naming_agent
+from protocols.tasks.skill_specs import PlainAgent, SkillSpec, SlotGroup, agent_in, as_advertised
 from protocols.versions import NEWEST_VERSION, ActiveVersion
 from protocols.wire import NAME_LIMIT
 
@@ -59,13 +59,13 @@ L = TypeVar("L")
 class _Slots(Generic[L]):
     """One worker's slots for one skill. `busy` has the numbers of the jobs that are not parked."""
 
-    def __init__(self, link: L, agent: str, spec: SkillSpec, count: int) -> None:
+    def __init__(self, link: L, agent: str, spec: SkillSpec, skill: SkillDeclaration) -> None:
         self.link = link
         self.agent = agent
         self.spec = spec
-        self.advertised = naming_agent(spec, agent)
+        self.advertised = as_advertised(spec, agent, skill.stated_retries)
         self.key = (spec.name, spec.version)
-        self.count = min(max(count, 1), SLOTS_LIMIT)
+        self.count = min(max(skill.slots, 1), SLOTS_LIMIT)
         self.price = PricedSlots(self.count)
         self.busy: set[int] = set()
         self.quote: QuoteTerms | None = None
@@ -187,7 +187,7 @@ class Fleet(Generic[L]):
                     "give the new one another version"
                 )
             _refuse_unrelated(known.get(key, spec), message.agent, spec)
-            slots = _Slots(link, message.agent, spec, skill.slots)
+            slots = _Slots(link, message.agent, spec, skill)
             slots.quote = quote_terms(skill)
             worker.skills[(*key, message.agent) if slots.quote else key] = slots
         worker.labels, worker.code = labels, message.code[:NAME_LIMIT]

@@ -37,8 +37,8 @@ from protocols.tasks.skill_specs import (
     PlainAgent,
     SkillSpec,
     SlotGroup,
+    as_advertised,
     forbidden_part,
-    naming_agent,
 )
 from protocols.tasks.skills.adverts import advertised
 from protocols.wire import encode
@@ -302,7 +302,8 @@ class HostedSkills(Generic[L]):
                 if forbidden_part(self.limit, spec):
                     continue
                 if key not in specs:
-                    specs[key] = naming_agent(spec, self._agents.get((owner, key), ""))
+                    first = self._agents.get((owner, key), "")
+                    specs[key] = as_advertised(spec, first, skill.stated_retries)
                 if skill.quote is not None:
                     continue
                 slots = well if self._is_well(owner, key) else sick

@@ -65,10 +65,12 @@ import msgspec
 
 from mesh.limits import DECLINED, NO_RETRY
 from protocols.tasks.awards import BEGUN_ELSEWHERE, RULED_OUT, decoded_award
+from protocols.tasks.bounds import NOTHING
 from protocols.tasks.messages import ASK, BEGIN, CALL, DONE, NIL, NOTE, OPEN, RECEIVE, SPENT, UNDO
 from protocols.tasks.placement.ranking import TOO_DEAR, cost_of
 from protocols.tasks.records import StepSnapshot
 from protocols.tasks.skill_specs import USUAL_RETRIES
+from protocols.tasks.state.contributions import cost_in
 from protocols.tasks.state.effects import is_harmless
 from protocols.tasks.state.failures import (
     EXCEEDED,
@@ -91,6 +93,10 @@ GUARDRAILS = ("GuardrailTripwireTriggered", "ContentFilterError", "ModelRefusalE
 """How the names of the errors end with which frameworks report a guardrail or a declined prompt."""
 MAY_HAVE_KEYS = ("chain.post", "publish")
 """The labels of the steps whose own keys only the worker sees."""
+EXTRA_TRIES = (
+    "its skill states retries=2, but every bidder gets a try as long as the task has spent "
+    "nothing; to stop after three attempts as release 0.3 did, call it with options(retries=2)"
+)
 
 _state = msgspec.msgpack.Decoder(list[msgspec.Raw])
 
@@ -118,17 +124,22 @@ class Fallback(NamedTuple):
         obstacle: Why the run cannot fall back after all, or "".
         is_free: It uses no retry.
         has_effects: The run needs new keys, and its children have to be stopped.
+        is_extra: The task has no retry left, and goes to a bidder that has not had it.
     """
 
     obstacle: str = ""
     is_free: bool = False
     has_effects: bool = False
+    is_extra: bool = False
 
 
 def fallback_for(
-    store: ResidentTasks, task: Task, attempt: Attempt, failure: Failure
+    store: ResidentTasks, task: Task, attempt: Attempt, failure: Failure, states_retries: bool
 ) -> Fallback | None:
-    """Return how a task falls back after its current attempt, or None if it does not."""
+    """Return how a task falls back after its current attempt, or None if it does not.
+
+    `states_retries` is that of its `KnownSkill`.
+    """
     if not (attempt.award and task.envelope.retries and store.version.allows(FALLBACKS)):
         return None
     if task.ending is not None or task.bounds.turn is not None:
@@ -141,7 +152,8 @@ def fallback_for(
     is_first = winner_of(attempt) not in map(winner_of, earlier)
     is_free = is_first and (is_providers_fault(failure.message) or failure.retry_after_ms > 0)
     has_retry = task.failures < task.envelope.retries
-    if is_extra := is_first and not (is_free or has_retry or _has_limited_tries(task)):
+    is_limited = _has_limited_tries(task, states_retries)
+    if is_extra := is_first and not (is_free or has_retry or is_limited):
         is_free = not {*bidders_at(task, attempt)} <= {*map(winner_of, (attempt, *earlier))}
     if len(earlier) >= FALLBACKS_LIMIT or not (is_free or has_retry):
         return None
@@ -154,16 +166,20 @@ def fallback_for(
     if not task.envelope.is_workflow:
         # Without a rival this failure would be final, so nothing would repeat its effects.
         is_last = is_extra or failure.status == "rejected"
-        return None if has_effects and is_last else Fallback(is_free=is_free)
-    return Fallback(_obstacle(store, task, attempt, effects), is_free, bool(effects))
+        return None if has_effects and is_last else Fallback(is_free=is_free, is_extra=is_extra)
+    return Fallback(_obstacle(store, task, attempt, effects), is_free, bool(effects), is_extra)
 
 
-def _has_limited_tries(task: Task) -> bool:
+def _has_limited_tries(task: Task, states_retries: bool) -> bool:
     """Return whether its caller has stated its retries, or its skill has an unusual number.
 
     Any other task is tried at each bidder, so that broken ones cannot keep it from a healthy one.
+    A skill that states the usual number was limited in release 0.3, and was not in 0.4. It is
+    limited if the task has cost something, and otherwise warned with `EXTRA_TRIES`.
     """
     envelope = task.envelope
+    if states_retries and cost_in(task.account.spent) != NOTHING:
+        return True
     return envelope.retries != USUAL_RETRIES or bool(envelope.stated and envelope.stated.retries)
 
 

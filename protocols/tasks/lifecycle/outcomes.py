@@ -53,6 +53,7 @@ from protocols.tasks.events import (
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.lifecycle.fallbacks import (
     CANNOT_REPLAY,
+    EXTRA_TRIES,
     Failure,
     Fallback,
     fallback_for,
@@ -579,10 +580,11 @@ class Outcomes:
             self._breakers.inconclusive(breaker)
         elif not attempt.lot.startswith(QUOTED):  # A breaker would bar the peer's other agents.
             self._breakers.failed(breaker, status == CRASHED, attempt.started, now.monotonic_ns)
-        fallback = fallback_for(
-            self._store, task, attempt, Failure(status, kind, message, after_ms)
-        )
+        failure, is_stated = Failure(status, kind, message, after_ms), self._states_retries(task)
+        fallback = fallback_for(self._store, task, attempt, failure, is_stated)
         if fallback is not None and not fallback.obstacle:
+            if fallback.is_extra and is_stated:
+                self.warn(task, (EXTRA_TRIES,), now)
             self._fall_back(task, attempt, kind, fallback, now)
             return
         if fallback is not None and status != "timeout":
@@ -618,8 +620,12 @@ class Outcomes:
 
     def would_fall_back(self, task: Task, attempt: Attempt, failure: Failure) -> bool:
         """Return whether `failed` would leave a task to another agent."""
-        fallback = fallback_for(self._store, task, attempt, failure)
+        fallback = fallback_for(self._store, task, attempt, failure, self._states_retries(task))
         return fallback is not None and not fallback.obstacle
+
+    def _states_retries(self, task: Task) -> bool:
+        known = self._catalogue.hosted_or_remembered(task.envelope.skill, task.envelope.version)
+        return known is not None and known.states_retries
 
     def _fall_back(
         self, task: Task, attempt: Attempt, kind: str, fallback: Fallback, now: Now

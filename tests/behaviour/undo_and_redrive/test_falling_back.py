@@ -774,3 +774,31 @@ def test_each_bidder_gets_a_try_unless_retries_or_writes_forbid_it(
         mesh.run(60)
         assert (mesh.client.task(run.id)["state"] == "done") == (healthy in tried)
     assert tried == list(range(tries))
+
+
+@pytest.mark.parametrize("kind", ["skill", "workflow"])
+@pytest.mark.parametrize(
+    ("declared", "called", "usd", "tries", "is_warned"),
+    [
+        ({"retries": 2}, {}, 1, 3, False),
+        ({}, {}, 1, 5, False),
+        ({"retries": 2}, {}, 0, 5, True),
+        ({"retries": 2}, {"retries": 2}, 0, 3, False),
+    ],
+)
+def test_two_stated_retries_limit_a_task_that_costs_something(
+    kind, declared, called, usd, tries, is_warned
+):
+    tried = []
+
+    async def send(ctx, name):
+        tried.append(name)
+        ctx.spend(usd=usd)
+        raise ConnectionError("nobody answers there")
+
+    agents = [rival(f"courier{number}", 1, send, kind, **declared) for number in range(5)]
+    with LocalMesh(peers=1, agents=agents, dead_letters=["job"]) as mesh:
+        run = mesh.client.options(**called).submit("job")
+        mesh.run(60)
+        warnings = " ".join(mesh.client.task(run.id)["warnings"])
+    assert (len(tried), "options(retries=2)" in warnings) == (tries, is_warned)

@@ -114,3 +114,13 @@ def test_a_worker_that_never_comes_back_promises_nothing(tmp_path: Path) -> None
     assert withdrawn == [False] * (CRASHES_LIMIT - 1) + [True, False]
     assert not hosted.is_promised("s", "1")
     assert hosted.changed() == HostSkills(())
+
+
+@pytest.mark.parametrize(("schema", "is_marked"), [(SCHEMA, True), ("true", False), ("{", False)])
+def test_stated_retries_are_advertised_and_conflict_with_no_default(schema, is_marked) -> None:
+    hosted: HostedSkills[str] = HostedSkills()
+    for link, is_stated in (("new", True), ("old", False)):
+        skill = SkillDeclaration(name="s", input_schema=schema, stated_retries=is_stated)
+        hosted.add(link, None, link, [skill])
+    ((spec, slots),) = hosted.changed().skills
+    assert (b'"stated_retries":true' in spec.input_schema, slots) == (is_marked, 2)
