@@ -241,7 +241,7 @@ class TaskLeader:
         self.retention = Retention(context, self.topics)
         self.token_expiry = TokenExpiry(context)
         ledger = Ledger(context, gate, local)
-        self.reports = SpendingReports(context, gate, ledger, self.retention)
+        self.reports = SpendingReports(context, gate, ledger, self.retention, outcomes)
         self.budgets = Budgets(
             context, gate, registers, self.settlements, self.attempts, self.submissions,
             self.actor_calls, local, ledger, SharedBudgets(context, gate, self.retention),

@@ -38,7 +38,7 @@ from mesh.agent.jobs import step_observer
 from mesh.agent.mailbox import UnreadMessage, messages_in
 from mesh.agent.masking.egress import refuse_secrets
 from mesh.agent.masking.redaction import SENSITIVE, redactor
-from mesh.agent.outcome import GoOn, OutcomeUnknown, StepFailed, Unanswered
+from mesh.agent.outcome import GoOn, OutcomeUnknown, Result, StepFailed, Unanswered
 from mesh.agent.records.fingerprints import (
     PORTABLE_SINCE,
     UNKNOWN,
@@ -67,8 +67,9 @@ from mesh.agent.records.step_records import (
     refused,
 )
 from mesh.agent.signatures.outputs import InvalidOutput, Output, WriteOutput
+from mesh.agent.signatures.rebuilt_results import RebuiltResults
 from mesh.agent.signatures.signature import Signature, is_sensitive_type, note_received
-from mesh.agent.signatures.step_results import PLAIN, returned_by, undeclared_in
+from mesh.agent.signatures.step_results import PLAIN, returned_by, shape_of_result, undeclared_in
 from mesh.agent.workflow import event_loop
 from mesh.agent.workflow.board_writes import IdentifiedWrite, marked, needs_identity, needs_mark
 from mesh.agent.workflow.held_requests import ATTEMPT_SHARE, Hold
@@ -79,7 +80,7 @@ from mesh.agent.workflow.stale_reads import StaleReads
 from mesh.agent.workflow.step_positions import LANE, STEP, UNDO, Patience, Wait, first_try
 from mesh.agent.workflow.step_runner import SHORT_SLEEP_S, StepRunner, without_effect
 from mesh.agent.workflow.undo_functions import UNDOING, check_undo
-from mesh.agent.workflow.workflow_run import WorkflowRun
+from mesh.agent.workflow.workflow_run import Compensated, WorkflowRun
 from mesh.limits import CLOSING_BYTES
 from mesh.local.api.async_blobs import AsyncBlobs
 from mesh.local.errors import Refused, may_have_arrived, with_unknown_outcome
@@ -210,7 +211,14 @@ class Steps(Shared):
                 step_runner.history.warn(_lost_type(name_of_function(function), *found, unresolved))
             return raw
 
-        return Output(output.schema, write, output.read)
+        def read(recorded: Any) -> Any:
+            value = output.read(recorded)
+            rebuilt = step_runner.rebuilt = step_runner.rebuilt or RebuiltResults()
+            if warning := rebuilt.add(name_of_function(function), value, recorded):
+                step_runner.history.warn(warning)
+            return value
+
+        return Output(output.schema, write, read if is_lenient else output.read)
 
     def _ignores(self, what: str, instead: str, **options: object) -> None:
         """Reports options without an effect. A skill that is no workflow has only its log."""
@@ -770,7 +778,13 @@ class Steps(Shared):
         if (step_runner := self._workflow("follow")).mesh_version >= WARN_SINCE:
             step_runner.history.on_warning = self._store_warning
             step_runner.may_begin_again = fallback
-        return await run.run(partial(function, self, **inputs), function)
+        value = await run.run(partial(function, self, **inputs), function)
+        if step_runner.rebuilt is None or type(value) in (GoOn, Compensated):
+            return value
+        restored = partial(step_runner.rebuilt.restored, shape=shape_of_result(function))
+        if type(value) is Result:
+            return Result(restored(value.value), value.confidence)
+        return restored(value)
 
     def _store_warning(self, warning: str) -> None:
         """Sends a warning ahead of the next step. The attempt may not live to report it."""

@@ -97,6 +97,14 @@ def _compiled(function: Callable[..., Any], hint: Any) -> StepResult:
     return StepResult(output, shape if is_open else None)
 
 
+def shape_of_result(handler: Callable[..., Any]) -> Shape:
+    """Returns the shape of a handler's return type."""
+    try:
+        return Shape([returned(result_of(hint_of(function_behind(handler), "return")))])
+    except Unresolved:
+        return Shape([Any])
+
+
 def undeclared_in(value: Any, shape: Shape) -> tuple[str, str] | None:
     """Returns the first part of a value that will lose its type, and an annotation that keeps it.
 

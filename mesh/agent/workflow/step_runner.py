@@ -35,6 +35,7 @@ from mesh.agent.records.step_records import (
     WITHDRAW,
     Noted,
 )
+from mesh.agent.signatures.rebuilt_results import RebuiltResults
 from mesh.agent.workflow.annotations import Annotator
 from mesh.agent.workflow.deferred_steps import DeferredSteps
 from mesh.agent.workflow.event_loop import time_until
@@ -131,6 +132,7 @@ class StepRunner:
         may_begin_again: it declares ``fallback=True``, and has given no post or event a key.
         has_sensitive_values: whether a step of this attempt may have returned a sensitive value.
         has_lost_type: the run has been warned of a step's value that came back as another type.
+        rebuilt: the results of this attempt's lenient steps, or None if it has had none.
         unawaited: the first coroutine that the handler has dropped without awaiting it, or "".
         coroutines: those of the handler, of its branches and of its tasks, while they exist.
         has_lost_key: a turn has stopped waiting to get its actor's key back, so it cannot go on.
@@ -186,6 +188,7 @@ class StepRunner:
         self.may_be_undone = self.may_begin_again = False
         self.has_sensitive_values = False
         self.has_lost_key = self.has_lost_type = False
+        self.rebuilt: RebuiltResults | None = None
         self.unawaited = ""
         self.coroutines: WeakKeyDictionary[Any, None] = WeakKeyDictionary()
         self.overtaken = 0

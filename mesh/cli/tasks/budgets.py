@@ -1,5 +1,6 @@
 """The options that set a budget, and the command that shows a principal's spending."""
 
+import warnings
 from typing import Annotated, Any
 
 import typer
@@ -72,9 +73,12 @@ def budget(
         --json prints `{"principal", "spent", "reserved", "raised", "counted"}`. `spent` is the
         bill, with or without a budget. `counted` is what is compared with a limit.
     """
+    from mesh.local.changed_meanings import ChangedMeaning
     from mesh.local.wording.traces import amounts_of
 
-    with connect(folder) as client:
+    with connect(folder) as client, warnings.catch_warnings():
+        if not as_json:  # The table says what a limit counts.
+            warnings.simplefilter("ignore", ChangedMeaning)
         told = client.budget(principal, reset=reset)
     if as_json:
         print_json(told)

@@ -111,6 +111,11 @@ class CheckedRun:
         if runner.recorded(place, NOTE, label) or (self._mark.lane, label) in uses:
             return
         if await self._would_repeat(label):
+            if runner.history.is_strict:
+                runner.history.warn(
+                    f"the run of {self._name} was stopped, and release 0.3 would have repeated it. "
+                    f"{INSTEAD}. If its tools may run twice, you can remove strict=True instead"
+                )
             self._differs(
                 f"the run of {self._name} has another name or input than the first time, so it "
                 f"begins again, and repeats its use of {tool}"

@@ -110,6 +110,27 @@ def test_a_graph_in_a_tool_is_found_by_its_input_without_the_ids_of_messages(cha
     ending = durably(program, world := World("end", 1, "replay"), is_strict)
     assert world.calls["pay"] == 1 + (changes and not is_strict)
     assert ("repeats its use" in str(ending.error if is_strict else ending.warnings)) == changes
+    assert ("remove strict=True" in str(ending.warnings)) == (changes and is_strict)
+
+
+def test_a_strict_run_goes_on_if_an_inner_agents_time_comes_from_a_step():
+    async def program(world, _):
+        async def look_up() -> str:
+            world.reach("look up")
+            return "sunny"
+
+        async def research() -> str:
+            now = await current_context().now()
+            answer = await BUILDERS[0]("researcher", [look_up])(f"It is {now}.")
+            world.reach("end")
+            return str(answer)
+
+        return await BUILDERS[0]("clerk", [research])("go")
+
+    ending = durably(program, world := World("end", 1, "replay"), True)
+    assert (world.calls["look up"], world.calls["end"]) == (1, 2)
+    assert not ending.error
+    assert not ending.warnings
 
 
 @each_framework

@@ -25,6 +25,7 @@ import msgspec
 from mesh.limits import BUDGETS_PREFIX, REGISTER_PREFIXES, SCHEDULES_PREFIX
 from mesh.local.amounts import by_unit
 from mesh.runtime.driver import CommandSink
+from mesh.runtime.local_server.answer_warnings import warn_caller
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.data.strong import transaction_in
 from mesh.runtime.local_server.leaders import LeaderClient
@@ -93,10 +94,15 @@ class RegisterService:
         """Returns a principal's bill, and what its limit counts, before they are reset."""
         asked = checked(arguments, _Budget)
         value, ledger = await self._account(asked.principal, is_reset=asked.reset)
-        has = balance_in(value)
+        has, bill = balance_in(value), _bill(asked.principal, value, ledger)
+        if any(has.spent) and any(minus(bill, has.spent)):
+            warn_caller(
+                "`spent` is the whole bill, with work that had no budget too: for what "
+                "counts against the limit, which release 0.3 called `spent`, read `counted`"
+            )
         return {
             "principal": asked.principal,
-            "spent": by_unit(_bill(asked.principal, value, ledger)),
+            "spent": by_unit(bill),
             "reserved": by_unit(has.held),
             "raised": has.raised,
             "counted": by_unit(has.spent),
