@@ -12,6 +12,7 @@ from tests.compatibility.released.bank import BANK, BANK_COMMANDS, Bank
 from tests.compatibility.released.claims import CLAIMS, CLAIMS_COMMANDS, Claims
 from tests.compatibility.released.flows import AGENT, EXPECTED, Runs, result_of
 from tests.compatibility.released.json_keys import differences, missing, shapes
+from tests.compatibility.released.orders import ORDERS, Orders
 from tests.support.releases.release import (
     FIRST,
     FOURTH,
@@ -20,6 +21,7 @@ from tests.support.releases.release import (
     RELEASES,
     ROLLING,
     SECOND,
+    SIXTH,
     THIRD,
     at_hand,
     mesh_folder,
@@ -27,7 +29,13 @@ from tests.support.releases.release import (
 )
 
 pytestmark = pytest.mark.processes
-SINCE = {str(PROGRAMS / "keeper.py"): FIRST, AGENT: SECOND, BANK: THIRD, CLAIMS: FOURTH}
+SINCE = {
+    str(PROGRAMS / "keeper.py"): FIRST,
+    AGENT: SECOND,
+    BANK: THIRD,
+    CLAIMS: FOURTH,
+    ORDERS: SIXTH,
+}
 """The first release that can run each agent file."""
 
 
@@ -40,6 +48,7 @@ def test_all_that_a_killed_peer_has_stored_is_there_and_goes_on(release):
         address = socket_of(folder, "peer-1")
         bank = BANK in agents and Bank(older)
         claims = CLAIMS in agents and Claims(older)
+        orders = ORDERS in agents and Orders(older)
         runs = AGENT in agents and Runs(older, address, folder / "logs", EXPECTED)
         left = older.program("store.py")
         keys = release == LATEST and shapes(older, BANK_COMMANDS + CLAIMS_COMMANDS)
@@ -62,5 +71,7 @@ def test_all_that_a_killed_peer_has_stored_is_there_and_goes_on(release):
                 bank.check_tokens(address)
             if claims:
                 claims.finish(client)
+            if orders:
+                orders.finish(client)
             for name, result in (("running", "held on"), ("waiting", "up again")):
                 assert result_of(client, left["tasks"][name]) == result

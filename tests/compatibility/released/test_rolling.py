@@ -13,6 +13,7 @@ from protocols.versions import NEWEST_VERSION
 from tests.compatibility.released.bank import BANK, Bank
 from tests.compatibility.released.claims import CLAIMS, Claims
 from tests.compatibility.released.flows import AGENT, EXPECTED, PATIENCE_S, Runs
+from tests.compatibility.released.orders import ORDERS, Orders
 from tests.compatibility.released.studies import STUDIES, Studies
 from tests.support.processes import rig
 from tests.support.processes.fleet import first_line
@@ -31,7 +32,7 @@ from tests.support.releases.rolling_work import result_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.processes]
 AGENTS = {THIRD: [BANK], FOURTH: [BANK, CLAIMS], FIFTH: [BANK, CLAIMS, STUDIES]}
-AGENTS[SIXTH] = AGENTS[FIFTH]
+AGENTS[SIXTH] = [*AGENTS[FIFTH], ORDERS]
 PANEL = str(rig.AGENTS / "panel.py")
 
 
@@ -125,12 +126,15 @@ def test_hosts_roll_forward_and_back_and_are_then_finalised(release, hosts):
     bank = Bank(older)
     claims = Claims(older) if CLAIMS in AGENTS[release] else None
     studies = Studies(older) if STUDIES in AGENTS[release] else None
+    orders = Orders(older) if ORDERS in AGENTS[release] else None
     with under_load(hosts, claims):
         assert bert.install(at_hand)["state"] == "rolling"
         assert "anna" in bert.version.mesh("upgrade", "finalize", expect=1).err
         if studies:  # Electors of both releases decide it. It would close before the end.
             with Client(address=bert.address) as client:
                 studies.finish_open_vote(client)
+                if orders:
+                    orders.finish_open_vote(client)
         cleo.install(at_hand, "kill -9")
         with worker(newer, token):
             runs = start_runs(bert, "mixed")
@@ -161,6 +165,8 @@ def test_hosts_roll_forward_and_back_and_are_then_finalised(release, hosts):
             claims.finish(client)
         for check in Studies.CHECKS if studies else ():
             check(studies, client)
+        if orders:
+            orders.finish(client)
     bank.check_tokens(cleo.address)
     anna.version.stop("down")
     (anna.folder / "mesh.toml").write_text(f"dir = {str(anna.folder / 'mesh')!r}")
