@@ -1,0 +1,1 @@
+"""Compares names, flags, routes and version numbers with those of each release."""
