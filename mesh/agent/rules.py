@@ -10,8 +10,8 @@ from typing import Generic, TypeVar
 
 import msgspec
 
-from mesh.equal_answers import answer_key
-from mesh.local.ipc.value_encoding import made_plain
+from mesh import equal_answers
+from mesh.local.ipc import value_encoding
 
 T = TypeVar("T")
 K = TypeVar("K", bound=Hashable)
@@ -67,7 +67,8 @@ def same_answer(one: object, other: object) -> bool:
     Raises:
         TypeError: A value could not be the result of a skill.
     """
-    return answer_key(made_plain(one)) == answer_key(made_plain(other))
+    first, second = map(equal_answers.answer_key, map(value_encoding.made_plain, (one, other)))
+    return first == second
 
 
 class Merged(msgspec.Struct, Generic[K, T], frozen=True):
