@@ -37,7 +37,7 @@ from protocols.reloads import (
     SettingsRequest,
 )
 
-REPEAT_S, SILENCE_S = 1.0, 4.0
+REPEAT_S, SILENCE_S = 1.0, 3.0
 """How often a member is asked for its settings, and for how long."""
 WAITING_LIMIT = 16
 """Further requests of other peers are dropped, and come again."""

@@ -207,7 +207,7 @@ def findings(peer: str, settings: Sequence[Setting], options: str = "") -> Itera
         if doubt := doubt_about(each.written):
             yield Finding(
                 CHECK, peer, "warning", doubt, "ended runs are deleted after that time",
-                'write it with a small unit, such as "90d" or "90m", and restart the peer',
+                'write it as "90d" for days or "90m" for minutes, and restart the peer',
             )  # fmt: skip
     yield from pending(peer, settings)
 
