@@ -183,7 +183,11 @@ class Trust:
 
     def is_issuer_revoked(self, issuer: Credential) -> bool:
         """Whether what this issuer signed counts no more."""
-        return issuer.subject in self._issuers_revoked or (b"", issuer.serial) in self._serials
+        return self.is_issuer_key_revoked(issuer.subject) or (b"", issuer.serial) in self._serials
+
+    def is_issuer_key_revoked(self, key: bytes) -> bool:
+        """Whether a root has revoked a key, so that no appointment of it counts."""
+        return key in self._issuers_revoked
 
     def is_by_revoked_issuer(self, said: Statement) -> bool:
         """Whether the issuer's credential that a statement carries has been revoked by a root.

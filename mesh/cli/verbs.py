@@ -353,7 +353,7 @@ MESH = Group(
         },
         "Tokens and credentials": {
             "token": _TOKEN,
-            "revoke": Verb("access.credentials:revoke"),
+            "revoke": Verb("access.revoke:revoke"),
             "renew": Verb("access.credentials:renew"),
             "issuer": _ISSUER,
             "root": _ROOT,

@@ -30,6 +30,7 @@ from protocols.blobs.events import (
 from protocols.blobs.messages import CopiesCounted, CopyMessageReceived
 from protocols.credentials import decode_chain
 from protocols.event_search import EventSearchReceived
+from protocols.gossip.events import CredentialOffered
 from protocols.identity import PEER_ID_BYTES, text_id
 from protocols.machine import SECOND_NS, Instant
 from protocols.partitions.events import (
@@ -95,7 +96,7 @@ ANSWERS = frozenset(
         PartsRead, RegisterSwapped, RunAnswered, Committed, LeaderReported, ReplicasSurveyed,
         EndsRead, LeaderAnswered, ReloadReceived, RosterReceived, BackupReceived,
         CopiesCounted, EventSearchReceived, SettingsReceived,
-        CopyMessageReceived, ChainReported,
+        CopyMessageReceived, ChainReported, CredentialOffered,
     }
 )  # fmt: skip
 """What only answers one client or handler: whoever looks shall not fill the log with it."""

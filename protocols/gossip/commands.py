@@ -2,6 +2,7 @@
 
 import msgspec
 
+from protocols.gossip.held_keys import HeldKeys
 from protocols.signals import SkillAdvert
 from protocols.versions import Software
 from protocols.wire import Signed
@@ -81,3 +82,20 @@ class ShowCredential(msgspec.Struct, frozen=True):
     """From now on this peer shows a newer credential; it was verified."""
 
     credential: bytes
+
+
+class ShowKeys(msgspec.Struct, frozen=True):
+    """From now on this peer's record names these keys, if the mesh version allows it."""
+
+    held: HeldKeys
+
+
+class OfferCredential(msgspec.Struct, frozen=True):
+    """Send a member a credential that this peer has signed for it."""
+
+    peer: bytes
+    credential: bytes
+
+
+class CompareViews(msgspec.Struct, frozen=True):
+    """Ping the members of `Gossip.with_other_view`. Where views differ, push-pull follows."""

@@ -23,6 +23,13 @@ class PeerRevoked(msgspec.Struct, frozen=True, tag="gossip.peer-revoked"):
     by: bytes
 
 
+class CredentialOffered(msgspec.Struct, frozen=True, tag="gossip.credential-offered"):
+    """A member has sent this peer a credential. Nothing of it has been checked."""
+
+    by: bytes
+    credential: bytes
+
+
 class IssuerAdded(msgspec.Struct, frozen=True, tag="gossip.issuer-added"):
     """A root named a peer that may sign credentials until then, by the wall clock."""
 

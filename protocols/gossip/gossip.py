@@ -50,18 +50,22 @@ from protocols.errors import StorageCorrupt
 from protocols.gossip.anti_entropy import AntiEntropy
 from protocols.gossip.commands import (
     Advertise,
+    CompareViews,
     ConfirmRevocation,
     DataMoved,
     Join,
     Leave,
     LinkLost,
+    OfferCredential,
     Proclaim,
     SetLoad,
     ShowCredential,
+    ShowKeys,
 )
 from protocols.gossip.contacts import Contacts, KnownDoor, door_of
 from protocols.gossip.dissemination import Dissemination
 from protocols.gossip.drains import Drains
+from protocols.gossip.events import CredentialOffered
 from protocols.gossip.failure_detector import FailureDetector, Pinger
 from protocols.gossip.listings import Listings
 from protocols.gossip.members import (
@@ -85,6 +89,7 @@ from protocols.gossip.messages import (
     Listing,
     MemberRecord,
     Nack,
+    NewCredential,
     Ping,
     PingRequest,
 )
@@ -225,6 +230,11 @@ class Gossip:
         """The live members that have shown since a `ConfirmRevocation` that they have stored it."""
         return self._statements.confirmed_by(revocation)
 
+    def with_other_view(self) -> tuple[bytes, ...]:
+        """Return the live members whose last ack did not show the records that this peer has."""
+        view, members = self._view(), self._roster.members
+        return tuple(peer for peer in self.alive() if members[peer].acked_view != view)
+
     def drained(self) -> dict[bytes, int]:
         """The latest peers that were drained, and in which boot. Some may have come back since."""
         return {each.peer: each.boot for each in self._drains.entries}
@@ -309,6 +319,13 @@ class Gossip:
                     self._anti_entropy.ask_to_send_back(name, self.trust.statements[name])
             case ShowCredential():
                 self._own.show(command.credential)
+            case ShowKeys():
+                self._own.show_keys(command.held)
+            case OfferCredential():
+                self._outbox.send(command.peer, NewCredential(command.credential))
+            case CompareViews():
+                for peer in () if self._own.left else self.with_other_view():
+                    self._pinger.ping(peer, 0, suspected=False)
             case _:
                 raise AssertionError(f"gossip takes no {type(command).__name__}")
         return self._end(None, at)
@@ -373,6 +390,9 @@ class Gossip:
                 self._anti_entropy.show_listing(link, message.digest, at)
             case Listing():
                 self._listings.take(link, message, at)
+            case NewCredential():
+                if self._roster.present(link) is not None:
+                    self._outbox.emit(CredentialOffered(link, message.credential))
             case DrainedPeers():
                 if self.may_hold_replicas(link):
                     self._drains.merge(message.entries)
@@ -401,6 +421,7 @@ class Gossip:
         if member is not None:
             member.in_touch_at = at
             self._take_load(member, ack.load)
+            member.acked_view = ack.view
             if ack.wall_ms:
                 member.clock_ms = ack.wall_ms - self._pinger.wall_ms + self._wall_offset_ms
             if ack.view and ack.view != self._view():

@@ -154,6 +154,8 @@ class Member:
     """When it last pinged this peer, answered it, or was probed as a partner."""
     clock_ms: int | None = None
     """Its wall clock minus our monotonic clock, which stays true when our wall clock is set."""
+    acked_view: int = 0
+    """The sum in its last ack over whom it sees, and in which incarnation."""
     suspicion: Suspicion | None = None
     evidence: tuple[Signed, ...] = ()
     """Accusations that a dead member died of."""
@@ -555,4 +557,5 @@ class Roster:
 
 def _described(record: MemberRecord) -> tuple[object, ...]:
     limit, version = limit_of(record.credential), record.software.active
-    return (record.name, record.door, record.boot, record.labels, limit, version, not record.relays)
+    shown = (record.name, record.door, record.boot, record.labels, record.held)
+    return (*shown, limit, version, not record.relays)

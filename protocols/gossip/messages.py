@@ -8,6 +8,7 @@ from typing import Annotated
 
 import msgspec
 
+from protocols.gossip.held_keys import HeldKeys
 from protocols.signals import DigestField, SkillAdvert
 from protocols.statements import KINDS as STATEMENTS
 from protocols.trust import STATEMENT_ID_BYTES, STATEMENTS_LIMIT
@@ -20,6 +21,8 @@ RECORD_SKILLS_LIMIT, RECORD_SKILLS_BYTES = 128, 12 * 1024
 LISTING_BYTES = 1024 * 1024
 LISTINGS = "gossip.listing"
 RELAYS = "gossip.member:relays"
+HELD_KEYS = "gossip.member:held"
+OFFERS = "gossip.credential"
 RELAYS_LIMIT = 3
 """The members to which an outbound-only peer keeps two-way links."""
 DIGEST_LIMIT = 8192
@@ -66,6 +69,14 @@ class MemberRecord(Message, frozen=True, array_like=True, tag="gossip.member"):
     """The digest of its skills, if they do not fit into `skills`; see `listings.py`."""
     relays: Annotated[tuple[PeerIdField, ...], msgspec.Meta(max_length=RELAYS_LIMIT)] = ()
     """The members through which it is reached, if it is outbound-only: they cannot dial it."""
+    held: HeldKeys | None = None
+    """The other secret keys in its folder; None where it does not say."""
+
+
+class NewCredential(Message, frozen=True, array_like=True, tag=OFFERS):
+    """An issuer's credential for the receiver, in place of one whose issuer is to be revoked."""
+
+    credential: Annotated[bytes, msgspec.Meta(max_length=CREDENTIAL_LIMIT)]
 
 
 class AskListing(Message, frozen=True, array_like=True, tag="gossip.ask-listing"):
@@ -164,5 +175,5 @@ class DrainedPeers(Message, frozen=True, array_like=True, tag="gossip.drained"):
 
 KINDS = (
     MemberRecord, Accusation, Ping, Ack, PingRequest, Nack, Digest, DrainedPeers, AskListing,
-    Listing, *STATEMENTS,
+    Listing, NewCredential, *STATEMENTS,
 )  # fmt: skip

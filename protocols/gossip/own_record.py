@@ -11,6 +11,7 @@ from mesh.quantities import size_text
 from protocols.errors import Refused
 from protocols.gossip.commands import Advertise
 from protocols.gossip.failure_detector import LocalHealth
+from protocols.gossip.held_keys import HeldKeys
 from protocols.gossip.listings import (
     digest_of,
     excess_of,
@@ -18,7 +19,7 @@ from protocols.gossip.listings import (
     listing_decoder,
     without_agents,
 )
-from protocols.gossip.messages import LISTINGS, RECORD_SKILLS_LIMIT, RELAYS, MemberRecord
+from protocols.gossip.messages import HELD_KEYS, LISTINGS, RECORD_SKILLS_LIMIT, RELAYS, MemberRecord
 from protocols.gossip.parameters import INCARNATION_LIMIT, GossipParameters
 from protocols.gossip.records import IncarnationsReserved
 from protocols.identity import Keyring
@@ -76,6 +77,7 @@ class OwnRecord:
     ) -> None:
         self._keyring = keyring
         self.credential = credential
+        self._held: HeldKeys | None = None
         self._boot = boot
         self._parameters = parameters
         self._health = health
@@ -159,6 +161,7 @@ class OwnRecord:
             software=command.software,
             listing=listing,
             relays=command.relays if version.allows(RELAYS) else (),
+            held=self._held if version.allows(HELD_KEYS) else None,
         )
 
     def _announce(self, record: MemberRecord) -> None:
@@ -176,6 +179,15 @@ class OwnRecord:
         self.credential = credential
         if self.record is not None and not self.left:
             self.record = msgspec.structs.replace(self.record, credential=credential)
+            self._renew(0, leaving=False)
+
+    def show_keys(self, held: HeldKeys) -> None:
+        """Name the keys in this peer's folder, in a newer record if there is one already."""
+        self._held, old = held, self.record
+        if old is None or self.left or old.held == held:
+            return
+        if ActiveVersion(old.software.active).allows(HELD_KEYS):
+            self.record = msgspec.structs.replace(old, held=held)
             self._renew(0, leaving=False)
 
     def leave(self, for_good: bool) -> None:

@@ -1,4 +1,4 @@
-"""The commands that manage credentials: revoke, renew, issuer and root."""
+"""The commands that manage credentials: renew, issuer and root."""
 
 import time
 from pathlib import Path
@@ -6,8 +6,8 @@ from typing import Annotated, Any
 
 import typer
 
-from mesh.cli.cluster.drain_and_remove import evacuated
-from mesh.cli.cluster.electors import name_anew, take_off
+from mesh.cli.access.key_map import KeyMap
+from mesh.cli.cluster.electors import name_anew
 from mesh.cli.terminal.hosting_limits import (
     ActorTypesOption,
     SkillsOption,
@@ -16,7 +16,6 @@ from mesh.cli.terminal.hosting_limits import (
     requested_limit,
 )
 from mesh.cli.terminal.local_peers import (
-    ASK_S,
     ID_SHOWN,
     ask_peer,
     id_of,
@@ -33,215 +32,10 @@ from mesh.cli.terminal.options import (
     parse_seconds,
     roles_to_grant,
 )
-from mesh.cli.terminal.output import FAILED, TIMED_OUT, fail, print_json, print_table, say
+from mesh.cli.terminal.output import FAILED, fail, print_json, print_table
 
 RETIRE_AFTER = "30d"
-PeerOrId = Annotated[
-    str | None, typer.Argument(metavar="PEER", help="A peer's name or id, or an issuer's id.")
-]
 RENEW_S = 60.0
-FORCED = "--force revokes it anyway"
-EVACUATE_S = 30.0
-
-
-def revoke(
-    peer: PeerOrId = None,
-    serial: Annotated[
-        int | None,
-        typer.Option(
-            "--serial", metavar="N", min=1, help="Revoke a single credential, by its serial number."
-        ),
-    ] = None,
-    reason: Annotated[
-        str,
-        typer.Option(
-            "--reason",
-            metavar="TEXT",
-            help="The reason, which is sent to all peers, including the revoked one.",
-        ),
-    ] = "",
-    root_key: Annotated[
-        Path | None,
-        typer.Option(
-            "--root-key", metavar="FILE", help="Sign the revocation with the root key in this file."
-        ),
-    ] = None,
-    force: Annotated[
-        bool,
-        typer.Option("--force", help="Revoke at once, even if partitions lose their majority."),
-    ] = False,
-    member_only: Annotated[
-        bool,
-        typer.Option(
-            "--member-only",
-            help="Keep the credentials and tokens that this issuer has signed valid. Only for a "
-            "host whose disk was destroyed, not stolen.",
-        ),
-    ] = False,
-    at: DirOption = None,
-    as_json: JsonOption = False,
-) -> None:
-    """Revoke a peer or an issuer permanently.
-
-    Its connections are closed immediately, and every peer is notified. The command waits a few
-    seconds for another member to store the revocation, and warns if none has.
-
-    Notes:
-        Without --force, the status is 1 if a partition would lose its majority.
-
-        A new peer that takes the name of a lost one is a different member, and `--to NAME` means
-        the live peer. To revoke the lost peer, give its id, which `mesh doctor` shows.
-
-        If you revoke the issuer key of the folder in which you run the command, that key is
-        replaced, and the folder's running peers get new credentials first. `mesh up` does not start
-        a revoked peer, and `mesh remove` takes such a peer out of its folder.
-
-        --json prints `{"id", "serial", "reason", "elector", "left", "by", "issuer", "told",
-        "replicated", "stored_by"}`.
-
-        `left` is true if the peer was first removed from the electors, and `elector` is true if it
-        is still one. `stored_by` names the peers that are known to have it. `replicated` is false
-        if that is only the peer `told`, and null if that peer could not ask the others. In both
-        cases there is a warning on stderr, and the status is still 0.
-    """
-    from mesh.storage import authorities
-    from protocols.identity import peer_of_text, text_id
-
-    if (peer is None) == (serial is None):
-        raise typer.BadParameter("name a PEER, or a credential by --serial")
-    if member_only and peer is None:
-        raise typer.BadParameter("--member-only needs a PEER")
-    folder = open_folder(at)
-    entry, told = some_peer(folder, avoid=peer)
-    subject = peer_of_text(id_of(entry, peer, local=folder.peers())) if peer is not None else b""
-    issuers = {issuer["id"] for issuer in told["issuers"]} | authorities.issuers_here(folder)
-    is_issuer = bool(subject) and text_id(subject) in issuers and not member_only
-    if is_issuer or (root_key is not None and not member_only):
-        signer = authorities.root(folder, root_key)
-    else:
-        signer = authorities.issuer(folder, told)
-    statement = signer.revocation(subject, serial or 0, reason)
-    replaced = is_issuer and text_id(subject) in authorities.issuers_here(folder)
-    if not force:
-        if is_issuer or serial:
-            renewed = [local.id for local in folder.peers()] if replaced else []
-            _refuse_costly(entry, statement, renewed)
-        if subject:
-            _keep_majorities(entry, text_id(subject))
-    electors = _electors_known(entry)
-    if replaced:
-        # The peers of this folder change over first, so that none of them is cut off.
-        authorities.replace_issuer(folder, signer)
-        for local in running_peers(folder):
-            ask_peer(local, "renew", None, RENEW_S)
-    is_elector = bool(subject) and text_id(subject) in electors
-    # It leaves by the log first: once it is cut off it would be one of the f until then.
-    has_left = is_elector and take_off(folder, entry, root_key, text_id(subject)) == ""
-    ask_peer(entry, "proclaim", {"statement": statement})
-    # The other members no longer listen to a peer that has announced its own revocation.
-    is_own = bool(subject) and text_id(subject) == entry.id
-    confirmation = None if is_own else _confirmation(entry, statement)
-    others = confirmation["confirmed_by"] if confirmation else []
-    row = {
-        "id": text_id(subject) if subject else None,
-        "serial": serial,
-        "reason": reason,
-        "elector": is_elector and not has_left,
-        "left": has_left,
-        "by": text_id(signer.keyring.peer),
-        "issuer": is_issuer,
-        "told": entry.name,
-        "replicated": bool(others) if confirmation else None,
-        "stored_by": [entry.name, *others],
-    }
-    if as_json:
-        print_json(row)
-    else:
-        _tell_revoked(peer, row, len(electors))
-        if replaced:
-            print(f"{folder.path} has a new issuer.key, and its running peers have new credentials")
-    if not others:
-        say(_single_copy_warning(entry.name, row["id"], confirmation))
-
-
-def _confirmation(entry: Any, statement: bytes) -> dict[str, Any] | None:
-    """Ask which other members have stored a revocation. Return None if the peer cannot say.
-
-    That is no failure, because the revocation is in force. The peer may be of an earlier release,
-    or may be stopping because the revocation has ended its own credential.
-    """
-    from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
-
-    try:
-        told: dict[str, Any] = ask(
-            Path(entry.socket), "revocation.confirm", {"statement": statement}, timeout_s=ASK_S
-        )
-    except (NoAnswer, QuestionRefused):
-        return None
-    return told
-
-
-def _single_copy_warning(name: str, subject: str | None, told: dict[str, Any] | None) -> str:
-    """Say that no other member has confirmed a revocation, and what to do about it."""
-    repeat = "repeat this command" + (f" with the id {subject}" if subject else "")
-    if told is None:
-        remedy = f"{name} could not ask the other members, so {repeat} on another member's host"
-    elif told["alone"]:
-        remedy = (
-            f"{name} knows no other member: add one (`mesh up -n`, `mesh invite`), or {repeat} "
-            "if you ever put back an older copy of its folder"
-        )
-    else:
-        remedy = (
-            f"Keep {name} running, start or reconnect another member (`mesh peers` lists them), "
-            f"and {repeat} until this warning is gone"
-        )
-    return (
-        f"warning: only {name} is known to have stored the revocation. If its disk is lost before "
-        f"another member has it, the revocation is lost too. {remedy}"
-    )
-
-
-def _refuse_costly(entry: Any, statement: bytes, renewed: list[str]) -> None:
-    """End the command if a majority depends on the credentials that a revocation would end."""
-    why = ask_peer(entry, "revocation", {"statement": statement, "renewed": renewed})["blocked"]
-    if why:
-        fail(f"nothing was revoked: {why}; {FORCED}", FAILED)
-
-
-def _keep_majorities(entry: Any, peer: str) -> None:
-    """Move a peer's replicas away if a majority depends on them, or end the command."""
-    departure = ask_peer(entry, "departure", {"peer": peer, "survey": True})
-    if not departure["needed"]:
-        return
-    if departure["blocked"]:
-        fail(f"nothing was revoked: {departure['blocked']}; {FORCED}", FAILED)
-    if not evacuated(entry, peer, EVACUATE_S):
-        fail(
-            f"nothing was revoked: partitions need this peer for their majority, and its replicas "
-            f"are still moving away after {EVACUATE_S:g} s; try again, or {FORCED}",
-            TIMED_OUT,
-        )
-
-
-def _tell_revoked(peer: str | None, row: dict[str, Any], electors: int) -> None:
-    what = f"serial {row['serial']}" if peer is None else f"{peer} ({row['id'][:ID_SHOWN]}…)"
-    if row["replicated"]:
-        print(
-            f"revoked {what}: the revocation is stored by {', '.join(row['stored_by'])}, and "
-            "every peer that they reach will know within seconds"
-        )
-    else:
-        print(f"revoked {what} at {row['told']}, but no other member has confirmed the revocation")
-    if row["left"]:
-        print(f"it was one of {electors} electors, and was removed from their list first")
-    if row["elector"]:
-        print(
-            f"it is still one of {electors} electors, and counts as one of those that may be "
-            f"faulty: `mesh electors remove {row['id']}`, or `replace`"
-        )
-    if row["issuer"]:
-        print("it was an issuer, so every credential that it signed is now invalid")
 
 
 def renew(
@@ -330,16 +124,23 @@ def add_issuer(
 
 
 def list_issuers(at: DirOption = None, as_json: JsonOption = False) -> None:
-    """List the issuers, including revoked ones, and the root keys.
+    """List the issuers' keys and where they live, including revoked ones, and the root keys.
 
     Notes:
-        --json prints lines of `{"id", "name", "ends", "state"}`.
+        --json prints lines of `{"id", "name", "ends", "state", "host", "address"}`.
+
+        `host` names the peers in whose mesh folder the key was last reported, and `address` is that
+        of one of them. They are empty and null if that is not known. Peers report an `issuer.key`
+        or a root key from mesh version 12 on.
 
         `state` is issuer, retired (revoked as a member only), revoked or root.
     """
     folder = open_folder(at)
     entry, told = some_peer(folder)
-    names = {row["id"]: row["name"] for row in ask_peer(entry, "peers", None)}
+    keys = KeyMap.of(entry)
+    names = {
+        row["id"]: row["name"] for row in (*keys.peers.values(), *ask_peer(entry, "peers", None))
+    }
     serving = _serving_issuers(told)
     rows = [
         {
@@ -358,34 +159,33 @@ def list_issuers(at: DirOption = None, as_json: JsonOption = False) -> None:
     from mesh.storage import authorities
 
     revoked = {row["id"] for row in told["revocations"]}
-    for here in sorted(authorities.issuers_here(folder) - known):
-        state = "revoked" if here in revoked else "issuer"
-        rows.append({"id": here, "name": "issuer.key", "ends": None, "state": state})
-    rows += [
-        {"id": root["id"], "name": None, "ends": root["retires"], "state": "root"}
-        for root in told["roots"]
-    ]
+    here = authorities.issuers_here(folder)
+    for key in sorted({*here, *keys.issuers} - known):
+        is_revoked = keys.issuers[key]["revoked"] if key in keys.issuers else key in revoked
+        ends = keys.issuers.get(key, {}).get("ends")
+        state = "revoked" if is_revoked else "issuer"
+        is_file = key in here or (keys.holders(key) and not is_revoked)
+        rows.append(
+            {"id": key, "name": "issuer.key" if is_file else None, "ends": ends, "state": state}
+        )
+    rows = [row | keys.where(row["id"]) for row in rows]
+    for row in rows:
+        if row["id"] in here and not row["host"]:
+            row["host"] = [local.name for local in folder.peers()]
+    for root in told["roots"]:
+        place = keys.where_root() if root["retires"] is None else {"host": [], "address": None}
+        rows.append(
+            {"id": root["id"], "name": None, "ends": root["retires"], "state": "root"} | place
+        )
     if as_json:
         for row in rows:
             print_json(row)
         return
     shown = [
-        {**row, "name": row["name"] or "", "ends": day(row["ends"]) if row["ends"] else ""}
+        {**row, "ends": day(row["ends"]) if row["ends"] else "", "host": " ".join(row["host"])}
         for row in rows
     ]
-    print_table(shown, ["id", "name", "ends", "state"])
-
-
-def _electors_known(entry: Any) -> list[str]:
-    """Who decides, as far as a peer knows; to revoke must not fail because it does not yet."""
-    from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
-
-    try:
-        told: dict[str, Any] = ask(Path(entry.socket), "electorate", timeout_s=ASK_S)
-    except (NoAnswer, QuestionRefused):
-        return []
-    electors: list[str] = told["electors"]
-    return electors
+    print_table(shown, ["id", "name", "ends", "state", "host", "address"])
 
 
 def day(wall_s: int) -> str:

@@ -86,6 +86,26 @@ VERBS = (
         repeats=ALWAYS,
     ),
     Verb(
+        "keys",
+        "Show where the keys of the mesh live.",
+        result='`{"peers", "issuers", "reports"}`: this peer\'s '
+        "[register](../design/trust.md#where-the-keys-live), with the `state` of each peer, which "
+        "is alive, away, gone or revoked. `reports` is false before mesh version 12.",
+        writes=False,
+        repeats=ALWAYS,
+    ),
+    Verb(
+        "reissue",
+        "Give members credentials by this peer's issuer.",
+        arguments="peers excused timeout_s",
+        notes="`peers` (ids), `excused`, the ids of members that need not learn of it, and "
+        "`timeout_s`.",
+        result='`{"not_renewed", "unaware"}`: the ids of the peers that show another issuer\'s '
+        "credential, and of the live members that have not confirmed the new records. Both are "
+        "empty unless the time has run out. Refused as `NotAnIssuer` or `NotRenewed`.",
+        repeats=ALWAYS,
+    ),
+    Verb(
         "proclaim",
         "Store and spread a signed statement.",
         arguments="statement",
@@ -97,16 +117,18 @@ VERBS = (
     Verb(
         "revocation",
         "Find the majorities that a revocation would cost.",
-        arguments="statement renewed",
-        notes="`statement` (bytes), and `renewed`, the ids of the peers that have new credentials.",
-        result='`{"blocked"}`: the reason against it, or `""`.',
+        arguments="statement renewed others",
+        notes="`statement` (bytes), `renewed`, the ids of the peers that have new credentials, and "
+        "`others`, further revocations that are made with it.",
+        result='`{"blocked", "partitions"}`: the reason against it, or `""`, and the partitions '
+        "that would have no majority.",
         writes=False,
         repeats=ALWAYS,
     ),
     Verb(
         "revocation.confirm",
         "Wait until another member has a revocation.",
-        arguments="statement renewed",
+        arguments="statement renewed others",
         notes="`statement` (bytes), a revocation that this peer has stored.",
         result='`{"confirmed_by", "alone"}`, once another member has '
         "[confirmed](../design/trust.md#revocation) it, or after 5 s. `confirmed_by` has those "

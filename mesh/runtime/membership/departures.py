@@ -45,17 +45,19 @@ class _Wanted(msgspec.Struct):
 
 
 class _Revoking(msgspec.Struct):
-    """A signed revocation, and the peers that get new credentials first."""
+    """A signed revocation, the peers that get new credentials first, and further revocations."""
 
     statement: bytes
     renewed: list[str] = []
+    others: list[bytes] = []
 
-    def opened(self) -> tuple[Revocation, Signed]:
-        with contextlib.suppress(msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
-            envelope = msgspec.msgpack.decode(self.statement, type=Signed)
-            if isinstance(said := decode_statement(envelope), Revocation):
-                return said, envelope
-        raise Refused("InvalidInput", "this is not a signed revocation")
+
+def _opened(statement: bytes) -> tuple[Revocation, Signed]:
+    with contextlib.suppress(msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        envelope = msgspec.msgpack.decode(statement, type=Signed)
+        if isinstance(said := decode_statement(envelope), Revocation):
+            return said, envelope
+    raise Refused("InvalidInput", "this is not a signed revocation")
 
 
 class Departures:
@@ -158,7 +160,7 @@ class Departures:
 
     async def _confirm_revocation(self, arguments: Any) -> dict[str, Any]:
         """Wait briefly until another member has stored a revocation, and say which ones have."""
-        _, envelope = checked(arguments, _Revoking).opened()
+        _, envelope = _opened(checked(arguments, _Revoking).statement)
         gossip = self._core.gossip
         with trio.move_on_after(CONFIRM_S):
             while not gossip.confirmed_by(envelope) and self._has_other_members():
@@ -185,12 +187,13 @@ class Departures:
             return frozenset()  # It may not ask.
         return (await self._surveys.ask(excused=leaving)).silent
 
-    async def _weigh_revocation(self, arguments: Any) -> dict[str, str]:
+    async def _weigh_revocation(self, arguments: Any) -> dict[str, Any]:
         """Say which majorities a revocation would cost by ending credentials. Nothing changes."""
         revoking = checked(arguments, _Revoking)
         gossip = self._core.gossip
         trust = copy.deepcopy(gossip.trust)
-        trust.restore(*revoking.opened())
+        for statement in (revoking.statement, *revoking.others):
+            trust.restore(*_opened(statement))
         ended = {
             member.peer
             for member in (gossip.myself(), *gossip.members())
@@ -199,11 +202,12 @@ class Departures:
         }
         needing = self._partitions.needing(ended, await self._silent(ended))
         if not needing:
-            return {"blocked": ""}
+            return {"blocked": "", "partitions": []}
         names = ", ".join(sorted(map(self._name_of, ended)))
         return {
             "blocked": f"it ends the credentials of {names}, and {_named(needing)} would have no "
-            "majority: first drain those peers, or give them other credentials with `mesh renew`"
+            "majority: first drain those peers, or give them other credentials with `mesh renew`",
+            "partitions": needing,
         }
 
     async def _describe(self, arguments: Any) -> dict[str, Any]:

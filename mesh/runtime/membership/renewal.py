@@ -42,6 +42,7 @@ from protocols.hosting import (
 )
 from protocols.identity import text_id
 
+RENEWED = "credential.renewed"
 LOOK_EVERY_S = 60.0
 PAUSE_S = 3600.0
 """How long a peer waits after a renewal that did not help, as by an issuer that ends soon too."""
@@ -63,6 +64,17 @@ class _Wanted(msgspec.Struct, forbid_unknown_fields=True):
 
     roles: Annotated[tuple[RoleField, ...], msgspec.Meta(max_length=ROLES_LIMIT)] = ()
     hosting_limit: LimitField = ()
+
+
+def describe_renewal(newer: Credential, by: bytes) -> dict[str, Any]:
+    """Return what the request ``renew`` and the event `RENEWED` say of a new credential."""
+    return {
+        "serial": newer.serial,
+        "ends": newer.not_after_s,
+        "by": text_id(by),
+        "roles": list(plain_roles(newer.roles)),
+        "hosting_limit": list(limit_in(newer.roles)) or None,
+    }
 
 
 class Renewal:
@@ -128,14 +140,8 @@ class Renewal:
         wanted = checked(arguments, _Wanted)
         async with self._one_at_a_time:  # A slower renewal would undo the roles of a faster one.
             newer, by = await self._newer(wanted.roles, wanted.hosting_limit)
-        told = {
-            "serial": newer.serial,
-            "ends": newer.not_after_s,
-            "by": text_id(by),
-            "roles": list(plain_roles(newer.roles)),
-            "hosting_limit": list(limit_in(newer.roles)) or None,
-        }
-        self._show({"event": "credential.renewed", **told})
+        told = describe_renewal(newer, by)
+        self._show({"event": RENEWED, **told})
         return told
 
     async def _newer(self, more: tuple[str, ...], limit: HostingLimit) -> tuple[Credential, bytes]:

@@ -97,9 +97,11 @@ from mesh.runtime.membership.departures import Departures
 from mesh.runtime.membership.draining import Draining
 from mesh.runtime.membership.invitations import InvitationService
 from mesh.runtime.membership.issuer import Issuer
+from mesh.runtime.membership.key_register import KeyRegister
 from mesh.runtime.membership.membership import Membership
 from mesh.runtime.membership.paths import measure_paths
 from mesh.runtime.membership.recovering import Recovering
+from mesh.runtime.membership.reissuing import Reissuing
 from mesh.runtime.membership.renewal import Renewal
 from mesh.runtime.membership.surveys import Surveys
 from mesh.runtime.memory import return_free_memory
@@ -511,6 +513,10 @@ class PeerProcess:
         self._appointments = Appointments(
             self._folder, self._core, self._driver, self._issuer, self._views, self._clock.now
         )
+        self._keys = KeyRegister(self._folder, self._place, self._core, self._driver, self._keyring)
+        self._reissuing = Reissuing(
+            self._core, self._driver, self._issuer, self._membership, self._keys, self._show
+        )
         self._backup_source = BackupSource(
             self._core,
             self._driver,
@@ -549,7 +555,7 @@ class PeerProcess:
         )
         self._listeners = by_event((
             self._appointments,  # It stores a newcomer's id before the newcomer is welcomed.
-            self._clones,
+            self._clones, self._keys, self._reissuing,
             self._draining, self._membership, self._invitations, *services.listeners,
             self._addresses, self._member_keys, self._blobs, self._queries,
             self._disk, self._early_deletions,
@@ -582,6 +588,7 @@ class PeerProcess:
                 note_restart(self._place.path, is_expected=False)
                 await nursery.start(self._workers.run)
                 monitoring = self._start_monitoring(nursery)
+                self._keys.report()
                 self._driver.submit(Announce(self._name, door, self._transport.data_port))
                 self._store.space.measure()
                 nursery.start_soon(self._store.space.run)
@@ -603,6 +610,7 @@ class PeerProcess:
                 nursery.start_soon(self._activity.run)
                 nursery.start_soon(self._renewal.run)
                 nursery.start_soon(self._appointments.run)
+                nursery.start_soon(self._keys.run)
                 nursery.start_soon(self._leave)
                 nursery.start_soon(self._teller.run)
                 nursery.start_soon(self._versions.run)
@@ -834,6 +842,8 @@ class PeerProcess:
                 "board.write": partial(self._search.paced, write),
                 **self._membership.verbs(),
                 **self._appointments.verbs(),
+                **self._keys.verbs(),
+                **self._reissuing.verbs(),
                 **self._queries.verbs(),
                 **EventService(self._events, self._place.events).verbs(),
                 "events.search": self._event_search.search,

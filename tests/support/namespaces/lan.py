@@ -39,10 +39,10 @@ class Host:
         self._log = folder.with_suffix(".log")
         self._served: subprocess.Popen[str] | None = None
 
-    def run(self, *words: str, expect: int = 0) -> Ran:
+    def run(self, *words: str, expect: int | None = 0) -> Ran:
         """Runs a verb on this host."""
         ran = finish(self._start(*words, "--dir", str(self.mesh.path), "--json"))
-        assert ran.status == expect, f"mesh {' '.join(words)}: {ran.err or ran.out}"
+        assert expect in (None, ran.status), f"mesh {' '.join(words)}: {ran.err or ran.out}"
         return ran
 
     def serve(self, *options: str) -> None:
@@ -72,6 +72,12 @@ class Host:
         self.mesh.kill(self.mesh.path.name)
         assert self._served is not None
         self._served.communicate()
+
+    def exit_status(self) -> int:
+        """Waits for a peer that ends by itself."""
+        assert self._served is not None
+        self._served.communicate(timeout=20)
+        return self._served.returncode
 
     def lose(self) -> None:
         """SIGKILL, and its disk is gone: this host is no more."""

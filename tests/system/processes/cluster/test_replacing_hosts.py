@@ -191,3 +191,41 @@ def test_doctor_names_a_cloned_disk_but_not_a_host_that_has_moved(hosts):
         assert bert.door("bert") in complaints(host, "clone")["bert"]["found"]
     bert.kill("bert")
     assert asked(anna, "clones") == []
+
+
+def test_a_stolen_host_is_shut_out_once_nothing_is_missing(hosts):
+    anna = hosts.found("anna")
+    anna.cli("up", "-n", "2", "--detach")
+    bert, cleo = (started(hosts.join(name, anna)) for name in ("bert", "cleo"))
+    until(lambda: len(asked(bert, "keys")["peers"]) == 4, "bert to know everybody")
+    listed = {row["name"]: row for row in bert.cli("issuer", "ls").rows}
+    key = listed["issuer.key"]
+    assert key["host"] == anna.names()
+    assert "host of" in anna.cli("revoke", "anna", "--host", *hosts.as_root, expect=1).err
+
+    # The key has signed every credential, and the guard knows that on any host.
+    assert "majority" in bert.cli("revoke", key["id"], *hosts.as_root, expect=1).err
+    refused = bert.cli("revoke", "anna", "--host", expect=1).err
+    assert "--root-key" in refused
+    assert "mesh issuer add bert" in refused
+    bert.cli("issuer", "add", "bert", *hosts.as_root)
+    assert "majority" in bert.cli("revoke", "anna", "--host", *hosts.as_root, expect=1).err
+    planned = bert.cli("revoke", "anna", "--host", "--force", "--dry-run", *hosts.as_root).row
+    assert (planned["renewed"], planned["root_key"]) == (["bert", "cleo"], "earlier")
+    assert asked(bert, "trust")["credential"]["issuer"] == key["id"]
+    assert asked(bert, "trust")["revocations"] == []
+
+    row = bert.cli("revoke", "anna", "--force", *hosts.as_root).row
+    assert {it["name"] for it in row["still_valid"]} == {"issuer.key", anna.names()[1]}
+    anna.down()
+    bert.down()
+    started(bert)  # Only its register remembers anna now.
+    until(lambda: bert.state_of("cleo", "bert") == "alive", "bert to meet cleo")
+    row = bert.cli("revoke", "anna", "--host", "--force", *hosts.as_root).row
+    assert {it["name"] for it in row["revoked"]} == {"issuer.key", *anna.names()}
+    assert (row["renewed"], row["stored_by"]) == (["bert", "cleo"], ["bert", "cleo"])
+    assert asked(cleo, "trust")["credential"]["issuer"] == peer_of(bert).id
+    assert {it["state"] for it in cleo.cli("issuer", "ls").rows if it["id"] == key["id"]} == {
+        "revoked"
+    }
+    assert cleo.cli("call", "echo", "text=on", "--to", "bert").row["result"] == {"text": "on"}
