@@ -29,6 +29,7 @@ from mesh.gateway.routes import (
     tasks,
     topics,
     votes,
+    work,
 )
 from mesh.local.values.sensitive import is_internal
 
@@ -92,6 +93,7 @@ OPERATIONS = (
     *board.OPERATIONS,
     *chains.OPERATIONS,
     *locks.OPERATIONS,
+    *work.OPERATIONS,
     *votes.OPERATIONS,
     Operation("GET", "/openapi.json", get_openapi, {200: dict[str, Any]}),
 )

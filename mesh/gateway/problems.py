@@ -26,11 +26,11 @@ _KINDS = {
     401: "Unauthorized",
     403: "Forbidden NotAllowed NotAuthorised BudgetExceeded Reserved OwnWork",
     404: "NotFound UnknownSkill UnknownTask UnknownQuestion UnknownBlob NoHolder UnknownActor "
-    "UnknownSubscription UnknownEntry UnknownChain",
+    "UnknownSubscription UnknownEntry UnknownChain UnknownQueue UnknownTicket",
     405: "MethodNotAllowed",
     408: "RequestTimeout",
     409: "ActorBusy AnsweredAlready Conflict Ended MailboxClosed NotRedrivable QuestionEnded "
-    "NotEnded WrongType NoResult Unattributed LockHeld LockLost",
+    "NotEnded WrongType NoResult Unattributed LockHeld LockLost Cancelled LeaseExpired TicketVoid",
     413: "TooLarge",
     415: "UnsupportedMediaType",
     429: "Busy OverFull RateLimited",

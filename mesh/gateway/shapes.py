@@ -106,6 +106,7 @@ class Backlog(Struct):
     wait_for_workers: bool
     complete: bool
     paused: int = 0
+    blocked: int = 0
 
 
 class Question(Struct):

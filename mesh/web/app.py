@@ -23,6 +23,7 @@ from mesh.web.views.chat import ChatView
 from mesh.web.views.decisions import DecisionsView, DecisionView
 from mesh.web.views.peers import Examine, PeersView
 from mesh.web.views.questions import QuestionsView
+from mesh.web.views.queues import QueuesView
 from mesh.web.views.reactions import ReactionsView
 from mesh.web.views.run import RunView
 from mesh.web.views.runs import RunsView
@@ -151,6 +152,11 @@ def application(folder: MeshFolder, decisions: Path, examine: Examine) -> FastAP
     async def agent(name: str = "", span: str = "") -> None:
         viewer = Viewer(folder, "Agents")
         await viewer.show(AgentView(viewer, name, span).read)
+
+    @page("/queues")
+    async def queues(name: str = "") -> None:
+        viewer = Viewer(folder, "Queues")
+        await viewer.show(QueuesView(viewer, name).read)
 
     @page("/topics")
     async def topics(name: str = "") -> None:

@@ -26,7 +26,7 @@ GROUPS = {
     },
     "Work": {
         "Runs": "/runs", "Questions": "/questions", "Skills": "/skills", "Actors": "/actors",
-        "Schedules": "/schedules",
+        "Schedules": "/schedules", "Queues": "/queues",
     },
     "System": {"Activity": "/activity", "Mesh": "/mesh"},
 }  # fmt: skip

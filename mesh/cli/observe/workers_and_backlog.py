@@ -1,10 +1,11 @@
 """The commands that show the remote workers, and the work that waits for them."""
 
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
 from mesh.cli.data.topics import client_of
+from mesh.cli.tasks.work import print_work
 from mesh.cli.terminal.options import DirOption, JsonOption
 from mesh.cli.terminal.output import (
     TIMED_OUT,
@@ -15,6 +16,10 @@ from mesh.cli.terminal.output import (
     print_table,
     say,
 )
+from mesh.local.errors import Refused
+
+if TYPE_CHECKING:
+    from mesh.client import Client
 
 WORKER_COLUMNS = ["name", "peer", "state", "running", "slots", "skills", "labels"]
 BACKLOG_COLUMNS = [
@@ -73,17 +78,35 @@ def backlog(
 
         --json prints lines of `{"skill", "backlog", "queued", "running", "paused",
         "oldest_seconds", "wait_for_workers", "complete"}`.
+
+        The tasks of a queue that wait for their predecessors count as `blocked` instead, and that
+        key is there only if there are some. For a queue, `running` counts the tasks that are held.
+        If you name a queue, its first tasks are listed with their takers, as by `mesh queue show`.
     """
     if forget and not skill:
         fail("--forget needs the name of a skill", USAGE)
     with client_of(folder) as client:
         answer = client.ask("backlog.forget" if forget else "backlog", {"skill": skill})
+        may_be_queue = not (forget or as_json) and skill and answer["skills"]
+        may_be_queue = may_be_queue and answer["skills"][0]["wait_for_workers"]
+        listed = _work_of(client, skill) if may_be_queue else None
     rows = [answer] if forget else answer["skills"]
     missing = answer.get("missing", [])
-    _print([row | {"complete": not missing} for row in rows], BACKLOG_COLUMNS, as_json)
+    columns = BACKLOG_COLUMNS + ["blocked"] * any("blocked" in row for row in rows)
+    _print([row | {"complete": not missing} for row in rows], columns, as_json)
+    if listed is not None:
+        print_work(listed)
     _require_all("partitions", missing)
     if skill and not rows:
         fail_refused("UnknownSkill", f"there is no skill {skill!r}; `mesh backlog` lists them")
+
+
+def _work_of(client: "Client", skill: str) -> dict[str, Any] | None:
+    """Return a queue's first tasks, or None for a plain skill or a token that may not see them."""
+    try:
+        return client.list_work(skill)
+    except Refused:
+        return None
 
 
 def _print(rows: list[dict[str, Any]], columns: list[str], as_json: bool) -> None:

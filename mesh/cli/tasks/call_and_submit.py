@@ -114,6 +114,14 @@ ExclusiveOption = Annotated[
         help="Run only one task with this key at a time. Pass - to give the task its own key.",
     ),
 ]
+AfterOption = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--after",
+        metavar="ID",
+        help="Hold a queue's task until this task is done. Can be repeated.",
+    ),
+]
 DelayOption = Annotated[
     float | None, duration_option("--delay", "Delay the start of the task by this long.")
 ]
@@ -160,6 +168,7 @@ def call(
     budget: BudgetOption = None,
     principal: PrincipalOption = None,
     delay: DelayOption = None,
+    after: AfterOption = None,
     at: AtOption = None,
     tag: TagOption = None,
     wait: WaitOption = None,
@@ -198,7 +207,7 @@ def call(
             max_cost=max_cost, min_confidence=min_confidence,
             usd_per_second=usd_per_second, usd_per_error=usd_per_error,
             budget=budget_given(budget), principal=principal, delay=delay, at=at,
-            exclusive=alone, tags=tags_given(tag),
+            exclusive=alone, tags=tags_given(tag), after=after,
             patience=None if wait is None else max(wait, SHORTEST_S),
             # With --wait it may be left alone, and has to be there when somebody looks for it.
             awaited=key is None and wait is None and not is_remote(),
@@ -317,6 +326,7 @@ def submit(
     budget: BudgetOption = None,
     principal: PrincipalOption = None,
     delay: DelayOption = None,
+    after: AfterOption = None,
     at: AtOption = None,
     tag: TagOption = None,
     file: Annotated[
@@ -365,7 +375,7 @@ def submit(
             max_cost=max_cost, min_confidence=min_confidence,
             usd_per_second=usd_per_second, usd_per_error=usd_per_error,
             budget=budget_given(budget), principal=principal, delay=delay, at=at,
-            exclusive=alone, tags=tags_given(tag),
+            exclusive=alone, tags=tags_given(tag), after=after,
         )  # fmt: skip
         if file is not None:
             from mesh.cli.tasks.submit_file import FileSubmission
@@ -408,6 +418,7 @@ def map_inputs(
     budget: BudgetOption = None,
     principal: PrincipalOption = None,
     delay: DelayOption = None,
+    after: AfterOption = None,
     at: AtOption = None,
     tag: TagOption = None,
     decimal: DecimalOption = "",
@@ -460,7 +471,7 @@ def map_inputs(
             max_cost=max_cost, min_confidence=min_confidence,
             usd_per_second=usd_per_second, usd_per_error=usd_per_error,
             budget=budget_given(budget), principal=principal, delay=delay, at=at,
-            exclusive=alone, tags=tags_given(tag),
+            exclusive=alone, tags=tags_given(tag), after=after,
         )  # fmt: skip
         if check and not can_be_checked(file):
             fail(

@@ -131,7 +131,8 @@ def _attempt_lines(attempt: dict[str, Any], begin: float) -> list[str]:
     token = attempt.get("fencing_token")
     under = f", under token {token}" if token else ""
     by = f", by {attempt['agent']}" if attempt.get("agent") else ""
-    lines = [f"  {_since(begin, attempt['started'])}  attempt {number} at {peer}{under}{by}"]
+    where = f"at {peer}{under}{by}" if peer else f"taken by {attempt['agent']}"
+    lines = [f"  {_since(begin, attempt['started'])}  attempt {number} {where}"]
     if attempt["ended"]:
         message = attempt["message"].partition("\n")[0]
         told = f": {message}" if message else ""

@@ -38,6 +38,9 @@ class CallQuery(Fields):
     """The options of a task."""
 
     tag: list[shapes.Tag] = field(default_factory=list)
+    after: Annotated[list[str], Meta(description="The predecessors of a queue's task.")] = field(
+        default_factory=list
+    )
     deadline: Deadline | UnsetType = UNSET
     delay: Annotated[Seconds, Meta(description="Seconds until it may start.")] = 0
     max_cost: Cost | UnsetType = UNSET
@@ -73,6 +76,7 @@ async def call(caller: Caller, skill: str, query: CallQuery, body: dict[str, Any
         client = client_with_headers(
             caller,
             tags=tags_in(query.tag),
+            after=query.after or None,
             deadline=query.deadline or None,
             delay=query.delay or None,
             max_cost=None if query.max_cost is UNSET else query.max_cost,

@@ -277,7 +277,8 @@ def _bids(attempt: dict[str, Any]) -> Iterator[Row]:
 
 
 def _attempt(each: dict[str, Any]) -> Row:
-    name = f"{each['attempt']} at {each['peer']}"
+    where = f"at {each['peer']}" if each["peer"] else line(f"taken by {each['agent']}")
+    name = f"{each['attempt']} {where}"
     return name, (
         {"text": name, "note": line(each["message"].partition("\n")[0])},
         badge(ENDS.get(each["status"]) or each["status"]),

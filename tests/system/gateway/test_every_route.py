@@ -17,10 +17,19 @@ from tests.system.gateway.events import ASYNC, go, open_question, refusal, start
 OF_NOBODY = {
     "task": "a" * 20, "question": "a" * 12, "blob": "a" * 64,
     "name": "go", "skill": "charge", "topic": "orders", "key": "docs/a", "chain": "a" * 32,
-    "lock": "repo/a",
+    "lock": "repo/a", "queue": "fix",
 }  # fmt: skip
-RESTRICTED = ("/v1/queue/", "/v1/board/", "/v1/chains", "/v1/locks/", "/v1/votes")
+RESTRICTED = (
+    "/v1/queue/",
+    "/v1/board/",
+    "/v1/chains",
+    "/v1/locks/",
+    "/v1/votes",
+    "/v1/work/take",
+    "/v1/work/queues/",
+)
 """These routes need a token for all runs, or a right that tokens lack by default."""
+TICKET = f"{'a' * 20}.0.1.{'0' * 16}"
 BODIES = {
     "put_entry": {"value": 1},
     "edit_entries": {"edits": [{"action": "delete", "key": "docs/a"}]},
@@ -29,6 +38,8 @@ BODIES = {
     "acquire_lock": {"name": "repo/a"},
     "renew_lock": {"name": "repo/a", "fence": 1},
     "release_lock": {"name": "repo/a", "fence": 1},
+    "take_work": {"queue": "fix"},
+    **{f"{verb}_work": {"ticket": TICKET} for verb in ("renew", "finish", "fail", "give_back")},
     "hold_vote": {"skill": "add"},
     "delete_entries": {"prefix": "docs/"},
 }
@@ -97,6 +108,8 @@ def test_what_is_another_callers_looks_as_if_it_did_not_exist(http, connect, min
         if re.search(r"\{(task|question|blob|chain)\}|/feedback", operation.path):
             absent = request(other, operation, OF_NOBODY)
             assert refusal(response) == (404, refusal(absent)[1]), operation.path
+        elif "ticket" in BODIES.get(operation.handler.__name__, ()):
+            assert refusal(response) == (404, "UnknownTicket"), operation.path
         elif "{" in operation.path or operation.path.startswith(RESTRICTED):
             assert refusal(response) == (403, "Forbidden"), operation.path
         else:

@@ -173,7 +173,7 @@ class WorkService:
         self._require_version()
         known = self._core.tasks.queue(name)
         if known is None or known.queue is None:
-            text = f"there is no queue {name!r}: `mesh queue list` shows the queues"
+            text = f"there is no queue {name!r}: `mesh queue show` lists the queues"
             raise Refused("UnknownQueue", f"{text}, and `mesh queue add` declares one")
         return known.queue
 
