@@ -46,7 +46,7 @@ class TakenWorktrees:
 
 
 def hand_in(
-    worktree: Worktree, result: Any, put: Callable[[bytes], str], finish: Callable[[Any], T]
+    worktree: Worktree, result: Any, put: Callable[[bytes], Any], finish: Callable[[Any], T]
 ) -> T:
     """Store a worktree's patch with `put`, and call `finish`. It is removed only if that works."""
     with contextlib.ExitStack() as on_failure:

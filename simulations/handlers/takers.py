@@ -23,7 +23,7 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.bounds import Terms
 from protocols.tasks.commands import TaskSpec
 from protocols.tasks.events import ChildrenSettled, TasksSettled
-from simulations.clients.callers import Callers
+from simulations.clients.callers import Callers, Manner
 from simulations.handlers.hosting import ask_some_peer
 from simulations.workloads.programs import encoded
 from simulations.workloads.takers import QUEUE, TakerLoad
@@ -80,7 +80,7 @@ class Takers:
             terms=Terms(after=after) if after else None,
         )  # fmt: skip
         self._unsubmitted -= 1
-        manner = rng.choice(("submitted", "awaited"))
+        manner: Manner = rng.choice(("submitted", "awaited"))
         self._callers.submit(world, rng.choice(homes), (spec,), manner, self._note_accepted)
 
     def _note_accepted(self, peer: SimulatedPeer, tasks: tuple[str, ...]) -> None:

@@ -31,6 +31,7 @@ LOGGED = (
     "actor",
     "key",
     "skill",
+    "queue",
     "subscription",
     "reaction",
     "priority",
@@ -257,7 +258,7 @@ async def answer(request: Request, ask: Ask, rules: Mapping[str, Rule] = RULES) 
 def _log_change(request: Request, told: dict[str, Any]) -> None:
     """Record who has changed something. Events, blobs and actors have no history of their own."""
     grant, known = request.grant, request.arguments | told
-    if "upload" in told or known.get("dry_run"):
+    if "upload" in told or known.get("dry_run") or request.has_changed_nothing:
         return
     who = {"person": grant.person, "principal": grant.principal, "token_id": grant.id}
     about = {name: known[name] for name in LOGGED if name in known} | request.about

@@ -35,6 +35,8 @@ async def take(request: Request) -> Any:
     """Take a task, and let the token read the blobs in its input."""
     _require_taker(request)
     work = await request.pass_on(principal=request.grant.principal)
+    del request.arguments["key"]  # The log must not have it, because the ticket is made from it.
+    request.has_changed_nothing = work is None
     if work is not None:
         await blobs.hand_over(request.caller, encode_value(work["input"]))
     return work

@@ -4,8 +4,8 @@ from typing import Any
 from urllib.parse import urlencode
 
 from mesh.web.viewer import Viewer
-from mesh.web.widgets import Row, Table, badge, box, run_url, text
-from mesh.web.wording import line
+from mesh.web.widgets import Row, Table, box, run_url, text
+from mesh.web.wording import line, tone_of
 
 SHOWN = 50
 STATES = {"held": "running", "ready": "accepted", "blocked": "waiting"}
@@ -59,7 +59,7 @@ def _task(row: dict[str, Any]) -> Row:
     note = f"waits for {row['waits_for']}" if row["waits_for"] else row["progress"] or ""
     return row["task"], (
         {"text": row["task"], "href": run_url(row["task"])},
-        badge(STATES[row["state"]], line(note)) | {"text": row["state"]},
+        {"text": row["state"], "tone": tone_of(STATES[row["state"]]), "note": line(note)},
         line(row["taker"] or ""),
         {"time": row["lease_ends"]} if row["lease_ends"] else "",
         str(row["priority"]),

@@ -195,7 +195,7 @@ class Tickets:
     def _finish(self, task: Task, attempt: Attempt, report: ReportWork, now: Now) -> None:
         assert attempt.number == task.attempts, "newest-ticket-wins"
         known = self._catalogue.hosted_or_remembered(task.pool.skill, task.pool.version)
-        if fault := fault_of(known and known.check_output, report.value):
+        if fault := fault_of(None if known is None else known.check_output, report.value):
             text = f"the result does not fit {task.pool.skill}: {fault}. Correct it, and retry"
             raise Refused("InvalidOutput", text)
         self._before_end(task, attempt, report)
