@@ -4,8 +4,8 @@ from typing import Any
 from urllib.parse import urlencode
 
 from mesh.web.viewer import Viewer
-from mesh.web.widgets import Row, Table, box, run_url, text
-from mesh.web.wording import line, tone_of
+from mesh.web.widgets import Row, Table, box, run_url, text, tone_of
+from mesh.web.wording import line
 
 SHOWN = 50
 STATES = {"held": "running", "ready": "accepted", "blocked": "waiting"}

@@ -21,6 +21,7 @@ from protocols.tasks.context import LeaderContext
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.lifecycle.quoted_tasks import QuotedTasks
 from protocols.tasks.messages import JobKey, ReclaimJobs
+from protocols.tasks.options import QUEUE
 from protocols.tasks.parameters import JOBS_PER_CUSTODIAN_LIMIT, NEVER
 from protocols.tasks.parts import Part, WorkLists
 from protocols.tasks.placement.gate import Gate
@@ -120,6 +121,8 @@ def _may_stay(task: Task) -> bool:
     if task.failures or task.losses or task.avoid:
         return False  # As for any call, the next attempt prefers another peer.
     if envelope.to or envelope.stands_for or envelope.exclusive is not None:
+        return False
+    if envelope.strategy == QUEUE:
         return False
     return envelope.bid_limits is None and not bounds.skill.concurrency
 

@@ -14,6 +14,7 @@ import msgspec
 
 from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, Now
+from protocols.sources import UNKNOWN
 from protocols.tasks.bounds import NOTHING, QUEUES, Hold
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.events import AttemptsStarted, TaskProgressed
@@ -199,6 +200,7 @@ class Tickets:
             text = f"the result does not fit {task.pool.skill}: {fault}. Correct it, and retry"
             raise Refused("InvalidOutput", text)
         self._before_end(task, attempt, report)
+        self._outcomes.rely(task, (UNKNOWN,), now)  # If a voter awaits it, a taker may be anybody.
         elapsed_us = max(0, now.wall_ns - attempt.started_wall) // MICROSECOND_NS
         outcome = Outcome(task.id, attempt.number, OK, report.value, elapsed_us)
         self._outcomes.done(task, attempt, outcome, now)

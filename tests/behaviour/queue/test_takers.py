@@ -28,6 +28,11 @@ async def delegate(ctx: Context, bug: int) -> str:
     return await ctx.call(fix, bug=bug)
 
 
+@agent.skill
+async def judge(ctx: Context) -> str:
+    return await ctx.call(fix, bug=0)
+
+
 @pytest.fixture
 def mesh():
     with LocalMesh(peers=3, agents=[agent]) as running:
