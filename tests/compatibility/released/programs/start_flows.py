@@ -36,7 +36,7 @@ def log_of(name):
 def until(holds, what):
     ends = time.monotonic() + PATIENCE_S
     while not (found := holds()):
-        assert time.monotonic() < ends, f"waited in vain for {what}"
+        assert time.monotonic() < ends, (what, what in tasks and client.task(tasks[what]))
         time.sleep(0.05)
     return found
 
