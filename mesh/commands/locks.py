@@ -83,7 +83,10 @@ class Lock:
         order = Order(words, env, Path.cwd(), grace_s, grace_s, self._deadlines(), group=group)
         keeping = threading.Thread(target=self._keep, args=(guard,), daemon=True)
         with _passing_signals(guard, shares_group=bool(group)):
+            # A signal has to follow the order, or the guard would have no command for it.
+            mask = signal.pthread_sigmask(signal.SIG_BLOCK, PASSED_ON)
             guard.start(order, [0, 1, 2])
+            signal.pthread_sigmask(signal.SIG_SETMASK, mask)
             keeping.start()
             while (ending := guard.receive()) is None:
                 pass

@@ -157,7 +157,7 @@ def offer(
         typer.Option(
             "--vote",
             help="Offer the skill at every peer of the mesh folder, so that each of its electors "
-            "runs the command for `mesh decide`.",
+            "runs the command for `mesh decide`. Each peer gets --slots.",
         ),
     ] = False,
     worktree: Annotated[
@@ -335,8 +335,10 @@ def _work_remotely(
     from mesh.commands.attempts import OFFER
 
     os.environ[OFFER] = json.dumps(msgspec.structs.asdict(offered))
+    # The module is looked up here first, so that no `mesh` in the current folder hides it.
+    installed = Path(__file__).parents[3]
     work(
-        ["mesh.commands.offered_agent"], token, connect=connect, drain_s=drain_s,
+        [str(installed / "mesh.commands.offered_agent")], token, connect=connect, drain_s=drain_s,
         outage_s=outage_s, secrets=secrets, as_json=as_json,
     )  # fmt: skip
 

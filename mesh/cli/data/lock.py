@@ -81,6 +81,8 @@ def lock(
             fail(line_of(why), status)
         raise SystemExit(status)
 
+    if not name:
+        fail("the lock needs a name: is a variable of your script empty?", USAGE)
     if no_wait and timeout_s is not None:
         fail("give either --no-wait or --timeout, not both", USAGE)
     try:

@@ -1,11 +1,14 @@
 """`mesh offer` and `Agent.add_command` with real peers."""
 
+import queue
 import signal
 
 import psutil
 import pytest
 
-from mesh import TaskFailed
+from mesh import Agent, Context, TaskFailed
+from mesh.agent.embedded_worker import HostedAgent
+from mesh.local.ownership import Ownership
 from tests.support.processes.commands import (
     family_command,
     family_in,
@@ -77,6 +80,24 @@ def test_stderr_reaches_the_log_at_once_and_sigterm_drains(mesh, client, skill, 
         offer.terminate()
         (tmp_path / "go").touch()
         assert (task.result(PATIENCE_S), finish(offer).status) == ("1", 0)
+
+
+def test_a_peer_tells_a_worker_how_long_a_lease_lasts(mesh, client):
+    agent = Agent("asking")
+
+    @agent.skill
+    def lease_left(ctx: Context) -> float | None:
+        answers = queue.Queue()
+        ctx._port.ask_lease(ctx._job.job, answers.put)  # noqa: SLF001
+        return answers.get(timeout=PATIENCE_S)
+
+    hosted = HostedAgent(agent, Ownership(mesh.path))
+    try:
+        assert 0 < client.options(exclusive="asking").call("lease_left") <= LEASE_S - 2
+        assert client.call("lease_left") == 0
+    finally:
+        hosted.leave()
+        hosted.close(0)
 
 
 def test_a_missing_program_is_refused_at_the_start(mesh):
