@@ -26,12 +26,15 @@ class WantedVote(Struct, forbid_unknown_fields=True):
     close: Annotated[
         float, Meta(gt=0, le=CLOSE_LIMIT_S, description="The seconds that voters have to answer.")
     ] = 60
+    independent: Annotated[
+        bool, Meta(description="Count equal answers once if they share a peer or a worker token.")
+    ] = False
 
     async def hold(self, client: AsyncClient) -> Decision:
         """Holds the vote. It is given up after twice `close` and a minute, even in the queue."""
         return await client.decide(
             self.skill, self.input, options=self.options, rule=self.rule, voters=self.voters,
-            close=self.close, deadline=2 * self.close + 60,
+            close=self.close, deadline=2 * self.close + 60, independent=self.independent,
         )  # fmt: skip
 
 
@@ -47,7 +50,7 @@ class VoteResult(Struct):
     """A decision. Act on `choice` only if `status` is `certified`.
 
     Otherwise it is `leaning`, if dishonest or missing voters could have changed the choice, or
-    `undecided`.
+    `undecided`. `relies_on` names the peers and worker tokens that could have decided alone.
     """
 
     status: str
@@ -57,6 +60,7 @@ class VoteResult(Struct):
     votes: list[CastVote]
     missing: list[str]
     unanswered: list[str]
+    relies_on: list[str]
     warning: str
     ballot: str
 
