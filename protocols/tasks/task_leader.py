@@ -201,7 +201,7 @@ class TaskLeader:
         self.quoted = QuotedTasks(
             context, pools, gate, absent, self.attempts, outcomes, rng, self.records
         )
-        self.kept_calls = KeptCalls(context, pools, gate, self.quoted)
+        self.kept_calls = KeptCalls(context, local, pools, gate, self.quoted)
         price_book = PriceBook(context, absent, self.records)
         self.prices = StandingPrices(price_book, pools, self.attempts, outcomes)
         self.dispatcher = Dispatcher(

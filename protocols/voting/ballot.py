@@ -68,13 +68,13 @@ from protocols.voting.answers import (
     sign_answer,
     with_sources,
 )
-from protocols.voting.casting import cast_of
 from protocols.voting.certificate import make_certificate, make_file
+from protocols.voting.counting.casting import cast_of
+from protocols.voting.counting.parties import countable, tally_for
 from protocols.voting.electorate import Roll
 from protocols.voting.instances import BallotWire, Instance
 from protocols.voting.messages import AnswerShown, Question, Queued, Want
 from protocols.voting.panels import LOT_BYTES, panel_of
-from protocols.voting.parties import countable, tally_for
 from protocols.voting.readmission import BallotReadmission
 from protocols.voting.records import BallotRecord, CastRecord
 from protocols.voting.requests import Request, Request2, Request3, ballot_id

@@ -32,10 +32,10 @@ from protocols.voting.answers import (
     hashes_in,
     set_fault,
 )
+from protocols.voting.counting.parties import tally_for
 from protocols.voting.electorate import Roll, electors_in, open_bundle
 from protocols.voting.normalising import ANSWER_LIMIT, choice_of
 from protocols.voting.panels import LOT_BYTES, panel_of
-from protocols.voting.parties import tally_for
 from protocols.voting.requests import QUESTION_LIMIT, REQUEST_LIMIT, Request, ballot_id
 from protocols.voting.rules import Tally
 from protocols.voting.votes import FINALISE, Proof, decode_proof, digest_of, is_proof

@@ -113,7 +113,7 @@ class Request3(Request2, frozen=True, array_like=True, tag=THIRD_VERSION):
     """The third version of a request, whose voters sign the sources of their answers.
 
     Attributes:
-        is_independent: whether answers that share a party count only once (`parties.py`).
+        is_independent: whether answers that share a party count only once (`counting/parties.py`).
     """
 
     is_independent: bool

@@ -18,7 +18,6 @@ from collections.abc import Iterable
 
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.context import LeaderContext
-from protocols.tasks.ids import LOCAL
 from protocols.tasks.lifecycle.quoted_tasks import QuotedTasks
 from protocols.tasks.messages import JobKey, ReclaimJobs
 from protocols.tasks.options import QUEUE
@@ -27,8 +26,8 @@ from protocols.tasks.parts import Part, WorkLists
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.scheduler import pool_of
+from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.task import ACCEPTED, GONE_OUT, UNFINISHED, Task
-from protocols.tasks.state.voters import open_voter_above
 
 VOTING_MS = 60_000
 """The voting time that is assumed after a restart, until the ballot has asked its voter again."""
@@ -40,12 +39,18 @@ class KeptCalls(Part):
     """Decides which calls of this peer's voters wait for its own agents, and for how long."""
 
     def __init__(
-        self, context: LeaderContext, pools: Pools, gate: Gate, quoted: QuotedTasks
+        self,
+        context: LeaderContext,
+        local: LocalStore,
+        pools: Pools,
+        gate: Gate,
+        quoted: QuotedTasks,
     ) -> None:
         self._me = context.me
         self._store = context.store
         self._catalogue = context.catalogue
         self._outbox = context.outbox
+        self._local = local
         self._pools = pools
         self._gate = gate
         self._quoted = quoted
@@ -55,7 +60,7 @@ class KeptCalls(Part):
 
     def place(self, task: Task, now: Now) -> None:
         """Put a voter's call that is at the gate into the pool in which it is to wait."""
-        envelope, voter = task.envelope, open_voter_above(task, self._store)
+        envelope, voter = task.envelope, self._local.voter_of(task)
         slots = self._catalogue.own_slots(envelope.skill, envelope.version, envelope.requires)
         if voter is None or not slots or not _may_stay(task):
             if task.is_kept:
@@ -116,10 +121,9 @@ class KeptCalls(Part):
 def _may_stay(task: Task) -> bool:
     """Return whether a call needs neither a partition, nor another peer, nor the market."""
     envelope, bounds = task.envelope, task.bounds
-    if task.partition != LOCAL or task.kept_until == GONE_OUT:
+    # As for any call, the attempt after a failure prefers another peer.
+    if task.kept_until == GONE_OUT or task.failures or task.losses or task.avoid:
         return False
-    if task.failures or task.losses or task.avoid:
-        return False  # As for any call, the next attempt prefers another peer.
     if envelope.to or envelope.stands_for or envelope.exclusive is not None:
         return False
     if envelope.strategy == QUEUE:

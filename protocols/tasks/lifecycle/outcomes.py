@@ -50,7 +50,6 @@ from protocols.tasks.events import (
     TasksTimed,
     Timing,
 )
-from protocols.tasks.ids import LOCAL
 from protocols.tasks.lifecycle.fallbacks import (
     CANNOT_REPLAY,
     EXTRA_TRIES,
@@ -495,8 +494,8 @@ class Outcomes:
         if task.steps is not None and task.steps.mail:
             advice = f"`mesh steps {task.id} --unread` shows what was sent"
             self.warn(task, (f"{UNREAD}{unread_in_words(task.steps)}: {advice}",), now)
-        if task.envelope.sources and task.partition != LOCAL:
-            self.rely(task, of_peers(*self._leaders.replicas(task.partition)), now)
+        if task.envelope.sources and (replicas := self._leaders.replicas(task.partition)):
+            self.rely(task, of_peers(*replicas), now)
         ended = self._ended_as(task)
         ended.ends.append(end)
         ended.settled_wall = task.settled_wall = now.latest_wall_ns

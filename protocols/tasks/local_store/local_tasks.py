@@ -15,7 +15,7 @@ from protocols.tasks.context import LeaderContext
 from protocols.tasks.ids import LOCAL, drawn_hint, hint_beside, hint_for, was_drawn_for_local_store
 from protocols.tasks.lifecycle.result_watchers import ResultWatchers
 from protocols.tasks.local_store.interrupted import WAITS_FOR, InterruptedCalls
-from protocols.tasks.local_store.promotion import Promotion, group_of
+from protocols.tasks.local_store.promotion import Promotion, group_of, open_voter_above
 from protocols.tasks.local_store.shelves import Shelves
 from protocols.tasks.messages import PARTITIONS_LIMIT, JobKey
 from protocols.tasks.options import QUEUE
@@ -142,6 +142,10 @@ class LocalTasks(Part):
     def replicate_after_vote(self, task: Task) -> None:
         """Move a task as soon as possible, but not while its voter is at work."""
         self._promotion.want((task,))
+
+    def voter_of(self, task: Task) -> Task | None:
+        """Return the voter's task at the top of a task's run, if that is local and open."""
+        return open_voter_above(task, self._store)
 
     def destination(self, task: Task) -> int:
         """Return a task's partition. That of a local task follows from its id."""

@@ -27,6 +27,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
+from mesh.limits import VOTER_PRINCIPAL
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.ids import HINT_LENGTH, LOCAL, was_drawn_for_local_store
@@ -40,7 +41,6 @@ from protocols.tasks.rows.tombstones import keys_of_recorded
 from protocols.tasks.state.questions import Questions
 from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.task import RUNNING, UNFINISHED, Task
-from protocols.tasks.state.voters import open_voter_above
 
 LONG_NS = 100 * MILLISECOND_NS
 """An awaited attempt that has been out for this long is replicated."""
@@ -431,6 +431,14 @@ class Promotion(TimedPart):
                     child.id, ()
                 ):
                     assert child.partition == task.partition, "one-partition: a child is elsewhere"
+
+
+def open_voter_above(task: Task, store: ResidentTasks) -> Task | None:
+    """Return the voter's task at the top of a task's run, if that is local and has not ended."""
+    if task.envelope.principal != VOTER_PRINCIPAL:
+        return None
+    *_, top = store.lineage(task)
+    return top if top.is_voter and top.partition == LOCAL and top.state in UNFINISHED else None
 
 
 def group_of(first: Task, store: ResidentTasks) -> dict[Task, None]:

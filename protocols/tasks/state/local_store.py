@@ -53,6 +53,9 @@ class LocalStore(Protocol):
     def replicate_after_vote(self, task: Task) -> None:
         """Have a task replicated as soon as possible, but not while its voter is at work."""
 
+    def voter_of(self, task: Task) -> Task | None:
+        """Return the voter's task at the top of a task's run, if that is local and open."""
+
     def destination(self, task: Task) -> int:
         """Return the partition that a task is in, or will move to."""
 

@@ -10,8 +10,9 @@ from mesh.testing import LocalMesh
 from protocols.tasks.lifecycle.kept_calls import KeptCalls
 from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.worker import worker
-from simulations.adversaries.riggers import TokenHolder, Ventriloquist
+from simulations.adversaries.ventriloquist import Ventriloquist
 from simulations.checkers.tasks.accepted import AcceptedTasksEnd
+from simulations.handlers.token_holder import TokenHolder
 
 PEERS = [f"peer-{n}" for n in (1, 2, 3, 4)]
 TRUTH, LIE = "reject", "accept"

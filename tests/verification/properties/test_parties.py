@@ -8,7 +8,7 @@ import pytest
 from protocols import sources
 from protocols.quorum import tolerated
 from protocols.voting.answers import Answered, SignedAnswer, is_choice, with_sources
-from protocols.voting.parties import countable, deciders, tally_for
+from protocols.voting.counting.parties import countable, deciders, tally_for
 from protocols.voting.requests import Request2, Request3
 from protocols.voting.rules import number_choice, number_of
 

@@ -19,8 +19,8 @@ from protocols.identity import Ed25519Keyring, text_id
 from protocols.quorum import quorum
 from protocols.voting.answers import UNAVAILABLE, Answered, SignedAnswer, choices_in
 from protocols.voting.certificate import Decision, verify
+from protocols.voting.counting.parties import countable, deciders, sources_of
 from protocols.voting.normalising import NUMBERS, choice_of, normalised_text, number_value
-from protocols.voting.parties import countable, deciders, sources_of
 from protocols.voting.requests import Request3
 from protocols.voting.rules import CERTIFIED, NO_CHOICE, number_choice, parse_rule
 from protocols.voting.rules import tally as count

@@ -1,10 +1,9 @@
-"""Two parties that cast no false vote themselves, but feed false results to honest electors."""
+"""The holder of a worker token, whose workers feed false results to honest electors."""
 
 from collections.abc import Sequence
 from typing import Any
 
 import msgspec
-from msgspec.structs import replace
 
 from mesh.local.messages import Price, Register, SkillDeclaration, SkillPrice
 from mesh.runtime.workers.fleet import Fleet
@@ -12,47 +11,11 @@ from protocols.quotes import is_own
 from protocols.sources import of_token
 from protocols.tasks.commands import HostSkills, JobsEnded, JobsGiven
 from protocols.tasks.events import RunJob, RunJobs
-from protocols.tasks.messages import NIL, RETURNED, CacheTold, Outcome, Results, TasksEnded
+from protocols.tasks.messages import NIL, RETURNED, Outcome
 from protocols.wire import encode
-from simulations.world.adversary import Adversary
 from simulations.world.observations import JobFinished, JobHanded
 from simulations.world.peer import SimulatedPeer
 from simulations.world.world import World
-
-
-class Ventriloquist(Adversary):
-    """A peer that lies as the worker, the cache and the leader of others' tasks, and hides it.
-
-    Args:
-        truth: A result that honest handlers give.
-        lie: What it says instead, in as many bytes.
-    """
-
-    def __init__(self, truth: object, lie: object) -> None:
-        self._truth, self._lie = encode(truth), encode(lie)
-        self._decoder = msgspec.msgpack.Decoder(Results | TasksEnded | CacheTold)
-        self.lies = 0
-
-    def sending(
-        self, world: World, peer: SimulatedPeer, to: bytes, messages: tuple[bytes, ...]
-    ) -> tuple[bytes, ...]:
-        """Falsify the results in the messages of tasks, and name only their receiver as source."""
-        return tuple(self._bent(each, to) if b"tasks." in each[:12] else each for each in messages)
-
-    def _bent(self, message: bytes, to: bytes) -> bytes:
-        self.lies += self._truth in message
-        message, own = message.replace(self._truth, self._lie), (b"p" + to,)
-        try:
-            found = self._decoder.decode(message)
-        except msgspec.ValidationError:
-            return message
-        if isinstance(found, Results):
-            outcomes = tuple(replace(each, sources=own) for each in found.outcomes)
-            return encode(replace(found, outcomes=outcomes))
-        if isinstance(found, TasksEnded):
-            ends = tuple(replace(each, sources=own) for each in found.ends)
-            return encode(replace(found, ends=ends))
-        return encode(replace(found, sources=own))
 
 
 class TokenHolder:
