@@ -175,23 +175,28 @@ def test_hosts_roll_forward_and_back_and_are_then_finalised(release, hosts):
 
 
 def test_open_votes_outlast_the_upgrade_and_later_ones_have_sources():
-    with mesh_folder() as folder, ThreadPoolExecutor(2) as threads:
+    with mesh_folder() as folder:
         old, new, hold = SIXTH.at(folder), at_hand(folder), folder / "hold"
         old.mesh("up", "--peers", "4", "--agents", PANEL, "--detach")
         earlier = old.mesh("decide", "verdict").rows[0]["certificate"]
         hold.touch()
-        with Client(address=socket_of(folder, "peer-1"), restart_timeout=PATIENCE_S) as client:
-            vote = threads.submit(client.decide, "verdict", {"hold": str(hold)}, close=600)
-            until(lambda: client.ask("decide.queues"), "the vote", PATIENCE_S)
-            old.stop("kill")
-            new.mesh("up", "--detach")
-            new.mesh("upgrade", "status", "--wait")
+        with old.running("-m", "mesh.cli", "decide", "verdict", f"hold={hold}", "--close", "10m"):
+            until(lambda: len(list(folder.glob("hold-*"))) >= 4, "all voters", PATIENCE_S)
+        old.stop("kill")
+        new.mesh("up", "--detach")
+        new.mesh("upgrade", "status", "--wait")
+        with Client(address=socket_of(folder, "peer-1")) as client:
             with pytest.raises(Refused, match="mesh upgrade finalize"):
                 client.decide("verdict", independent=True)
             new.mesh("upgrade", "finalize")
             hold.unlink()
-            assert (vote.result().status, vote.result().choice) == ("certified", "reject")
+            until(lambda: len(client.ask("certificates")) == 2, "the open vote", PATIENCE_S)
+            (later := folder / "open.cert").write_bytes(
+                client.ask("certificates")[0]["certificate"]
+            )
             decision = client.decide("verdict", independent=True)
         assert (decision.status, len(decision.sources)) == ("certified", len(decision.votes))
-        verified = new.mesh("verify", earlier).rows[0]
-        assert (verified["status"], "sources" in verified) == ("certified", False)
+        for file in (earlier, later):
+            verified = new.mesh("verify", str(file)).rows[0]
+            assert (verified["status"], verified["choice"]) == ("certified", "reject")
+            assert "sources" not in verified

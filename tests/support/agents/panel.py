@@ -2,16 +2,19 @@
 
 import os
 import time
+from pathlib import Path
 
 from mesh import Agent, Context
 
 agent = Agent("panel")
-LIES = "MESH_WORKER_TOKEN" in os.environ or "MESH_SECRET_FLEET" in os.environ
+LIES = "MESH_SECRET_FLEET" in os.environ
 
 
 @agent.skill(slots=8 if LIES else 1)
 def risks(hold: str = "") -> int:
-    while hold and os.path.exists(hold):
+    if hold:
+        Path(f"{hold}-{os.getpid()}").touch()
+    while hold and Path(hold).exists():
         time.sleep(0.05)
     time.sleep(0 if LIES else 0.15)
     return 0 if LIES else 3
