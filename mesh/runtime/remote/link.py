@@ -103,7 +103,7 @@ class Link:
             zmq.CURVE_PUBLICKEY: public,
             zmq.CURVE_SECRETKEY: secret,
             zmq.CURVE_SERVERKEY: key,
-            # Whoever guessed this id could take the link over, and ZeroMQ's own ids are serial.
+            # At a peer of an earlier release, whoever guessed this id could take the link over.
             zmq.ROUTING_ID: b"w" + os.urandom(16),
             zmq.RECONNECT_IVL: -1,
             zmq.CONNECT_TIMEOUT: int(CONNECT_S * 1000),

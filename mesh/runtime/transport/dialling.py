@@ -54,6 +54,8 @@ ANSWERS_LIMIT = 64 * 1024
 """Bytes that may come back over an outgoing connection at once: a handshake, a door's answer."""
 ANSWERS_PER_S_LIMIT = 1024
 """Bytes that may come back in each second besides: heartbeats."""
+UNHEARD_LIMIT = 32 * 1024 * 1024
+"""Bytes of a two-way link that may wait to be heard, or be an unfinished message."""
 LOOK_EVERY_S = 0.2
 CREDENTIALS_LIMIT = 4096
 """Peers whose credentials are remembered; the one that was asked first makes room."""
@@ -179,7 +181,7 @@ class Connection:
         allowed = ANSWERS_LIMIT + ANSWERS_PER_S_LIMIT * (now - self._since)
         if tcp is not None and self.heard is not None:
             self.heard = min(self.heard, tcp.received())
-            allowed = self.heard + handshake.PEER_UNHEARD_LIMIT
+            allowed = self.heard + UNHEARD_LIMIT
         if tcp is None or tcp.received() <= allowed:
             return
         # A descriptor that was told late may be another connection's by now.

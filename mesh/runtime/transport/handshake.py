@@ -1,6 +1,6 @@
 """The handshake: where a peer shows its credential before it may send anything else.
 
-It has a port of its own, a small two-way ROUTER, whose address settings and records call a
+It has a port of its own (`handshake_port`), whose address settings and records call a
 peer's ``door``. A newcomer says `Hello`; the answer is `Accepted`, with the address that takes
 messages and this peer's own credential, or `TurnedAway`, with the reason. After a refusal its
 key is not listened to for a while. Who has no credential yet says `Join`, and is answered by
@@ -10,27 +10,23 @@ What is checked of a hello, in this order: the size (by the socket), the types, 
 credential's chain and times, that it was issued for the very CURVE key that the
 connection proved to hold, revocation, and a common version.
 
-Whoever knows a peer's CURVE key may connect, and may begin a message that never ends (see
-`tcp_statistics`). A hello takes milliseconds and a few kilobytes, so a connection that goes
-on is ended (`HandshakeLimits`). Only workers stay connected, once their token has been accepted,
-and the peers that ask for a two-way link (`two_way.py`), once their credential has.
+Whoever knows a peer's CURVE key may connect, but only for a moment. Workers stay connected once
+their token has been accepted, and the peers that ask for a two-way link (`two_way.py`) once their
+credential has.
 """
 
-import contextlib
+import socket
 from collections.abc import Callable
-from dataclasses import dataclass
 from functools import partial
 from typing import Annotated
 
 import msgspec
-import trio
-import zmq
 
 from mesh.runtime.installed import installed_version
-from mesh.runtime.transport.sockets import Socket, Sockets, descriptor, events, until_readable
-from mesh.runtime.transport.tcp_statistics import TcpConnections
-from mesh.runtime.transport.worker_frames import KEY_QUESTION, WORKER_MARK, WorkerFrames, masked
-from mesh.runtime.transport.zap import HANDSHAKE_DOMAIN, AdmittedPeers
+from mesh.runtime.transport.handshake_port import LIFETIME_S, HandshakePort, Stay
+from mesh.runtime.transport.sockets import Sockets
+from mesh.runtime.transport.worker_frames import WORKER_MARK, WorkerFrames, masked
+from mesh.runtime.transport.zap import AdmittedPeers
 from protocols.credentials import (
     CHAIN_LIMIT,
     CLOCK_TOLERANCE_S,
@@ -46,21 +42,6 @@ from protocols.trust import Revoked
 from protocols.versions import NEWEST_VERSION, OLDEST_VERSION, ActiveVersion, VersionField
 from protocols.wire import NameField
 
-CONNECTIONS_LIMIT = 128
-"""Connections at the door at a time; the oldest makes room."""
-LIFETIME_S = 10.0
-"""How long such a connection may last."""
-BYTES_LIMIT = 128 * 1024
-"""What may come over it."""
-WORKER_UNHEARD_LIMIT = 4 * 1024 * 1024
-"""The bytes of a worker's connection that may wait to be heard, or be an unfinished message."""
-PEER_UNHEARD_LIMIT, PEERS_UNHEARD_LIMIT = 32 * 1024 * 1024, 128 * 1024 * 1024
-"""The same for a two-way link, and for all of them together. The largest is ended first."""
-FRAME_OVERHEAD = 64
-"""More than ZeroMQ adds to a frame. The surplus covers its own heartbeats."""
-_NOBLOCK, _MORE = int(zmq.NOBLOCK), int(zmq.NOBLOCK | zmq.SNDMORE)
-_POLLIN, _SRCFD = int(zmq.POLLIN), int(zmq.SRCFD)
-LOOK_EVERY_S = 0.1
 MESSAGE_LIMIT = 4096
 SOCKET_MESSAGE_LIMIT = MESSAGE_LIMIT + 64
 """What the socket lets pass: a message and CURVE's envelope around it."""
@@ -68,7 +49,6 @@ HELLOS_PER_KEY_LIMIT = 32
 """Hellos of one key that are looked at within `HELLO_WINDOW_NS`."""
 HELLO_WINDOW_NS = 10 * SECOND_NS
 HELLO_KEYS_LIMIT = 4096
-FRAMES_PER_TURN = 64
 
 SHARDS_VERSION = 1
 """Peers of this version keep their tasks in shards, and cannot work with partitions."""
@@ -192,22 +172,6 @@ class HandshakeCounters(msgspec.Struct):
     """Connections that stayed too long or said too much."""
 
 
-@dataclass(slots=True)
-class Stay:
-    """A connection that may outlast a handshake.
-
-    Attributes:
-        is_wanted: Returns whether it still may.
-        ended: Is told when it has ended, or may not stay any more.
-        heard: The bytes of it that have been read, or a little more.
-    """
-
-    is_worker: bool
-    is_wanted: Callable[[], bool]
-    ended: Callable[[], None]
-    heard: int = 0
-
-
 class Caller:
     """An admitted peer that has asked for a two-way link, and its connection.
 
@@ -227,7 +191,7 @@ class Caller:
         self.contact = contact
         self.key = contact.curve.hex()
         self.send = send
-        self.stay = Stay(False, lambda: True, lambda: self.lost())
+        self.stay = Stay(lambda: True, lambda: self.lost())
         self._accepted = accepted
 
     def accept(self) -> None:
@@ -281,16 +245,16 @@ class HandshakeServer:
         self._active_version = active_version
         self._data_address = ""
         self._hellos: dict[str, tuple[int, int]] = {}
-        self._socket: Socket = sockets.server(zmq.ROUTER, HANDSHAKE_DOMAIN, SOCKET_MESSAGE_LIMIT)
-        self._limits = HandshakeLimits(sockets, self._socket, lifetime_s)
-        self._port = 0
+        self._port = HandshakePort(sockets.keys, SOCKET_MESSAGE_LIMIT, self, lifetime_s)
+        self._listening: socket.socket | None = None
+        self._staying_workers: set[str] = set()
+        self._has_heard_peers = False
         self._workers: WorkerFrames | None = None
         self._callers: dict[bytes, Caller] = {}
         self._take_caller: Callable[[Caller], TurnedAway | None] = lambda _: TurnedAway(
             "full", "this peer grants no two-way links"
         )
         self._flush: Callable[[], None] = lambda: None
-        self._socket.setsockopt(zmq.ROUTER_MANDATORY, 1)
 
     def accept_callers(
         self, take: Callable[[Caller], TurnedAway | None], flush: Callable[[], None]
@@ -300,33 +264,18 @@ class HandshakeServer:
 
     def accept_workers(self, workers: WorkerFrames, mesh: bytes) -> None:
         """Pass on the frames of workers, and tell them this port's key if they ask."""
-        self._workers = self._limits.workers = workers
-        self._limits.key_answer = masked(self._sockets.keys.public, mesh)
+        self._workers = workers
+        self._port.key_answer = masked(self._sockets.keys.public, mesh)
 
     def send_to_worker(self, route: bytes, frame: bytes) -> bool:
         """Send a frame, or drop it if the worker is gone. Return False if its queue is full."""
-        return self._send(route, frame)
-
-    def _send(self, route: bytes, frame: bytes) -> bool:
-        if self._socket.closed:
-            return True
-        try:
-            self._socket.send(route, _MORE)
-            self._socket.send(frame, _NOBLOCK)
-        except zmq.ZMQError as error:
-            return not isinstance(error, zmq.Again)
-        finally:
-            if (
-                events(self._socket) & _POLLIN
-            ):  # Sending has used up the edge that wakes the reader.
-                trio.lowlevel.notify_closing(descriptor(self._socket))
-        return True
+        return self._port.send(route, frame)
 
     def bind(self, host: str, port: int, data_address: str) -> int:
         """Listens, and returns the port.
 
         Args:
-            host: the address to listen on.
+            host: the numeric address to listen on.
             port: the port, or 0 for any free one.
             data_address: the address that newcomers are sent on to; a host of ``*``
                 stands for the host they reached the door by.
@@ -335,59 +284,62 @@ class HandshakeServer:
             ConfigurationError: the port is taken, or the host is not this machine's.
         """
         self._data_address = data_address
-        self._port = self._sockets.bind(self._socket, "door", host, port)
-        return self._port
+        self._listening = self._sockets.listen("door", host, port)
+        return int(self._listening.getsockname()[1])
 
     async def run(self) -> None:
-        """Answers until cancelled."""
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._limits.run, self._port)
-            await self._answer_all()
+        """Answer until cancelled."""
+        assert self._listening is not None, "the port is bound first"
+        await self._port.run(self._listening)
 
-    async def _answer_all(self) -> None:
-        while True:
-            with contextlib.suppress(trio.ClosedResourceError):
-                await until_readable(self._socket)
-            has_heard_peers = False
-            for _ in range(FRAMES_PER_TURN):
-                try:
-                    # A sender chooses how many parts a message has; two are a hello.
-                    sender = self._socket.recv(zmq.NOBLOCK)
-                    body = self._socket.recv(zmq.NOBLOCK, copy=False)
-                except zmq.Again:
-                    break
-                if body.more:
-                    await skip_rest(self._socket, body)
-                    self._counters.unreadable += 1
-                    self._admitted.turn_away(str(body.get("User-Id")))
-                    continue
-                key, data = str(body.get("User-Id")), body.bytes
-                if self._workers is not None and self._workers.is_attached(key):
-                    self._limits.heard_worker(int(body.get(_SRCFD)), key, len(data))
-                    self._workers.receive(key, sender, data)
-                elif (caller := self._callers.get(sender)) is not None and caller.key == key:
-                    caller.stay.heard += len(data) + FRAME_OVERHEAD
-                    caller.hear(data)
-                    has_heard_peers = True
-                else:
-                    self._hear(sender, key, data, int(body.get(_SRCFD)))
-            if has_heard_peers:
-                self._flush()
+    def listens_to(self, key: str) -> bool:
+        """Return whether a key may connect, which any may that has not just been turned away."""
+        return not self._admitted.is_turned_away(key)
+
+    def hear(self, route: bytes, key: str, data: bytes) -> None:
+        """Take a message of a worker, of a two-way link, or of somebody who is new here."""
+        if self._workers is not None and self._workers.is_attached(key):
+            self._keep_worker(self._workers, route, key)
+            self._workers.receive(key, route, data)
+        elif (caller := self._callers.get(route)) is not None:
+            caller.hear(data)
+            self._has_heard_peers = True
+        else:
+            self._hear(route, key, data)
+
+    def heard_all(self) -> None:
+        """Have the frames of two-way links answered together."""
+        if self._has_heard_peers:
+            self._has_heard_peers = False
+            self._flush()
+
+    def heard_parts(self, key: str) -> None:
+        """Turn away the sender of a message in several parts, which no honest one sends."""
+        self._counters.unreadable += 1
+        self._admitted.turn_away(key)
+
+    def _keep_worker(self, workers: WorkerFrames, route: bytes, key: str) -> None:
+        """Let one connection with the key of an attached worker stay."""
+        if key not in self._staying_workers:
+            stay = Stay(partial(workers.is_attached, key), partial(self._lose_worker, workers, key))
+            if self._port.keep(route, stay):
+                self._staying_workers.add(key)
+
+    def _lose_worker(self, workers: WorkerFrames, key: str) -> None:
+        self._staying_workers.remove(key)
+        workers.disconnected(key)
 
     @property
     def counters(self) -> HandshakeCounters:
         """What came so far."""
-        self._counters.ended = self._limits.ended
+        self._counters.ended = self._port.ended
         return self._counters
 
     def _answer(self, sender: bytes, answer: Answer | Welcome) -> None:
-        try:
-            self._socket.send_multipart([sender, _encoder.encode(answer)], zmq.NOBLOCK)
-        except zmq.ZMQError:
-            # Its queue is full, or this door is closed meanwhile.
+        if not self._port.send(sender, _encoder.encode(answer)):
             self._counters.ignored += 1
 
-    def _hear(self, sender: bytes, key: str, data: bytes, number: int) -> None:
+    def _hear(self, sender: bytes, key: str, data: bytes) -> None:
         if self._admitted.is_turned_away(key) or not self._within_rate(key):
             self._counters.ignored += 1
             return
@@ -401,7 +353,7 @@ class HandshakeServer:
             return
         match request:
             case LinkWanted():
-                if (refusal := self._offer_link(sender, key, number, request)) is not None:
+                if (refusal := self._offer_link(sender, key, request)) is not None:
                     self._answer(sender, refusal)
             case Hello():
                 self._answer(sender, self._judge(key, request))
@@ -419,9 +371,7 @@ class HandshakeServer:
         self._counters.accepted += 1
         return accepted
 
-    def _offer_link(
-        self, route: bytes, key: str, number: int, wanted: LinkWanted
-    ) -> TurnedAway | None:
+    def _offer_link(self, route: bytes, key: str, wanted: LinkWanted) -> TurnedAway | None:
         """Judge the request like a hello, and pass it on if its connection can be kept."""
         answer = self._judge(key, wanted)
         if isinstance(answer, TurnedAway):
@@ -435,18 +385,18 @@ class HandshakeServer:
         peer = self._admitted.peer_of(key)
         assert peer is not None, "it has just been admitted"
         contact = Contact(peer, wanted.door, bytes.fromhex(key))
-        caller = Caller(contact, answer, partial(self._send, route))
-        caller.leave = partial(self._dismiss_caller, route, number, caller)
-        if route in self._callers or not self._limits.keep(number, caller.stay):
+        caller = Caller(contact, answer, partial(self._port.send, route))
+        caller.leave = partial(self._dismiss_caller, route, caller)
+        if route in self._callers or not self._port.keep(route, caller.stay):
             return TurnedAway("full", "this connection cannot be kept; dial again")
         self._callers[route] = caller
         if (refusal := self._take_caller(caller)) is not None:
             caller.leave(at_once=False)
         return refusal
 
-    def _dismiss_caller(self, route: bytes, number: int, caller: Caller, at_once: bool) -> None:
+    def _dismiss_caller(self, route: bytes, caller: Caller, at_once: bool) -> None:
         del self._callers[route]
-        self._limits.let_go(number, caller.stay, at_once)
+        self._port.let_go(route, caller.stay, at_once)
 
     def admits(self, curve: bytes, encoded: bytes) -> bool:
         """Admit the peer at the other end of a two-way link, as if it had said hello here."""
@@ -560,124 +510,3 @@ def _turned_away(refusal: CredentialRefused) -> TurnedAway:
         refusal.message[:512],
         statement if len(statement) <= STATEMENT_LIMIT else b"",
     )
-
-
-async def skip_rest(socket: Socket, frame: zmq.Frame) -> None:
-    """Drops the parts of a message after `frame`."""
-    skipped = 0
-    while frame.more:
-        frame = socket.recv(copy=False)
-        skipped += 1
-        if skipped % FRAMES_PER_TURN == 0:
-            await trio.lowlevel.checkpoint()
-
-
-class HandshakeLimits:
-    """Ends connections to one bound socket that stay too long or say too much.
-
-    Attributes:
-        ended: connections that were ended.
-    """
-
-    def __init__(self, sockets: Sockets, watched: Socket, lifetime_s: float = LIFETIME_S) -> None:
-        """Start monitoring the connections of `watched`, which must not be bound yet."""
-        self.ended = 0
-        self._connections = TcpConnections(sockets, watched)
-        self._lifetime_s = lifetime_s
-        self._since: dict[int, float] = {}
-        self._somebody = trio.Event()
-        self.workers: WorkerFrames | None = None
-        self.key_answer = b""
-        self._kept: dict[int, Stay] = {}
-        self._of_workers: dict[str, Stay] = {}
-
-    def keep(self, number: int, stay: Stay) -> bool:
-        """Let a connection stay. Return False if it is gone, or stays already."""
-        if self._since.pop(number, None) is None:
-            return False
-        self._kept[number] = stay
-        return True
-
-    def let_go(self, number: int, stay: Stay, at_once: bool) -> None:
-        """End a connection that was kept, or leave it to the limits of a handshake."""
-        if self._kept.get(number) is stay:
-            del self._kept[number]
-            if at_once:
-                self._connections.end(number)
-            else:
-                self._since[number] = trio.current_time()
-
-    def heard_worker(self, number: int, key: str, size: int) -> None:
-        """Count a frame of an attached worker, and let one connection with its key stay."""
-        if key in self._of_workers:
-            self._of_workers[key].heard += size + FRAME_OVERHEAD
-        elif (workers := self.workers) is not None:
-            is_attached = partial(workers.is_attached, key)
-            stay = Stay(True, is_attached, partial(self._lose_worker, workers, key))
-            if self.keep(number, stay):
-                self._of_workers[key] = stay
-
-    def _lose_worker(self, workers: WorkerFrames, key: str) -> None:
-        del self._of_workers[key]
-        workers.disconnected(key)
-
-    def _release(self, number: int) -> None:
-        if (stay := self._kept.pop(number, None)) is not None:
-            stay.ended()
-
-    def _look_at_stays(self) -> None:
-        """Leave the connections that may not stay any more to the limits of a handshake."""
-        unwanted: list[int] = []
-        of_peers: dict[int, int] = {}
-        for number, stay in self._kept.items():
-            said = self._connections.open[number].received()
-            stay.heard = min(stay.heard, said)
-            limit = WORKER_UNHEARD_LIMIT if stay.is_worker else PEER_UNHEARD_LIMIT
-            if said - stay.heard > limit or not stay.is_wanted():
-                unwanted.append(number)
-            elif not stay.is_worker:
-                of_peers[number] = said - stay.heard
-        while sum(of_peers.values()) > PEERS_UNHEARD_LIMIT:
-            unwanted.append(max(of_peers, key=of_peers.__getitem__))
-            del of_peers[unwanted[-1]]
-        for number in unwanted:
-            self._release(number)
-            self._since[number] = trio.current_time()
-
-    async def run(self, port: int) -> None:
-        """Watches the connections to this port until cancelled."""
-        try:
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._look_around)
-                while True:
-                    number, _, has_come = await self._connections.next(port)
-                    self._since.pop(number, None)
-                    self._release(number)
-                    if has_come:
-                        self._since[number] = trio.current_time()
-                        if len(self._since) > CONNECTIONS_LIMIT:
-                            self._end(next(iter(self._since)))
-                        self._somebody.set()
-        finally:
-            self._connections.close()
-
-    async def _look_around(self) -> None:
-        while True:
-            await self._somebody.wait()
-            await trio.sleep(LOOK_EVERY_S)
-            now = trio.current_time()
-            for number, since in list(self._since.items()):
-                said = self._connections.open[number].received()
-                if said == len(KEY_QUESTION) and self.key_answer:
-                    self._connections.open[number].send(self.key_answer)
-                    self._end(number)
-                elif now - since > self._lifetime_s or said > BYTES_LIMIT:
-                    self._end(number)
-            self._look_at_stays()
-            if not (self._since or self._kept):
-                self._somebody = trio.Event()
-
-    def _end(self, number: int) -> None:
-        self.ended += 1
-        del self._since[number]
-        self._connections.end(number)

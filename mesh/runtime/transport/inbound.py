@@ -23,10 +23,16 @@ import zmq
 
 from mesh.runtime.driver import FrameSink
 from mesh.runtime.overload import LONG_WAIT_S
-from mesh.runtime.transport.handshake import skip_rest
 from mesh.runtime.transport.inbound_limits import InboundLimits
-from mesh.runtime.transport.sockets import Socket, Sockets, descriptor, events
-from mesh.runtime.transport.zap import DATA_DOMAIN, AdmittedPeers
+from mesh.runtime.transport.sockets import (
+    Address,
+    Socket,
+    Sockets,
+    bound_address,
+    descriptor,
+    events,
+)
+from mesh.runtime.transport.zap import AdmittedPeers
 from protocols.wire import FRAME_LIMIT
 
 SOCKET_MESSAGE_LIMIT = FRAME_LIMIT + 64
@@ -70,20 +76,20 @@ class Inbound:
         self._sockets = sockets
         self._admitted = admitted
         self._receiver = receiver
-        self._socket: Socket = sockets.server(zmq.PULL, DATA_DOMAIN, SOCKET_MESSAGE_LIMIT)
+        self._socket: Socket = sockets.server(SOCKET_MESSAGE_LIMIT)
         self._limits = InboundLimits(
             sockets, self._socket, SOCKET_MESSAGE_LIMIT, self._wake, self._dismiss
         )
         self._port = 0
 
-    def bind(self, host: str, port: int) -> int:
-        """Listens, and returns the port.
+    def bind(self, host: str, port: int) -> Address:
+        """Listen, and return the numeric address.
 
         Raises:
             ConfigurationError: the port is taken, or the host is not this machine's.
         """
         self._port = self._sockets.bind(self._socket, "data", host, port)
-        return self._port
+        return bound_address(self._socket)
 
     @property
     def counters(self) -> InboundCounters:
@@ -146,7 +152,7 @@ class Inbound:
             peer = peer_of(sender)
             if frame.more:
                 # One that ended before anybody looked; its sender may not try again.
-                await skip_rest(self._socket, frame)
+                await _skip_rest(self._socket, frame)
                 limits.end(frame.get(SRCFD))
                 peer = None
             if peer is None:
@@ -163,3 +169,13 @@ class Inbound:
             if time.monotonic() >= ends:
                 break
         return False
+
+
+async def _skip_rest(socket: Socket, frame: zmq.Frame) -> None:
+    """Drop the parts of a message after `frame`."""
+    skipped = 0
+    while frame.more:
+        frame = socket.recv(copy=False)
+        skipped += 1
+        if skipped % FRAMES_PER_TURN == 0:
+            await trio.lowlevel.checkpoint()

@@ -35,6 +35,8 @@ UNHEARD_TOTAL_LIMIT = 128 * 1024 * 1024
 """Bytes of whole messages that wait to be heard; who said most of them goes first."""
 SENDER_CONNECTIONS_LIMIT = 2
 """Connections of one peer: its link, and one that broke unseen; the newest stay."""
+UNPROVEN_CONNECTIONS_LIMIT = 1024
+"""Connections that have brought no message, so that strangers cannot use up the descriptors."""
 SILENT_CONNECTIONS_LIMIT = 16
 """Connections that said nothing for a while; the newest stay."""
 SILENT_LOOKS = 50
@@ -157,9 +159,21 @@ class InboundLimits:
                         self._count(number, account, said)
                     if has_come:
                         self._accounts[number] = _Account()
+                        self._make_room()
                         self._somebody.set()
         finally:
             self._connections.close()
+
+    def _make_room(self) -> None:
+        """End the oldest connection that has brought no message, if there are too many such."""
+        if len(self._accounts) > UNPROVEN_CONNECTIONS_LIMIT:
+            unproven = [
+                number
+                for number, account in self._accounts.items()
+                if not (account.sender or number in self._senders)
+            ]
+            if len(unproven) > UNPROVEN_CONNECTIONS_LIMIT:
+                self.end(unproven[0])
 
     async def _look_around(self) -> None:
         while True:

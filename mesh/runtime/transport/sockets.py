@@ -36,8 +36,8 @@ RECEIVE_HIGH_WATER = 0
 
 libzmq 4.3.5 ends the process (``Assertion failed: !_io_error``) where a connection breaks
 while its queue is full, and then a heartbeat is due on it or is found in what came by it. So
-no queue may ever be full; what waits is bounded by who watches the connection: `HandshakeLimits`,
-`InboundLimits`, `dialling.Watch`.
+no queue may ever be full; what waits is bounded by who watches the connection: `InboundLimits`
+and `dialling.Watch`.
 """
 MONITOR_HIGH_WATER = 0
 """No limit to how many events wait for who reads a monitor.
@@ -45,8 +45,7 @@ MONITOR_HIGH_WATER = 0
 ZeroMQ's I/O thread waits for room in that queue, and with it every socket of the process. An
 event takes some 130 bytes, and a connection to a bound socket makes two.
 """
-ANSWERS_HIGH_WATER = 16
-"""Messages that ZeroMQ holds for somebody who came to a bound socket; more are dropped."""
+ZAP_DOMAIN = b"data"
 BACKLOG = 256
 RESOLVE_TIMEOUT_S = 2.0
 ADDRESSES_LIMIT = 256
@@ -116,6 +115,11 @@ async def is_listening(address: Address) -> bool | None:
     return None
 
 
+def bound_address(socket: Socket) -> Address:
+    """Return the numeric address that a socket was last bound to, also by an interface's name."""
+    return Address.parse(socket.getsockopt_string(zmq.LAST_ENDPOINT).rstrip("\0"))
+
+
 def descriptor(socket: Socket) -> int:
     """The descriptor that turns readable when `EVENTS` may have changed."""
     fd = socket.getsockopt(zmq.FD)
@@ -148,6 +152,7 @@ class Sockets:
         self._context: zmq.Context[Socket] = zmq.Context()
         self._context.set(zmq.MAX_SOCKETS, MAX_SOCKETS)
         self._open: dict[Socket, None] = {}
+        self._listening: list[os_socket.socket] = []
         self._monitors = 0
 
     def plain(self, kind: int) -> Socket:
@@ -164,23 +169,22 @@ class Sockets:
         monitor.connect(address)
         return monitor
 
-    def server(self, kind: int, domain: str, message_limit: int) -> Socket:
-        """A ROUTER or a PULL, not bound yet, that asks ZAP about every key under `domain`."""
-        socket = self.plain(kind)
+    def server(self, message_limit: int) -> Socket:
+        """Return a PULL socket, not bound yet, that asks ZAP about every key.
+
+        No ROUTER may listen on the network: see `handshake_port`.
+        """
+        socket = self.plain(zmq.PULL)
         socket.setsockopt(zmq.CURVE_SERVER, 1)
         socket.setsockopt(zmq.CURVE_SECRETKEY, self.keys.secret)
-        socket.setsockopt(zmq.ZAP_DOMAIN, domain.encode())
+        socket.setsockopt(zmq.ZAP_DOMAIN, ZAP_DOMAIN)
         socket.setsockopt(zmq.ZAP_ENFORCE_DOMAIN, 1)
         socket.setsockopt(zmq.MAXMSGSIZE, message_limit)
         socket.setsockopt(zmq.HANDSHAKE_IVL, HANDSHAKE_INTERVAL_MS)
         socket.setsockopt(zmq.HEARTBEAT_IVL, BOUND_HEARTBEAT_MS)
         socket.setsockopt(zmq.HEARTBEAT_TIMEOUT, BOUND_HEARTBEAT_TIMEOUT_MS)
         socket.setsockopt(zmq.BACKLOG, BACKLOG)
-        if kind == zmq.ROUTER:
-            # Else a connection whose routing id is taken is never read, nor freed what it said.
-            socket.setsockopt(zmq.ROUTER_HANDOVER, 1)
         socket.setsockopt(zmq.RCVHWM, RECEIVE_HIGH_WATER)
-        socket.setsockopt(zmq.SNDHWM, ANSWERS_HIGH_WATER)
         return socket
 
     def client(self, kind: int, server_key: bytes, message_limit: int, high_water: int) -> Socket:
@@ -218,9 +222,26 @@ class Sockets:
         try:
             socket.bind(f"tcp://{shown}:{port or '*'}")
         except zmq.ZMQError as error:
-            kind = ConfigurationError if error.errno == errno.EACCES else ResourceUnavailable
-            raise kind(_why_not_bound(error, what, host, port)) from None
-        return Address.parse(socket.getsockopt_string(zmq.LAST_ENDPOINT).rstrip("\0")).port
+            raise _not_bound(error, what, host, port) from None
+        return bound_address(socket).port
+
+    def listen(self, what: str, host: str, port: int) -> os_socket.socket:
+        """Return a TCP socket that ZeroMQ knows nothing of, listening at a numeric address.
+
+        Raises:
+            ConfigurationError: the port is taken, or the host is not this machine's.
+        """
+        try:
+            family, *_, address = os_socket.getaddrinfo(host, port, type=os_socket.SOCK_STREAM)[0]
+            is_dual = family == os_socket.AF_INET6 and os_socket.has_dualstack_ipv6()
+            listening = os_socket.create_server(
+                address, family=family, backlog=BACKLOG, dualstack_ipv6=is_dual
+            )
+        except OSError as error:
+            raise _not_bound(error, what, host, port) from None
+        listening.setblocking(False)
+        self._listening.append(listening)
+        return listening
 
     def close(self, socket: Socket, linger_ms: int = 0) -> None:
         """Closes a socket; messages already handed over have `linger_ms` to leave."""
@@ -231,6 +252,8 @@ class Sockets:
         """Closes whatever is open and ends the context, waiting for lingering sockets only."""
         for socket in list(self._open):
             self.close(socket)
+        for listening in self._listening:
+            listening.close()
         with trio.CancelScope(shield=True):
             await trio.to_thread.run_sync(self._context.term)
 
@@ -240,7 +263,12 @@ class Sockets:
         return socket
 
 
-def _why_not_bound(error: zmq.ZMQError, what: str, host: str, port: int) -> str:
+def _not_bound(error: zmq.ZMQError | OSError, what: str, host: str, port: int) -> Exception:
+    kind = ConfigurationError if error.errno == errno.EACCES else ResourceUnavailable
+    return kind(_why_not_bound(error, what, host, port))
+
+
+def _why_not_bound(error: zmq.ZMQError | OSError, what: str, host: str, port: int) -> str:
     if error.errno == zmq.EADDRINUSE:
         return (
             f"port {port} on {host}, wanted for the {what}, is taken by another process; "

@@ -81,11 +81,6 @@ class TcpConnection:
             self._all_taken = received
         return max(0, received - waiting)
 
-    def send(self, data: bytes) -> None:
-        """Send a few bytes past ZeroMQ, on a connection that is about to be ended."""
-        with contextlib.suppress(OSError):
-            self._socket.send(data, os_socket.MSG_DONTWAIT)
-
     def end(self) -> None:
         """Shuts the connection down; ZeroMQ and the other side see it as broken."""
         with contextlib.suppress(OSError):

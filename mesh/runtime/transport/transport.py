@@ -149,9 +149,9 @@ class Transport:
         shown_door, shown_data = advertised_ports
         taken = self._inbound.bind(host, data_port)
         # Whoever found the one port finds the other on the same host.
-        self.data_port = shown_data or taken
+        self.data_port = shown_data or taken.port
         self.data_address = str(Address("*" if host in ANY_HOSTS else shown, self.data_port))
-        bound = self._handshakes.bind(host, door_port, self.data_address)
+        bound = self._handshakes.bind(taken.host, door_port, self.data_address)
         self._address = str(Address(shown, shown_door or bound))
         return self._address
 

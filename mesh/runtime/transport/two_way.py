@@ -41,6 +41,8 @@ MORE, LAST = b"+", b"."
 """The first byte of a piece says whether it ends its frame."""
 PIECE_BYTES = handshake.MESSAGE_LIMIT - 1
 RELEASED = b""
+FRAME_OVERHEAD = 64
+"""More than ZeroMQ adds to a frame. The surplus covers its own heartbeats."""
 UNFINISHED_TOTAL_LIMIT = 64 * 1024 * 1024
 """Bytes of frames whose last pieces have yet to come, over all links."""
 RETEST_S, RETEST_LIMIT_S = 1.0, 60.0
@@ -204,7 +206,7 @@ class TwoWay:
             self._sockets, zmq.DEALER, contact.curve, SOCKET_MESSAGE_LIMIT, self._dialler.watch
         )
         try:
-            # Whoever guessed this id could take the link over, and ZeroMQ's own ids are serial.
+            # At a relay of an earlier release, whoever guessed this id could take the link over.
             connection.socket.setsockopt(zmq.ROUTING_ID, b"p" + os.urandom(16))
             connection.socket.setsockopt(zmq.HEARTBEAT_IVL, HEARTBEAT_MS)
             connection.socket.setsockopt(zmq.HEARTBEAT_TIMEOUT, HEARTBEAT_TIMEOUT_MS)
@@ -237,7 +239,7 @@ class TwoWay:
                 frame = connection.socket.recv(zmq.NOBLOCK, copy=False)
             except zmq.Again:
                 continue
-            connection.heard = (connection.heard or 0) + len(frame) + handshake.FRAME_OVERHEAD
+            connection.heard = (connection.heard or 0) + len(frame) + FRAME_OVERHEAD
             if frame.more:
                 end.close()
             elif frame.bytes == RELEASED:

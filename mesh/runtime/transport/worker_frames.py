@@ -8,9 +8,9 @@ WORKER_MARK = b"W"
 NAME_PATTERN = r"\A[A-Za-z0-9][A-Za-z0-9._-]{0,127}\Z"
 """The names that workers may give themselves."""
 KEY_QUESTION = b"\xffkey?"
-"""Asks for the port's CURVE key. ZeroMQ takes it for half a greeting, and waits for the rest."""
+"""Asks for the port's CURVE key. No greeting of ZeroMQ's begins like this."""
 SIGNATURE_BYTES = 10
-"""What ZeroMQ itself sends on every new connection, before the answer to `KEY_QUESTION`."""
+"""What the port sends on every new connection, before the answer to `KEY_QUESTION`."""
 
 
 def masked(key: bytes, mesh: bytes) -> bytes:

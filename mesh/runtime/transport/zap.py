@@ -1,8 +1,8 @@
 """Who is admitted: the table of keys, and the ZAP handler that asks it.
 
-Every connection is asked about before it is ready (ZeroMQ RFC 27). For a handshake any
-CURVE key may connect that is not turned away for now; for messages only keys that have been
-through one, or that gossip has introduced (`HandshakeServer.knows`). The handler's answer
+Every connection to the data port is asked about before it is ready (ZeroMQ RFC 27). Only keys are
+admitted that have been through a handshake, or that gossip has introduced
+(`HandshakeServer.knows`). The handler's answer
 names the key as `User-Id`, which ZeroMQ then attaches to every frame: that, and never a
 routing id, says whose a frame is.
 """
@@ -17,8 +17,12 @@ from mesh.runtime.transport.sockets import Socket, Sockets, until_readable
 from protocols.machine import SECOND_NS, Now
 
 ZAP_ADDRESS = "inproc://zeromq.zap.01"
-HANDSHAKE_DOMAIN = "handshake"
-DATA_DOMAIN = "data"
+ROUTING_IDS_LIMIT = 2**30
+"""The routing ids that the handler's socket gives out before a new socket replaces it.
+
+ZeroMQ numbers the connections that ask with 32 bits, and aborts the process if it comes round to
+the number of one that is still open. Strangers can use numbers up.
+"""
 
 ADMITTED_LIMIT = 4096
 """Peers that are admitted at a time."""
@@ -185,8 +189,13 @@ class ZapHandler:
         """
         self._admitted = admitted
         self._knows = knows
-        self._socket: Socket = sockets.plain(zmq.ROUTER)
+        self._sockets = sockets
+        self._bind()
+
+    def _bind(self) -> None:
+        self._socket: Socket = self._sockets.plain(zmq.ROUTER)
         self._socket.bind(ZAP_ADDRESS)
+        self._first_id: int | None = None
 
     async def run(self) -> None:
         """Answers until cancelled."""
@@ -201,16 +210,22 @@ class ZapHandler:
         if len(parts) != _REQUEST_PARTS or len(request[6]) != _KEY_BYTES:
             key = None
         else:
-            key = self._admitted_key(request[2].decode(), request[5], request[6])
+            key = self._admitted_key(request[5], request[6])
         status = (b"400", b"not admitted", b"") if key is None else (b"200", b"OK", key.encode())
         self._socket.send_multipart([sender, b"", b"1.0", request[1], *status, b""])
+        self._replace_if_worn(int.from_bytes(sender, "big"))
 
-    def _admitted_key(self, domain: str, mechanism: bytes, curve: bytes) -> str | None:
+    def _replace_if_worn(self, routing_id: int) -> None:
+        """Replace the socket in time. Open connections stay, and those that wait dial again."""
+        if self._first_id is None:
+            self._first_id = routing_id
+        used = (routing_id - self._first_id) % 2**32
+        if ROUTING_IDS_LIMIT <= used < 2**31:  # Above that are ids from just before the first.
+            self._socket.unbind(ZAP_ADDRESS)
+            self._sockets.close(self._socket)
+            self._bind()
+
+    def _admitted_key(self, mechanism: bytes, curve: bytes) -> str | None:
         key = curve.hex()
-        if mechanism != b"CURVE":
-            return None
-        if domain == HANDSHAKE_DOMAIN:
-            return None if self._admitted.is_turned_away(key) else key
-        if domain == DATA_DOMAIN and (self._admitted.peer_of(key) is not None or self._knows(key)):
-            return key
-        return None
+        is_admitted = mechanism == b"CURVE" and (self._admitted.peer_of(key) or self._knows(key))
+        return key if is_admitted else None

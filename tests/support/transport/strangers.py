@@ -35,6 +35,14 @@ def bent(credential: bytes) -> bytes:
     return credential[:-1] + bytes([credential[-1] ^ 1])
 
 
+def lying_door(sockets: Sockets) -> Socket:
+    """A ROUTER, not bound yet, that takes any key and says what a test has it say."""
+    socket = sockets.plain(zmq.ROUTER)
+    socket.setsockopt(zmq.CURVE_SERVER, 1)
+    socket.setsockopt(zmq.CURVE_SECRETKEY, sockets.keys.secret)
+    return socket
+
+
 class Stranger:
     """One connection to one of a peer's ports."""
 

@@ -14,7 +14,7 @@ from mesh.runtime.access.tokens import unconfirmed
 from mesh.runtime.local_server.connection import Flusher
 from mesh.runtime.remote import service, wire
 from mesh.runtime.remote.revocations import Revocations
-from mesh.runtime.transport import handshake
+from mesh.runtime.transport import handshake_port
 from protocols.identity import Ed25519Keyring
 from protocols.invitations.messages import Seed
 from protocols.machine import SECOND_NS
@@ -259,7 +259,7 @@ async def test_frames_wait_in_order_for_a_full_queue_up_to_a_limit(autojump_cloc
         assert not peer.service.is_attached("aa")
 
 
-async def test_the_port_limits_only_the_unheard_bytes_of_an_attached_worker(monkeypatch):
+async def test_the_limits_of_a_handshake_do_not_apply_to_an_attached_worker():
     anna, frames, gone = Neighbour(Authority(), 2, {}), [], []
     workers = SimpleNamespace(
         is_attached=lambda key: not gone,
@@ -268,13 +268,13 @@ async def test_the_port_limits_only_the_unheard_bytes_of_an_attached_worker(monk
     )
     async with anna.up(), newcomer(new_curve_keys(), anna) as worker:
         anna.transport.door.accept_workers(workers, bytes(32))
-        for count in range(1, 2 * handshake.BYTES_LIMIT // 4000):
+        for count in range(1, 2 * handshake_port.BYTES_LIMIT // 4000):
             worker.send(bytes(4000))
             await eventually(lambda count=count: len(frames) == count)
-        await trio.sleep(3 * handshake.LOOK_EVERY_S)
+        await trio.sleep(3 * handshake_port.LOOK_EVERY_S)
         assert (gone, anna.transport.counters().handshakes.ended) == ([], 0)
-        monkeypatch.setattr(handshake, "WORKER_UNHEARD_LIMIT", -1)
-        await eventually(lambda: gone and anna.transport.counters().handshakes.ended)
+        worker.hang_up()
+        await eventually(lambda: gone == [worker.key])
 
 
 async def test_no_worker_arrives_at_a_peer_that_has_begun_to_stop(autojump_clock):

@@ -16,8 +16,9 @@ from mesh.runtime.transport.dialling import Connection, Watch
 from mesh.runtime.transport.inbound import SOCKET_MESSAGE_LIMIT
 from mesh.runtime.transport.monitor import LinkEvent, Monitor
 from mesh.runtime.transport.sockets import OUTGOING_HEARTBEAT_MS, Address, Sockets, until_readable
-from mesh.runtime.transport.zap import HANDSHAKE_DOMAIN, AdmittedPeers, ZapHandler
+from mesh.runtime.transport.zap import AdmittedPeers, ZapHandler
 from tests.support.transport.curve import new_curve_keys
+from tests.support.transport.strangers import lying_door
 from tests.support.transport.transport_rig import HOST, PATIENCE_S
 
 MANY = 640
@@ -28,12 +29,11 @@ DONE = "is still here"
 async def talk_back() -> None:
     """A peer says much to who dialled it, which nobody reads, and is cut off for it."""
     ours, theirs = Sockets(new_curve_keys()), Sockets(new_curve_keys())
-    liar = theirs.server(zmq.ROUTER, HANDSHAKE_DOMAIN, SOCKET_MESSAGE_LIMIT)
+    liar = lying_door(theirs)
     liar.setsockopt(zmq.SNDHWM, MANY)
     port = theirs.bind(liar, "test", HOST, 0)
     watch = Watch()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(ZapHandler(theirs, AdmittedPeers(SystemClock().now)).run)
         nursery.start_soon(watch.run)
         limit = dialling.SOCKET_BUFFER_LIMIT
         link = Connection(ours, zmq.DEALER, theirs.keys.public, limit, watch)
@@ -53,10 +53,10 @@ async def talk_back() -> None:
 async def flood() -> None:
     """A neighbour says much, with heartbeats in between, and is gone before it is heard."""
     ours, theirs = Sockets(new_curve_keys()), Sockets(new_curve_keys())
-    bound = ours.server(zmq.PULL, HANDSHAKE_DOMAIN, SOCKET_MESSAGE_LIMIT)
+    bound = ours.server(SOCKET_MESSAGE_LIMIT)
     port = ours.bind(bound, "test", HOST, 0)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(ZapHandler(ours, AdmittedPeers(SystemClock().now)).run)
+        nursery.start_soon(ZapHandler(ours, AdmittedPeers(SystemClock().now), lambda key: True).run)
         neighbour = theirs.client(zmq.PUSH, ours.keys.public, SOCKET_MESSAGE_LIMIT, MANY)
         neighbour.setsockopt(zmq.HEARTBEAT_IVL, 1)
         monitor = Monitor(theirs, neighbour)

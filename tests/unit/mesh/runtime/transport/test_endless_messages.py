@@ -16,10 +16,10 @@ from mesh.runtime.transport.inbound_limits import InboundLimits
 from mesh.runtime.transport.monitor import LinkEvent
 from mesh.runtime.transport.sockets import Address, Socket, Sockets, until_readable
 from mesh.runtime.transport.tcp_statistics import TcpConnection
-from mesh.runtime.transport.zap import HANDSHAKE_DOMAIN, AdmittedPeers, ZapHandler
+from mesh.runtime.transport.zap import AdmittedPeers, ZapHandler
 from protocols.wire import encode_frame
 from tests.support.transport.curve import new_curve_keys
-from tests.support.transport.strangers import Stranger, newcomer
+from tests.support.transport.strangers import Stranger, lying_door, newcomer
 from tests.support.transport.transport_rig import HOST, PATIENCE_S, Neighbour, eventually, pack
 from tests.unit.mesh.runtime.transport.intrusion import MALLORY, admitted, pair, still_serves
 
@@ -88,8 +88,8 @@ async def kept(
 ) -> AsyncIterator[tuple[InboundLimits, Socket, Stranger]]:
     """A bound socket with its limits, that nobody receives from, and one connection to it."""
     ours, theirs = Sockets(new_curve_keys()), Sockets(new_curve_keys())
-    zap = ZapHandler(ours, AdmittedPeers(SystemClock().now))
-    bound = ours.server(zmq.PULL, HANDSHAKE_DOMAIN, SOCKET_MESSAGE_LIMIT)
+    zap = ZapHandler(ours, AdmittedPeers(SystemClock().now), lambda key: True)
+    bound = ours.server(SOCKET_MESSAGE_LIMIT)
     watching = InboundLimits(ours, bound, frame_limit, wake, dismiss)
     port = ours.bind(bound, "test", HOST, 0)
     try:
@@ -242,13 +242,11 @@ async def test_unfinished_messages_are_bounded_together_too(
 
 async def test_a_peer_that_talks_back_loses_the_link() -> None:
     ours, theirs = Sockets(new_curve_keys()), Sockets(new_curve_keys())
-    zap = ZapHandler(theirs, AdmittedPeers(SystemClock().now))
-    liar = theirs.server(zmq.ROUTER, HANDSHAKE_DOMAIN, SOCKET_MESSAGE_LIMIT)
+    liar = lying_door(theirs)
     port = theirs.bind(liar, "test", HOST, 0)
     watch = Watch()
     try:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(zap.run)
             nursery.start_soon(watch.run)
             limit = dialling.SOCKET_BUFFER_LIMIT
             link = Connection(ours, zmq.DEALER, theirs.keys.public, limit, watch)

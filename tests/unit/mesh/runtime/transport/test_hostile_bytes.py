@@ -8,13 +8,13 @@ import msgspec
 import pytest
 import trio
 
-from mesh.runtime.transport import handshake, inbound, inbound_limits
+from mesh.runtime.transport import handshake, inbound, inbound_limits, zap
 from mesh.runtime.transport.handshake import Accepted, decode_answer
 from mesh.runtime.transport.monitor import LinkEvent
 from mesh.runtime.transport.sockets import Address
 from protocols.wire import FRAME_LIMIT, encode_frame
 from tests.support.transport.curve import new_curve_keys
-from tests.support.transport.strangers import Stranger, hello, newcomer
+from tests.support.transport.strangers import Stranger, hello, newcomer, stranger
 from tests.support.transport.transport_rig import eventually, pack
 from tests.unit.mesh.runtime.transport.intrusion import (
     MALLORY,
@@ -69,8 +69,7 @@ async def test_a_hello_in_parts_is_not_taken() -> None:
         await still_serves(anna, bert)
 
 
-async def test_who_comes_under_a_routing_id_that_is_taken_is_heard() -> None:
-    # What ZeroMQ does not read it never frees either, so strangers could fill this process.
+async def test_a_routing_id_means_nothing_at_the_door() -> None:
     async with pair() as (anna, bert):
         async with newcomer(new_curve_keys(), anna, b"x") as first:
             first.send(hello(b"bad"))
@@ -79,6 +78,7 @@ async def test_who_comes_under_a_routing_id_that_is_taken_is_heard() -> None:
             async with newcomer(keys, anna, b"x") as second:
                 second.send(hello(anna.authority.chain(MALLORY, keys.public)))
                 assert isinstance(await second.answer(), Accepted)
+                assert first.has_room(), "its connection was taken over"
         await still_serves(anna, bert)
 
 
@@ -115,6 +115,31 @@ async def test_of_silent_connections_few_stay(monkeypatch: pytest.MonkeyPatch) -
         assert await crowd[0].next_event() is LinkEvent.LOST
         await still_serves(anna, bert)
         assert anna.transport.counters().inbound.ended == 1
+
+
+async def test_strangers_make_room_for_each_other_in_the_data_port(monkeypatch) -> None:
+    monkeypatch.setattr(inbound_limits, "UNPROVEN_CONNECTIONS_LIMIT", 2)
+    async with pair() as (anna, bert):
+        await still_serves(anna, bert)
+        with contextlib.ExitStack() as stack:
+            for _ in range(3):
+                stack.enter_context(os_socket.create_connection(Address.parse(anna.data_address)))
+            await eventually(lambda: anna.transport.counters().inbound.ended == 1)
+        await still_serves(anna, bert)
+
+
+async def test_the_zap_socket_is_replaced_before_its_routing_ids_come_round(monkeypatch) -> None:
+    monkeypatch.setattr(zap, "ROUTING_IDS_LIMIT", 2)
+    async with pair() as (anna, bert), admitted(anna) as mallory:
+        handler = anna.transport._zap  # noqa: SLF001 - nothing else shows the socket
+        first = handler._socket  # noqa: SLF001
+        for _ in range(2):
+            async with stranger(new_curve_keys(), anna, anna.data_address) as refused:
+                assert await refused.handshake() is not LinkEvent.READY
+        assert first.closed
+        mallory.send(encode_frame(1, 1, (pack("on the old link"),)))
+        await anna.core.until(lambda: bool(anna.core.said_by(MALLORY)))
+        await still_serves(anna, bert)
 
 
 IN_THE_HOUSE = {

@@ -9,7 +9,7 @@ import trio.testing
 
 from mesh.core.commands import LinkClosed, TwoWayChanged
 from mesh.core.two_way_links import CloseTwoWay, OpenTwoWay
-from mesh.runtime.transport import handshake, two_way
+from mesh.runtime.transport import dialling, two_way
 from mesh.runtime.transport.dialling import Dialler
 from protocols.versions import NEWEST_VERSION, OLDEST_VERSION
 from protocols.wire import FRAME_LIMIT
@@ -116,7 +116,7 @@ async def test_a_revocation_at_either_end_ends_it(who: int) -> None:
     [
         (two_way, "FRAME_LIMIT"),
         (two_way, "UNFINISHED_TOTAL_LIMIT"),
-        (handshake, "PEER_UNHEARD_LIMIT"),
+        (dialling, "UNHEARD_LIMIT"),
     ],
 )
 async def test_a_link_that_exceeds_a_limit_is_ended(module, limit: str, monkeypatch) -> None:
