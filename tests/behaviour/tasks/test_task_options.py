@@ -166,7 +166,7 @@ PER_TASK = {
         (
             Envelope,
             "bid_limits deadline_wall_ns bounds queue_age_ms cause stated "
-            "is_workflow is_version_open retention_ms mesh_version worth",
+            "is_workflow is_version_open retention_ms mesh_version worth sources",
             "deadline_ms terms is_one_way own_entry is_version_implied "
             + " ".join(sorted(PER_TASK)),
         ),
