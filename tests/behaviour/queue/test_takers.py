@@ -7,6 +7,8 @@ import pytest
 from mesh.agent import Agent, Context
 from mesh.client import Refused, TaskFailed
 from mesh.testing import LocalMesh
+from protocols.tasks.bounds import QUEUES
+from protocols.versions import INTRODUCED, NEWEST_VERSION
 
 agent = Agent("crew")
 
@@ -31,6 +33,11 @@ async def delegate(ctx: Context, bug: int) -> str:
 @agent.skill
 async def judge(ctx: Context) -> str:
     return await ctx.call(fix, bug=0)
+
+
+@agent.skill
+async def poll(ctx: Context) -> list[str]:
+    return (await ctx.decide(judge)).relies_on
 
 
 @pytest.fixture
@@ -236,3 +243,24 @@ def test_a_queue_needs_no_agent_and_refuses_what_it_cannot_do(mesh):
             client.options(**options).submit(fix, bug=1)
     with refused("InvalidInput", "only for queues"):
         client.options(after=task).submit(delegate, bug=1)
+
+
+def test_a_vote_says_that_its_voters_have_relied_on_takers():
+    with LocalMesh(peers=4, agents=[agent]) as mesh:
+        vote = mesh.client.submit(poll)
+        while work := mesh.client.take("fix", wait=2):
+            mesh.client.finish(work, "guilty")
+        assert "unknown parties" in vote.result()
+
+
+def test_queues_need_a_finalised_upgrade(mesh, monkeypatch):
+    monkeypatch.setitem(INTRODUCED, QUEUES, NEWEST_VERSION + 1)
+    client = mesh.client
+    for attempt in (
+        lambda: client.add_queue("proofread"),
+        lambda: client.take("fix"),
+        lambda: client.submit(fix, bug=1),
+        lambda: client.options(after="a" * 20).submit(delegate, bug=1),
+    ):
+        with refused("OlderPeer", "mesh upgrade finalize"):
+            attempt()
