@@ -18,16 +18,13 @@ ASK_AGAIN_NS = 5 * SECOND_NS
 
 
 class Predecessors(TimedPart):
-    """The tasks that the blocked tasks of one leader wait for.
-
-    Attributes:
-        waiting: The blocked tasks, by predecessor.
-    """
+    """The tasks that the blocked tasks of one leader wait for."""
 
     def __init__(self, gate: Gate, watches: ResultWatches) -> None:
         self._gate = gate
         self._watches = watches
-        self.waiting: dict[str, dict[Task, None]] = {}
+        self._waiting: dict[str, dict[Task, None]] = {}
+        """The blocked tasks, by predecessor."""
         self._troubles: dict[str, str] = {}
         """How each predecessor that has no result has ended, in words."""
         self._resting: dict[str, None] = {}
@@ -38,9 +35,12 @@ class Predecessors(TimedPart):
         """Return whether all of a task's predecessors are done, and otherwise follow them."""
         left = _left(task)
         for each in left:
-            if each not in self.waiting:
+            if each not in self._waiting:
                 self._watches.add(CUSTODIAN, (each,), b"", now.monotonic_ns)
-            self.waiting.setdefault(each, {})[task] = None
+            blocked = self._waiting.setdefault(each, {})
+            blocked[task] = None
+            if len(blocked) > 2 * len(self._gate.held):  # Most have been cancelled, or have left.
+                self._waiting[each] = {it: None for it in blocked if it in self._gate.held}
         task.waits_for = self._in_words(left) if left else ""
         return not left
 
@@ -52,11 +52,11 @@ class Predecessors(TimedPart):
     def finish_input(self, now: Now) -> None:
         """Apply the ends that have arrived. This has to run before they are cleared."""
         for end in self._watches.for_custodian:
-            if end.task in self.waiting:
+            if end.task in self._waiting:
                 self._ended(end, now)
 
     def _ended(self, end: Settled, now: Now) -> None:
-        blocked = [task for task in self.waiting.pop(end.task) if task in self._gate.held]
+        blocked = [task for task in self._waiting.pop(end.task) if task in self._gate.held]
         before = self._troubles.pop(end.task, "")
         self._resting.pop(end.task, None)
         if end.state == DONE:
@@ -64,7 +64,7 @@ class Predecessors(TimedPart):
                 done = task.account.after_done | 1 << task.bounds.after.index(end.task)
                 self._gate.note(task, after_done=done)
         elif blocked:
-            self.waiting[end.task] = dict.fromkeys(blocked)
+            self._waiting[end.task] = dict.fromkeys(blocked)
             self._troubles[end.task] = _trouble_of(end)
             self._resting[end.task] = None
             self.due = min(self.due, now.monotonic_ns + ASK_AGAIN_NS)

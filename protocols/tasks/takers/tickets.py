@@ -12,9 +12,10 @@ Invariants:
 
 import msgspec
 
+from mesh.limits import TAKER_NAME_LIMIT
 from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, Now
-from protocols.sources import UNKNOWN
+from protocols.sources import Sources, of_peers, of_token
 from protocols.tasks.bounds import NOTHING, QUEUES, Hold
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.events import AttemptsStarted, TaskProgressed
@@ -95,7 +96,7 @@ class Tickets:
         if not self._version.allows(QUEUES):
             return None  # This peer is about to hear of the finalisation.
         if isinstance(request, ReportWork):
-            return self._report(partition, request, now)
+            return self._report(link, partition, request, now)
         if link in self._catalogue.limits and not self._catalogue.may_host(link, request.queue):
             text = f"this peer's hosting limit does not include {request.queue}: use another peer"
             raise Refused("Forbidden", text)
@@ -154,7 +155,9 @@ class Tickets:
 
     # Reports.
 
-    def _report(self, partition: Partition, report: ReportWork, now: Now) -> WorkItem | None:
+    def _report(
+        self, link: bytes, partition: Partition, report: ReportWork, now: Now
+    ) -> WorkItem | None:
         if not self._partitions.page_in(report.task, partition.number, now, can_wait=True):
             return None
         task = self._store.tasks.get(report.task)
@@ -167,10 +170,11 @@ class Tickets:
                 "task has been deleted. Use the ticket that the take has returned, with the same "
                 "token",
             )
-        if attempt is task.current:
+        is_current = attempt is task.current
+        if report.action == "finish" and (is_current or _may_finish_late(task, attempt)):
+            self._finish(link, task, attempt, report, now)
+        elif is_current:
             self._apply(task, attempt, report, now)
-        elif report.action == "finish" and _may_finish_late(task, attempt):
-            self._finish(task, attempt, report, now)
         elif not _is_repeat(task, attempt, report):
             raise _void(task, attempt)
         return self._offers.describe(task, now, False)
@@ -183,8 +187,6 @@ class Tickets:
                 task.progress = report.text
                 progressed = TaskProgressed(task.id, attempt.number, 0, report.text)
                 self._outbox.emit_about(task, progressed)
-        elif report.action == "finish":
-            self._finish(task, attempt, report, now)
         else:
             self._before_end(task, attempt, report)
             if report.action == "give back":
@@ -193,14 +195,16 @@ class Tickets:
                 kind = "TakerFailed" if report.action == "fail" else "NoRetry"
                 self._outcomes.failed(task, STATUSES[report.action], kind, report.text, now)
 
-    def _finish(self, task: Task, attempt: Attempt, report: ReportWork, now: Now) -> None:
+    def _finish(
+        self, link: bytes, task: Task, attempt: Attempt, report: ReportWork, now: Now
+    ) -> None:
         assert attempt.number == task.attempts, "newest-ticket-wins"
         known = self._catalogue.hosted_or_remembered(task.pool.skill, task.pool.version)
         if fault := fault_of(None if known is None else known.check_output, report.value):
             text = f"the result does not fit {task.pool.skill}: {fault}. Correct it, and retry"
             raise Refused("InvalidOutput", text)
         self._before_end(task, attempt, report)
-        self._outcomes.rely(task, (UNKNOWN,), now)  # If a voter awaits it, a taker may be anybody.
+        self._outcomes.rely(task, _sources_of(link, attempt), now)
         elapsed_us = max(0, now.wall_ns - attempt.started_wall) // MICROSECOND_NS
         outcome = Outcome(task.id, attempt.number, OK, report.value, elapsed_us)
         self._outcomes.done(task, attempt, outcome, now)
@@ -213,6 +217,13 @@ class Tickets:
             self._gate.touched[task] = None
         elif report.spent is not None:
             self._budgets.ended_late(task, attempt, report.spent, NOTHING)
+
+
+def _sources_of(link: bytes, attempt: Attempt) -> Sources:
+    """Return the peer that has passed a result on, and the taker's principal if it has one."""
+    principal, slash, _ = attempt.agent.partition("/")
+    has_token = slash or len(principal) > TAKER_NAME_LIMIT  # The slash may have been cut off.
+    return of_peers(link) + ((of_token(principal, is_restricted=True),) if has_token else ())
 
 
 def _may_finish_late(task: Task, attempt: Attempt) -> bool:

@@ -248,9 +248,10 @@ def test_a_queue_needs_no_agent_and_refuses_what_it_cannot_do(mesh):
 def test_a_vote_says_that_its_voters_have_relied_on_takers():
     with LocalMesh(peers=4, agents=[agent]) as mesh:
         vote = mesh.client.submit(poll)
-        while work := mesh.client.take("fix", wait=2):
-            mesh.client.finish(work, "guilty")
-        assert "unknown parties" in vote.result()
+        ada = mesh.connect(token=mesh.client.tokens.create("ada").token)
+        for _ in mesh.peers:
+            ada.finish(ada.take("fix", wait=30), "guilty")
+        assert "principal:ada" in vote.result()
 
 
 def test_queues_need_a_finalised_upgrade(mesh, monkeypatch):

@@ -21,6 +21,8 @@ ASKING: dict[str, list[str]] = {
     "export": ["abcdefghij", "run.json"], "move": ["order", "2"], "steps": ["abcdefghij"],
     "backup": ["backups"],
     "queue ls": [], "queue pause": ["abcdefghij"], "queue resume": ["abcdefghij"],
+    "queue add": ["fix"], "queue show": [], "take": ["fix"], "ticket renew": ["t"],
+    "ticket finish": ["t"], "ticket fail": ["t"], "ticket give-back": ["t"],
     "queue priority": ["abcdefghij", "-5"], "queue version": ["echo", "1"], "board status": [],
     "erase": ["abcdefghij"], "stream": ["abcdefghij"],
     "actors ls": [], "actors show": ["support", "42"], "actors rm": ["support", "42"],

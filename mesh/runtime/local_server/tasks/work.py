@@ -233,7 +233,7 @@ class WorkService:
             if not offering:
                 return None
             best = min(offering, key=lambda it: (not found[it].is_held, found[it].offers[0].order))
-            take = TakeWork(asked.queue, found[best].offers, lot, taker[-NAME_LIMIT:], lease_ms)
+            take = TakeWork(asked.queue, found[best].offers, lot, taker[:NAME_LIMIT], lease_ms)
             item = (await self._leaders.ask(best, take, WorkTaken, is_write=True)).item
             if item is not None:
                 ticket = f"{item.task}.{best}.{item.attempts}.{secret}"

@@ -599,6 +599,15 @@ def test_an_approval_of_the_agents_sdk(mesh, app):
     assert handle.result() == "T-7 is rebooked"
 
 
+@example("build/queues.md", "# crew.py")
+def test_a_workflow_that_calls_a_queue(mesh, app):
+    handle = mesh.client.submit("release", bug="It drops a line.")
+    work = mesh.client.take("repair", taker="ann", wait=300)
+    mesh.client.finish(work, "It reads to the end.")
+    assert handle.result() == "released: It reads to the end."
+    assert mesh.client.take("repair") is None
+
+
 # Real servers. Their clients block in plain handlers and steps, so the simulation waits for them.
 
 EXPLORED += [
