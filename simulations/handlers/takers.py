@@ -4,7 +4,7 @@ They fail tasks, give them back, overrun their leases and then report after all.
 to a random peer, and is repeated elsewhere if it gets no answer, and sometimes even if it does.
 
 Invariants:
-    one-holder: no two takes get a task under the same fencing number.
+    one-taker: no two takes get a task under the same fencing number.
     one-result: a task accepts one result, from its last taker, and its caller gets that result.
     predecessors-first: nobody takes a task before a result was sent for each of its predecessors.
     repeats-agree: a report that has ended an attempt is accepted again.
@@ -149,7 +149,7 @@ class Takers:
     def _check_take(self, world: World, work: Work) -> None:
         task, number = work["task"], work["fencing_token"]
         if self._tickets.setdefault(task, {}).setdefault(number, work["ticket"]) != work["ticket"]:
-            raise Violation(f"one-holder: two takes have got {task} with the number {number}")
+            raise Violation(f"one-taker: two takes have got {task} with the number {number}")
         if early := [each for each in work["after"] if each not in self._sent]:
             raise Violation(f"predecessors-first: {task} is taken before {early}")
         world.coverage["a task is taken again"] += number > 1

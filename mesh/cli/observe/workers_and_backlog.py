@@ -16,7 +16,6 @@ from mesh.cli.terminal.output import (
     print_table,
     say,
 )
-from mesh.local.errors import Refused
 
 if TYPE_CHECKING:
     from mesh.client import Client
@@ -103,6 +102,8 @@ def backlog(
 
 def _work_of(client: "Client", skill: str) -> dict[str, Any] | None:
     """Return a queue's first tasks, or None for a plain skill or a token that may not see them."""
+    from mesh.local.errors import Refused
+
     try:
         return client.list_work(skill)
     except Refused:

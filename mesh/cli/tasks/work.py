@@ -9,7 +9,6 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
-import msgspec
 import typer
 
 from mesh.cli.inputs.arguments import value_given
@@ -26,9 +25,6 @@ from mesh.cli.terminal.output import (
     say,
 )
 from mesh.cli.terminal.target import connect
-from mesh.limits import LEASE_LEAST_MS, TAKER_NAME_LIMIT, WORK_LISTED_LIMIT
-from mesh.local.errors import Refused
-from mesh.local.requests.work import USUAL_LEASE
 
 if TYPE_CHECKING:
     from mesh.commands.worktrees import Worktree
@@ -41,9 +37,7 @@ TicketArgument = Annotated[
 ]
 LeaseOption = Annotated[
     float | None,
-    duration_option(
-        "--lease", "How long a taker holds a task without renewing.", least=LEASE_LEAST_MS / 1000
-    ),
+    duration_option("--lease", "How long a taker holds a task without renewing.", least=1),
 ]
 SpentOption = Annotated[
     list[str] | None,
@@ -87,6 +81,8 @@ def add(
     Notes:
         --json prints `{"queue", "description", "takers", "lease_seconds", "retries", "missing"}`.
     """
+    from mesh.local.requests.work import USUAL_LEASE
+
     names = [name.strip() for each in takers or () for name in each.split(",")]
     schemas = [_schema_in(file) for file in (input_schema, output_schema)]
     with connect(folder) as client, _checking():
@@ -109,7 +105,7 @@ def show(
     ] = None,
     limit: Annotated[
         int,
-        typer.Option("--limit", min=0, max=WORK_LISTED_LIMIT, help="The most tasks in each state."),
+        typer.Option("--limit", min=0, help="The most tasks in each state, up to 100."),
     ] = 20,
     folder: DirOption = None,
     as_json: JsonOption = False,
@@ -203,6 +199,8 @@ def take(
         "retries_left", "priority", "requires", "tags", "after", "last_error"}`, and with --worktree
         also `"worktree"` and `"base"`.
     """
+    import msgspec
+
     from mesh.commands.takers import TakenWorktrees
     from mesh.commands.worktrees import GitFailed
 
@@ -310,6 +308,8 @@ def give_back(
 @contextlib.contextmanager
 def _leaving(ticket: str) -> Iterator[None]:
     """Discard a ticket's worktree once its attempt is known to be over."""
+    from mesh.local.errors import Refused
+
     try:
         yield
     except Refused as error:
@@ -359,6 +359,8 @@ def _cost(spent: list[str] | None) -> dict[str, Any] | None:
 
 
 def _user() -> str:
+    from mesh.limits import TAKER_NAME_LIMIT
+
     try:
         return re.sub(r"[^\w.@:+-]", "-", getpass.getuser())[:TAKER_NAME_LIMIT]
     except (KeyError, OSError):

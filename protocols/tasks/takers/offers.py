@@ -13,7 +13,6 @@ import msgspec
 from mesh.limits import LISTED_INPUT_BYTES
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.context import LeaderContext
-from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import NIL
 from protocols.tasks.operations.wait_reasons import WaitReasons
 from protocols.tasks.options import QUEUE
@@ -44,6 +43,7 @@ class Offers:
     def __init__(self, context: LeaderContext, pools: Pools, reasons: WaitReasons) -> None:
         self._store = context.store
         self._catalogue = context.catalogue
+        self._partitions = context.partitions
         self._pools = pools
         self._reasons = reasons
 
@@ -65,7 +65,7 @@ class Offers:
         """Yield the ready tasks that suit a taker, in the order of service."""
         labels = set(request.labels)
         lines = [
-            (task for task in pool.queue if task.partition != LOCAL)
+            (task for task in pool.queue if task.partition in self._partitions.by_number)
             for pool in self._pools.all()
             if (pool.skill, pool.placing) == (request.queue, QUEUE) and labels >= {*pool.requires}
         ]
