@@ -73,7 +73,10 @@ class LocalTasks(Part):
                 recorded.append((envelope, tuple(entries)))
             if is_awaited:
                 self._promotion.awaited([entry.task for entry in entries], now.monotonic_ns)
-            if not is_awaited or envelope.is_workflow or envelope.strategy == QUEUE:
+            if envelope.strategy == QUEUE:  # Takers find only the tasks of partitions.
+                for task, _ in tasks:
+                    self._promotion.need(task)
+            elif not is_awaited or envelope.is_workflow:
                 self._promotion.want([task for task, _ in tasks])
         if recorded:
             self._outbox.persist(TasksRecorded(now.wall_ns, tuple(recorded)))
