@@ -88,6 +88,7 @@ VERBS = (
         result='`{"peers": [{"name", "id", "may_lead", "settings"}], "missing": [{"name", "id", '
         '"why"}]}`. Each setting has the keys from `name` on that '
         "[`mesh config`](cli.md#mesh-config-show) prints.",
+        writes=False,
         repeats=ALWAYS,
     ),
     Verb(
