@@ -3,16 +3,23 @@
 The gateway and the MCP server use these functions. A lock is a lease of the strong board.
 """
 
-from typing import Any
+from typing import Annotated, Any
 
 import anyio
-from msgspec import Struct
+from msgspec import Meta, Struct
 
 from mesh.client.async_client import AsyncClient
 from mesh.local.errors import Refused
+from mesh.local.grants import LEASE_LIMIT_S
 from mesh.local.requests.strong_requests import Grant, Holding
 
 POLL_S = 0.5
+
+Name = Annotated[str, Meta(min_length=1, max_length=256, description="Such as repo/main.")]
+Fence = Annotated[
+    int, Meta(ge=1, le=2**63 - 1, description="The number that acquiring has returned.")
+]
+Ttl = Annotated[float, Meta(gt=0, le=LEASE_LIMIT_S, description="Seconds until it expires.")]
 
 
 class HeldLock(Struct):

@@ -1,5 +1,7 @@
 """A vote as the gateway and the MCP server take it from their callers, and its result."""
 
+import asyncio
+from functools import partial
 from typing import Annotated, Any
 
 import msgspec
@@ -7,8 +9,12 @@ from msgspec import Meta, Struct
 
 from mesh.client.async_client import AsyncClient
 from mesh.local.deciding import Decision
+from mesh.local.errors import Refused
 
 CLOSE_LIMIT_S = 1800
+OPEN_VOTES_LIMIT = 16
+KEPT_S = 600.0
+"""How long a decision is kept for a caller that has not asked for it again."""
 
 
 class WantedVote(Struct, forbid_unknown_fields=True):
@@ -23,6 +29,9 @@ class WantedVote(Struct, forbid_unknown_fields=True):
         "majority"
     )
     voters: Annotated[int, Meta(ge=0, le=1024, description="How many vote. 0 means all.")] = 0
+    independent: Annotated[
+        bool, Meta(description="Whether equal answers that share a source count only once.")
+    ] = False
     close: Annotated[
         float, Meta(gt=0, le=CLOSE_LIMIT_S, description="The seconds that voters have to answer.")
     ] = 60
@@ -68,3 +77,38 @@ class VoteResult(Struct):
 def result_of(decision: Decision) -> VoteResult:
     """Returns what a caller needs of a decision, without its certificate."""
     return msgspec.convert(decision, VoteResult, from_attributes=True)
+
+
+class OpenVotes:
+    """Holds votes for a caller that cannot wait for long, and asks again instead, under asyncio."""
+
+    def __init__(self, client: AsyncClient) -> None:
+        self._client = client
+        self._votes: dict[bytes, asyncio.Task[Decision]] = {}
+
+    async def await_decision(self, wanted: WantedVote, wait_s: float) -> Decision | None:
+        """Starts a vote unless an equal one is open, and returns its decision if it comes in time.
+
+        Raises:
+            Refused: ``Busy``, or as `AsyncClient.decide`.
+        """
+        key = msgspec.json.encode(wanted, order="sorted")
+        if (vote := self._votes.get(key)) is None:
+            if len(self._votes) >= OPEN_VOTES_LIMIT:
+                text = f"{OPEN_VOTES_LIMIT} votes are open or unread: wait for one of them first"
+                raise Refused("Busy", text)
+            vote = self._votes[key] = asyncio.create_task(wanted.hold(self._client))
+            vote.add_done_callback(partial(self._keep_for_a_while, key))
+        if not (await asyncio.wait([vote], timeout=wait_s))[0]:
+            return None
+        self._forget(key, vote)
+        return vote.result()
+
+    def _keep_for_a_while(self, key: bytes, vote: asyncio.Task[Decision]) -> None:
+        if not vote.cancelled():
+            vote.exception()  # Otherwise asyncio logs an error that nobody has asked for.
+            vote.get_loop().call_later(KEPT_S, self._forget, key, vote)
+
+    def _forget(self, key: bytes, vote: asyncio.Task[Decision]) -> None:
+        if self._votes.get(key) is vote:
+            del self._votes[key]

@@ -4,6 +4,7 @@ import contextlib
 import os
 import signal
 from collections.abc import Awaitable, Callable
+from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -13,6 +14,7 @@ from mesh.cli.servers.listening import announce, leave_signals_to_server, listen
 from mesh.cli.tasks.budgets import BudgetOption, PrincipalOption, budget_given
 from mesh.cli.terminal.options import DirOption, JsonOption, duration_option
 from mesh.cli.terminal.output import USAGE, fail, say
+from mesh.cli.terminal.target import connect, gateway_arguments, is_remote
 
 if TYPE_CHECKING:
     from mesh.integrations.mcp.server import MeshServer
@@ -22,6 +24,7 @@ Transport = Callable[["MeshServer"], Awaitable[None]]
 PORT = 7480
 WAIT_S = 25.0
 VARIABLE = "MESH_MCP_TOKEN"
+TOOLSETS = ("work", "board", "locks", "votes", "questions")
 
 
 def mcp(
@@ -39,6 +42,14 @@ def mcp(
             "--long",
             metavar="PATTERN",
             help="Also treat skills that match this pattern as long-running. Can be repeated.",
+        ),
+    ] = None,
+    tools: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--tools",
+            metavar="A,B",
+            help=f"Also offer these sets of the mesh's own tools: {', '.join(TOOLSETS)}.",
         ),
     ] = None,
     wait: Annotated[
@@ -83,8 +94,12 @@ def mcp(
     Each short skill becomes a tool. A workflow or another long-running skill is started with the
     tool start_SKILL, and managed with the tools status, answer and cancel.
 
-    Over HTTP, clients need a token. It is taken from $MESH_MCP_TOKEN, or else generated and
-    printed. A --budget applies to each call, or with --principal to all calls together.
+    With --tools, coding agents can also take work from queues, share notes, lock, vote, and answer
+    the questions for a role. With --url, they get only the tools that $MESH_TOKEN allows.
+
+    Over HTTP, clients need a token, which they should send as `Authorization: Bearer TOKEN`. It is
+    taken from $MESH_MCP_TOKEN, or else generated and printed. A --budget applies to each call, or
+    with --principal to all calls together.
 
     Tokens from `mesh token create` are accepted too. Their holders get the skills, the principal
     and the budget of the token, and see only their own runs.
@@ -95,31 +110,41 @@ def mcp(
         --json prints `{"url", "token"}` once it serves HTTP.
 
         A generated token is included in `url`. A token from `$MESH_MCP_TOKEN` is never printed, and
-        `token` is then null.
+        `token` is then null. The MCP specification forbids a token in a URL, where logs and
+        histories keep it, so give clients the URL without its query.
     """
     import anyio
 
-    from mesh.client import AsyncClient, Client
+    from mesh.client import AsyncClient
 
     if not http and (port is not None or host or no_token):
         fail("--port, --host and --no-token are for HTTP: add --http", USAGE)
+    if http and is_remote():
+        fail("--http needs a mesh folder: run it on a peer's host, without --url", USAGE)
+    chosen = _toolsets_in(tools or [])
     limits = budget_given(budget)
     if limits and limits.get("ask") and not no_answers:
         fail(
             "with --budget ask, a client could approve its own budget increase: add --no-answers",
             USAGE,
         )
-    with Client(dir=folder) as trial:  # what cannot work is told before the SDK's slow import
+    with connect(folder) as trial:  # what cannot work is told before the SDK's slow import
         try:
             trial.options(budget=limits, principal=principal)
         except ValueError as error:
             fail(str(error), USAGE)
     try:
-        from mesh.integrations.mcp.offer import Offer, hosted, matches
-        from mesh.integrations.mcp.server import MeshServer
+        from mesh.integrations.mcp.patches import importing_quickly
+
+        with importing_quickly(serves_http=http):
+            from mesh.integrations.mcp.offer import Offer, hosted, matches
+            from mesh.integrations.mcp.server import MeshServer
+            from mesh.integrations.mcp.toolsets.selection import Selection
     except ModuleNotFoundError as error:
         fail(str(error), USAGE)
     offer = Offer(skills or (), long or ())
+    toolsets = Selection(chosen, None if http else Path.cwd())
+    route = gateway_arguments() if is_remote() else {"dir": folder}
     transport: Transport = _over_stdio
     if http:
         transport = _over_http(
@@ -127,20 +152,29 @@ def mcp(
         )
 
     async def serve() -> None:
-        async with AsyncClient(dir=folder) as client:
+        async with AsyncClient(**route) as client:
             names = await hosted(client)
             for pattern in (*offer.skills, *offer.long):
                 if not any(matches(name, [pattern]) for name in names):
                     say(f"mesh: no skill fits {pattern!r} yet; there are {', '.join(names)}")
             say(f"offering {', '.join(filter(offer.includes, names)) or 'no skill yet'}")
             bounded = client.options(budget=limits, principal=principal)
-            server = MeshServer(bounded, offer, wait_s=wait, answers=not no_answers)
+            server = MeshServer(
+                bounded, offer, wait_s=wait, answers=not no_answers, toolsets=toolsets
+            )
             async with anyio.create_task_group() as group:
                 group.start_soon(server.watch)
                 await transport(server)
                 group.cancel_scope.cancel()
 
     anyio.run(serve)
+
+
+def _toolsets_in(words: list[str]) -> list[str]:
+    names = {name.strip() for word in words for name in word.split(",")}
+    if unknown := sorted(names - set(TOOLSETS)):
+        fail(f"--tools has no set {unknown[0]!r}: choose from {', '.join(TOOLSETS)}", USAGE)
+    return [name for name in TOOLSETS if name in names]
 
 
 async def _over_stdio(server: "MeshServer") -> None:
@@ -165,11 +199,14 @@ def _over_http(host: str, port: int, no_token: bool, as_json: bool, folder: DirO
         risk = "whoever reaches it can run skills" if no_token else "the token can be overheard"
         say(f"mesh: {host} is open to other hosts without TLS: {risk}")
 
+    def serving(url: str) -> None:
+        announce(url, drawn, as_json)
+        if drawn and not as_json:
+            say(f"give clients {url} and the header `Authorization: Bearer TOKEN`, not this URL")
+
     async def transport(server: "MeshServer") -> None:
         leave_signals_to_server()
         async with contextlib.aclosing(ClientPool(folder)) as pool:
-            await serve_http(
-                server, listener, given or drawn, lambda at: announce(at, drawn, as_json), pool
-            )
+            await serve_http(server, listener, given or drawn, serving, pool)
 
     return transport

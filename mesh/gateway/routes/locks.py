@@ -6,17 +6,13 @@ from msgspec import Meta, Struct
 from starlette.responses import Response
 
 from mesh.client import locking
+from mesh.client.locking import Fence, Name, Ttl
 from mesh.gateway.auth import Caller
 from mesh.gateway.operations import Fields, Operation
 from mesh.gateway.problems import json_response
-from mesh.local.grants import LEASE_LIMIT_S
 from mesh.local.requests.strong_requests import TTL_S
 
 WAIT_LIMIT_S = 20
-
-Name = Annotated[str, Meta(min_length=1, max_length=256)]
-Fence = Annotated[int, Meta(ge=1, le=2**53, description="The number that acquiring has returned.")]
-Ttl = Annotated[float, Meta(gt=0, le=LEASE_LIMIT_S, description="Seconds until it expires.")]
 
 
 class WantedLock(Fields):

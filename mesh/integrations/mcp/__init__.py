@@ -1,8 +1,8 @@
 """Model Context Protocol (MCP) support in both directions. This needs the ``mcp`` extra.
 
 `mesh mcp` serves skills as MCP tools, using the modules `offer`, `runs`, `media`, `server` and
-`http`. `Agent.add_mcp` registers an MCP server's tools as skills, using `tools`, `values`,
-`connection` and `endpoints`. Both use the official MCP SDK.
+`http`, and the mesh's own tools from `toolsets`. `Agent.add_mcp` registers an MCP server's tools as
+skills, using `tools`, `values`, `connection` and `endpoints`. Both use the official MCP SDK.
 """
 
 from importlib.util import find_spec

@@ -1,16 +1,7 @@
 """The errors of calls to MCP tools. A failed task has the class's name as its error kind."""
 
-import re
-
 from mesh.agent.outcome import NoRetry, RetryAfter
 from mesh.local.errors import MeshError
-
-_TRACEBACK = re.compile(r'\n(?:Traceback \(|  \+ Exception Group Traceback|  File ")')
-
-
-def without_traceback(message: str) -> str:
-    """Returns the error message of a task or a step without its traceback."""
-    return _TRACEBACK.split(message, maxsplit=1)[0]
 
 
 class ToolFailed(NoRetry):

@@ -11,8 +11,8 @@ from typing import Any
 import anyio
 
 from mesh.client import AsyncClient
-from mesh.integrations.mcp.errors import without_traceback
 from mesh.integrations.mcp.offer import Offer
+from mesh.integrations.mcp.tracebacks import without_traceback
 from mesh.local.errors import MeshError, Refused
 
 Status = dict[str, Any]

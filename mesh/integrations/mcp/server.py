@@ -16,7 +16,8 @@ from typing import Annotated, Any
 import anyio
 import msgspec
 from mcp import types
-from mcp.server import NotificationOptions, Server, ServerRequestContext
+from mcp.server.context import ServerRequestContext
+from mcp.server.lowlevel import NotificationOptions, Server
 from mcp.server.models import InitializationOptions
 from mcp.server.session import ServerSession
 from mcp.server.stdio import stdio_server
@@ -25,9 +26,12 @@ from mcp.shared.exceptions import MCPError
 from mcp.types.version import MODERN_PROTOCOL_VERSIONS
 
 from mesh.client import AsyncClient
+from mesh.client.served_votes import OpenVotes
 from mesh.integrations.mcp.media import blocks_of
 from mesh.integrations.mcp.offer import Offer, Offered, with_items
 from mesh.integrations.mcp.runs import OPEN, Report, Runs, Status
+from mesh.integrations.mcp.toolsets import tool
+from mesh.integrations.mcp.toolsets.selection import Selection
 from mesh.local.errors import MeshError
 from mesh.local.values.json_values import json_bytes
 
@@ -44,6 +48,7 @@ INSTRUCTIONS = (
     "`status` until the run has ended; do not start it again. A run's questions are meant for "
     "the user."
 )
+NO_TOOLSETS = Selection()
 RunId = Annotated[str, msgspec.Meta(min_length=1, description="The run's id.")]
 
 
@@ -78,9 +83,21 @@ class MeshServer(Server[Any]):
         offer: The selection of skills to offer.
         wait_s: The longest time that a tool call waits before it returns its run's status instead.
         answers: Whether MCP clients may answer the questions that runs ask.
+        toolsets: The mesh's own tools to offer beside the skills.
     """
 
-    def __init__(self, client: AsyncClient, offer: Offer, *, wait_s: float, answers: bool) -> None:
+    def __init__(
+        self,
+        client: AsyncClient,
+        offer: Offer,
+        *,
+        wait_s: float,
+        answers: bool,
+        toolsets: Selection = NO_TOOLSETS,
+    ) -> None:
+        self._toolsets = toolsets
+        self._own_tools: dict[str, type[tool.Tool]] = {}
+        self._desk = tool.Desk(client, OpenVotes(client), wait_s, toolsets.repository)
         self._client = client
         self._offer = offer
         self._wait_s = wait_s
@@ -93,10 +110,12 @@ class MeshServer(Server[Any]):
         self._offered: dict[str, Offered] = {}
         self._changes = InMemorySubscriptionBus()
         self._listeners: deque[ServerSession] = deque(maxlen=LISTENERS_LIMIT)
+        taught = toolsets.instructions(client.grant)
+        about_skills = INSTRUCTIONS.replace("These", "The other", 1) if taught else INSTRUCTIONS
         super().__init__(
             "stigmesh",
             version=version("stigmesh"),
-            instructions=INSTRUCTIONS,
+            instructions="\n\n".join([*taught, about_skills]),
             get_tool_input_schema=self._schema_of,
             on_list_tools=self._list,
             on_call_tool=self._call,
@@ -111,7 +130,9 @@ class MeshServer(Server[Any]):
     def for_caller(self, client: AsyncClient) -> "MeshServer":
         """Returns a server with the same settings, which acts through a caller's client."""
         answers = "answer" in self._run_tools
-        return MeshServer(client, self._offer, wait_s=self._wait_s, answers=answers)
+        return MeshServer(
+            client, self._offer, wait_s=self._wait_s, answers=answers, toolsets=self._toolsets
+        )
 
     def create_initialization_options(
         self, notification_options: NotificationOptions | None = None, *more: Any, **named: Any
@@ -144,9 +165,11 @@ class MeshServer(Server[Any]):
 
     async def _refresh(self) -> None:
         offered = await self._offer.tools(self._client)
-        if offered == self._offered:
+        answers = "answer" in self._run_tools
+        own = await self._toolsets.tools(self._client, offered, answers=answers)
+        if (offered, own) == (self._offered, self._own_tools):
             return
-        self._offered = offered
+        self._offered, self._own_tools = offered, own
         await self._changes.publish(ToolsListChanged())
         for session in [self._listeners.popleft() for _ in range(len(self._listeners))]:
             with anyio.move_on_after(WATCH_S):
@@ -165,7 +188,12 @@ class MeshServer(Server[Any]):
         if ctx.protocol_version not in MODERN_PROTOCOL_VERSIONS:
             self._listeners.append(ctx.session)
         tools = [offered.tool for offered in self._offered.values()]
-        tools += [_run_tool(name, kind) for name, kind in self._run_tools.items()]
+        for name, kind in self._run_tools.items():
+            hints = types.ToolAnnotations(read_only_hint=kind is _Status, idempotent_hint=True)
+            tools.append(_described(name, kind, hints))
+        for name, own in self._own_tools.items():
+            hints = types.ToolAnnotations(read_only_hint=own.ONLY_READS)
+            tools.append(_described(name, own, hints))
         return types.ListToolsResult(tools=tools)
 
     async def _call(
@@ -177,6 +205,8 @@ class MeshServer(Server[Any]):
                 wanted = msgspec.convert(inputs, self._run_tools[name])
                 return _status_result(await self._steer(wanted, report))
             offered = await self._find(name)
+            if not isinstance(offered, Offered):
+                return _own_result(await tool.call(offered, inputs, self._desk))
             runs = Runs(self._client.options(**_trace_in(params)), self._offer)
             if offered.is_long:
                 return _result(await runs.start(offered.skill, inputs))
@@ -186,15 +216,16 @@ class MeshServer(Server[Any]):
         except MeshError as error:
             return _error(str(error))
 
-    async def _find(self, name: str) -> Offered:
-        if name not in self._offered:
+    async def _find(self, name: str) -> Offered | type[tool.Tool]:
+        if name not in self._offered and name not in self._own_tools:
             await self._refresh()
-        if name not in self._offered:
-            near = difflib.get_close_matches(name, self._offered, 1, 0.5)
+        known: dict[str, Offered | type[tool.Tool]] = {**self._offered, **self._own_tools}
+        if name not in known:
+            near = difflib.get_close_matches(name, known, 1, 0.5)
             hint = f"did you mean {near[0]}?" if near else "list the tools again"
             text = f"UnknownTool: no tool {name!r} is offered now; {hint}"
             raise MCPError(types.INVALID_PARAMS, text)
-        return self._offered[name]
+        return known[name]
 
     async def _steer(self, wanted: msgspec.Struct, report: Report) -> dict[str, Any]:
         if isinstance(wanted, _Status):
@@ -205,14 +236,14 @@ class MeshServer(Server[Any]):
         return await self._runs.cancel(wanted.run)
 
 
-def _run_tool(name: str, kind: type[msgspec.Struct]) -> types.Tool:
+def _described(name: str, kind: type[msgspec.Struct], hints: types.ToolAnnotations) -> types.Tool:
     schema = msgspec.json.schema(kind)["$defs"][kind.__name__]
     del schema["title"]
     return types.Tool(
         name=name,
         description=schema.pop("description"),
         input_schema=with_items(schema),
-        annotations=types.ToolAnnotations(read_only_hint=kind is _Status, idempotent_hint=True),
+        annotations=hints,
     )
 
 
@@ -269,6 +300,15 @@ def _result(value: Any, *notes: str) -> types.CallToolResult:
     return types.CallToolResult(
         content=[*blocks, *(types.TextContent(text=note) for note in notes)],
         structured_content=plain if isinstance(plain, dict) else {"result": plain},
+    )
+
+
+def _own_result(row: tool.Row) -> types.CallToolResult:
+    """Returns what one of the mesh's own tools answers, in which nothing is taken for media."""
+    encoded = json_bytes(row)
+    return types.CallToolResult(
+        content=[types.TextContent(text=encoded.decode())],
+        structured_content=msgspec.json.decode(encoded),
     )
 
 

@@ -26,9 +26,9 @@ from mesh.integrations.mcp.errors import (
     ServerLost,
     ServerUnavailable,
     ToolFailed,
-    without_traceback,
 )
-from mesh.integrations.mcp.values import description_of, schemas_of, value_of
+from mesh.integrations.mcp.tracebacks import without_traceback
+from mesh.integrations.mcp.values import description_of, drops_media, schemas_of, value_of
 from mesh.local.parsing.durations import Duration, checked_seconds
 
 Handler = Callable[..., Any]
@@ -51,6 +51,7 @@ def add_tools(
     headers: Mapping[str, str] | None = None,
     start_timeout: Duration = START_S,
     each: Mapping[str, Mapping[str, Any]] | None = None,
+    media: bool = False,
     **limits: Any,
 ) -> list[Handler]:
     """Asks an MCP server for its tools, and registers each of them as a skill of an agent.
@@ -72,6 +73,9 @@ def add_tools(
         headers: The HTTP headers to send with each request to a URL.
         start_timeout: The time within which the server must list its tools.
         each: Arguments of `Agent.skill` for individual tools, by the tool's name.
+        media: Whether each skill returns ``{"result": …, "media": […]}``, where ``media`` has the
+            reply's images and other content blocks that are not text. Without this, they are left
+            out with a warning if the reply also has structured content.
         **limits: Arguments of `Agent.skill` for all tools, such as ``timeout`` and ``slots`` (4 by
             default).
 
@@ -99,16 +103,16 @@ def add_tools(
                 "an MCP tool cannot be inline, because it would block its peer while it waits "
                 "for the server"
             )
-        call = _calling(connection, tool)
+        call = _calling(connection, tool, media=media)
         handler = _repeatedly(call) if tool in repeatable else _at_most_once(call, tool.name)
         handler.__name__ = handler.__qualname__ = told["name"]
-        vars(handler)["__mesh_schemas__"] = schemas_of(tool)
+        vars(handler)["__mesh_schemas__"] = schemas_of(tool, media=media)
         declare = agent.skill if tool in repeatable else agent.workflow
         handlers.append(declare(**told)(handler))
     return handlers
 
 
-def _calling(connection: Connection, tool: Tool) -> Handler:
+def _calling(connection: Connection, tool: Tool, *, media: bool) -> Handler:
     def call(ctx: Context, /, **inputs: Any) -> Any:
         said: deque[tuple[float, str]] = deque(maxlen=1)
         ended = threading.Event()
@@ -124,7 +128,14 @@ def _calling(connection: Connection, tool: Tool) -> Handler:
                 raise outcome.Cancelled(f"the call of {tool.name} was stopped")
             if said:
                 ctx.progress(*said.pop())
-        return value_of(tool, future.result())
+        result = future.result()
+        if not media and drops_media(result):
+            ctx.log(
+                f"the tool {tool.name} has returned media beside its structured content, which the "
+                "result leaves out: use add_mcp(…, media=True) to get both",
+                "warning",
+            )
+        return value_of(tool, result, media=media)
 
     return call
 

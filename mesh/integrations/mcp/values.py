@@ -1,10 +1,11 @@
 """Converts an MCP tool's schemas and results to those of a skill."""
 
 import json
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 
-from mcp.types import CallToolResult, TextContent, Tool
+from mcp.types import CallToolResult, ContentBlock, TextContent, Tool
 
 from mesh.core.schemas import compile_schema
 from mesh.integrations.mcp.errors import ToolFailed
@@ -16,6 +17,11 @@ DESCRIPTION_LIMIT = 8 * 1024
 """These three limits are in bytes. Their sum is below the size that peers allow for a skill."""
 WRAPPER = "result"
 """The one key of the object into which the SDKs put a result that is no object."""
+_WITH_MEDIA: dict[str, Any] = {
+    "type": "object",
+    "properties": {"result": {}, "media": {"type": "array", "items": {"type": "object"}}},
+    "required": ["result", "media"],
+}
 
 
 def description_of(tool: Tool) -> str:
@@ -24,14 +30,15 @@ def description_of(tool: Tool) -> str:
     return text.encode(errors="replace")[:DESCRIPTION_LIMIT].decode(errors="ignore")
 
 
-def schemas_of(tool: Tool) -> tuple[str, str]:
+def schemas_of(tool: Tool, *, media: bool = False) -> tuple[str, str]:
     """Returns the JSON Schemas of a tool's inputs and of its result, as JSON text.
 
-    Constraints that peers cannot check are omitted, and left to the MCP server.
+    Constraints that peers cannot check are omitted, and left to the MCP server. With `media`, the
+    result's schema describes only the two keys that `value_of` returns.
     """
     # What kind of skill it is, is for the agent's author to say.
     inputs = {key: part for key, part in tool.input_schema.items() if key != "x-mesh"}
-    output = tool.output_schema or {}
+    output = _WITH_MEDIA if media else tool.output_schema or {}
     if _wraps(output):
         shared: dict[str, Any] = {key: output[key] for key in ("$schema", "$defs") if key in output}
         inner = output["properties"][WRAPPER]
@@ -45,15 +52,27 @@ def schemas_of(tool: Tool) -> tuple[str, str]:
     )
 
 
-def value_of(tool: Tool, result: CallToolResult) -> Any:
+def drops_media(result: CallToolResult) -> bool:
+    """Returns whether a result has content that `value_of` returns only with ``media``."""
+    has_media = not all(isinstance(block, TextContent) for block in result.content)
+    return has_media and result.structured_content is not None and not result.is_error
+
+
+def value_of(tool: Tool, result: CallToolResult, *, media: bool = False) -> Any:
     """Converts an MCP tool's result to the value that its skill returns.
 
     The value is the structured content if there is any. Otherwise it is the text or, if the result
-    has images or other media, the list of content blocks.
+    has images or other media, the list of content blocks. With `media`, it is a dict of the
+    structured content or the text as ``result``, and the other blocks as ``media``.
 
     Raises:
         ToolFailed: The result is an error.
     """
+    if media:
+        plain = [block for block in result.content if isinstance(block, TextContent)]
+        others = [block for block in result.content if not isinstance(block, TextContent)]
+        value = value_of(tool, result.model_copy(update={"content": plain}))
+        return {"result": value, "media": _as_values(others)}
     texts = [block.text for block in result.content if isinstance(block, TextContent)]
     if result.is_error:
         raise ToolFailed("\n".join(texts) or f"the tool {tool.name} failed, and does not say why")
@@ -63,9 +82,11 @@ def value_of(tool: Tool, result: CallToolResult) -> Any:
         return structured[WRAPPER] if is_wrapped else structured
     if len(texts) == len(result.content):
         return "\n".join(texts) if texts else None
-    return [
-        block.model_dump(mode="json", by_alias=True, exclude_none=True) for block in result.content
-    ]
+    return _as_values(result.content)
+
+
+def _as_values(blocks: Sequence[ContentBlock]) -> list[dict[str, Any]]:
+    return [block.model_dump(mode="json", by_alias=True, exclude_none=True) for block in blocks]
 
 
 def _wraps(schema: dict[str, Any]) -> bool:

@@ -12,7 +12,7 @@ from typing import Annotated
 import anyio
 from mcp.server.mcpserver import Context, Image, MCPServer
 from mcp.server.mcpserver.exceptions import ToolError
-from mcp.types import ToolAnnotations
+from mcp.types import CallToolResult, ToolAnnotations
 from pydantic import BaseModel, Field
 
 server = MCPServer("till", log_level="ERROR")
@@ -43,6 +43,12 @@ def label(ctx: str, picture: bool = False):
     if not ctx:
         raise ToolError("no text")
     return [ctx, Image(data=b"png", format="png")] if picture else ctx
+
+
+@server.tool(annotations=READS)
+def chart() -> Annotated[CallToolResult, Item]:
+    content = [Image(data=b"png", format="png").to_image_content()]
+    return CallToolResult(content=content, structured_content={"name": "tea", "cents": 5})
 
 
 @server.tool()

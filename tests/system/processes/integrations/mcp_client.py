@@ -3,11 +3,14 @@
 import contextlib
 import functools
 import json
+import os
 import signal
+import sys
 
 import anyio
 import pytest
 
+from tests.support.paths import ROOT
 from tests.support.processes.rig import AGENTS, PATIENCE_S, finish, start_cli
 
 OFFICE = str(AGENTS / "office.py")
@@ -43,6 +46,16 @@ def connect(server, **how):
     from mcp import Client
 
     return Client(server, read_timeout_seconds=2 * PATIENCE_S, **how)
+
+
+def over_stdio(mesh, *words, cwd=ROOT, environ=None, **how):
+    """Connect to a server that uses the folder of a mesh, or no folder if that is None."""
+    from mcp import StdioServerParameters, stdio_client
+
+    args = ["-m", "mesh.cli", "mcp", *(["--dir", str(mesh.path)] if mesh else []), *words]
+    env = os.environ | {"PYTHONPATH": str(ROOT)} | (environ or {})
+    command = StdioServerParameters(command=sys.executable, args=args, cwd=cwd, env=env)
+    return connect(stdio_client(command, sys.__stderr__), **how)
 
 
 async def value(client, tool, /, **inputs):

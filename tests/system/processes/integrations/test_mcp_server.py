@@ -1,13 +1,11 @@
 """`mesh mcp` on real peers, as the official SDK's client sees it."""
 
 import json
-import sys
 from urllib.parse import urlsplit
 
 import anyio
 import pytest
 
-from tests.support.paths import ROOT
 from tests.support.processes.rig import PATIENCE_S, local_mesh, until
 from tests.system.processes.integrations.mcp_client import (
     MODES,
@@ -15,6 +13,7 @@ from tests.system.processes.integrations.mcp_client import (
     connect,
     error,
     on_asyncio,
+    over_stdio,
     served,
     tools_of,
     unknown,
@@ -32,14 +31,6 @@ def office(tmp_path_factory):
 def url(office):
     with served(office, "--skill", "[!v]*", "--budget", "tokens=100") as told:
         yield told["url"]
-
-
-def over_stdio(mesh, *words, **how):
-    from mcp import StdioServerParameters, stdio_client
-
-    args = ["-m", "mesh.cli", "mcp", "--dir", str(mesh.path), *words]
-    command = StdioServerParameters(command=sys.executable, args=args, cwd=ROOT)
-    return connect(stdio_client(command, sys.__stderr__), **how)
 
 
 def status_code(url, padding=0, **headers):

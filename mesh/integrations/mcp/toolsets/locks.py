@@ -1,0 +1,78 @@
+"""The tools for locks."""
+
+from typing import Annotated
+
+import msgspec
+from msgspec import Meta
+
+from mesh.client import locking
+from mesh.integrations.mcp.toolsets.tool import Desk, Row, Tool, Toolset, Wait
+from mesh.local.grants import Grant
+
+TTL_S = 900
+"""A model forgets to renew, so its locks last longer than a program's."""
+
+
+class _Lock(Tool):
+    name: locking.Name
+
+    @classmethod
+    def is_granted(cls, grant: Grant) -> bool:
+        return bool(grant.locks)
+
+
+class _Acquire(_Lock):
+    """Acquires a lock that only one agent can hold, and returns the fence that releases it."""
+
+    NAME = "lock_acquire"
+    holder: Annotated[str, Meta(min_length=1, max_length=100, description="Your own name.")]
+    ttl: locking.Ttl = TTL_S
+    wait: Wait = 20
+
+    @property
+    def in_doubt(self) -> str:
+        return "Call lock_holder: if the holder ends with your name, you have the lock."
+
+    async def run(self, desk: Desk) -> Row:
+        wait_s = desk.waiting(self.wait)
+        lock = await locking.acquire(desk.client, self.name, self.ttl, self.holder, wait_s)
+        return msgspec.structs.asdict(lock)
+
+
+class _Renew(_Lock):
+    """Makes a lock that you hold last for ttl seconds from now."""
+
+    NAME = "lock_renew"
+    fence: locking.Fence
+    ttl: locking.Ttl = TTL_S
+
+    async def run(self, desk: Desk) -> Row:
+        lock = await locking.renew(desk.client, self.name, self.fence, self.ttl)
+        return msgspec.structs.asdict(lock)
+
+
+class _Release(_Lock):
+    """Releases a lock that you hold. If released is false, it had ended before."""
+
+    NAME = "lock_release"
+    fence: locking.Fence
+
+    async def run(self, desk: Desk) -> Row:
+        return await locking.release(desk.client, self.name, self.fence)
+
+
+class _Holder(_Lock):
+    """Tells who holds a lock, and for how many more seconds."""
+
+    NAME = "lock_holder"
+
+    async def run(self, desk: Desk) -> Row:
+        return await locking.holder_of(desk.client, self.name)
+
+
+TOOLSET = Toolset(
+    "Call lock_acquire before you change something that other agents may change too, and "
+    "lock_release as soon as you are done. A lock expires after its ttl, so call lock_renew during "
+    "long work. Never release a lock that another agent holds.",
+    (_Acquire, _Renew, _Release, _Holder),
+)
