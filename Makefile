@@ -86,6 +86,13 @@ check: lint ## lint, then run every test, including the slow ones
 browser: $(STAMP) ## test the web UI in a headless Chromium, which has to be installed
 	$(BIN)/python -m pytest tests/system/browser $(PYTEST_ARGS)
 
+.PHONY: coders
+coders: $(STAMP) ## test with the real Codex, Gemini CLI and OpenCode, which have to be on the PATH
+	@for program in codex gemini opencode ip unshare; do command -v $$program >/dev/null || \
+		{ echo "$$program is not on the PATH: see CONTRIBUTING.md" >&2; exit 1; }; done
+	$(BIN)/python -m pytest -m slow tests/system/processes/commands/test_coding_agents.py \
+		tests/system/processes/commands/test_crew.py $(PYTEST_ARGS)
+
 .PHONY: docs
 docs: $(STAMP) ## build the manual as a site in build/site, and fail on a broken link
 	NO_MKDOCS_2_WARNING=1 $(BIN)/python -m mkdocs build

@@ -1,19 +1,12 @@
 """The manual's settings work with the real coding agents, which must be on the PATH."""
 
-import json
-import os
-import shutil
-import subprocess
-import sys
-
 import pytest
 
 from mesh.models.tariffs import CACHE_READ, INPUT, OUTPUT, given_tariff, list_tariff
-from tests.support.paths import ROOT
 from tests.system.processes.commands import scripted_coder
+from tests.system.processes.commands.launching import run_apart
 from tests.system.processes.commands.scripted_coder import ANSWER, CACHED, READ, REFUSAL, WRITTEN
 
-APART = ("unshare", "-rnp", "--fork", "--kill-child", "--mount-proc")
 TARIFFS = {
     "codex": list_tariff("gpt-5", ""),
     "gemini": list_tariff("gemini-2.5-flash", ""),
@@ -24,14 +17,7 @@ TARIFFS = {
 @pytest.mark.slow
 @pytest.mark.parametrize("program", TARIFFS)
 def test_a_coding_agent_returns_its_answer_its_patch_and_its_cost(program, tmp_path):
-    if not (shutil.which(program) and shutil.which("ip") and shutil.which(APART[0])):
-        pytest.skip(f"it needs {program}, ip and unshare on the PATH")
-    # The agents get none of this user's accounts and settings.
-    env = {"PATH": os.environ["PATH"], "HOME": str(tmp_path), "PYTHONPATH": str(ROOT)}
-    words = [*APART, sys.executable, "-m", scripted_coder.__name__, program, str(tmp_path)]
-    ran = subprocess.run(words, env=env, cwd=ROOT, capture_output=True, text=True, timeout=600)
-    assert ran.returncode == 0, ran.stderr
-    seen = json.loads(ran.stdout)
+    seen = run_apart(scripted_coder, program, needs=[program], home=tmp_path)
     done, refused = seen["tide"], seen["REFUSED"]
     assert done["state"] == "done", done["error"]
     assert (done["result"]["result"], done["result"]["files"]) == (ANSWER, ["new"])
