@@ -29,9 +29,6 @@ class WantedVote(Struct, forbid_unknown_fields=True):
         "majority"
     )
     voters: Annotated[int, Meta(ge=0, le=1024, description="How many vote. 0 means all.")] = 0
-    independent: Annotated[
-        bool, Meta(description="Whether equal answers that share a source count only once.")
-    ] = False
     close: Annotated[
         float, Meta(gt=0, le=CLOSE_LIMIT_S, description="The seconds that voters have to answer.")
     ] = 60
