@@ -15,11 +15,11 @@ as `2` or `2.0`, so a replay accepts both.
 """
 
 import re
-import warnings
 from datetime import timedelta
 from enum import Enum
 from typing import Any, TypeVar
 
+from mesh.local import changed_meanings
 from mesh.quantities import exact_duration
 
 Duration = float | timedelta | str
@@ -133,7 +133,7 @@ def optional_seconds(name: str, duration: Duration | None) -> float | None:
 def retention_ms_of(retention: Duration, name: str = "") -> int:
     """Return the milliseconds for which something is kept.
 
-    If it is an option of the Python API with this `name`, a capital M warns.
+    If it is an option of the Python API with this `name`, a capital M warns, but never raises.
 
     Raises:
         TypeError, ValueError: It is not a duration between one second and 31 years.
@@ -148,7 +148,7 @@ def retention_ms_of(retention: Duration, name: str = "") -> int:
         and "M" in retention
         and (doubt := doubt_about(retention))
     ):
-        warnings.warn(f'{doubt}: write {name}="90d" for 90 days, or "90m"', stacklevel=3)
+        changed_meanings.warn(f'{doubt}: write {name}="90d" for 90 days, or "90m"')
     return round(seconds * 1000)
 
 

@@ -136,6 +136,12 @@ def test_only_a_missing_unit_or_a_capital_m_is_doubted():
         assert retention_ms_of("6M", "retention") == retention_ms_of(360, "retention")
 
 
+@pytest.mark.filterwarnings("error")
+def test_a_capital_m_is_logged_where_warnings_are_errors(caplog):
+    assert retention_ms_of("7M", "retention") == 7 * 60_000
+    assert "M does not mean months" in caplog.text
+
+
 def test_retentions_are_compared_among_the_peers_that_can_lead():
     def peer(name, days, may_lead=True):
         settings = describe(replace(DEFAULTS, retention_ms=days * 86_400_000))
