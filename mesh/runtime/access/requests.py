@@ -172,7 +172,6 @@ class Request:
     Attributes:
         outlives_caller: It is carried out even if the connection closes meanwhile.
         about: What its rule adds to the logged record of a change.
-        has_changed_nothing: Its rule has found that there is no change to log.
         has_changed_nothing: It might have written but has not, so it is not logged.
         job_number: The job whose handler has made it, or 0.
         is_board_stale: It has read a copy of the blackboard that may be behind.
@@ -187,7 +186,6 @@ class Request:
         self.arguments: dict[str, Any] = {}
         self.about: dict[str, Any] = {}
         self.outlives_caller = self.is_board_stale = self._is_withdrawn = False
-        self.has_changed_nothing = False
         self.has_changed_nothing = False
         self.warnings: tuple[str, ...] = ()
         self.job_number = self._forwarded = self._answer_bytes = 0
