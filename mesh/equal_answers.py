@@ -43,6 +43,8 @@ _UNIT = re.compile(r"(?<![^\W_])(\d[\d.,]*[^\S\n]?)([^\W\d_]{1,3}(?![^\W_]))?")
 """A number that is no part of a word, and a word of up to three letters behind it. A number without
 one matches too, or a long list of numbers would take quadratic time."""
 _NO_STOP_BEHIND = f"{STOPS}…/\\"
+_CAPITALISED = re.compile(r"(?<![^\W\d_])(?!M[a-z]\b|[A-Z]b\b)[A-Z][a-z]{1,2}\b")
+"""A short word whose first capital tells no units apart, as in 3 May and 5 Kg, but not Mg or Gb."""
 
 
 def answer_key(answer: object) -> Hashable:
@@ -50,11 +52,11 @@ def answer_key(answer: object) -> Hashable:
 
     Answers that a ballot counts as one have the same key. Beyond that, an answer that is a text
     loses its line breaks and indentation, and its case is folded in full, so that STRASSE is
-    Straße. A value that a ballot refuses, such as a long draft, has a key too.
+    Straße and 3 May is 3 may. A value that a ballot refuses, such as a long draft, has a key too.
     """
     if not isinstance(answer, str):
         return _form(answer)
-    words = " ".join(same_text(answer).split())
+    words = _CAPITALISED.sub(lambda word: word[0].lower(), " ".join(same_text(answer).split()))
     if not words.isascii():
         words = unicodedata.normalize("NFC", "".join(map(_folded_in_full, words)))
     return words

@@ -1,6 +1,7 @@
 """`ctx.tally` and `decide` agree on which answers are equal, apart from the stated exceptions."""
 # ruff: noqa: RUF001 - characters that look alike are what this is about
 
+import re
 from itertools import combinations
 
 from hypothesis import example, given, settings
@@ -8,12 +9,14 @@ from hypothesis import strategies as st
 
 from mesh.agent.combining import Answer
 from mesh.agent.context.counting import Member, Poll
-from mesh.equal_answers import same_text
+from mesh.equal_answers import answer_key, same_text
 from protocols.voting.normalising import normalised
 
 PIECES = [*"aAsSmMwW5５.。!'’-−µμσςéÉ", " ", "e\u0301", "\u200b", "ı"]
 LOOSER = [*"ßẞﬁİ\n\t", "\n  ", "fi"]
 """A tally ignores more than a ballot in an answer that is a text with these."""
+CAPITALISED = re.compile("[A-Z][a-z]")
+"""It may also ignore such a capital, which a ballot keeps after a number."""
 
 
 def texts(pieces):
@@ -53,6 +56,8 @@ def in_one_count(values):
 @example(["5 mW", "5 MW", "5 mw", "5 MW.", 1, True, [1], [True], {}, [], "list", ["list"]])
 def test_a_tally_and_a_ballot_count_the_same_answers_as_equal(values):
     for one, other, is_equal in in_one_count(values):
+        if is_equal and isinstance(one, str) and CAPITALISED.search(same_text(one + " " + other)):
+            one, other = one.lower(), other.lower()
         assert is_equal == (normalised(one) == normalised(other)), (one, other)
 
 
@@ -72,3 +77,10 @@ def test_a_tally_also_counts_what_a_ballot_splits_or_refuses():
 def test_a_long_list_of_numbers_is_compared_in_one_pass():
     """A search for units that starts again at every number would take hours."""
     assert same_text("1," * 500_000 + "1 mW").endswith(",1 mW")
+
+
+def test_a_capitalised_word_after_a_number_is_no_unit():
+    for text in ("3 May 2027", "Chapter 3 End", "12 Oak St", "5 Kg", "5Kg"):
+        assert answer_key(text) == answer_key(text.lower()) == answer_key(text.upper())
+    for text in ("5 mW", "5 Mg", "5 Gb", "5 MHz", "5 M"):
+        assert answer_key(text) != answer_key(text.lower())
