@@ -37,7 +37,7 @@ def test_every_option_that_is_a_time_takes_units():
     assert len(times) > 20
     for verb, flag, option in times:
         if flag not in ("--valid", "--retire-after"):  # the verb reads them itself
-            assert seconds_of(option.type.convert("1000ms", option, None)) == 1, (verb, flag)
+            assert seconds_of(option.type.convert("9000ms", option, None)) == 9, (verb, flag)
     plain = [each for each in found if each[2].type.name.startswith("float")]
     in_seconds = {flag for _, flag, option in plain if "econd" in (option.help or "")}
     assert in_seconds == {"--usd-per-second"}  # It is an amount of money.
