@@ -123,6 +123,8 @@ async def _actor(request: Request) -> Any:
 async def _decide(request: Request) -> Any:
     """Hold a vote. `mesh.runtime.local_server.origins` bills its voters to the token."""
     require_writer(request.grant)
+    if not request.grant.votes:
+        raise forbidden("hold a vote", "use a token that was created with --votes SKILLS")
     if not request.grant.may_decide(skill := request.argument("skill", str)):
         advice = f"use a token that was created with --votes {skill[:64]}"
         raise forbidden(f"hold a vote on {skill[:64]!r}", advice)
