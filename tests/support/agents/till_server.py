@@ -46,7 +46,7 @@ def label(ctx: str, picture: bool = False):
 
 
 @server.tool(annotations=READS)
-def chart() -> Annotated[CallToolResult, Item]:
+def graph() -> Annotated[CallToolResult, Item]:
     content = [Image(data=b"png", format="png").to_image_content()]
     return CallToolResult(content=content, structured_content={"name": "tea", "cents": 5})
 

@@ -138,4 +138,4 @@ def test_a_command_that_needs_a_folder_says_so(run, gateway):
 def test_the_reference_lists_the_remote_commands():
     page = (ROOT / "docs/reference/cli.md").read_text()
     (line,) = re.findall("These commands work through a gateway.*", page)
-    assert set(re.findall("`([a-z ]+)`", line)) == set(remote_commands())
+    assert set(re.findall("`([a-z][a-z -]*)`", line)) == set(remote_commands())

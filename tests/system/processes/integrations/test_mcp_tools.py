@@ -253,15 +253,15 @@ def test_what_cannot_work_says_why(server, how, text):
 
 def test_media_beside_structured_content_is_reported_or_returned(till, client, tmp_path):
     item = {"name": "tea", "cents": 5}
-    task = client.submit("chart")
+    task = client.submit("graph")
     assert task.result() == item
     until(lambda: "media=True" in till.cli("logs", "--task", task.id).out, "the warning")
     with (
-        mesh_with(tmp_path, 1, SERVER, tools=["chart", "label"], media=True) as mesh,
+        mesh_with(tmp_path, 1, SERVER, tools=["graph", "label"], media=True) as mesh,
         mesh.client() as other,
     ):
         image = {"type": "image", "data": "cG5n", "mimeType": "image/png"}
-        assert other.call("chart") == {"result": item, "media": [image]}
+        assert other.call("graph") == {"result": item, "media": [image]}
         assert other.call("label", ctx="tea", picture=True) == {"result": "tea", "media": [image]}
         assert other.call("label", ctx="tea") == {"result": "tea", "media": []}
 
