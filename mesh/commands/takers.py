@@ -1,15 +1,24 @@
 """Gives the taker of a queue's task a worktree, and hands in its patch as a command does.
 
-No process holds such a worktree between the take and the report, so its name begins with the
-ticket's task and fencing number, and it is never swept.
+No process holds such a worktree between the take and the report, so it is never swept. Its name
+follows from the ticket, so a report finds it from any folder.
 """
 
 import contextlib
+import re
 from collections.abc import Callable
+from hashlib import blake2b
 from pathlib import Path
 from typing import Any, TypeVar
 
-from mesh.commands.worktrees import UnknownBase, Worktree, Worktrees
+from mesh.commands.worktrees import (
+    RECORD,
+    GitFailed,
+    UnknownBase,
+    Worktree,
+    Worktrees,
+    state_folder,
+)
 from mesh.local.requests.work import Work
 
 T = TypeVar("T")
@@ -35,14 +44,29 @@ class TakenWorktrees:
         base = work.input.get(BASE) or "HEAD"
         if not isinstance(base, str):
             raise UnknownBase(f"the input {BASE} must name a commit, and is no text")
-        worktree = self.hold(work.ticket) or self._worktrees.add(_title(work.ticket), base)
+        worktree = hold_worktree(work.ticket) or self._worktrees.add(_title(work.ticket), base)
         worktree.release()
         return {"worktree": str(worktree.cwd), "base": worktree.base}
 
-    def hold(self, ticket: str) -> Worktree | None:
-        """Hold the worktree of a ticket, if it has one."""
-        names = [it for it in self._worktrees.names() if it.rpartition("-")[0] == _title(ticket)]
-        return self._worktrees.hold(names[0]) if names else None
+
+def hold_worktree(ticket: str) -> Worktree | None:
+    """Hold the worktree of a ticket, in whichever repository it is. Return None if it has none.
+
+    Raises:
+        GitFailed: It has one that cannot be used now, whose changes a report would leave behind.
+    """
+    for record in state_folder().glob(f"*/{PURPOSE}/{_title(ticket)}-*{RECORD}"):
+        path = record.with_suffix("")
+        if not path.is_dir():
+            continue  # It was never made, or its taker has deleted it.
+        try:
+            held = Worktrees(path, PURPOSE).hold(path.name)
+        except ValueError as error:
+            raise GitFailed(f"{error}; or delete {path} to report without its changes") from None
+        if held is None:
+            raise GitFailed(f"another process is using the worktree {path}: try again")
+        return held
+    return None
 
 
 def hand_in(
@@ -60,5 +84,6 @@ def hand_in(
 
 
 def _title(ticket: str) -> str:
-    """Return a ticket without its secret, because others can read the names of folders."""
-    return ticket.rpartition(".")[0].replace(".", "-")
+    """Return a ticket's task and a hash of the rest, because others can read folders' names."""
+    task = re.sub(r"[^a-z0-9]", "", ticket.partition(".")[0])[:64]
+    return f"{task}-{blake2b(ticket.encode(errors='replace'), digest_size=4).hexdigest()}"

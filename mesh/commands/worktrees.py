@@ -87,6 +87,12 @@ def without_repository(env: Mapping[str, str]) -> dict[str, str]:
     return {name: value for name, value in env.items() if name not in _LOCATING}
 
 
+def state_folder() -> Path:
+    """Return the folder that has this user's worktrees, by repository and purpose."""
+    state = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local/state")
+    return state.resolve() / "stigmesh/worktrees"
+
+
 def _git(folder: Path, *words: str, check: Check = _unchecked, **variables: str) -> bytes:
     printed, complaint = bytearray(), streams.Tail()
 
@@ -131,10 +137,9 @@ class Worktrees:
             ) from None
         shared, _, self._subfolder = _line(found).partition("\n")
         self._inside, self._shared = inside, (inside / shared).resolve()
-        state = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local/state")
         digest = blake2b(bytes(self._shared), digest_size=6).hexdigest()
         title = (self._shared.parent if self._shared.name == ".git" else self._shared).name
-        self.folder = state.resolve() / "stigmesh/worktrees" / f"{title}-{digest}" / purpose
+        self.folder = state_folder() / f"{title}-{digest}" / purpose
 
     def add(self, title: str, base: str = "HEAD", check: Check = _unchecked) -> "Worktree":
         """Make and hold a worktree at a commit, which is fetched if the repository lacks it.

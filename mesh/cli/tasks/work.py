@@ -7,7 +7,7 @@ import re
 import time
 from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 import typer
 
@@ -25,9 +25,6 @@ from mesh.cli.terminal.output import (
     say,
 )
 from mesh.cli.terminal.target import connect
-
-if TYPE_CHECKING:
-    from mesh.commands.worktrees import Worktree
 
 STATES = ("ready", "blocked", "held")
 SHOWN_INPUT = 60
@@ -225,7 +222,7 @@ def take(
     for name in ("ticket", "task", "input", "lease", "last_error", "worktree", "base"):
         if row.get(name):
             print_line(f"{name:<11}{row[name]}")
-    say(f"when it is done: mesh ticket finish {work.ticket} RESULT")
+    say(f"when it is done: mesh ticket finish {work.ticket} RESULT{' --worktree' * worktree}")
 
 
 def renew(
@@ -261,19 +258,19 @@ def finish(
 ) -> None:
     """Give a task that you have taken its result.
 
-    If the ticket has a worktree in the current repository, its changes are handed in, and it is
-    removed. The caller then gets `{"result", "base", "files", "patch"}`.
+    If the ticket has a worktree on this host, its changes are handed in, and it is removed. The
+    caller then gets `{"result", "base", "files", "patch"}`.
     """
-    from mesh.commands.takers import hand_in
+    from mesh.commands.takers import hand_in, hold_worktree
 
     value, cost = None if result is None else value_given(result, parse), _cost(spent)
     with connect(folder) as client, _checking():
-        if (held := _worktree_of(ticket)) is not None:
+        if (held := hold_worktree(ticket)) is not None:
             told = hand_in(
                 held, value, client.blobs.put, lambda it: client.finish(ticket, it, spent=cost)
             )
         elif worktree:
-            fail("this repository has no worktree for that ticket: run the command inside it")
+            fail("you have no worktree for that ticket on this host: finish it where you took it")
         else:
             told = client.finish(ticket, value, spent=cost)
     _report(told, as_json)
@@ -320,17 +317,10 @@ def _leaving(ticket: str) -> Iterator[None]:
 
 
 def _discard(ticket: str) -> None:
-    if (held := _worktree_of(ticket)) is not None and (note := held.discard()):
+    from mesh.commands.takers import hold_worktree
+
+    if (held := hold_worktree(ticket)) is not None and (note := held.discard()):
         say(note)
-
-
-def _worktree_of(ticket: str) -> "Worktree | None":
-    from mesh.commands.takers import TakenWorktrees
-
-    try:
-        return TakenWorktrees(Path.cwd()).hold(ticket)
-    except (ValueError, FileNotFoundError):
-        return None  # This is no repository.
 
 
 @contextlib.contextmanager

@@ -12,7 +12,7 @@ import anyio.to_thread
 from msgspec import Meta
 
 from mesh.client import AsyncClient
-from mesh.commands.takers import TakenWorktrees, hand_in
+from mesh.commands.takers import TakenWorktrees, hand_in, hold_worktree
 from mesh.commands.worktrees import GitFailed, NoPatch, UnknownBase
 from mesh.integrations.mcp.toolsets.pages import ROOM_BYTES, abridged, excerpt, fitting
 from mesh.integrations.mcp.toolsets.tool import (
@@ -104,7 +104,7 @@ class _Take(_Work):
 
     async def run(self, desk: Desk) -> Row:
         until = anyio.current_time() + ANSWER_S - 1
-        worktrees = await _worktrees(desk, is_required=True) if self.worktree else None
+        worktrees = await _worktrees(desk) if self.worktree else None
         work = await desk.client.take(
             self.queue, taker=self.taker, labels=self.labels, wait=desk.waiting(self.wait),
             key=self.resume,
@@ -138,7 +138,7 @@ class _Renew(_Work):
 
     async def run(self, desk: Desk) -> Row:
         renew = partial(desk.client.renew, self.ticket, progress=self.progress)
-        return await _unless_lost(await _worktrees(desk), self.ticket, renew)
+        return await _unless_lost(desk, self.ticket, renew)
 
 
 class _Finish(_Work):
@@ -152,19 +152,16 @@ class _Finish(_Work):
     ] = None
 
     async def run(self, desk: Desk) -> Row:
-        worktrees = await _worktrees(desk)
         try:
-            return await _unless_lost(
-                worktrees, self.ticket, partial(self._finish, desk, worktrees)
-            )
+            return await _unless_lost(desk, self.ticket, partial(self._finish, desk))
         except NoPatch as error:
             raise ToolError(f"NoPatch: {error}. Undo that, or call work_fail.") from None
 
-    async def _finish(self, desk: Desk, worktrees: TakenWorktrees | None) -> Row:
+    async def _finish(self, desk: Desk) -> Row:
         finish = partial(desk.client.finish, self.ticket)
 
-        def with_patch(worktrees: TakenWorktrees) -> Row | None:
-            if (worktree := worktrees.hold(self.ticket)) is None:
+        def with_patch() -> Row | None:
+            if (worktree := hold_worktree(self.ticket)) is None:
                 return None
             return hand_in(
                 worktree,
@@ -173,7 +170,7 @@ class _Finish(_Work):
                 lambda result: anyio.from_thread.run(finish, result),
             )
 
-        told = None if worktrees is None else await _in_thread(with_patch, worktrees)
+        told = None if desk.repository is None else await _in_thread(with_patch)
         return told | {"worktree_handed_in": True} if told else await finish(self.result)
 
 
@@ -187,7 +184,7 @@ class _Fail(_Work):
 
     async def run(self, desk: Desk) -> Row:
         fail = partial(desk.client.fail, self.ticket, self.error, retry=self.retry)
-        return await _abandoned(await _worktrees(desk), self.ticket, fail)
+        return await _abandoned(desk, self.ticket, fail)
 
 
 class _GiveBack(_Work):
@@ -198,7 +195,7 @@ class _GiveBack(_Work):
 
     async def run(self, desk: Desk) -> Row:
         give_back = partial(desk.client.give_back, self.ticket)
-        return await _abandoned(await _worktrees(desk), self.ticket, give_back)
+        return await _abandoned(desk, self.ticket, give_back)
 
 
 class _Add(_Work):
@@ -239,15 +236,13 @@ async def _in_thread(function: Callable[..., T], *arguments: Any) -> T:
     return await anyio.to_thread.run_sync(run, abandon_on_cancel=True)
 
 
-async def _worktrees(desk: Desk, *, is_required: bool = False) -> TakenWorktrees | None:
+async def _worktrees(desk: Desk) -> TakenWorktrees:
     try:
         if desk.repository is None:
             raise ValueError("a server over HTTP makes no worktrees, because you may be elsewhere")
         return await anyio.to_thread.run_sync(TakenWorktrees, desk.repository)
     except ValueError as error:
-        if is_required:
-            raise ToolError(f"NoWorktree: {error}. Take the task without a worktree.") from None
-        return None
+        raise ToolError(f"NoWorktree: {error}. Take the task without a worktree.") from None
 
 
 async def _opened(desk: Desk, worktrees: TakenWorktrees, work: Work) -> Row:
@@ -260,34 +255,30 @@ async def _opened(desk: Desk, worktrees: TakenWorktrees, work: Work) -> Row:
         raise ToolError(f"{text}. Tell the user, and call work_take for the next.") from None
 
 
-async def _unless_lost(
-    worktrees: TakenWorktrees | None, ticket: str, report: Callable[[], Awaitable[Row]]
-) -> Row:
+async def _unless_lost(desk: Desk, ticket: str, report: Callable[[], Awaitable[Row]]) -> Row:
     """Report on an attempt, and put its worktree away if the task has passed to others."""
     try:
         return await report()
     except Refused as refused:
-        if refused.kind in _LOST and (note := await _put_away(worktrees, ticket)):
+        if refused.kind in _LOST and (note := await _put_away(desk, ticket)):
             raise Refused(refused.kind, f"{refused.message}; {note}") from None
         raise
 
 
-async def _abandoned(
-    worktrees: TakenWorktrees | None, ticket: str, report: Callable[[], Awaitable[Row]]
-) -> Row:
-    row = await _unless_lost(worktrees, ticket, report)
-    note = await _put_away(worktrees, ticket)
+async def _abandoned(desk: Desk, ticket: str, report: Callable[[], Awaitable[Row]]) -> Row:
+    row = await _unless_lost(desk, ticket, report)
+    note = await _put_away(desk, ticket)
     return row | {"note": note} if note else row
 
 
-async def _put_away(worktrees: TakenWorktrees | None, ticket: str) -> str:
+async def _put_away(desk: Desk, ticket: str) -> str:
     """Save and remove a ticket's worktree, and return where its changes are."""
 
-    def discard(worktrees: TakenWorktrees) -> str:
-        worktree = worktrees.hold(ticket)
+    def discard() -> str:
+        worktree = hold_worktree(ticket)
         return "" if worktree is None else worktree.discard()
 
-    return "" if worktrees is None else await _in_thread(discard, worktrees)
+    return "" if desk.repository is None else await _in_thread(discard)
 
 
 async def _has_queues(client: AsyncClient) -> bool:

@@ -44,7 +44,7 @@ def test_a_taker_hands_in_the_changes_of_its_worktree(run, client):
     work = run("take", "repair", "--as", "ann", "--worktree", "--wait", "30", "--json").row
     worktree = Path(work["worktree"])
     (worktree / "a.txt").write_text("mended\n")
-    assert run("ticket", "finish", work["ticket"], "done", cwd=worktree).status == 0
+    assert run("ticket", "finish", work["ticket"], "done", cwd=worktree.anchor).status == 0
 
     result = task.result()
     assert (result["result"], result["base"], result["files"]) == ("done", work["base"], ["a.txt"])
