@@ -198,6 +198,7 @@ def _take(
         recipients, own_key = recipients.with_single_use_key()
     with Client(dir=folder) as client, say_if_slow(f"backing up to {target}"):
         manifest = take_backup(client.ask, store, wait_s, say, bool(keep), recipients)
+    _warn_of_change(target, manifest)  # The backup that it compares with may be deleted next.
     if keep:
         verify(Backup(store, manifest.backup, own_key))
         deleted = prune(store, manifest, keep)
@@ -214,7 +215,6 @@ def _take(
             stored += ", encrypted, with its contents checked" if keep else ", encrypted"
         print(f"took the backup {manifest.backup} ({stored}){older}", flush=True)
     _warn_of_gaps(manifest)
-    _warn_of_change(target, manifest)
 
 
 def _warn_of_change(target: str, taken: "Manifest") -> None:
@@ -232,7 +232,7 @@ def _warn_of_change(target: str, taken: "Manifest") -> None:
     except BackupError:
         return
     if taken.recipients:
-        say(f"mesh: warning: {earlier[-1]} is still there in the clear, as older backups may be")
+        say(f"mesh: warning: {earlier[-1]} is in the clear, as older backups may be")
     else:
         say(
             f"mesh: warning: this backup is not encrypted, although {earlier[-1]} is. If "

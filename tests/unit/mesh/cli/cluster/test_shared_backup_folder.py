@@ -64,15 +64,15 @@ def test_another_meshs_backup_does_not_pass_an_age_check_silently(mesh, both, mo
 
 
 def test_a_backup_warns_of_another_mesh_and_of_a_change_of_encryption(mesh, tmp_path, monkeypatch):
-    def said_by_backup(hour, **options):
+    def said_by_backup(hour, *words, **options):
         manifest = written(tmp_path / "b", hour, **options)
         monkeypatch.setattr(taking, "take_backup", lambda *_: manifest)
-        return mesh("backup", "b")[1]
+        return mesh("backup", "b", *words)[1]
 
     recipients = Recipients.read([new_key(tmp_path / "key")])
     assert "warning" not in said_by_backup(0) + said_by_backup(1) + mesh("backup", "b", "--list")[1]
-    assert "still there in the clear" in said_by_backup(2, recipients=recipients)
+    assert "is in the clear" in said_by_backup(2, recipients=recipients)
     assert "warning" not in said_by_backup(3, recipients=recipients)
-    assert "this backup is not encrypted, although" in said_by_backup(4)
+    assert "this backup is not encrypted, although" in said_by_backup(4, "--keep", "1")
     assert "b has backups of 2 meshes" in said_by_backup(5, mesh=b"x" * 32)
     assert "b has backups of 2 meshes" in mesh("backup", "b", "--list")[1]
