@@ -15,7 +15,6 @@ import typer
 from mesh.cli.cluster.worker import (
     TOKEN_VARIABLE,
     ConnectOption,
-    DrainOption,
     LabelOption,
     OutageOption,
     SecretsFileOption,
@@ -32,6 +31,8 @@ if TYPE_CHECKING:
 
 ANSWER_S = 5.0
 """How long a peer may take to answer, before the next one is tried."""
+DRAIN_S = 86_400.0
+"""A command may run for hours, and stopping it would waste what it has cost."""
 
 
 def _text_option(flag: str, metavar: str, help: str) -> Any:
@@ -229,7 +230,10 @@ def offer(
     ] = None,
     connect: ConnectOption = None,
     outage_s: OutageOption = 300.0,
-    drain_s: DrainOption = 25.0,
+    drain_s: Annotated[
+        float | None,
+        duration_option("--drain", "How long attempts may go on after SIGTERM. Defaults to a day."),
+    ] = None,
     secrets: SecretsFileOption = None,
     at: DirOption = None,
     as_json: JsonOption = False,
@@ -280,6 +284,7 @@ def offer(
     except (TypeError, ValueError) as refusal:
         flags = "|".join([*options, "bid"])
         fail(re.sub(f"`({flags})`", r"--\1", str(refusal)), USAGE)
+    drain_s = DRAIN_S if drain_s is None else drain_s
     if is_remote:
         _work_remotely(offered, token, connect, drain_s, outage_s, secrets, as_json)
         return
@@ -419,3 +424,5 @@ def _work_locally(
         with say_if_slow("mesh: letting the running attempts finish; a second signal stops them"):
             for each in hosted:
                 each.close(stop_at)
+        if time.monotonic() >= stop_at:
+            say(f"mesh: the {drain_s:g} s of --drain are over, so running attempts are stopped")
