@@ -326,7 +326,7 @@ MESH = Group(
             "lock": Verb("data.lock:lock", remote="explicit"),
         },
         "Decisions": {
-            "decide": Verb("data.decisions:decide"),
+            "decide": Verb("data.decisions:decide", remote="explicit"),
             "verify": Verb("data.decisions:verify"),
             "electors": _ELECTORS,
         },

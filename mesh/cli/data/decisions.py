@@ -24,6 +24,7 @@ from mesh.cli.terminal.output import (
     print_value,
     say,
 )
+from mesh.cli.terminal.target import connect, is_remote
 
 if TYPE_CHECKING:
     from mesh.local.deciding import Decision
@@ -116,6 +117,9 @@ def decide(
     no answer came in time.
 
     Notes:
+        With --url, the token needs `--votes` for the skill, and the certificate is saved in the
+        current folder, or only to --certificate.
+
         --json prints `{"choice", "outcome", "invalid": [vote], "unanswered": [peer],
         "status": "certified" or "leaning" or "undecided", "margin",
         "needed", "votes": [{"peer", "id", "answer", "confidence", "abstains", "contradicts",
@@ -127,12 +131,12 @@ def decide(
         that could have decided alone. `warning` is added if one of those is a restricted principal,
         or if a restored mesh has decided with fewer electors than it had before.
     """
-    from mesh.client import Client, Refused
+    from mesh.client import Refused
     from mesh.local.ipc.discovery import find_folder
 
     values, options = parse_inputs(inputs or []), _options(option or [], parse)
-    home = find_folder(folder)
-    with Client(dir=home, restart_timeout=deadline) as client:
+    home = None if is_remote() else find_folder(folder)
+    with connect(home, deadline) as client:
         try:
             with on_interrupt(lambda: GOES_ON), _progress(home, client.home, skill):
                 decision = client.decide(
@@ -147,8 +151,11 @@ def decide(
             fail(error.message, USAGE if usage else FAILED)
         except TimeoutError as error:
             fail(f"timed out waiting for the decision: {error}", TIMED_OUT)
-    path = _save(decision, file_of(home, decision.ballot), certificate)
-    reasons = _reasons(home, decision)
+    if home is None:
+        path, reasons = _save(decision, certificate or Path(f"{decision.ballot}.cert"), None), {}
+    else:
+        path = _save(decision, file_of(home, decision.ballot), certificate)
+        reasons = _reasons(home, decision)
     if as_json:
         print_json(_line(decision, path, reasons))
     else:
@@ -160,12 +167,12 @@ def decide(
 
 
 @contextmanager
-def _progress(home: Path, peer: str, skill: str) -> Iterator[None]:
+def _progress(home: Path | None, peer: str, skill: str) -> Iterator[None]:
     """Show the skill's queue of votes whenever it has changed, until the block ends."""
     from mesh.local.ipc.discovery import sockets
     from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
 
-    name, address = skill.partition("@")[0], dict(sockets(home)).get(peer)
+    name, address = skill.partition("@")[0], home and dict(sockets(home)).get(peer)
     ended = threading.Event()
 
     def watch() -> None:

@@ -109,7 +109,7 @@ def lock(
         leave(
             LOST,
             f"the lock {name} could not be renewed, so the command was stopped: check how far it "
-            "got. A longer --ttl outlasts longer outages",
+            "got. If its token is still valid, a longer --ttl outlasts longer outages",
         )
     if ending.is_overdue:
         leave(OUT_OF_TIME, f"the command was stopped after {limit_s:g} s, as --max-time asks")

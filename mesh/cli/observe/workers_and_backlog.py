@@ -93,6 +93,9 @@ def backlog(
     missing = answer.get("missing", [])
     columns = BACKLOG_COLUMNS + ["blocked"] * any("blocked" in row for row in rows)
     _print([row | {"complete": not missing} for row in rows], columns, as_json)
+    if forget and not as_json:
+        kept = f", but its {answer['backlog']:,} open tasks stay" if answer["backlog"] else ""
+        say(f"{skill} takes no more calls while it has no worker{kept}")
     if listed is not None:
         print_work(listed)
     _require_all("partitions", missing)

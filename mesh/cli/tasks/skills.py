@@ -6,7 +6,7 @@ import typer
 
 from mesh.cli.terminal.options import DirOption, JsonOption
 from mesh.cli.terminal.output import FAILED, fail, print_json, print_table, say
-from mesh.cli.terminal.target import connect
+from mesh.cli.terminal.target import connect, is_remote
 
 COLUMNS = ["skill", "version", "kind", "hosts", "inputs"]
 
@@ -48,5 +48,7 @@ def skills(
     elif rows:
         short = [row | {"hosts": len(row["hosts"]), "inputs": inputs_in_words(row)} for row in rows]
         print_table(short, COLUMNS)
+    elif is_remote():
+        say("this token may call no skill that is hosted")
     else:
         say("no skill is hosted; start your agents with `mesh dev FILE` or `mesh up --agents FILE`")

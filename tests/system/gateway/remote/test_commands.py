@@ -59,6 +59,15 @@ def test_a_command_runs_under_a_lock_that_the_token_grants(run, gateway, mint, m
     assert Path("ran").exists()
 
 
+def test_a_vote_is_held_with_a_token_that_grants_it(run, gateway, mint, monkeypatch):
+    words = f"decide add a:=1 b:=2 --url {gateway.url} --json"
+    assert "--votes" in run(words, 1)
+    monkeypatch.setenv("MESH_TOKEN", mint(votes=["add"]))
+    decision = json.loads(run(words))
+    assert (decision["status"], decision["choice"]) == ("certified", 3)
+    assert Path(decision["certificate"]).read_bytes()
+
+
 def test_runs_are_listed_and_steered(run):
     held, unwanted, asking = run("submit hold"), run("submit hold --key k"), run("submit approve")
     for listing in ("tasks", "workflows"):
