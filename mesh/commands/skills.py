@@ -135,6 +135,7 @@ def add_command(
     if (where is not None or store) and not on:
         raise ValueError("`where` and `store` are for a reaction: name its prefix with `on`")
     folder = (Path(calling_file()).parent / cwd).absolute()
+    quote_timeout = checked_seconds("quote_timeout", quote_timeout)
     times = checked_seconds("grace", grace), checked_seconds("later", later)
     program = _program(words, folder, env or {}, *times)
     reserve = options.get("reserve") or {}

@@ -22,12 +22,12 @@ OTHER_NUMBERS = {
     *("at", "start", "since", "until"),  # These are times, not lengths of time.
     *("cost", "max_cost", "prices", "reserve", "usd", "usd_per_error", "usd_per_second"),
     *("below", "confidence", "fraction", "min_confidence", "score", "share", "threshold"),
-    *("above", "amount", "explore", "factor", "growth", "loads", "marks"),
+    *("above", "amount", "explore", "factor", "growth", "loads", "marks", "spent"),
 }
 NOT_WRITTEN_BY_USERS = {
     *("ChainReport", "Entry", "Found", "Grant", "Holding", "LogLine", "Outcome", "Refused"),
     *("Forbidden", "RateLimited", "Unauthorized", "Context.__init__", "Skill.__init__"),
-    *("MeshDurability.durable_sleep", "Changes", "HandlerOptions"),
+    *("MeshDurability.durable_sleep", "Changes", "HandlerOptions", "Count", "Tally", "Work"),
 }
 """The mesh or a framework makes these calls. The keys of a dict count where it is unpacked."""
 
@@ -95,7 +95,7 @@ def arguments_for(function, option, value):
         "skill": "echo", "values": {"key": 1}, "sql": "SELECT 1", "peer": "peer-3", "least": 0,
         "what": lambda: True, "fault": "outage", "ref": "0" * 64, "skills": ["echo"],
         "grant": Grant(name="word", token=1, ends=0), "agents": Agent("none"),
-        "agent": Agent("none"), "url": "http://127.0.0.1:1",
+        "agent": Agent("none"), "url": "http://127.0.0.1:1", "words": ["true"],
     }  # fmt: skip
     args, kwargs = [], {option: value}
     for each in inspect.signature(function).parameters.values():
@@ -130,6 +130,8 @@ def declare(owner, member, option, value):
 
     if member == "add":
         agent.add(handler, workflow=True, **{option: value})
+    elif member == "add_queue":
+        agent.add_queue("fix", **{option: value})
     elif callable(decorator := call(getattr(target, member), option, value)):
         decorator((lambda: None) if member == "quote" else handler)
 
@@ -144,7 +146,9 @@ USING = (
 @pytest.mark.parametrize("owner", DECLARING)
 def test_a_decorator_reads_each_duration(owner):
     for member, option in options_of(owner):
-        if member != "__init__" and (option != "cache" or member in ("skill", "workflow", "add")):
+        if member != "__init__" and (
+            option != "cache" or member in ("skill", "workflow", "add", "add_queue")
+        ):
             declare(owner, member, option, "2s")
             with pytest.raises(ValueError, match=rf"\b{option}\b.*'soon'"):
                 declare(owner, member, option, "soon")
