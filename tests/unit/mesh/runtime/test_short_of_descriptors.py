@@ -55,7 +55,7 @@ async def test_who_comes_when_no_descriptor_is_left_to_watch_it_is_ended(
     monkeypatch.setattr("mesh.runtime.transport.sockets.HANDSHAKE_INTERVAL_MS", 600_000)
     anna = Neighbour(Authority(), 1, {})
     async with anna.up():
-        address = Address.parse(anna.door)
+        address = Address.parse(anna.transport.data_address)
         monkeypatch.setattr(os, "dup", exhausted)
         with trio.fail_after(PATIENCE_S), trio.socket.socket() as visitor:
             await visitor.connect((address.host, address.port))
