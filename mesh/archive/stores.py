@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Protocol
 
 from mesh.archive.errors import ArchiveError, StoreUnavailable
-from mesh.storage.files import sync_file
+from mesh.local.syncing import sync_file
 
 STAGING = ".staging"
 ABANDONED_S = 24 * 3600

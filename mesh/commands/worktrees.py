@@ -31,6 +31,7 @@ from mesh.commands import streams
 from mesh.commands.guarded import Order, located
 from mesh.local.blob_requests import BLOB_LIMIT
 from mesh.local.errors import MeshError
+from mesh.local.syncing import sync_file
 from mesh.quantities import size_text
 
 UNSAVED = "refs/mesh/unsaved/"
@@ -259,7 +260,7 @@ class Worktree:
         """Record that it is ready. From now on, its files may be somebody's work."""
         self.base = base
         self._record.write(json.dumps({"base": base}).encode())
-        os.fsync(self._record)
+        sync_file(self._record.fileno())
 
     def patch(self, check: Check = _unchecked) -> Patch:
         """Return all changes since the base, whether they are committed, staged or neither.

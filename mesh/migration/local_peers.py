@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from mesh.local.ipc.discovery import PeerEntry
+from mesh.local.syncing import sync_file
 from mesh.migration.old_journals import PeerState, migrated_set_aside, read_state, rewrite
 from mesh.migration.versions import has_old_journal
 from mesh.storage.errors import StorageFailed
@@ -14,7 +15,6 @@ from mesh.storage.files import (
     PRIVATE_FILE,
     make_private_folder,
     refusing_unwritable,
-    sync_file,
     sync_folder,
 )
 from mesh.storage.folder import PEERS, MeshFolder, PeerFolder

@@ -2,17 +2,16 @@
 
 import contextlib
 import errno
-import fcntl
 import os
 import secrets
 from collections.abc import Iterator
 from pathlib import Path
 
+from mesh.local.syncing import sync_file
 from protocols.errors import ConfigurationError, ResourceUnavailable
 
 PRIVATE_FOLDER = 0o700
 PRIVATE_FILE = 0o600
-_UNSUPPORTED = (errno.ENOTSUP, errno.EOPNOTSUPP, errno.EINVAL, errno.ENOTTY)
 _SHORTAGES = (errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EIO)
 
 
@@ -115,24 +114,6 @@ def _write_aside(path: Path, data: bytes, durable: bool) -> Path:
         os.unlink(aside)
         raise
     return aside
-
-
-def sync_file(descriptor: int, *, data_only: bool = False) -> None:
-    """Make what was written survive a power cut. `data_only` may leave out the file's times.
-
-    On macOS, fsync leaves the data in the drive's cache, and only F_FULLFSYNC flushes that.
-    """
-    if (full_sync := getattr(fcntl, "F_FULLFSYNC", None)) is not None:
-        try:
-            fcntl.fcntl(descriptor, full_sync)
-        except OSError as error:
-            # Some network file systems lack it. Any other error may mean that data was lost.
-            if error.errno not in _UNSUPPORTED:
-                raise
-        else:
-            return
-    sync = getattr(os, "fdatasync", os.fsync) if data_only else os.fsync
-    sync(descriptor)
 
 
 def sync_folder(folder: Path) -> None:

@@ -176,7 +176,7 @@ def _free(place: Path, subject: str) -> Finding:
 
 
 def _fsync(place: Path) -> Finding:
-    from mesh.storage.files import sync_file
+    from mesh.local.syncing import sync_file
 
     taken = []
     try:

@@ -20,7 +20,8 @@ import os
 from hashlib import blake2b
 from pathlib import Path
 
-from mesh.storage.files import PRIVATE_FILE, sync_file, sync_folder
+from mesh.local.syncing import sync_file
+from mesh.storage.files import PRIVATE_FILE, sync_folder
 from mesh.storage.store.birth_time import birth_ns
 
 STAMP_FILE = "journal.stamp"

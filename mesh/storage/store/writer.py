@@ -24,8 +24,9 @@ from functools import cache, partial
 from itertools import chain, islice
 from pathlib import Path
 
+from mesh.local.syncing import sync_file
 from mesh.storage.database import Database, FileKind, is_damaged_page
-from mesh.storage.files import sync_file, sync_folder
+from mesh.storage.files import sync_folder
 from mesh.storage.schema import PUT_META, count_in, migrate, read_meta
 from mesh.storage.store.stamp import Stamp
 from mesh.storage.store.sync_count import SyncCount

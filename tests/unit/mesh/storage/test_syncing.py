@@ -56,4 +56,4 @@ def test_sqlite_syncs_fully(tmp_path):
 def test_every_module_uses_sync_file():
     root = Path(mesh.__file__).parent
     plain = [it for it in root.rglob("*.py") if re.search(rb"os\.f(data)?sync", it.read_bytes())]
-    assert plain == [root / "storage" / "files.py"]
+    assert plain == [root / "local" / "syncing.py"]
