@@ -48,7 +48,7 @@ def test_every_field_and_message_has_been_classified():
     assert set(submissions.CLOSED_FIELDS) == set(HANDLERS_FIELDS)
     assert " ".join(messages.Terms.__struct_fields__) == (
         "delay_ms at_ms budget ask repeats depth max_cost min_confidence "
-        "usd_per_second usd_per_error"
+        "usd_per_second usd_per_error after"
     )
     assert " ".join(messages.Cancel.__struct_fields__) == "request task reason force gives_up"
     assert len(get_args(messages.FromLocal)) == 24
