@@ -140,10 +140,11 @@ def test_the_bill_has_the_voters_of_a_vote_whose_holder_is_killed():
         mesh.kill(holder := paid[0].removeprefix("held by "))
         # What the dead elector's own voter has reserved is only on its disk, until it is back.
         assert mesh.client.chain(chain.id).wait().spent["usd"] == 6
+        assert sum(not each.startswith("held") for each in paid) == 7
         mesh.restart(holder)
         mesh.run(30)
         report = mesh.client.chain(chain.id).status()
-        assert report.spent["usd"] == sum(not each.startswith("held") for each in paid) >= 7
+        assert report.spent["usd"] == sum(not each.startswith("held") for each in paid) == 8
 
 
 def test_no_reset_is_advised_for_a_request_that_exceeds_the_whole_budget_of_a_chain():
