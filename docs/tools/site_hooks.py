@@ -1,7 +1,8 @@
 """Hooks for MkDocs, which make a site of pages that are written to be read in the repository.
 
-The navigation comes from the index, docs/README.md. Files and folders that a page links to are
-copied into the site. A link to something that does not exist is left for MkDocs to report.
+The navigation comes from the index, docs/README.md, and from the contributors' index, which it
+lists. Files and folders that a page links to are copied into the site. A link to something that
+does not exist is left for MkDocs to report.
 """
 
 import posixpath
@@ -15,19 +16,13 @@ from mkdocs.structure.files import File, Files
 LINK = re.compile(r"(?ms)^ *```.*?^ *```|`[^`\n]*`|\]\((?P<target>[\w.][\w./-]*)(?=[#)])")
 """Matches code as well, so that what looks like a link inside it is skipped."""
 IMAGES = (".png", ".svg")
+INDEX = "README.md"
 
 
 def on_config(config: MkDocsConfig) -> None:
     """Makes a tab of each section of the index, and a group of each subsection."""
     docs = Path(config.docs_dir).resolve()
-    config.nav = [{"Home": "README.md"}]
-    levels: list[list[Any]] = [config.nav]
-    for line in (docs / "README.md").read_text("utf-8").splitlines():
-        if heading := re.match(r"#(#+) (.+)", line):
-            levels[len(heading[1]) :] = [[]]
-            levels[-2].append({heading[2]: levels[-1]})
-        elif entry := re.match(r"- \[(.+?)\]\((.+?)\)", line):
-            levels[-1].append({entry[1]: _address((docs / entry[2]).resolve(), docs)})
+    config.nav = [{"Home": INDEX}, *_navigation(docs / INDEX, docs)]
 
 
 def on_files(files: Files, config: MkDocsConfig) -> None:
@@ -56,6 +51,21 @@ def on_files(files: Files, config: MkDocsConfig) -> None:
 def on_page_content(html: str, **_: Any) -> str:
     """Removes the backslash that a bar needs in a table's code, as a forge does."""
     return re.sub(r"<td\b.*?</td>", lambda cell: cell[0].replace("\\|", "|"), html)
+
+
+def _navigation(index: Path, docs: Path) -> list[Any]:
+    """Lists the pages of an index under its headings, with those of each index that it names."""
+    levels: list[list[Any]] = [[]]
+    for line in index.read_text("utf-8").splitlines():
+        if heading := re.match(r"#(#+) (.+)", line):
+            levels[len(heading[1]) :] = [[]]
+            levels[-2].append({heading[2]: levels[-1]})
+        elif entry := re.match(r"- \[(.+?)\]\((.+?)\)", line):
+            page = (index.parent / entry[2]).resolve()
+            levels[-1].append({entry[1]: _address(page, docs)})
+            if page.name == INDEX:
+                levels[-1] += _navigation(page, docs)
+    return levels[0]
 
 
 def _address(path: Path, docs: Path) -> str:

@@ -102,7 +102,7 @@ class Decision(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         honest_majority: Whether more than half of the honest voters chose the outcome, no matter
             which voters are dishonest.
         compared: The name of the rule that decided which answers count as equal; see
-            docs/reference/certificate.md.
+            docs/contribute/certificate.md.
         look_alikes: Pairs of answers that differ only slightly, which may explain why the vote is
             undecided.
         ballot: The id of this vote.

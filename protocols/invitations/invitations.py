@@ -58,7 +58,7 @@ class Invitations:
         """Opens an invitation, or takes a newcomer's word.
 
         Raises:
-            Refused: with a kind of docs/reference/handshakes.md; nothing has changed.
+            Refused: with a kind of docs/contribute/handshakes.md; nothing has changed.
         """
         match command:
             case OpenInvitation():

@@ -58,7 +58,7 @@ NIL = msgspec.Raw(b"\xc0")
 TaskId = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
 VersionField = Annotated[str, msgspec.Meta(max_length=32)]
 PlaceField = Annotated[str, msgspec.Meta(max_length=128)]
-"""The position of a step in its handler; see docs/reference/steps.md."""
+"""The position of a step in its handler; see docs/contribute/steps.md."""
 DigestField = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
 SpansField = Annotated[bytes, msgspec.Meta(max_length=SPANS_BYTES)]
 HeardField = Annotated[bytes, msgspec.Meta(max_length=128)]
@@ -566,7 +566,7 @@ class CancelTask(Message, frozen=True, array_like=True, tag="tasks.cancel-task")
 CALL, NOTE, BEGIN, SLEEP, ASK, RECEIVE = "call", "note", "begin", "sleep", "ask", "receive"
 MEMORY, RELEASE, ACQUIRE, STEER = "memory", "release", "acquire", "steer"
 TURN_KINDS = (MEMORY, RELEASE, ACQUIRE, STEER)
-"""The steps that only the turns of actors have: docs/reference/steps.md."""
+"""The steps that only the turns of actors have: docs/contribute/steps.md."""
 CLOSE = "close"
 """The step that closes a workflow's mailbox, and takes the messages that are left."""
 REST = "rest"
@@ -621,7 +621,7 @@ class Step(msgspec.Struct, frozen=True, array_like=True):
 
 
 class MemoryOperation(msgspec.Struct, frozen=True, array_like=True):
-    """One read or change of an actor's memory; see docs/reference/steps.md."""
+    """One read or change of an actor's memory; see docs/contribute/steps.md."""
 
     verb: Annotated[str, msgspec.Meta(max_length=16)]
     name: TextField = ""

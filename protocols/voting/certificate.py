@@ -1,6 +1,6 @@
 """A decision that anybody can check later: the certificate, and the file that holds it.
 
-docs/reference/certificate.md has the format for other languages, with test vectors in
+docs/contribute/certificate.md has the format for other languages, with test vectors in
 ``tests/compatibility/conformance/``. In short, both are MessagePack in its shortest form:
 
     file         [tag, certificate, bundle, question, options, texts]

@@ -298,7 +298,7 @@ class Children:
         Args:
             job: the attempt that wants it.
             place: where in its handler the step stands.
-            kind: what it is, as docs/reference/steps.md has it.
+            kind: what it is, as docs/contribute/steps.md has it.
             label: the name of what stands there, for people.
             body: what its kind wants, encoded.
             fingerprint: what it was asked for with, for a replay to compare.

@@ -3,7 +3,7 @@
 ``3`` is the third step of the handler itself, ``3.2.1`` the first one of the second branch that
 the third step opened, ``:tides`` the one with the name ``tides``, ``=paid`` the one with the
 key ``paid``. What the mesh records on behalf of a step follows a ``#``.
-See docs/reference/steps.md.
+See docs/contribute/steps.md.
 
 ``3+search-2.1`` is the first step of the second asyncio task that the handler started for a
 coroutine named ``search`` after its third step.

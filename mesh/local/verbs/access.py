@@ -56,7 +56,8 @@ VERBS = (
         notes="`name`, `key` (the 32 bytes of a public key), `valid_s`, `hosting_limit`, and the "
         "`grant` of a restricted token.",
         result='`{"proof", "id", "not_after", "doors"}`, once the [worker '
-        'token](handshakes.md#worker-tokens) is registered. Without `key`, `{"token", "grant"}`.',
+        "token](../contribute/handshakes.md#worker-tokens) is registered. Without `key`, "
+        '`{"token", "grant"}`.',
         repeats=ALWAYS,
     ),
     Verb(

@@ -78,8 +78,8 @@ VERBS = (
         "`UnknownTask` if there is no such task. After losing its connection, a client sets "
         "`again` to true, and the peer then looks for the task for 20 s before it refuses. "
         "Without `again`, it is refused as `Unavailable` after 20 s if only [a peer that is not "
-        "known](protocol-limits.md#local-ids) could have the task. At most 65,536 of these "
-        "requests can wait at one peer; more are refused as `Busy`.",
+        "known](../contribute/protocol-limits.md#local-ids) could have the task. At most 65,536 "
+        "of these requests can wait at one peer; more are refused as `Busy`.",
         senders=Sender.TOKEN,
         writes=False,
         repeats=ALWAYS,

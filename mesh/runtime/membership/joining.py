@@ -44,7 +44,7 @@ class JoinFailed(MeshError):
     """Nobody was let in; why, and what to try.
 
     Attributes:
-        kind: what the door said (docs/reference/handshakes.md), ``nobody-answers``, or
+        kind: what the door said (docs/contribute/handshakes.md), ``nobody-answers``, or
             ``bad-answer``.
         is_certain: whether nobody can have been let in; False where an answer may be lost.
     """

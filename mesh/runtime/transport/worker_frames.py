@@ -1,4 +1,4 @@
-"""How workers share the handshake port with peers; see docs/reference/handshakes.md."""
+"""How workers share the handshake port with peers; see docs/contribute/handshakes.md."""
 
 import hashlib
 from typing import Protocol

@@ -1,4 +1,4 @@
-"""A verifier of certificates written from docs/reference/certificate.md alone.
+"""A verifier of certificates written from docs/contribute/certificate.md alone.
 
 It imports nothing of ours: MessagePack, SHA-256 and Ed25519 are what any language has.
 """

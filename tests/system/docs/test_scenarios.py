@@ -17,7 +17,7 @@ from simulations.schedule import KINDS
 from simulations.world.modelled_agents import Behaviour
 from tests.support.paths import ROOT
 
-PAGE = (ROOT / "docs" / "reference" / "scenarios.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs" / "contribute" / "scenarios.md").read_text(encoding="utf-8")
 OF_EVERY_FAULT = {"at_ms", "draw", "times", "every_ms"}
 """What the page says once, for all faults."""
 

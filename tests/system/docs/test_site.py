@@ -37,6 +37,13 @@ def test_a_broken_link_fails_the_build(tmp_path, caplog, target):
     assert target in caplog.text
 
 
+def test_an_index_that_the_index_lists_adds_its_own_pages(tmp_path):
+    (tmp_path / "docs" / "sea").mkdir(parents=True)
+    (tmp_path / "docs" / "sea" / "README.md").write_text("# Sea\n\n- [Tides](../tides.md)\n")
+    site = site_of(tmp_path, "", listed="- [Sea](sea/README.md)")
+    assert 'href="tides.html"' in (site / "index.html").read_text("utf-8")
+
+
 def test_a_page_that_the_index_lacks_fails_the_build(tmp_path, caplog):
     with pytest.raises(Abort):
         site_of(tmp_path, "", listed="")

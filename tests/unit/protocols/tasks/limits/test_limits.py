@@ -1,4 +1,4 @@
-"""The numbers of docs/reference/protocol-limits.md are reached; shared keys may hold anything."""
+"""The numbers of docs/contribute/protocol-limits.md are reached; shared keys may hold anything."""
 
 from collections.abc import AsyncIterator
 
