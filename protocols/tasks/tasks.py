@@ -553,6 +553,10 @@ class Tasks:
         """Return the tasks with an attempt at this peer that no longer waits for a slot."""
         return self._worker.started()
 
+    def held_voters(self) -> dict[str, str]:
+        """Return by id the keys of the voters that wait for their ballots after a restart."""
+        return {task.id: task.key for task in self._leader.interrupted.held_voters()}
+
     def lease_until(self, task: str, attempt: int) -> int:
         """Return when an attempt at this peer must stop because its lease ends, or `NEVER`."""
         job = self._worker.running(task, attempt)

@@ -24,6 +24,9 @@ the twin, which may still be running or may have a result.
 
 The only voter of a partition confirms the cancel after 5 s even if its learner is away, and a
 result that the learner has by then replaces the cancel.
+
+The voter of a posted chain has no twin, but its vote may have ended, and its chain with it. It
+waits with its calls until its client, the ballot, either submits it again or cancels it.
 """
 
 from collections.abc import Iterable
@@ -31,9 +34,10 @@ from collections.abc import Iterable
 import msgspec
 
 from protocols.machine import SECOND_NS
+from protocols.tasks.causes import origin_in
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.ids import HINT_LENGTH, local_hint_in
-from protocols.tasks.local_store.promotion import Promotion, group_of
+from protocols.tasks.local_store.promotion import Promotion, group_of, open_voter_above
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.parts import TimedPart, WorkLists
 from protocols.tasks.records import Frozen
@@ -42,6 +46,7 @@ from protocols.tasks.state.task import CANCELLED, UNFINISHED, Task
 HOLD_NS = 5 * SECOND_NS
 """How long the calls wait after the start, and after each import that takes over one of them."""
 WAITS_FOR = "news of whether its client has submitted it elsewhere"
+WAITS_FOR_VOTE = "news of whether its vote is still open"
 
 
 class _OwnImport(msgspec.Struct):
@@ -73,11 +78,15 @@ class InterruptedCalls(TimedPart):
         """The ids of the calls that are not held, although their partition has not checked them."""
         self._own_imports: dict[int, _OwnImport] = {}
         """By partition: the latest wait before this peer imports its own frozen calls."""
+        self._voters: dict[Task, None] = {}
+        """The voters of posted chains that their ballots have not asked for again."""
         self.due = NEVER
 
     def hold(self) -> None:
         """Hold the open calls that were read from the journal, before any of them is queued."""
         for task in self._store.tasks.values():
+            if open_voter_above(task, self._store) is task and origin_in(task.envelope.cause).posts:
+                self._voters[task] = None
             # A call with a local id is submitted again only at this peer.
             if not task.is_awaited or local_hint_in(task.id):
                 continue
@@ -86,6 +95,17 @@ class InterruptedCalls(TimedPart):
             elif task.state in UNFINISHED:
                 self._promotion.interrupted[task] = None
                 self._waiting.setdefault(task.id[-HINT_LENGTH:], []).append(task)
+
+    def holds_back(self, task: Task) -> str:
+        """Return what a task waits for if a restart has interrupted it, or ""."""
+        if self._voters and open_voter_above(task, self._store) in self._voters:
+            return WAITS_FOR_VOTE
+        return WAITS_FOR if task in self._promotion.interrupted else ""
+
+    def held_voters(self) -> list[Task]:
+        """Return the voters that wait for their ballots, and forget those that have ended."""
+        self._voters = {it: None for it in self._voters if open_voter_above(it, self._store)}
+        return list(self._voters)
 
     def importing(self, partition: int, tasks: list[str], now: int) -> None:
         """Restart a wait if these new tasks are about to replace one of its calls."""
@@ -152,6 +172,9 @@ class InterruptedCalls(TimedPart):
 
     def client_returned(self, task: Task) -> list[Task]:
         """Release and return a call with its children, if it is held."""
+        if task in self._voters:
+            del self._voters[task]
+            return list(group_of(task, self._store))
         if task not in self._promotion.interrupted:
             return []
         return self._release(list(group_of(task, self._store)), is_checked=True)

@@ -14,7 +14,7 @@ from protocols.machine import Now
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.ids import LOCAL, drawn_hint, hint_beside, hint_for, was_drawn_for_local_store
 from protocols.tasks.lifecycle.result_watchers import ResultWatchers
-from protocols.tasks.local_store.interrupted import WAITS_FOR, InterruptedCalls
+from protocols.tasks.local_store.interrupted import InterruptedCalls
 from protocols.tasks.local_store.promotion import Promotion, group_of, open_voter_above
 from protocols.tasks.local_store.shelves import Shelves
 from protocols.tasks.messages import PARTITIONS_LIMIT, JobKey
@@ -162,7 +162,7 @@ class LocalTasks(Part):
 
     def holds_back(self, task: Task) -> str:
         """Return what a call waits for if a restart has interrupted it."""
-        return WAITS_FOR if task in self._promotion.interrupted else ""
+        return self._interrupted.holds_back(task)
 
     def give_way(
         self, ids: list[str], leave: Callable[[Iterable[Task]], None]

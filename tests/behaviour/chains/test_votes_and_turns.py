@@ -144,7 +144,39 @@ def test_the_bill_has_the_voters_of_a_vote_whose_holder_is_killed():
         mesh.restart(holder)
         mesh.run(30)
         report = mesh.client.chain(chain.id).status()
-        assert report.spent["usd"] == sum(not each.startswith("held") for each in paid) == 8
+        assert report.spent["usd"] == sum(not each.startswith("held") for each in paid) == 7
+
+
+@pytest.mark.parametrize("is_open", [True, False])
+def test_a_restarted_voter_and_its_call_go_on_only_if_their_vote_is_open(is_open):
+    panel, began = Agent("panel"), []
+
+    @panel.skill
+    async def think(ctx: Context) -> str:
+        began.append(ctx.peer)
+        await ctx.sleep(20)
+        return "yes"
+
+    @panel.skill
+    async def weigh(ctx: Context) -> str:
+        return await ctx.call(think)
+
+    @panel.on("votes/")
+    async def hold(ctx: Context) -> None:
+        began.append(ctx.peer)
+        await ctx.board.put("verdict", (await ctx.decide(weigh, {})).choice)
+
+    with LocalMesh(peers=4, agents=panel, seed=1) as mesh:
+        chain = mesh.client.board.post({"votes/1": 1})
+        mesh.run_until(lambda: len(began) == 5)
+        mesh.run(1)
+        mesh.kill(voter := next(each for each in mesh.peers[1:] if each != began[0]))
+        mesh.run(0 if is_open else 40)
+        mesh.restart(voter)
+        mesh.run(60)
+        assert began.count(voter) == (2 if is_open else 1)
+        assert chain.wait().is_complete
+        assert {task["state"] for task in mesh.client.tasks()} <= {"done", "cancelled"}
 
 
 def test_no_reset_is_advised_for_a_request_that_exceeds_the_whole_budget_of_a_chain():

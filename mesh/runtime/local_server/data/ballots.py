@@ -613,12 +613,15 @@ class BallotService:
     async def watch_tasks(self) -> None:
         """Report this voter's tasks that wait for a slot, and cancel those whose time is up."""
         while True:
-            if not (self._tasks or self._away):
+            if not (self._tasks or self._away or self._core.tasks.held_voters()):
                 self._has_tasks = self._waits.event()
                 await self._has_tasks.wait()
             await self._waits.sleep(REPORT_S)
             for job in [job for job in self._away if job not in self._asked.values()]:
                 self.execute(job)
+            for task, key in self._core.tasks.held_voters().items():
+                if not self._core.voting.is_open(bytes.fromhex(key.split("/")[1])):
+                    self._cancel(task, TOO_LATE)
             now, queued = self._waits.time(), self._queued_tasks()
             for task, answering in list(self._tasks.items()):
                 job = answering.job
