@@ -74,6 +74,8 @@ class StepThreads:
             finally:
                 self._waiting.remove(first)
                 self._wake_first()
+        # The cancel that has made room may have come after this task was woken.
+        await anyio.lowlevel.checkpoint_if_cancelled()
         turn = self._running[key] = Turn(key)
         self._active[turn] = time.monotonic()
         return turn

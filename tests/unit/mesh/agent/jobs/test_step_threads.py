@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 import anyio
 import pytest
 import trio
+from trio.testing import wait_all_tasks_blocked
 
 from mesh.agent import Context, StepFailed
 from mesh.agent.jobs import step_threads
@@ -87,6 +88,21 @@ async def test_steps_that_wait_for_a_thread_never_start_after_a_cancel(two_threa
     gate.opened.set()
     await Custody(other).value()
     assert sorted(gate.entered) == [0, 1]
+
+
+async def test_a_step_that_is_cancelled_just_after_it_was_woken_gets_no_turn(two_threads) -> None:
+    threads, turns = step_threads.step_threads(), []
+
+    async def wait() -> None:
+        turns.append(await threads.turn("late"))
+
+    first, _ = await threads.turn("first"), await threads.turn("second")
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(wait)
+        await wait_all_tasks_blocked()
+        threads.give_back(first)
+        nursery.cancel_scope.cancel()
+    assert turns == []
 
 
 def test_steps_that_wait_for_a_thread_never_start_after_losing_a_race(
