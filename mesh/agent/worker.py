@@ -133,7 +133,7 @@ class Worker:
         """The jobs whose threads are waiting for the event loop."""
         self._overdue: Overdue | None = None
         """The message that the loop has yet to answer."""
-        self._may_ask_to_retire = False
+        self._may_ask_to_retire = self._may_beat = False
         self._lease_pings: dict[int, tuple[int, Callable[[float | None], None]]] = {}
         """By the number of an unanswered ping, its job and who takes the answer."""
         self._lease_numbers = count(-1, -1)
@@ -185,10 +185,10 @@ class Worker:
         loop_may_read &= not any(isinstance(runner, ThreadRunner) for runner in runners)
         loop_reads = loop_may_read and self._loop.watch(self._descriptor, self._inbox.read_on_loop)
         self._inbox.start(behind_loop=loop_reads)
-        if on_loop := [each for each in runners if type(each) is CoroutineRunner]:
-            threading.Thread(
-                target=self._watch_loop, args=(on_loop,), name="mesh-waiting", daemon=True
-            ).start()
+        on_loop = [each for each in runners if type(each) is CoroutineRunner]
+        threading.Thread(
+            target=self._watch_loop, args=(on_loop,), name="mesh-waiting", daemon=True
+        ).start()
 
     def _stop_runners(self, reason: str) -> None:
         for job in reversed(list(self._runner_of)):  # Queued jobs go first, so that none begins.
@@ -198,7 +198,7 @@ class Worker:
                 runner.close()
 
     def _watch_loop(self, runners: list[CoroutineRunner]) -> None:
-        """Tell the peer what a blocked loop holds up, because it cannot see that by itself."""
+        """Tell the peer what a blocked loop holds up, and that a worker with jobs still runs."""
         before: set[int] = set()
         blocked = BlockedReplays(self._loop, WAITING_S)
         loop, place = BlockedLoop(self._loop), ""
@@ -207,13 +207,13 @@ class Worker:
                 self._outbox.send(stuck)
             waiting = [job for runner in runners for job in runner.waiting()]
             still = [job for job in waiting if job in before]
-            # An application's loop may stop, and `guest_agent.py` watches that one.
-            was_at, place = place, loop.check(bool(self._runner_of) and not self.is_embedded)
-            if still or place or was_at:
+            has_jobs = bool(self._runner_of)
+            was_at, place = place, loop.check(has_jobs and bool(runners))
+            if still or place or was_at or (has_jobs and self._may_beat):
                 skills = self._replaceable_skills() if place else []
                 self._outbox.send(Waiting(jobs=still, blocked_at=place, blocked_skills=skills))
             before = set(waiting)
-            if self._may_ask_to_retire and leaked_threads.are_too_many(self._runner_of):
+            if runners and self._may_ask_to_retire and leaked_threads.are_too_many(self._runner_of):
                 self._may_ask_to_retire = False
                 self._outbox.send(Alive(retire=True))
 
@@ -243,6 +243,7 @@ class Worker:
                     returns=True,
                     replays=True,
                     abandons=True,
+                    beats=True,
                     mesh_version=HISTORY_VERSION,
                     code=self._code,
                     embedded=self.is_embedded,
@@ -467,6 +468,7 @@ class Worker:
     def _welcomed(self, welcome: Welcome) -> None:
         self.peer = welcome.name
         self._may_ask_to_retire = welcome.retires and not self.is_embedded
+        self._may_beat = welcome.retires  # The first release does not know `Waiting`.
         self.labels = tuple(sorted({*self.labels, *welcome.labels}))
         agents = dict.fromkeys(self._runners.values(), "")
         agents |= {runner: key[2] for key, (runner, _) in self._quoting.items()}

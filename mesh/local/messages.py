@@ -384,6 +384,8 @@ class Register(LocalMessage, frozen=True, tag="register"):
     """A checksum of each handler's code, by ``name@version``. This worker knows `Rival`."""
     script: list[int] = []
     """Numbers of which two agents share one if they come from the same script."""
+    beats: bool = False
+    """This worker sends `Waiting` every second while it has jobs, even if none of them waits."""
 
 
 class Rival(LocalMessage, frozen=True, tag="rival"):

@@ -45,7 +45,7 @@ def doctor(at: DirOption = None, as_json: JsonOption = False) -> None:
         The check `retention` warns if the retentions of the peers that can lead differ.
 
         The check `disk-latency` names a peer on any host whose disk is slow, and `blocked-worker`
-        one with a worker whose event loop is blocked.
+        one with a worker whose event loop is blocked, or that does not respond at all.
 
         The check `zones` says what the loss of each zone would stop, if there are several. It warns
         if partitions or decisions depend on a zone other than the home zone or the larger of two.

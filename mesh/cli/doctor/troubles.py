@@ -14,8 +14,10 @@ ADVICE = {
         "move the mesh folder to a faster one; a severe lack of processor time can also cause this",
     ),
     BLOCKED_WORKER: (
-        "all async handlers of that worker stand still, while their timeouts run",
-        "await that call, move it into `asyncio.to_thread`, or make its handler a plain `def`",
+        "that worker's async handlers stand still while their timeouts run, and so do its plain "
+        "handlers if it does not respond",
+        "await that call, move it into `asyncio.to_thread`, or make its handler a plain `def`. "
+        "Move a call that holds the interpreter's lock into a child process",
     ),
     WITHDRAWN: ("new work is refused if another peer fails or runs short of space", MAKE_ROOM),
     BOARD_LACKS_ROOM: ("its clients may read old values, or miss entries", MAKE_ROOM),

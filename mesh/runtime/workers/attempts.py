@@ -116,6 +116,9 @@ class WorkerLink:
         self.mesh_version = 0
         self.abandons = False
         """It can free the slot of a job that does not stop."""
+        self.beats = False
+        """It sends a message every second while it has jobs."""
+        self.missed_beats = 0
         self.abandoned: dict[int, tuple[str, int]] = {}
         """The tasks and attempts of the ended jobs whose handlers run on until it retires."""
         self.overdue: dict[int, RunningJob] = {}
@@ -128,7 +131,7 @@ class WorkerLink:
     def registered(self, message: Register) -> None:
         """Note what the worker says that it can do."""
         self.returns, self.abandons = message.returns, message.abandons
-        self.is_embedded = message.embedded
+        self.is_embedded, self.beats = message.embedded, message.beats
         plain = [(it.name, it.version) for it in message.skills if it.quote is None]
         self.agents |= dict.fromkeys(plain, fitted(message.agent))
         self.mesh_version = max(0, message.mesh_version)
@@ -407,10 +410,12 @@ class Attempts:
     def wait_at(self, worker: WorkerLink, numbers: Iterable[int]) -> None:
         """Tell the core which jobs a worker has not begun."""
         jobs = tuple(self.running[number].id for number in numbers if self.are_of(worker, number))
-        self._driver.submit(JobsWaiting(jobs))
+        if jobs:
+            self._driver.submit(JobsWaiting(jobs))
 
     def delay(self, worker: WorkerLink, seconds: float) -> None:
         """Give a worker's jobs the time that its line has taken, up to a limit for each."""
+        worker.missed_beats = 0  # Its heartbeats are on that line too.
         jobs = [self.running[number] for number in worker.jobs]
         jobs = [job for job in jobs if job.delay_s * SECOND_NS < LAG_LIMIT_NS]
         for job in jobs:

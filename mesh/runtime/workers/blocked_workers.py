@@ -7,9 +7,13 @@ To do so, the peer advertises the skill as sick, but only while a peer that has 
 and has not withdrawn offers it. Peers know that from each other's troubles, so two of them do not
 keep leaving a skill to each other. A leader reclaims the attempts that wait at a sick host if there
 is a healthy one, unless they name their peer.
+
+A worker cannot report a call that holds the interpreter's lock. So it sends heartbeats while it has
+jobs, and the peer reports one that is silent. That worker is not passed over, because it can give
+back no job. The peer counts its looks instead of reading a clock, so its own pause blames nobody.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from mesh.local.messages import Return, Waiting
 from mesh.runtime.driver import CommandSink
@@ -20,6 +24,8 @@ from protocols.signals import BLOCKED_WORKER, SKILLS_LIMIT, TroubleNoted
 
 TEXT_LIMIT = 200
 """The characters that are shown of a worker's name, and of the place where it is blocked."""
+SILENT_LOOKS = 6
+"""How many looks in a row, a second apart, find a worker silent before it is reported."""
 
 
 class BlockedWorkers:
@@ -40,6 +46,7 @@ class BlockedWorkers:
         self._declare = declare
         self._blocked: dict[WorkerLink, tuple[str, frozenset[Key]]] = {}
         """Where each is blocked, and the skills that this holds up."""
+        self._silent: list[WorkerLink] = []
 
     def heard(self, worker: WorkerLink, message: Waiting) -> None:
         """Take a worker's report, and ask for the waiting jobs that another one here can run."""
@@ -53,6 +60,17 @@ class BlockedWorkers:
             # A return could cost an exclusive task its lease.
             if jobs := [job.number for job in mine if job.skill in moved and not job.is_exclusive]:
                 worker.connection.send(Return(jobs=sorted(jobs)))
+
+    def look(self, workers: Iterable[WorkerLink]) -> None:
+        """Count the heartbeats that workers with jobs have missed, and report the silent ones."""
+        silent = []
+        for worker in workers:
+            worker.missed_beats += worker.beats and bool(worker.jobs)
+            if worker.missed_beats >= SILENT_LOOKS:
+                silent.append(worker)
+        if silent != self._silent:
+            self._silent = silent
+            self._report()
 
     def left(self, worker: WorkerLink) -> None:
         """Forget a worker that is gone."""
@@ -75,10 +93,23 @@ class BlockedWorkers:
         else:
             del self._blocked[worker]
         (self._fleet if worker.is_remote else self._skills).set_blocked(worker, keys)
-        each = [f"{_shown(it.connection.name)} at {at}" for it, (at, _) in self._blocked.items()]
-        who = "its worker" if len(each) == 1 else f"{len(each)} of its workers:"
-        detail = f"the event loop is blocked in {who} {', '.join(each)}" if each else ""
-        self._driver.submit(TroubleNoted(BLOCKED_WORKER, detail))
+        self._report()
+
+    def _report(self) -> None:
+        found = []
+        if each := [f"{_name(it)} at {at}" for it, (at, _) in self._blocked.items()]:
+            who = "its worker" if len(each) == 1 else f"{len(each)} of its workers:"
+            found.append(f"the event loop is blocked in {who} {', '.join(each)}")
+        found += [
+            f"its worker {_name(it)} does not respond: a call holds Python's global interpreter "
+            "lock, or the process is stopped"
+            for it in self._silent
+        ]
+        self._driver.submit(TroubleNoted(BLOCKED_WORKER, "; ".join(found)))
+
+
+def _name(worker: WorkerLink) -> str:
+    return _shown(worker.connection.name)
 
 
 def _shown(text: str) -> str:

@@ -261,7 +261,7 @@ class WorkerHost:
             nursery.start_soon(self._retirements.run)
             nursery.start_soon(self._reports.run)
             nursery.start_soon(self._arrivals.run)
-            nursery.start_soon(self._expire_prices)
+            nursery.start_soon(self._look_every_second)
             for process in self._processes:
                 nursery.start_soon(self._run_process, process)
             self._declare()
@@ -383,11 +383,12 @@ class WorkerHost:
         for prices in self.fleet.changed_prices() if self._declared is not None else ():
             self._driver.submit(prices)
 
-    async def _expire_prices(self) -> None:
+    async def _look_every_second(self) -> None:
         while True:
             await next_tick(LOOK_S)
             self.fleet.expire_prices(trio.current_time())
             self._declare_prices()
+            self._blocked.look(self._links.values())
 
     # Jobs from the core.
 
@@ -580,6 +581,7 @@ class WorkerHost:
     def received(self, link: LocalConnection, message: LocalMessage) -> None:
         """A message of a worker."""
         worker = self._links[link]
+        worker.missed_beats = 0
         match message:
             case Ended():
                 self._attempts.ended_by(worker, message.ends)

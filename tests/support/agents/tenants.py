@@ -1,6 +1,7 @@
 """Handlers that wait for a file. Each first writes its process id to ``GATE.pid``."""
 
 import asyncio
+import ctypes
 import os
 import time
 from pathlib import Path
@@ -65,3 +66,12 @@ async def undoes_after_timeout(ctx: Context, gate: str) -> int:
 @agent.skill(retries=0)
 async def awaits_child(ctx: Context, gate: str) -> int:
     return await ctx.call("in_thread", gate=gate)
+
+
+@agent.skill(retries=0)
+def holds_lock(gate: str) -> int:
+    """Hold the interpreter's lock until somebody opens the pipe ``GATE.pipe``."""
+    os.mkfifo(f"{gate}.pipe")
+    begin(gate)
+    ctypes.PyDLL(None).open(f"{gate}.pipe".encode(), os.O_RDONLY)
+    return os.getpid()

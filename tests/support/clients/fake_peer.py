@@ -386,7 +386,9 @@ def make_peer(
 ) -> tuple[LocalServer, WorkerHost]:
     """The real server and host of one peer, around a driver."""
     host = WorkerHost(driver, socket=socket, logs=folder, stop_grace_s=grace_s)
-    welcome = Welcome(peer=text_id(PEER), name=name, mesh="test", boot=1, version="0", protocol=1)
+    welcome = Welcome(
+        peer=text_id(PEER), name=name, mesh="test", boot=1, version="0", protocol=1, retires=True
+    )
     server = LocalServer(
         driver,
         host,
