@@ -539,6 +539,10 @@ class TroubleNoted(msgspec.Struct, frozen=True, tag="partitions.trouble-noted"):
     detail: str
 
 
+class DamageMet(msgspec.Struct, frozen=True):
+    """A query could not read the rows of one of the partitions that this peer leads."""
+
+
 class PeersWithdrawn(msgspec.Struct, frozen=True):
     """The peers that leave their work to the others. It replaces the previous list."""
 

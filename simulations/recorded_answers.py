@@ -2,6 +2,7 @@
 
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from typing import TypeVar
 
 from mesh.core.image import stand_in
@@ -93,11 +94,9 @@ class ReplayedStore:
         """Return the recorded rows."""
         return list(self._answers.next(Scanned).rows)
 
-    def inspect(
-        self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int
-    ) -> list[Row]:
-        """Return the recorded rows."""
-        return self.scan(space, start, end, max_rows, max_bytes)
+    def inspecting(self) -> AbstractContextManager[None]:
+        """Return a context that changes nothing, because this store stops no peer."""
+        return nullcontext()
 
     def spaces(self) -> list[int]:
         """Return the recorded numbers of spaces."""

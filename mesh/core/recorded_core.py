@@ -9,6 +9,7 @@ the sink, which also says how long a segment is.
 """
 
 from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
 from functools import partial
 from typing import Any, Protocol, TypeVar
 
@@ -157,13 +158,9 @@ class RecordedStore:
         """Return the first rows of a range."""
         return self._scanned(self._read(self._store.scan, space, start, end, max_rows, max_bytes))
 
-    def inspect(
-        self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int
-    ) -> list[Row]:
-        """Return the first rows of a range in a space that is not in use."""
-        return self._scanned(
-            self._read(self._store.inspect, space, start, end, max_rows, max_bytes)
-        )
+    def inspecting(self) -> AbstractContextManager[None]:
+        """Return the store's context in which damage does not stop the peer."""
+        return self._store.inspecting()
 
     def spaces(self) -> list[int]:
         """Return the numbers of the spaces that hold rows."""

@@ -5,6 +5,7 @@ The file is created by its first write, so a peer whose upgrade is not finalised
 
 import contextlib
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -73,11 +74,9 @@ class BoardFile:
         """Return the first rows with `start <= key < end`."""
         return self._reader.scan(space, start, end, max_rows, max_bytes) if self._reader else []
 
-    def inspect(
-        self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int
-    ) -> list[Row]:
-        """Scan without calling `on_failure` for damage."""
-        return self._reader.inspect(space, start, end, max_rows, max_bytes) if self._reader else []
+    def inspecting(self) -> AbstractContextManager[None]:
+        """Return a context in which damage does not call `on_failure`."""
+        return self._reader.inspecting() if self._reader else nullcontext()
 
     def spaces(self) -> list[int]:
         """Return the numbers of the spaces that hold rows."""

@@ -66,6 +66,7 @@ from protocols.signals import (
     LEFT,
     ClocksJudged,
     CredentialRenewed,
+    DamageMet,
     MemberDown,
     MemberUp,
     ReplicaPeers,
@@ -342,6 +343,8 @@ class Partitions:
             case TroubleNoted():
                 self.troubles.note(command.kind, command.detail, at)
                 self.troubles.review(self._routes.values(), at)
+            case DamageMet():
+                self._find_damage(at)
             case MemberUp():
                 self._on_member_up(command, at)
             case ClocksJudged():
@@ -783,11 +786,22 @@ class Partitions:
         for route in self._own_routes():
             leadership = self._serving(route.partition)[0]
             if leadership.comparison.last.index <= after.get(route.partition, -1):
-                with contextlib.suppress(Refused):  # The request will be repeated.
-                    leadership.comparison.start(leadership.healthy_replicas(now), now)
-                    self._known().touch(route.partition)
+                self._compare(route.partition, now)
             reports.append(leadership.report(now))
         return tuple(reports)
+
+    def _find_damage(self, now: Instant) -> None:
+        """Compare the replicas of all that this peer leads, unless its damage is known already."""
+        led = [route.partition for route in self._own_routes()]
+        if not any(self._serving(each)[0].comparison.has_found_own_damage for each in led):
+            for partition in led:
+                self._compare(partition, now)
+
+    def _compare(self, partition: int, now: Instant) -> None:
+        leadership = self._serving(partition)[0]
+        with contextlib.suppress(Refused):  # Whoever wants it will ask again.
+            leadership.comparison.start(leadership.healthy_replicas(now), now)
+            self._known().touch(partition)
 
     def _on_reports(self, link: bytes, message: messages.Reports) -> None:
         if any(peer_of(report.route.leader) != link for report in message.reports):

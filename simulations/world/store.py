@@ -18,6 +18,7 @@ Invariants:
 import random
 from bisect import bisect_left, insort
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from itertools import islice
 
 import msgspec
@@ -110,11 +111,9 @@ class SimulatedStore:
                 break
         return found
 
-    def inspect(
-        self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int
-    ) -> list[Row]:
-        """Scan a space to check it."""
-        return self.scan(space, start, end, max_rows, max_bytes)
+    def inspecting(self) -> AbstractContextManager[None]:
+        """Return a context that changes nothing, because this store stops no peer."""
+        return nullcontext()
 
     def spaces(self) -> list[int]:
         """Return the numbers of the spaces that hold rows, in ascending order."""

@@ -156,7 +156,7 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
         for check in ("dead-letters", workflow_checks.CHECK, skill_checks.CHECK):
             yield Finding(
                 check, "mesh", "warning", "not checked, because a replica is damaged",
-                "this check reads tasks, and a peer stops if it reads a damaged one",
+                "this check lists tasks, which a leader with damaged rows cannot do",
                 "repair the replica, then run `mesh doctor` again",
             )  # fmt: skip
     elif answering:

@@ -26,6 +26,7 @@ import sys
 import time
 import traceback
 from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 from typing import NoReturn
 
@@ -87,10 +88,8 @@ class _EmptyStore:
     ) -> list[Row]:
         return []
 
-    def inspect(
-        self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int
-    ) -> list[Row]:
-        return []
+    def inspecting(self) -> AbstractContextManager[None]:
+        return nullcontext()
 
     def spaces(self) -> list[int]:
         return []

@@ -7,8 +7,8 @@ compared with the table.
 """
 
 import sqlite3
-from collections.abc import Callable, Generator, Sequence
-from contextlib import closing
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 from mesh.storage.database import Database, FileKind
@@ -134,18 +134,17 @@ class StoreReader:
         finally:
             database.unwatch()
 
-    def inspect(
-        self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int
-    ) -> list[Row]:
-        """Scan a space to check it. Damage raises an error, but does not call `on_failure`.
+    @contextmanager
+    def inspecting(self) -> Iterator[None]:
+        """Have the reads in this context raise an error at damage without calling `on_failure`.
 
         An I/O error does call it. Such an error may be temporary, so it must not count as damage.
         """
-        self._is_inspecting = True
+        before, self._is_inspecting = self._is_inspecting, True
         try:
-            return self.scan(space, start, end, max_rows, max_bytes)
+            yield
         finally:
-            self._is_inspecting = False
+            self._is_inspecting = before
 
     def spaces(self) -> list[int]:
         """Return the numbers of the spaces that hold rows, in ascending order."""

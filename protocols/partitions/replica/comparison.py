@@ -51,6 +51,11 @@ class Comparison:
         """Return whether a replica has yet to give its checksum."""
         return replica in self._awaited
 
+    @property
+    def has_found_own_damage(self) -> bool:
+        """Whether this leader could not read its own rows in the last comparison."""
+        return dict(self.last.checksums).get(self._raft.id) == DAMAGED
+
     def start(self, replicas: list[bytes], now: Instant) -> None:
         """Have all replicas compute their checksums, and wait for the given ones.
 

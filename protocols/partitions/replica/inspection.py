@@ -61,4 +61,5 @@ class Inspection:
         return rows
 
     def _read(self, space: int, start: bytes, end: bytes) -> list[Row]:
-        return self._context.store.inspect(space, start, end, PAGE_ROWS, PAGE_BYTES)
+        with self._context.store.inspecting():
+            return self._context.store.scan(space, start, end, PAGE_ROWS, PAGE_BYTES)

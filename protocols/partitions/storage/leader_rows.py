@@ -2,6 +2,7 @@
 
 from bisect import bisect_left, insort
 from collections.abc import Iterable
+from contextlib import AbstractContextManager
 
 from protocols.partitions.storage.layout import PAGE_BYTES, PAGE_ROWS
 from protocols.partitions.storage.store import Change, Row, Store
@@ -59,6 +60,10 @@ class LeaderRows:
             # Rows that this leader has deleted may hide many more pages.
             start, page_rows, page_bytes = stop, max(page_rows, PAGE_ROWS), PAGE_BYTES
         return found
+
+    def inspecting(self) -> AbstractContextManager[None]:
+        """Return a context in which damage is raised too, but does not stop the peer."""
+        return self._store.inspecting()
 
     def copy_onto(self, snapshot: Store) -> "LeaderRows":
         """Return rows that stay as these are now, given a snapshot of the store as it is now."""

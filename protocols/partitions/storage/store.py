@@ -18,6 +18,7 @@ Every store keeps these rules:
 """
 
 from collections.abc import Sequence
+from contextlib import AbstractContextManager
 from typing import Annotated, Protocol
 
 import msgspec
@@ -64,10 +65,8 @@ class Store(Protocol):
         keys and values to `max_bytes` or more. It is empty only if the range is.
         """
 
-    def inspect(
-        self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int
-    ) -> list[Row]:
-        """Scan a space to check it. Damage is raised too, but does not stop the peer."""
+    def inspecting(self) -> AbstractContextManager[None]:
+        """Return a context in which damage is raised too, but does not stop the peer."""
 
     def spaces(self) -> list[int]:
         """Return the numbers of the spaces that hold rows, in ascending order."""

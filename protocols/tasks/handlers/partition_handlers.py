@@ -9,6 +9,8 @@ A request can arrive several times, at several leaders, and long after it was an
 that writes must recognise that. Any member can send one, so the handler checks all its fields.
 """
 
+from contextlib import nullcontext
+
 import msgspec
 
 from mesh.quantities import size_text
@@ -103,6 +105,8 @@ Request = (
     | ForgetChain
     | WorkRequest
 )
+HEALTH_CHECKS = (backlog_counts.CountBacklog, topics.ListTopics, ListReactions)
+"""What `mesh doctor` asks for. These change nothing, so damaged rows only make them fail."""
 _decoder: msgspec.msgpack.Decoder[Request] = msgspec.msgpack.Decoder(Request)
 
 
@@ -158,7 +162,8 @@ class PartitionHandlers:
                 tokens.require_administrator(self._catalogue, link, "remove reactions")
             elif isinstance(request, RetryFailed):
                 tokens.require_administrator(self._catalogue, link, "retry reactions")
-            answer = self._carry_out(link, partition, request, now)
+            with partitions.inspecting() if isinstance(request, HEALTH_CHECKS) else nullcontext():
+                answer = self._carry_out(link, partition, request, now)
         except Refused as refused:
             retry_ns, text = refused.retry_after_ns, refused.message[:TEXT_LIMIT]
             retry_ms = -1 if retry_ns is None else retry_ns // MILLISECOND_NS

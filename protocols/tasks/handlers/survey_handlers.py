@@ -2,6 +2,7 @@
 
 from msgspec.structs import replace
 
+from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.tasks import messages
 from protocols.tasks.context import LeaderContext
@@ -44,7 +45,12 @@ class SurveyHandlers:
         asker: Task | None = None
         match message:
             case messages.TasksWanted():
-                answer = self._queries.listed(message, now)
+                try:
+                    with self._partitions.inspecting():
+                        answer = self._queries.listed(message, now)
+                except Refused:  # An answer that names no partition shows them as unavailable.
+                    self._outbox.send(link, messages.TasksTold(message.request, (), message.skip))
+                    return
             case messages.RedriveWanted():
                 answer = self._redrives.redrive(link, message, now)
                 is_miss = bool(message.shared)

@@ -1,9 +1,12 @@
 """The partitions that this peer leads: where a task is, and the rows that each step changes."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 
 from mesh.limits import LISTED_WRITES_LIMIT
+from protocols.errors import Refused, StorageCorrupt
 from protocols.machine import Now
+from protocols.signals import DamageMet
 from protocols.tasks.bounds import KEPT_STATES, LEDGER
 from protocols.tasks.causes import chains_in
 from protocols.tasks.chain_messages import INCOMPLETE_RUNS
@@ -78,6 +81,25 @@ class LedPartitions(Part):
         outbox = self._outbox
         used = {*partitions, *self._touched, *outbox.changed.values(), *outbox.stepped.values()}
         outbox.rests_on(mark, *used)
+
+    @contextmanager
+    def inspecting(self) -> Iterator[None]:
+        """Have a query that changes nothing fail at damaged rows, instead of stopping the peer.
+
+        The replicas are then compared, which finds the damaged one and has it replaced.
+
+        Raises:
+            Refused: Unavailable.
+        """
+        try:
+            with ExitStack() as stack:
+                for led in self.by_number.values():
+                    stack.enter_context(led.rows.inspecting())
+                yield
+        except StorageCorrupt:
+            self._outbox.emit(DamageMet())
+            text = "its leader's store is damaged; `mesh doctor` says how to repair that"
+            raise Refused("Unavailable", text) from None
 
     def partition_of(self, task_id: str) -> int:
         """Return the partition that an id belongs to."""

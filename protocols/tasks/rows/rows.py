@@ -11,6 +11,7 @@ yet reached the state machine of the partitions.
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
+from contextlib import AbstractContextManager
 from itertools import count
 from typing import Protocol
 
@@ -53,6 +54,9 @@ class Rows(Protocol):
     def scan(self, start: bytes, end: bytes, max_rows: int, max_bytes: int) -> Sequence[RowRead]:
         """Return the first rows with `start <= key < end`, until one of the limits is reached."""
 
+    def inspecting(self) -> AbstractContextManager[None]:
+        """Return a context in which damage is raised too, but does not stop the peer."""
+
 
 RowsOf = Callable[[int], Rows]
 """Returns the rows of a partition, or raises `Refused` if this peer does not lead it."""
@@ -90,6 +94,10 @@ class PartitionRows:
             if number > self._stored.last_commit and key in changes:
                 return changes[key]
         return self._stored.get(key)
+
+    def inspecting(self) -> AbstractContextManager[None]:
+        """Return a context in which damage is raised too, but does not stop the peer."""
+        return self._stored.inspecting()
 
     def pieces(self, key: bytes) -> Iterator[Row]:
         """Yield the rows that hold a value, which may be a long one."""

@@ -85,8 +85,8 @@ def test_damage_that_an_inspection_finds_does_not_stop_the_peer(path: Path) -> N
     with contextlib.closing(OpenedStore(path)) as store:
         reported = []
         store.on_failure = reported.append
-        with pytest.raises(StorageCorrupt):
-            store.inspect(1, b"", b"z", UNLIMITED, UNLIMITED)
+        with pytest.raises(StorageCorrupt), store.inspecting():
+            store.scan(1, b"", b"z", UNLIMITED, UNLIMITED)
         assert reported == []
         with pytest.raises(StorageCorrupt):
             store.get(1, b"key-123")
@@ -103,8 +103,8 @@ def test_a_disk_that_refuses_an_inspection_stops_the_peer(path: Path, monkeypatc
         reported = []
         store.on_failure = reported.append
         patch.setattr("mesh.storage.database.Database.execute", refuse)
-        with pytest.raises(StorageCorrupt, match="disk I/O error") as caught:
-            store.inspect(1, b"", b"z", UNLIMITED, UNLIMITED)
+        with pytest.raises(StorageCorrupt, match="disk I/O error") as caught, store.inspecting():
+            store.scan(1, b"", b"z", UNLIMITED, UNLIMITED)
         assert reported == [caught.value]
 
 
