@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from mesh.agent import Offer as Offer
     from mesh.agent import OutcomeUnknown as OutcomeUnknown
     from mesh.agent import Partial as Partial
+    from mesh.agent import Parts as Parts
     from mesh.agent import Result as Result
     from mesh.agent import RetryAfter as RetryAfter
     from mesh.agent import StepFailed as StepFailed
@@ -91,6 +92,7 @@ _HOMES = {
     "Offer": "mesh.agent",
     "OutcomeUnknown": "mesh.agent",
     "Partial": "mesh.agent",
+    "Parts": "mesh.agent",
     "RateLimited": "mesh.local.errors",
     "Refused": "mesh.local.errors",
     "BudgetExceeded": "mesh.local.errors",

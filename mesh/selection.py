@@ -18,6 +18,9 @@ from mesh.where import Where, matched_before, matches, parse, with_decimals
 LATER_REACTIONS = "reactions_v10"
 """Where a schema lists the reactions with ``start``, ``renamed_from``, ``$or`` or ``$and``. An
 older peer would ignore the first two and handle every entry, so it must not find them at all."""
+WAITING_REACTIONS = "reactions_v12"
+"""The same for the reactions with ``parts``, ``within`` or ``$size``."""
+REACTION_LISTS = ("reactions", LATER_REACTIONS, WAITING_REACTIONS)
 SCHEMAS_REMEMBERED = 1024
 
 _inputs = msgspec.msgpack.Decoder(dict[str, msgspec.Raw])
@@ -100,7 +103,7 @@ def selection_in(schema: str | bytes) -> Selection:
     """Return what an input schema selects. One that cannot be read selects nothing."""
     try:
         options = json.loads(schema)["x-mesh"]
-        reactions = (*options.get("reactions", ()), *options.get(LATER_REACTIONS, ()))
+        reactions = [each for name in REACTION_LISTS for each in options.get(name, ())]
         topics = {str(each["topic"]) for each in options.get("subscriptions", ())}
         return Selection(tuple(sorted(map(rule_of, reactions), key=repr)), tuple(sorted(topics)))
     except (ValueError, LookupError, TypeError, AttributeError, OverflowError, RecursionError):
@@ -133,5 +136,7 @@ def unknown_rename(unknown: str, replaced: str) -> str:
 def rule_of(terms: Mapping[str, Any]) -> EntryRule:
     """Return the rule of a reaction as a schema states it."""
     above = None if terms.get("above") is None else float(terms["above"])
+    if above is not None and terms.get("within_ms"):
+        above = min(above, 0.0)  # A batch whose time is up has any level over 0.
     where = with_decimals(parse(terms.get("where")), terms.get("decimals", ()))
     return EntryRule(str(terms["prefix"]), where, bool(terms.get("deletes")), above)

@@ -3,6 +3,7 @@
 Like `mesh.limits`, this module does no I/O, and both sides of the local socket import it.
 """
 
+from collections.abc import Mapping, Sequence
 from typing import Annotated, Any, ClassVar, Literal
 
 import msgspec
@@ -18,6 +19,8 @@ BATCH_EVENTS, BATCH_BYTES = 1000, 4 * 1024 * 1024
 """The most that one request publishes."""
 SKILL_SUBSCRIPTIONS_LIMIT = 16
 """The most subscriptions of one skill, and the most reactions."""
+PARTS_LIMIT, PARTS_BYTES = 64, 1024 * 1024
+"""The most parts that a join has for one entry, and their size together."""
 BOARD_TOPIC = "mesh/board"
 """What stands in the place of a topic in the event of a reaction."""
 PAUSED = "it waits for "
@@ -113,6 +116,8 @@ class BoardChange(msgspec.Struct, frozen=True, omit_defaults=True):
             dropped in favour of a newer edit. Its other effects have happened.
         basis: Internal: what tells this version from a newer one.
         present: Internal: the version and the clock of the entry, if this state is a kept one.
+        missing: The names of the parts that a join lacked when its time was up.
+        lacks: How many parts it lacked, which also counts those of a join without names.
     """
 
     reaction: Name
@@ -125,8 +130,10 @@ class BoardChange(msgspec.Struct, frozen=True, omit_defaults=True):
     follows_yield: bool = False
     basis: Basis | None = None
     present: tuple[EventKey, bytes] | None = None
+    missing: Annotated[tuple[Name, ...], msgspec.Meta(max_length=PARTS_LIMIT)] = ()
+    lacks: Count = 0
 
-    __mesh_added_fields__: ClassVar = ("follows_yield", "basis", "present")
+    __mesh_added_fields__: ClassVar = ("follows_yield", "basis", "present", "missing", "lacks")
 
     def unchecked(self) -> "BoardChange":
         """Returns it for a handler that runs whatever has become of the entry. Internal."""
@@ -167,6 +174,22 @@ class TopicEvent(msgspec.Struct, frozen=True, omit_defaults=True):
 def is_stuck(stalled: str | None) -> bool:
     """Return whether a subscription or a reaction is stalled by something other than a pause."""
     return bool(stalled and not stalled.startswith(PAUSED))
+
+
+def parts_in_words(missing: Sequence[str], lacks: int) -> str:
+    """Return what a join lacks, such as ``the part risk`` or ``2 more parts``."""
+    noun = "part" if lacks == 1 else "parts"
+    return f"the {noun} {', '.join(missing)}" if missing else f"{lacks} more {noun}"
+
+
+def waits_in_words(row: Mapping[str, Any]) -> str:
+    """Return what the keys of a join or a batch wait for, given its row in ``mesh reactions``."""
+    if not (waits := row.get("waits")):
+        return ""
+    first, others = waits[0], row["waiting"] - 1
+    awaited = parts_in_words(first["missing"], first["lacks"]) if first["lacks"] else "more items"
+    more = f", and has {others:,} more waiting" if others > 0 else ""
+    return f"{row['reaction']} waits for {awaited} of {first['key']}{more}"
 
 
 def missed_advice(reaction: str, rival: str) -> str:

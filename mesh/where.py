@@ -7,7 +7,8 @@ Searches, listings, deletes and reactions share it. All conditions of a filter m
 A nested field is named with dots or with a nested dict. A backslash makes the next character part
 of the name, as in ``example\.com``. Operators at the top apply to the value itself. Numbers compare
 with numbers and text with text, and True is not 1. A missing field equals None, and only
-``$exists`` tells them apart. ``$or`` and ``$and`` take lists of filters.
+``$exists`` tells them apart. ``$or`` and ``$and`` take lists of filters. ``$size`` compares the
+length of a list or a dict with a number or a range, as in ``{"$size": {"$gt": 2}}``.
 
 As in MongoDB, a list passes a test if any element does, ``$ne`` and ``$nin`` hold if ``$eq`` and
 ``$in`` do not, and a name after a list of dicts gives the list of their fields. A number after
@@ -54,6 +55,9 @@ RANGES: dict[str, Callable[[Any, Any], bool]] = {
     "$gt": operator.gt, "$gte": operator.ge, "$lt": operator.lt, "$lte": operator.le,
 }  # fmt: skip
 OPERATORS = ("$eq", "$ne", *RANGES, "$in", "$nin", "$contains", "$exists")
+SIZE = "$size"
+SIZES = {SIZE + name: name for name in ("$eq", *RANGES)}
+"""The operators of the conditions that ``$size`` makes, and the comparison of each."""
 NEGATIONS = ("$ne", "$nin")
 JUNCTIONS: dict[str, Callable[[Iterator[bool]], bool]] = {"$and": all, "$or": any}
 
@@ -75,7 +79,7 @@ class Condition(msgspec.Struct, frozen=True):
 
     Attributes:
         path: The names that lead to the field. It is empty for the value itself.
-        operator: One of `OPERATORS`.
+        operator: One of `OPERATORS` or `SIZES`.
         operands: What the field is compared with. Only ``$in`` and ``$nin`` have more than one.
     """
 
@@ -135,6 +139,11 @@ def has_junction(written: Mapping[str, Any] | None) -> bool:
     return any(isinstance(each, Junction) for each in parse(written))
 
 
+def has_size(written: Mapping[str, Any] | None) -> bool:
+    """Returns whether a valid filter has ``$size``, which older peers cannot read."""
+    return any(each.operator in SIZES for each in conditions_in(parse(written)))
+
+
 def with_decimals(where: Where, fields: Collection[str]) -> Where:
     """Returns a filter that compares these fields as numbers, even if either side is text."""
 
@@ -162,6 +171,9 @@ def plain(where: Where) -> dict[str, Any]:
             written[each.operator] = [plain(branch) for branch in each.branches]
             continue
         tests = written.setdefault(field_name(*each.path), {}) if each.path else written
+        if each.operator in SIZES:
+            tests.setdefault(SIZE, {})[SIZES[each.operator]] = each.operands[0]
+            continue
         has_many = each.operator in ("$in", "$nin")
         tests[each.operator] = list(each.operands) if has_many else each.operands[0]
     return written
@@ -196,7 +208,7 @@ def matched_before(where: Where, value: Any) -> bool:
         field = value
         for name in each.path:
             field = field.get(name, _MISSING) if isinstance(field, dict) else _MISSING
-        if each.operator in ("$exists", "$contains"):
+        if each.operator in ("$exists", "$contains", *SIZES):
             holds = _holds(Condition((), each.operator, each.operands), field)
         else:
             holds = _compares(each.operator, field, each.operands) != (each.operator in NEGATIONS)
@@ -320,6 +332,9 @@ def _holds(condition: Condition, value: Any) -> bool:
     test, is_list = condition.operator, isinstance(field, list | tuple)
     if test == "$exists":
         return (field is not _MISSING) is condition.operands[0]
+    if test in SIZES:
+        has_items = is_list or isinstance(field, dict)
+        return has_items and _compares(SIZES[test], len(field), condition.operands)
     if test == "$contains" and not is_list:
         return False
     parts = field if is_list else (None if field is _MISSING else field,)
@@ -416,6 +431,9 @@ def _conditions(
         if name in JUNCTIONS:
             yield _junction(path, name, wanted, nesting)
             continue
+        if name == SIZE:
+            yield from _sizes(path, wanted)
+            continue
         if name.startswith("$"):
             yield _condition(path, name, wanted)
             continue
@@ -430,10 +448,20 @@ def _conditions(
             yield _condition(below, "$eq", wanted)
 
 
+def _sizes(path: tuple[str, ...], wanted: Any) -> Iterator[Condition]:
+    tests = wanted if isinstance(wanted, Mapping) and wanted else {"$eq": wanted}
+    for test, count in tests.items():
+        if test not in SIZES.values() or type(count) is not int or not 0 <= count < 2**63:
+            raise InvalidWhere(
+                f'{SIZE} needs a whole number from 0 on, or a range such as {{"$gte": 3}}'
+            )
+        yield Condition(path, SIZE + test, (count,))
+
+
 def _condition(path: tuple[str, ...], test: str, wanted: Any) -> Condition:
     field = repr(".".join(path)[:80]) if path else "the value"
     if test not in OPERATORS:
-        known = ", ".join((*OPERATORS, *JUNCTIONS))
+        known = ", ".join((*OPERATORS, SIZE, *JUNCTIONS))
         raise InvalidWhere(f"where has no operator {test[:80]!r}: use {known}")
     if test in ("$in", "$nin"):
         if not isinstance(wanted, list | tuple | set | frozenset) or len(wanted) > MEMBERS_LIMIT:

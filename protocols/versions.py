@@ -17,6 +17,16 @@ OLDEST_VERSION = 7
 NEWEST_VERSION = 12
 INTRODUCED: dict[str, int] = {
     "encrypted backups": 12,
+    "joins and batches": 12,
+    "joins.add": 12,
+    "joins.erase": 12,
+    "joins.find": 12,
+    "protocols.tasks.chain_messages.ChainGap": 12,
+    "protocols.tasks.reactions.joins.JoinList": 12,
+    "protocols.tasks.reactions.key_state.Part": 12,
+    "protocols.tasks.reactions.key_state.Wait": 12,
+    "protocols.tasks.reactions.requests.ShareView:waits": 12,
+    "protocols.tasks.reactions.requests.WaitView": 12,
     "reloads.settings-request": 12,
     "reloads.settings-reply": 12,
     "protocols.reloads.Setting": 12,

@@ -90,6 +90,7 @@ from mesh.agent.outcome import (
     Unanswered,
     WorkflowChanged,
 )
+from mesh.agent.signatures.parts import Parts
 from mesh.agent.vault import NoSecret
 from mesh.local.errors import MeshError, Refused, TaskFailed
 from mesh.local.escalating import Escalate
@@ -119,6 +120,7 @@ __all__ = [
     "Offer",
     "OutcomeUnknown",
     "Partial",
+    "Parts",
     "Refused",
     "Result",
     "RetryAfter",

@@ -23,6 +23,7 @@ from mesh.runtime.local_server.data.board_gate import BoardGate
 from mesh.runtime.local_server.data.chains import ChainService
 from mesh.runtime.local_server.data.claims import Claims
 from mesh.runtime.local_server.data.elector_wait import ElectorWait
+from mesh.runtime.local_server.data.joins import JoinService
 from mesh.runtime.local_server.data.reactions import ReactionService
 from mesh.runtime.local_server.data.registers import RegisterService
 from mesh.runtime.local_server.data.topics import TopicService
@@ -161,6 +162,7 @@ def wire_services(host: ServiceHost) -> Services:
         **WorkService(core, driver, leaders, waits).verbs(),
         **TopicService(core, leaders).verbs(),
         **ReactionService(core, leaders).verbs(),
+        **JoinService(core, leaders).verbs(),
         **ActorService(leaders).verbs(),
         **PauseService(leaders, electors.accept).verbs(),
     }

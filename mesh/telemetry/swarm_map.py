@@ -15,6 +15,7 @@ from mesh.limits import VOTER_PRINCIPAL, WRITTEN_LIMIT
 from mesh.local.requests.board_requests import full_prefix
 from mesh.local.requests.chain_trace import spent_by_hop
 from mesh.quantities import usd_text
+from mesh.topic_format import waits_in_words
 
 Row = dict[str, Any]
 Kind = Literal["prefix", "agent", "topic"]
@@ -45,6 +46,7 @@ class Node(msgspec.Struct):
         usd: What an agent's attempts and quotes have spent, or the triggered runs with their calls
             and voters.
         trouble: Why it cannot work, or "".
+        waits: A sentence for each join or batch on a prefix that is waiting.
     """
 
     kind: Kind
@@ -59,6 +61,7 @@ class Node(msgspec.Struct):
     skills: list[str] = []
     hosts: list[str] = []
     trouble: str = ""
+    waits: list[str] = []
 
     @property
     def id(self) -> str:
@@ -285,6 +288,8 @@ class _Builder:
             node.backlog += backlog if row["skill"] else 0
             if row["stalled"] and not node.trouble:
                 node.trouble = f"{row.get('reaction') or row['subscription']}: {row['stalled']}"
+            if waits := waits_in_words(row):
+                node.waits.append(waits)
             for agent in agents:
                 if row["skill"] in agent.skills:
                     self._link(Link(node.id, "triggers", agent.id))

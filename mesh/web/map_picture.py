@@ -207,6 +207,7 @@ def _facts(node: Node, arrows: list[Arrow]) -> list[tuple[str, str]]:
     else:
         facts = {
             "Pending now": f"{node.backlog:,}",
+            "Waiting": line("; ".join(node.waits)),
             "Runs": f"{node.tasks:,}",
             "Failed runs": f"{node.failures:,}",
         }

@@ -23,8 +23,8 @@ from mesh.limits import (
     WRITTEN_LIMIT,
 )
 from mesh.quantities import amounts_text
-from mesh.topic_format import Name, TopicEvent
-from mesh.where import has_junction
+from mesh.topic_format import PARTS_LIMIT, Name, TopicEvent
+from mesh.where import has_junction, has_size
 from protocols.scores import MILLION
 from protocols.tasks.fingerprints import canonical_input
 from protocols.wire import CountField, NameField
@@ -300,6 +300,8 @@ REACTIONS_FORMAT = "reactions"
 KEPT_STATES = "protocols.tasks.reactions.key_state.KeptState"
 REACTION_HISTORY = "protocols.tasks.reactions.share.ShareHistory"
 """The entry for their failed entries, their starts and their renames."""
+JOINS = "joins and batches"
+"""The entry for `parts=`, `within=` and `$size`."""
 
 
 class ReactionTerms(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -308,6 +310,7 @@ class ReactionTerms(msgspec.Struct, frozen=True, omit_defaults=True):
     Attributes:
         decimals: The fields of `where` that its handler takes as a `Decimal`.
         beside: With `renamed_from`, its agent's other reactions on the same keys.
+        parts: The names of a join's parts, or their number. It is 0 for other reactions.
     """
 
     name: Name
@@ -323,6 +326,28 @@ class ReactionTerms(msgspec.Struct, frozen=True, omit_defaults=True):
     decimals: tuple[str, ...] = ()
     beside: tuple[Name, ...] = ()
     keep_state: bool = False
+    parts: (
+        Annotated[tuple[Name, ...], msgspec.Meta(max_length=PARTS_LIMIT)]
+        | Annotated[int, msgspec.Meta(ge=0, le=PARTS_LIMIT)]
+    ) = 0
+    within_ms: Duration = 0
+
+    def __post_init__(self) -> None:
+        """Refuse the combinations that `Agent.on` refuses, since any worker may declare these."""
+        if self.parts and (self.deletes or self.keep_state or self.above is not None):
+            raise ValueError("a join cannot have deletes, keep_state or above")
+        if bool(self.within_ms) != bool(self.parts) and self.above is None:
+            raise ValueError("a join needs within_ms, and only a join or a batch can have that")
+
+    def takes(self, key: str, part: str) -> bool:
+        """Return whether it is a join that takes a part of this name for a key."""
+        has_name = self.parts > 0 if isinstance(self.parts, int) else part in self.parts
+        return has_name and key.startswith(self.prefix)
+
+    @property
+    def needs_joins(self) -> bool:
+        """Whether it can only be stored with `JOINS`."""
+        return bool(self.within_ms) or has_size(self.where)
 
     @property
     def needs_history(self) -> bool:

@@ -82,6 +82,12 @@ class ChainFailure(msgspec.Struct, frozen=True, array_like=True):
     error_kind: NameField
 
 
+class ChainGap(ChainFailure, frozen=True, array_like=True):
+    """A hop whose result is incomplete. For a join, `lacks` says which parts it has run without."""
+
+    lacks: TextField = ""
+
+
 class ChainPending(msgspec.Struct, frozen=True, array_like=True):
     """Something that a chain waits for.
 
@@ -106,7 +112,7 @@ class ChainLists(msgspec.Struct, frozen=True, array_like=True):
     pending: Annotated[tuple[ChainPending, ...], msgspec.Meta(max_length=PENDING_LIMIT)] = ()
     is_cut: bool = False
     notices: Annotated[tuple[ChainFailure, ...], msgspec.Meta(max_length=NOTICES_LIMIT)] = ()
-    incomplete: Annotated[tuple[ChainFailure, ...], msgspec.Meta(max_length=NOTICES_LIMIT)] = ()
+    incomplete: Annotated[tuple[ChainGap, ...], msgspec.Meta(max_length=NOTICES_LIMIT)] = ()
 
 
 class ChainMark(msgspec.Struct, frozen=True, array_like=True):
@@ -277,4 +283,4 @@ class ChainView(msgspec.Struct, frozen=True):
     cancelled_by: str = ""
     notices: tuple[ChainFailure, ...] = ()
     has_ledger: bool = True
-    incomplete: tuple[ChainFailure, ...] = ()
+    incomplete: tuple[ChainGap, ...] = ()

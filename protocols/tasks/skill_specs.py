@@ -16,7 +16,7 @@ from typing import Annotated
 import msgspec
 
 from mesh.limits import DURATION_LIMIT_MS, VALUE_LIMIT, NotAValue, TooMuchWork, check_value
-from mesh.selection import LATER_REACTIONS, ONLY_CALLS, SCHEMAS_REMEMBERED, selection_in
+from mesh.selection import ONLY_CALLS, REACTION_LISTS, SCHEMAS_REMEMBERED, selection_in
 from mesh.topic_format import SKILL_SUBSCRIPTIONS_LIMIT
 from mesh.where import parse
 from protocols.hosting import HostingLimit, allows_actor, allows_skill, allows_subscription
@@ -202,7 +202,7 @@ _Subscriptions = Annotated[
     tuple[SubscriptionTerms, ...], msgspec.Meta(max_length=SKILL_SUBSCRIPTIONS_LIMIT)
 ]
 REACTIONS = b'"reactions'
-"""How both keys begin under which a schema lists reactions."""
+"""How all keys begin under which a schema lists reactions."""
 _Reactions = Annotated[
     tuple[ReactionTerms, ...], msgspec.Meta(max_length=SKILL_SUBSCRIPTIONS_LIMIT)
 ]
@@ -354,8 +354,8 @@ def _reactions_of(schema: object) -> tuple[ReactionTerms, ...]:
     match schema:
         case {"x-mesh": dict(options)}:
             try:
-                reactions = tuple(msgspec.convert(options.get("reactions", ()), _Reactions))
-                reactions += msgspec.convert(options.get(LATER_REACTIONS, ()), _Reactions)
+                lists = [msgspec.convert(options.get(it, ()), _Reactions) for it in REACTION_LISTS]
+                reactions = tuple([each for listed in lists for each in listed])
                 encode(reactions)  # JSON has texts and numbers that a row cannot hold.
                 for each in reactions:
                     parse(each.where)

@@ -88,6 +88,7 @@ from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.price_book import PriceBook
 from protocols.tasks.placement.versions import Versions
+from protocols.tasks.reactions.joins import JoinRequests
 from protocols.tasks.reactions.reactions import Reactions
 from protocols.tasks.reactions.requests import ReactionRequests
 from protocols.tasks.routing.leaders import Leaders
@@ -324,7 +325,8 @@ class TaskLeader:
         tickets = Tickets(context, pools, gate, outcomes, timers, self.budgets, offers)
         self.partition_handlers = PartitionHandlers(
             context, gate, self.cleaning, self.retention, topic_requests,
-            ReactionRequests(context, self.cleaning, self.reactions), token_registration,
+            ReactionRequests(context, self.cleaning, self.reactions),
+            JoinRequests(context, self.reactions), token_registration,
             self.pause_replication, self.chains, tickets,
         )  # fmt: skip
 

@@ -18,7 +18,7 @@ from mesh.local.verbs import BOARD_READS
 from protocols.tasks.events import RunJob
 
 Phase = Literal["before", "after"]
-REMOTE = ("strong", "decide", "publish")
+REMOTE = ("strong", "decide", "publish", "contribute")
 """A peer passes these requests on to others, so a later request of an attempt may overtake them."""
 BOOKKEEPING = (*ORDERING, "chunks", "context changes", "undo steps")
 """The labels of records that stand for none of the application's work."""

@@ -42,9 +42,9 @@ import msgspec
 
 from mesh.agent.combining import ALL, Answer, Best, Deliberate, How, Tally, Vote
 from mesh.agent.context.consulting import consult, require_confidence
+from mesh.agent.context.contributing import Contributing
 from mesh.agent.context.counting import TALLY_SINCE
 from mesh.agent.context.own_entry import OwnEntry
-from mesh.agent.context.reviewing import Reviewing
 from mesh.agent.context.shared import Asking, VoteAsked
 from mesh.agent.context.spending import Meter
 from mesh.agent.context.steps import step_runner_of
@@ -90,6 +90,7 @@ from mesh.local.parsing.durations import Duration, optional_seconds
 from mesh.local.parsing.keywords import check_keywords
 from mesh.local.requests.board_requests import BoardAsked
 from mesh.local.requests.streams import PARTS, StreamReader
+from mesh.topic_format import parts_in_words
 
 if TYPE_CHECKING:
     from mesh.agent.jobs.children import Child
@@ -181,7 +182,7 @@ class ChildHandle(Generic[ValueT]):
     "sees_confidence", "send_part", "settle", "stop", "wait_for", "written_to",
     follow="_follow_handler",
 )  # fmt: skip
-class Context(Reviewing):
+class Context(Contributing):
     """The ``ctx`` argument of a handler: its interface to the mesh during one attempt at a task.
 
     A handler uses it to call other skills, ask people, report progress and share state. A workflow
@@ -220,8 +221,9 @@ class Context(Reviewing):
             become children of this run.
         tracestate: The W3C ``tracestate`` header that the caller gave, or "".
         parent: The id of the task whose handler submitted this task, or "".
-        missing: A line for each failure that a tally or a partial `gather` has tolerated so far.
-            If there are any, this task's result is marked incomplete.
+        missing: A line for each failure that a tally or a partial `gather` has tolerated so far,
+            and one for the parts that a join lacks. If there are any, this task's result is marked
+            incomplete.
     """
 
     __mesh_name__ = "Context"
@@ -259,6 +261,8 @@ class Context(Reviewing):
         self._meter = Meter(job.left)
         self._has_read_principal = False
         self.missing: list[str] = []
+        if job.event is not None and (change := job.event.change) is not None and change.lacks:
+            self.missing.append(parts_in_words(change.missing, change.lacks))
         self._gaps: dict[str, dict[str, Gap]] = {}
         self._is_rated = [False]  # It is shared with the copies that `options` makes.
         confidence.begin_attempt()

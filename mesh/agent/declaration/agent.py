@@ -32,13 +32,16 @@ from mesh.agent.declaration.reactions import (
     beginning_of,
     check_inputs,
     check_renames,
+    list_for,
     note_siblings,
     selection_of,
+    wait_of,
 )
 from mesh.agent.declaration.script_marks import script_marks
 from mesh.agent.declaration.subscriptions import chain_of, charging_of, subscription_of
 from mesh.agent.failures.outages import PROVIDER_WAIT_S
 from mesh.agent.failures.project_files import calling_file
+from mesh.agent.signatures.parts import Parts
 from mesh.agent.signatures.signature import InvalidInput, Signature, compile_signature
 from mesh.limits import CONCURRENCY_LIMIT, DEFAULT_HOPS, QUOTE_TIMEOUT_LIMIT_MS
 from mesh.local import changed_meanings
@@ -68,9 +71,9 @@ from mesh.local.parsing.sizes import worker_limit
 from mesh.local.requests.topics import checked_name
 from mesh.local.requests.work import USUAL_LEASE, queue_terms
 from mesh.local.workers.checkpointer_skills import as_sent
-from mesh.selection import LATER_REACTIONS, ONLY_CALLS, Selection, selection_in
+from mesh.selection import ONLY_CALLS, Selection, selection_in
 from mesh.topic_format import SKILL_SUBSCRIPTIONS_LIMIT, BoardChange
-from mesh.where import Where, conditions_in, has_junction, none_for_missing, parse, tests_for_none
+from mesh.where import Where, conditions_in, none_for_missing, parse, tests_for_none
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -199,6 +202,7 @@ class Skill:
         self.quote: QuoteHandler | None = None
         self.subscriptions: dict[tuple[str, str], dict[str, Any]] = {}
         self.reactions: dict[str, dict[str, Any]] = {}
+        self._is_join = False
         self._filters: dict[str, Where] = {}
         self._selection: Selection | None = None
         if actor is not None:
@@ -240,7 +244,16 @@ class Skill:
                 )
         if event is not None and event.change is not None:
             self._begin_reaction(job, event.change)
-        return self.signature.read_input(job.input)
+        return self.arguments_of(job) if self._is_join else self.signature.read_input(job.input)
+
+    def arguments_of(self, job: LocalJob) -> dict[str, Any]:
+        """Converts a job's inputs, and tells the parts of a join which are missing. Internal."""
+        inputs = self.signature.read_input(job.input)
+        if self._is_join and type(inputs.get("parts")) is dict:
+            change = job.event.change if job.event else None
+            missing, lacks = (change.missing, change.lacks) if change else ((), 0)
+            inputs["parts"] = Parts(inputs["parts"], missing, not lacks)
+        return inputs
 
     def _begin_reaction(self, job: LocalJob, change: BoardChange) -> None:
         where = self._filters.get(change.reaction, ())
@@ -276,6 +289,7 @@ class Skill:
             most = SKILL_SUBSCRIPTIONS_LIMIT
             raise ValueError(f"skill {self.name}: a skill can have at most {most} reactions")
         self.reactions[terms["name"]] = terms
+        self._is_join |= "parts" in terms
         self._filters[terms["name"]] = parse(terms.get("where"))
         self._selection = None
         with suppress(NameError):  # A hint names a later class, so `declaration` checks it.
@@ -334,10 +348,8 @@ class Skill:
             known["subscriptions"] = list(self.subscriptions.values())
         for terms in self.reactions.values():
             check_inputs(terms, self.signature)
-            is_later = "start" in terms or "renamed_from" in terms
-            is_later = is_later or has_junction(terms.get("where"))
             more = {"decimals": fields} if (fields := decimals_in(terms, schema)) else {}
-            known.setdefault(LATER_REACTIONS if is_later else "reactions", []).append(terms | more)
+            known.setdefault(list_for(terms), []).append(terms | more)
         if not known:
             return schema
         return json.dumps({**json.loads(schema), "x-mesh": known}, separators=(",", ":"))
@@ -673,6 +685,8 @@ class Agent:
         where: Mapping[str, Any] | None = None,
         deletes: bool = False,
         above: float | None = None,
+        parts: Iterable[str] | int | None = None,
+        within: Duration | None = None,
         keep_state: bool = False,
         start: Literal["beginning", "now"] = "beginning",
         renamed_from: str | None = None,
@@ -710,6 +724,12 @@ class Agent:
             above: It runs when a counter or a pheromone is seen above this level, and again only
                 after that has fallen to this level or below, or at its next change after a failure.
                 It counts as a fall if the handler subtracts that much from the value it was given.
+            parts: Makes it a join, which runs once for a version of an entry, when other reactions
+                have added these parts to that version with `Context.contribute`. A number stands
+                for any so many. The function gets them as the input ``parts``, which is a `Parts`.
+            within: How long a join waits for further parts after a version's first one, before it
+                runs with those that it has. A join needs it. Beside `above`, the reaction also runs
+                once a level over 0 has waited this long, and again only if that level changes.
             keep_state: Whether it still gets a selected state that another reaction writes back,
                 or that expires, before its turn. Any other change withdraws the state.
             start: With ``"now"``, a new reaction skips the existing entries until they change. It
@@ -735,6 +755,7 @@ class Agent:
         """
         check_options(self.on, options, HandlerOptions)
         terms = selection_of(prefix, where, deletes, above, keep_state)
+        terms |= wait_of(parts, within, terms)
         terms |= charging_of(budget, principal, max_cost) | beginning_of(start, renamed_from)
         if hops == "auto":
             terms["chain"] = chain_of(DEFAULT_HOPS, chain_budget, priority) | {"is_relative": True}

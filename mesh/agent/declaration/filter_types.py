@@ -10,7 +10,7 @@ import json
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from mesh.where import DEPTH_LIMIT, RANGES, Condition, conditions_in, field_name, parse
+from mesh.where import DEPTH_LIMIT, RANGES, SIZES, Condition, conditions_in, field_name, parse
 
 Schema = dict[str, Any]
 
@@ -58,7 +58,7 @@ def _fault_of(condition: Condition, value: Any, definitions: Schema) -> str:
             return f"but its type stores {alike[0]!r} and no {name!r}" if alike else ""
         choices = _choices({"anyOf": fields}, definitions)
     operands = [each for each in condition.operands if each is not None]
-    if not choices or condition.operator in ("$exists", "$contains"):
+    if not choices or condition.operator in ("$exists", "$contains", *SIZES):
         return ""
     if all("enum" in each or "const" in each for each in choices):
         known = [member for each in choices for member in each.get("enum", [each.get("const")])]

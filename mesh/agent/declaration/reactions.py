@@ -8,12 +8,13 @@ from typing import Any
 import msgspec
 
 from mesh.agent.signatures.signature import InvalidInput, Signature
-from mesh.local.options import typed
+from mesh.local.options import milliseconds, typed
+from mesh.local.parsing.durations import Duration, seconds_left
 from mesh.local.requests.board_requests import full_prefix
 from mesh.local.requests.topics import checked_name
-from mesh.selection import common_prefix
-from mesh.topic_format import LABEL_LIMIT
-from mesh.where import parse, plain
+from mesh.selection import LATER_REACTIONS, WAITING_REACTIONS, common_prefix
+from mesh.topic_format import LABEL_LIMIT, PARTS_LIMIT
+from mesh.where import has_junction, has_size, parse, plain
 
 
 def selection_of(
@@ -54,6 +55,54 @@ def selection_of(
             )
         terms["keep_state"] = True
     return terms
+
+
+def wait_of(
+    parts: Iterable[str] | int | None, within: Duration | None, selection: Mapping[str, Any]
+) -> dict[str, Any]:
+    """Returns the terms that make a reaction a join or a batch, given those of `selection_of`.
+
+    Raises:
+        TypeError, ValueError: An argument is not valid.
+    """
+    if within is None:
+        if parts is not None:
+            raise ValueError(
+                "a join needs a time limit, because a specialist may never answer: add within=, "
+                'such as within="5m"'
+            )
+        return {}
+    if not (seconds := seconds_left("within", within)):
+        raise ValueError(f"within must be longer than 0 seconds, not {within!r}")
+    terms: dict[str, Any] = {"within_ms": milliseconds(seconds)}
+    if parts is None:
+        if "above" not in selection:
+            raise ValueError("within= limits the wait of a join or a batch: add parts= or above=")
+        return terms
+    if other := next((it for it in ("above", "deletes", "keep_state") if it in selection), None):
+        raise ValueError(
+            f"a join waits for the parts of an entry's present version, so it cannot have {other}="
+        )
+    if isinstance(parts, str | bool) or not isinstance(parts, int | Iterable):
+        raise TypeError(
+            f'parts must be a list of names, such as ["damage", "risk"], or a number, not {parts!r}'
+        )
+    if isinstance(parts, int):
+        terms["parts"] = count = parts
+    else:
+        terms["parts"] = sorted({checked_name("part", typed("parts", it, str)) for it in parts})
+        count = len(terms["parts"])
+    if not 0 < count <= PARTS_LIMIT:
+        raise ValueError(f"a join can wait for 1 to {PARTS_LIMIT} parts, not for {count}")
+    return terms
+
+
+def list_for(terms: Mapping[str, Any]) -> str:
+    """Returns the key under which a schema lists a reaction, so that only newer peers find it."""
+    if "within_ms" in terms or has_size(terms.get("where")):
+        return WAITING_REACTIONS
+    is_later = "start" in terms or "renamed_from" in terms or has_junction(terms.get("where"))
+    return LATER_REACTIONS if is_later else "reactions"
 
 
 def beginning_of(start: str, renamed_from: str | None) -> dict[str, Any]:
@@ -101,9 +150,11 @@ def check_inputs(terms: Mapping[str, Any], signature: Signature) -> None:
         TypeError: It needs other inputs than a reaction has, or cannot take a delete.
     """
     schema = json.loads(signature.input_schema)
-    if others := [name for name in schema.get("required", ()) if name not in ("key", "value")]:
+    given = ("key", "parts", "value") if "parts" in terms else ("key", "value")
+    if others := [name for name in schema.get("required", ()) if name not in given]:
+        first = ", ".join(f"`{name}`" for name in given[:-1])
         raise TypeError(
-            f"reaction {terms['name']}: its handler gets the inputs `key` and `value`, so rename "
+            f"reaction {terms['name']}: its handler gets the inputs {first} and `value`, so rename "
             f"`{others[0]}` or give it a default"
         )
     names = schema.get("properties", {})

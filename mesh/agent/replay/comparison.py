@@ -140,7 +140,7 @@ class _Replaying(Context):
         step_runner.begin_again()
         reset = CURRENT.set(lambda: self)
         try:
-            inputs = skill.signature.read_input(self._job.input)
+            inputs = skill.arguments_of(self._job)
             await run.begin()
             ended = await run.replay(partial(skill.function, self, **inputs))
             if ended is None:

@@ -25,6 +25,7 @@ from mesh.agent.signatures.annotations import hints_of, parameters_of
 from mesh.agent.signatures.outputs import InvalidOutput as InvalidOutput
 from mesh.agent.signatures.outputs import ReadOutput, compile_output
 from mesh.agent.signatures.outputs import WriteOutput as WriteOutput
+from mesh.agent.signatures.parts import Parts
 from mesh.local.requests.streams import Restart
 from mesh.local.values.conversion import Converter, schema_hook, schema_of, with_choices
 from mesh.local.values.pydantic_types import lifted
@@ -158,10 +159,12 @@ def _type_hints(function: Callable[..., Any], context: type) -> dict[str, Any]:
 
 
 def _any_for_object(hint: Any) -> Any:
-    """`object` says as much as Any, but converters do not know it."""
+    """Replaces `object` by Any and `Parts` by a dict, because converters know neither."""
     if hint is object:
         return Any
     origin, arguments = typing.get_origin(hint), typing.get_args(hint)
+    if Parts in (hint, origin):
+        return types.GenericAlias(dict, (str, _any_for_object((*arguments, Any)[0])))
     if origin not in (dict, list, tuple, set, frozenset, types.UnionType, typing.Union):
         return hint
     replaced = tuple(_any_for_object(argument) for argument in arguments)

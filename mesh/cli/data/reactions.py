@@ -7,7 +7,7 @@ import typer
 from mesh.cli.data.topics import client_of
 from mesh.cli.terminal.options import DirOption, JsonOption
 from mesh.cli.terminal.output import fail, fail_refused, line_of, print_json, print_table, say
-from mesh.topic_format import EXPIRED_ADVICE, YIELDED_ADVICE, missed_advice
+from mesh.topic_format import EXPIRED_ADVICE, YIELDED_ADVICE, missed_advice, waits_in_words
 
 COLUMNS = ["reaction", "prefix", "pending", "in_flight", "done", "failed"]
 
@@ -21,13 +21,18 @@ def ls(folder: DirOption = None, as_json: JsonOption = False) -> None:
         --json prints lines of `{"reaction", "prefix", "pending", "failed", "skill", "in_flight",
         "done", "scanning", "stalled", "failed_entries", "former_names", "missed", "last_missed":
         {"time", "key", "rival"}, "expired", "last_expired": {"time", "key"}, "yielded",
-        "last_yielded": {"time", "key"}, "warning"}`.
+        "last_yielded": {"time", "key"}, "incomplete", "last_incomplete": {"time", "key"},
+        "waiting", "waits": [{"key", "until", "parts", "missing", "lacks"}], "warning"}`.
 
         `pending` counts the keys that are yet to be handled, including those in flight.
         `failed_entries` counts the entries whose latest state has failed. `failed` counts its dead
         letters, but is never below `failed_entries`. `missed` counts the entries that another
         reaction wrote back before this one began, and `expired` those that expired before that.
         `yielded` counts the runs whose last write-back yielded to a state that no reaction selects.
+
+        `waiting` counts the pending keys of a join or a batch whose time is running, and `waits`
+        lists the five oldest. A join's key has the `parts` with these names, and `lacks` so many
+        more, which `missing` names. `incomplete` counts the joins that have run without some.
     """
     with client_of(folder) as client:
         rows = client.reactions()
@@ -47,6 +52,8 @@ def ls(folder: DirOption = None, as_json: JsonOption = False) -> None:
                 say(line_of(f"{name} is stalled: {row['stalled']}"))
             if warning := row.get("warning"):
                 say(line_of(f"{name}: {warning}"))
+            if waits := waits_in_words(row):
+                say(line_of(waits))
             if hint := hints.get(name):
                 say(line_of(f"{name} has had nothing to do, because {hint}"))
             if row["scanning"]:
@@ -63,6 +70,9 @@ def ls(folder: DirOption = None, as_json: JsonOption = False) -> None:
             if last := row.get("last_yielded"):
                 lost = f"{name} could not write back {_entries(row['yielded'])} that had changed"
                 say(line_of(f"{lost}; the latest is {last['key']}: {YIELDED_ADVICE}"))
+            if last := row.get("last_incomplete"):
+                lost = f"{name} has run without some parts for {_entries(row['incomplete'])}"
+                say(line_of(f"{lost}; the latest is {last['key']}: see its specialists' runs"))
             if row["failed"]:
                 say(f"{name} has had failures: `mesh tasks --tag reaction={name}` lists its runs")
     if rows.unanswered:

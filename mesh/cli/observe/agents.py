@@ -57,10 +57,10 @@ def agents(
         --map prints the web UI's map, and exits with status 4 if a partition did not answer. With
         --json that is one object, `{"nodes", "arrows", "since", "tasks", "is_cut_short", "gaps",
         "unanswered"}`. A node is `{"kind", "name", "backlog", "running", "tasks", "wins",
-        "failures", "usd", "tokens", "skills", "hosts", "trouble"}`, of the kind `prefix`, `agent`
-        or `topic`. An arrow is `{"source", "verb", "target", "tasks", "is_lower_bound", "latest"}`.
-        Its ends are written `kind:name`, and its verb is `triggers`, `writes`, `publishes`, `calls`
-        or `polls` (asks to vote).
+        "failures", "usd", "tokens", "skills", "hosts", "trouble", "waits"}`, of the kind `prefix`,
+        `agent` or `topic`. An arrow is `{"source", "verb", "target", "tasks", "is_lower_bound",
+        "latest"}`. Its ends are written `kind:name`, and its verb is `triggers`, `writes`,
+        `publishes`, `calls` or `polls` (asks to vote).
     """
     if as_map and skill:
         fail("--map shows all skills: leave out SKILL", USAGE)
@@ -108,8 +108,9 @@ def _print_map(folder: DirOption, seconds: float, as_json: bool) -> None:
         counts = [f"{it.tasks}{'+' * it.is_lower_bound}" for it in swarm.arrows]
         arrows = [row | {"tasks": n} for row, n in zip(told["arrows"], counts, strict=True)]
         print_table(arrows, ARROW_COLUMNS)
-        for node in (each for each in swarm.nodes if each.trouble):
-            say(line_of(f"{node.kind} {node.name}: {node.trouble}"))
+        for node in swarm.nodes:
+            for note in filter(None, (node.trouble, *node.waits)):
+                say(line_of(f"{node.kind} {node.name}: {note}"))
     else:
         say(NO_AGENT)
     if swarm.is_cut_short:

@@ -173,7 +173,9 @@ class AsyncTopicCalls(AsyncRequests):
             number of ``pending`` keys, and the number of tasks that have ``failed``.
             ``failed_entries`` counts the entries whose latest state has failed, even after their
             dead letters have expired. While it is ``scanning``, further keys may turn out to be
-            pending. The list's `unanswered` names the partitions that are not counted.
+            pending. ``waiting`` counts the keys of a join or a batch whose time is running, and
+            ``waits`` lists the oldest. The list's `unanswered` names the partitions that are not
+            counted.
         """
         told = await self._send("reactions", {})
         return MeshList(told["reactions"], unheard(told))

@@ -50,7 +50,8 @@ class FailedWork(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         kind: The kind of the error, such as ``BudgetExceeded``.
-        why: What has happened, if there is no task. `Client.task` has the error of a task.
+        why: What has happened if there is no task, or which parts a join has run without.
+            `Client.task` has the error of a task.
         name: The reaction, subscription or skill, or "".
         key: The entry or topic that it had to handle, or "".
         task: The task to redrive, or "" if there is none.

@@ -114,6 +114,14 @@ async def _publish(request: Request) -> Any:
     return await verbs.CHECKS["publish"](request)
 
 
+async def _contribute(request: Request) -> Any:
+    """Its peer takes the entry from the job, which `check_job` has allowed."""
+    if (event := _of_worker(request)[1].event) is None or event.change is None:
+        raise forbidden("contribute a part", "it may do so only for the entry of its own reaction")
+    request.caller.use.charge(1)
+    return await request.pass_on()
+
+
 async def _send(request: Request) -> Any:
     if not _of_worker(request)[0].is_own(request.argument("task", str)):
         try:
@@ -162,6 +170,7 @@ CHECKS: dict[str, verbs.Check] = {
     **{name: check for name, check in verbs.CHECKS.items() if name.startswith(("board.", "blob."))},
     "board.write": _write,
     "publish": _publish,
+    "contribute": _contribute,
     "send": _send,
     "feedback": _feedback,
     "scores": _scores,

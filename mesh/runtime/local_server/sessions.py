@@ -40,6 +40,7 @@ from protocols.board_vectors import (
 from protocols.errors import Refused
 from protocols.tasks.causes import seen_in
 from protocols.tasks.commands import ExtendVector
+from protocols.tasks.messages import Job
 from protocols.tasks.worker.jobs import HeldJob
 
 WAITING = BOARD_READS | BOARD_WRITES
@@ -70,6 +71,11 @@ class Session:
     def is_replaced(self) -> bool:
         """Whether its attempt is known to have a successor."""
         return False
+
+    @property
+    def running_job(self) -> Job | None:
+        """The job of its attempt, if it has one."""
+        return None
 
     def admit_put(self, only_removes: bool) -> Attempt | None:
         """Return the attempt that a put or a delete has to carry.
@@ -146,6 +152,10 @@ class _AttemptSession(Session):
     @property
     def is_replaced(self) -> bool:
         return self._held.is_replaced
+
+    @property
+    def running_job(self) -> Job | None:
+        return self.job
 
     def admit_put(self, only_removes: bool) -> Attempt | None:
         if self._held.is_replaced:

@@ -3,6 +3,7 @@
 from typing import Any
 from urllib.parse import urlencode
 
+from mesh.topic_format import waits_in_words
 from mesh.web.viewer import Viewer
 from mesh.web.widgets import Pager, Row, Table, badge, box, text
 from mesh.web.wording import counted, line
@@ -39,10 +40,11 @@ def row_of(row: dict[str, Any]) -> Row:
     name, prefix = row["reaction"], row["prefix"]
     runs = f"/runs?{urlencode({'tags': f'reaction={name}'})}"
     note = row["stalled"] or ("looking through the blackboard" if row["scanning"] else "")
+    note = note or row.get("warning") or waits_in_words(row)
     return name, (
         {"text": name, "href": runs},
         {"text": prefix, "href": f"/blackboard?{urlencode({'prefix': prefix})}"},
-        badge("waiting" if row["stalled"] else "active", line(note or row.get("warning") or "")),
+        badge("waiting" if row["stalled"] else "active", line(note)),
         {"text": f"{row['pending']:,}", "note": f"{row['in_flight']:,} in flight"},
         f"{row['done']:,}",
         {"text": f"{row['failed']:,}", "href": f"{runs}&state=failed"} if row["failed"] else "0",

@@ -22,6 +22,7 @@ from protocols.tasks.chain_messages import (
     WRITTEN_LIMIT,
     AddWrites,
     ChainFailure,
+    ChainGap,
     ChainHead,
     ChainLists,
     ChainQuery,
@@ -66,6 +67,7 @@ BARRIERS_LIMIT = 4096
 
 Work = Literal["", "open", "ending", "held", "calls"]
 _failure = msgspec.msgpack.Decoder(ChainFailure)
+_gap = msgspec.msgpack.Decoder(ChainGap)
 
 
 class ChainAnswers:
@@ -193,7 +195,7 @@ class ChainAnswers:
             tuple([item.pending for item in items]),
             tally.is_cut or has_more or tally.failed > FAILED_LIMIT,
             tuple([_failure.decode(value) for _, value in notices[:NOTICES_LIMIT]]),
-            tuple([_failure.decode(value) for _, value in incomplete[:NOTICES_LIMIT]]),
+            tuple([_gap.decode(value) for _, value in incomplete[:NOTICES_LIMIT]]),
         )
 
     # Requests to one partition.

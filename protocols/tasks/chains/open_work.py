@@ -10,7 +10,7 @@ A partition counts these things as open:
 - A turn that was redriven without its caller, from its end until its stand-in's partition has heard
   of that end.
 - A reaction's key, from when the leader finds it due, or cannot judge it yet until it has its task,
-  or is no longer due.
+  or is no longer due. That of a join is open only from its first part on.
 - An event, from when it is appended until every subscription has started or missed it.
 
 Reactions and subscriptions with `principal=` pay for themselves, and are not counted. Work in a
@@ -197,6 +197,8 @@ class OpenWork:
         if state.is_running:
             why, need = f"the task {state.task}, which has its key", _hold(BOARD_TOPIC, origin, key)
             return Item(KEY, ChainPending("entry", share.terms.name, key, why, state.task), need)
+        if awaited := share.awaited_by(state):
+            return Item(KEY, ChainPending("entry", share.terms.name, key, awaited[:TEXT_LIMIT]))
         stalled = self._reactions.why_stalled(share, {})
         why = f"its reaction to go on: {stalled}" if stalled else "its turn in the reaction's queue"
         return Item(KEY, ChainPending("entry", share.terms.name, key, why[:TEXT_LIMIT]))

@@ -47,6 +47,13 @@ from protocols.tasks.operations.pause import (
 )
 from protocols.tasks.placement import pause
 from protocols.tasks.placement.gate import Gate
+from protocols.tasks.reactions.joins import (
+    AddPart,
+    EraseParts,
+    FindJoins,
+    JoinRequest,
+    JoinRequests,
+)
 from protocols.tasks.reactions.requests import (
     AwaitReactions,
     ListDue,
@@ -98,6 +105,7 @@ Request = (
     | ListDue
     | LookAtEntry
     | AwaitReactions
+    | JoinRequest
     | PostChain
     | AddWrites
     | ListChainTasks
@@ -121,6 +129,7 @@ class PartitionHandlers:
         retention: Retention,
         topic_requests: TopicRequests,
         reaction_requests: ReactionRequests,
+        joins: JoinRequests,
         token_registration: TokenRegistration,
         pauses: PauseReplication,
         chains: ChainAnswers,
@@ -138,6 +147,7 @@ class PartitionHandlers:
         self._retention = retention
         self._topic_requests = topic_requests
         self._reaction_requests = reaction_requests
+        self._joins = joins
         self._token_registration = token_registration
         self._outbox = context.outbox
 
@@ -238,6 +248,8 @@ class PartitionHandlers:
                 return self._chains.list_owned(partition, request)
             case ForgetChain():
                 return self._chains.erase(partition, request, now)
+            case FindJoins() | AddPart() | EraseParts():
+                return self._joins.answer(partition, request, now)
             case ListReactions():
                 return self._reaction_requests.list_reactions(partition)
             case LookAtEntry():

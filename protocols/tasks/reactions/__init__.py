@@ -8,8 +8,10 @@ share.py         the rows of one reaction in one partition, and the keys that ar
 names.py         which stored reaction a declaration continues, also after a rename
 start.py         which entries a reaction with start="now" skips
 failures.py      the entries whose latest state has failed
+waits.py         what the key of a join or a batch waits for, and the rows of parts and timers
 reactions.py     looking at keys, and starting and ending their tasks
 requests.py      listing and removing reactions, and retrying their failed entries
+joins.py         the requests that add and erase the parts of joins
 
 A reaction's attempt waits for two version vectors, for five seconds each: that in its cause, and
 that with which the last attempt for its key has ended. An attempt may be lost, so each step that it

@@ -4,11 +4,12 @@ missed      another reaction wrote an entry back before this one began
 expired     the entry expired before this one began
 yielded     a run's last write-back yielded to a state that no reaction selects
 yielding    the write-backs of several runs in a row have yielded for one key
-unwatched   a number was stored with put, so `above=` does not see it as a level
+incomplete  a join's time was up before it had all its parts
+unwatched   `above=` sees no level in a number that was stored with put, or in a set, log or map
 mistyped    a number was stored as text, as a `Decimal` is, so a range in `where=` misses it
 
-The first three are counted in rows, and logged. The others last until the key changes, and a new
-leader finds them again in its scan.
+Missed, expired, yielded and incomplete work is counted in rows. The others last until the key
+changes, and a new leader finds them again in its scan.
 """
 
 from collections.abc import Iterable
@@ -33,6 +34,10 @@ YIELDING = (
 UNWATCHED = (
     "is above the level but is not watched, because it was stored with put; above= sees counters "
     'and pheromones, so select a plain number with where={"$gt": LEVEL}'
+)
+NO_LEVEL = (
+    "is not watched, because it is a set, a log or a map; above= sees counters and pheromones, so "
+    'select it by its size with where={"$size": {"$gt": LEVEL}}'
 )
 MISTYPED = (
     "is not selected only because a number in it is stored as text, as a Decimal is; declare that "
@@ -91,7 +96,10 @@ def note_trouble(share: Share, key: str, state: KeyState, version: KeyVersion) -
         trouble = YIELDING
     elif terms.above is not None and version.digest and version.level is None:
         rule = EntryRule(terms.prefix, share.where, above=terms.above)
-        trouble = UNWATCHED if rule.selects(key, False, version.value) else ""
+        if version.merges:
+            trouble = NO_LEVEL if share.selects(key, version) else ""
+        else:
+            trouble = UNWATCHED if rule.selects(key, False, version.value) else ""
     elif share.where_of_text and version.digest and not (state.is_due or state.handled):
         is_mistyped = passes(version, share.where_of_text) and not passes(version, share.where)
         trouble = MISTYPED if is_mistyped else ""

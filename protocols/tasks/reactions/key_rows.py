@@ -11,6 +11,7 @@ from protocols.tasks.reactions.key_state import (
     Need,
     Overflow,
     Run,
+    Wait,
     WriteBack,
 )
 from protocols.wire import encode
@@ -47,6 +48,7 @@ class KeyRow(msgspec.Struct, array_like=True):
     judged: bytes = b""
     kept: tuple[KeptState, ...] = ()
     overflow: Overflow | None = None
+    wait: Wait | None = None
 
 
 _FIELDS_OF_10 = KeyRow.__struct_fields__.index("is_yield_new")
@@ -69,12 +71,12 @@ def decode_state(value: bytes) -> KeyState:
         ticket=row.ticket, below_ms=row.below_ms, cause=row.cause, written_turn=row.written_turn,
         seen=row.seen, own_states=row.own_states, merged=row.merged, carried=row.carried,
         counted=row.counted, yields=row.yields, lost_to=row.lost_to, level=row.level,
-        judged=row.judged, kept=row.kept, overflow=row.overflow,
+        judged=row.judged, kept=row.kept, overflow=row.overflow, wait=row.wait,
     )  # fmt: skip
 
 
 def encode_state(state: KeyState, may_extend: bool) -> bytes:
-    """Return a row, which has the fields of mesh version 11 only if it may and needs them."""
+    """Return a row, which has the fields of later mesh versions only if it may and needs them."""
     run, need, maker = state.run, state.need, state.maker
     row = KeyRow(
         state.extent, state.handled, state.recent, state.task,
@@ -88,8 +90,10 @@ def encode_state(state: KeyState, may_extend: bool) -> bytes:
         written_turn=state.written_turn, seen=state.seen, own_states=state.own_states,
         merged=state.merged, carried=state.carried, counted=state.counted, yields=state.yields,
         lost_to=state.lost_to, level=state.level, judged=state.judged, kept=state.kept,
-        overflow=state.overflow,
+        overflow=state.overflow, wait=state.wait,
     )  # fmt: skip
     fields = astuple(row)
+    if state.wait is not None:
+        return encode(fields)
     is_extended = may_extend and fields[_FIELDS_OF_10:] != _LATER_DEFAULTS
-    return encode(fields if is_extended else fields[:_FIELDS_OF_10])
+    return encode(fields[:-1] if is_extended else fields[:_FIELDS_OF_10])

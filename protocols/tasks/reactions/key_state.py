@@ -130,6 +130,29 @@ class Overflow(msgspec.Struct, frozen=True, array_like=True):
     failure: tuple[str, ChainFailure] | None = None
 
 
+class Part(msgspec.Struct, frozen=True, array_like=True):
+    """A part of a join, the task that has contributed it, and the bytes of its value."""
+
+    name: str
+    task: str
+    size: int
+
+
+class Wait(msgspec.Struct, frozen=True, array_like=True):
+    """The wait of a join or a batch (`waits`).
+
+    Attributes:
+        since_ms: When it began.
+        is_over: Whether its time is up.
+        version: The digest of the version that a join's parts were made for. A batch has none.
+    """
+
+    since_ms: int
+    is_over: bool = False
+    version: bytes = b""
+    parts: tuple[Part, ...] = ()
+
+
 class KeyState(msgspec.Struct):
     """What one reaction knows of one key. `key_rows` stores it.
 
@@ -178,6 +201,7 @@ class KeyState(msgspec.Struct):
     judged: bytes = b""
     kept: tuple[KeptState, ...] = ()
     overflow: Overflow | None = None
+    wait: Wait | None = None
 
     @property
     def is_running(self) -> bool:

@@ -9,6 +9,7 @@ it has a free slot, and gives the job back (`worker/replaced_entries.py`).
     its value does not fit, or is a hop too many    the same, and a new task is the dead letter
     a bid, limit or budget rests on the old state   the same, and a new task gets its own
     it belongs to other posted chains               the same
+    it is a join's, whose parts are now outdated    the same, once the new version has its parts
     otherwise                                       the task takes the new state, in its place
 
 A run that has begun keeps its state. It is compared again, and may end as superseded, after a
@@ -181,7 +182,7 @@ class LateReads:
         state.write_back = WriteBack.REVIEWED if change.follows_yield else WriteBack.STANDS
         self._keys.judge(share, change.key, state, version)
         is_next = state.is_due and earlier_state(state, version) is None
-        is_wanted = is_next and not share.withholds(change.key, version)
+        is_wanted = is_next and not (share.terms.parts or share.withholds(change.key, version))
         return is_wanted and self._take(share, task, change.key, state, version, now)
 
     def _is_kept(self, share: Share, key: str, state: KeyState, version: KeyVersion) -> bool:

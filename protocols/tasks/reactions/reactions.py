@@ -32,6 +32,7 @@ from mesh.topic_format import BOARD_TOPIC, PAUSED, BoardChange, TopicEvent
 from protocols.board_view import BoardView, Extent, KeyVersion
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.bounds import (
+    JOINS,
     KEPT_STATES,
     REACTION_HISTORY,
     REACTIONS_FORMAT,
@@ -48,6 +49,7 @@ from protocols.tasks.lifecycle.feeder import Feeder, Stranded
 from protocols.tasks.lifecycle.quoted_tasks import QuotedTasks
 from protocols.tasks.lifecycle.submission import Group, Planned, Submissions
 from protocols.tasks.options import Envelope, TaskSpec
+from protocols.tasks.parameters import CLOCK_LOOK_NS
 from protocols.tasks.parts import WorkLists
 from protocols.tasks.pause_table import Pause
 from protocols.tasks.placement.gate import Gate
@@ -91,6 +93,14 @@ from protocols.tasks.reactions.merged_changes import hand_on, note_merged, note_
 from protocols.tasks.reactions.names import match_names, repeated_by
 from protocols.tasks.reactions.share import REACTIONS, ReactionProgress, Share, partition_of_key
 from protocols.tasks.reactions.start import ALWAYS, Start, start_at
+from protocols.tasks.reactions.waits import (
+    end_wait,
+    follow_batch,
+    follow_join,
+    is_gathering,
+    is_unsent,
+    lacking,
+)
 from protocols.tasks.rows.chain_rows import failure_of
 from protocols.tasks.rows.index import BY_STATE
 from protocols.tasks.rows.kinds import Kind
@@ -106,6 +116,12 @@ TOO_EARLY = (
     "start=, renamed_from=, $or and $and need a newer mesh version: upgrade all hosts, and run "
     "`mesh upgrade finalize`"
 )
+WAITS_TOO_EARLY = (
+    "parts=, within= and $size need a newer mesh version: upgrade all hosts, and run `mesh upgrade "
+    "finalize`"
+)
+TIMERS_AT_ONCE = 64
+"""How many waits of one share end in one step."""
 VALUE_BYTES = 1024 * 1024
 """The largest value that a task is given. Only a set, a map or a log can be larger."""
 LOST_NS, AWAY_NS = 30 * SECOND_NS, 600 * SECOND_NS
@@ -166,6 +182,8 @@ class Reactions(Feeder[Share]):
         """When this peer heard of each reaction with start="now", perhaps before it led."""
         self._retries: dict[Share, int] = {}
         """When the keys of a share that are behind are looked at again."""
+        self._timers: dict[Share, int] = {}
+        """When the oldest wait of a join or a batch may be over."""
 
     @property
     def _board(self) -> BoardView:
@@ -198,7 +216,7 @@ class Reactions(Feeder[Share]):
             del self.shares[name][share.partition]
             if not self.shares[name]:
                 del self.shares[name]
-            for waiting in (self._queue, self._full, self._retries):
+            for waiting in (self._queue, self._full, self._retries, self._timers):
                 waiting.pop(share, None)
         self._watch()
 
@@ -245,6 +263,8 @@ class Reactions(Feeder[Share]):
         """Store the declared reactions in a partition, and return why some are not followed."""
         declared = [terms for _, terms in self._catalogue.reactions.values()]
         early = {} if self.has_history else {t.name: TOO_EARLY for t in declared if t.needs_history}
+        if not self._store.version.allows(JOINS):
+            early |= {terms.name: WAITS_TOO_EARLY for terms in declared if terms.needs_joins}
         usable = [terms for terms in declared if terms.name not in early]
         if not self.has_history:
             usable = [replace(terms, decimals=()) for terms in usable]
@@ -274,6 +294,7 @@ class Reactions(Feeder[Share]):
             share.is_declared = share.origin in chosen
             share.set_clash(self._catalogue.clashes.get(share.terms.name, NO_CLASH))
             self._gate.recheck(filter(None, map(self._store.tasks.get, share.held_runs)))
+            self._set_timer(share, now)
         return early | refusals
 
     def _store_terms(self, partition: int, origin: str, terms: ReactionTerms, now: Now) -> None:
@@ -399,21 +420,26 @@ class Reactions(Feeder[Share]):
         self._look_at(share, key, None, now)
         if share.progress != before:
             share.save()
+        self._set_timer(share, now)
         self.touch((share,))
         return key not in share.behind
 
     def work_lists(self) -> WorkLists:
-        """Return the shares that wait for room or for another try."""
-        return self._full, self._retries
+        """Return the shares that wait for room, for another try, or for the end of a wait."""
+        return self._full, self._retries, self._timers
 
     def deadline(self) -> int:
         """Return when to call `wake`."""
         due = Feeder.deadline(self)
+        if self._timers:
+            due = min(due, *self._timers.values())
         return min(due, *self._retries.values()) if self._retries else due
 
     def wake(self, now: Now) -> None:
-        """Allow another portion, and look again at the keys that were behind."""
+        """Allow another portion, end the waits that are over, and retry keys that were behind."""
         super().wake(now)
+        for share in [each for each, due in self._timers.items() if due <= now.monotonic_ns]:
+            self._end_waits(share, now)
         for share in [each for each, due in self._retries.items() if due <= now.monotonic_ns]:
             if self._board.must_wait(now.monotonic_ns):
                 self._retries[share] = now.monotonic_ns + RETRY_NS
@@ -421,6 +447,33 @@ class Reactions(Feeder[Share]):
                 del self._retries[share]
                 share.retry_behind()
             self.touch((share,))
+
+    def _set_timer(self, share: Share, now: Now) -> None:
+        """Wake when a share's oldest wait is over, or earlier, because the date can be changed."""
+        if (since_ms := share.waits.oldest_ms) is None:
+            self._timers.pop(share, None)
+        else:
+            left_ns = (since_ms + share.terms.within_ms) * MILLISECOND_NS - now.certain_wall_ns
+            self._timers[share] = now.monotonic_ns + max(0, min(left_ns, CLOCK_LOOK_NS))
+
+    def _end_waits(self, share: Share, now: Now) -> None:
+        """Mark a portion of the waits whose time is up, and have their keys looked at."""
+        if self._outbox.is_full_for(share.partition):
+            self._timers[share] = now.monotonic_ns + RETRY_NS
+            return
+        last_ms = now.certain_wall_ns // MILLISECOND_NS - share.terms.within_ms
+        for since_ms, key in share.waits.oldest(TIMERS_AT_ONCE):
+            if since_ms > last_ms:
+                break
+            state = share.get(key)
+            assert state is not None and state.wait is not None, "a timer belongs to a wait"
+            self._partitions.change(share.partition)
+            state.wait = replace(state.wait, is_over=True)
+            share.put(key, state)
+            share.note_changed(key)
+        share.waits.oldest_ms = next((since_ms for since_ms, _ in share.waits.oldest(1)), None)
+        self._set_timer(share, now)
+        self.touch((share,))
 
     def _serve(self, share: Share, now: Now) -> None:
         if must_wait := self._board.must_wait(now.monotonic_ns):
@@ -444,6 +497,8 @@ class Reactions(Feeder[Share]):
         self._accept(share, groups, now)
         if progress != before:
             share.save()
+        if share.has_waits:
+            self._set_timer(share, now)
         if not share.behind:
             share.behind_since = None
         if room or share.changed or share.is_scanning:
@@ -468,7 +523,7 @@ class Reactions(Feeder[Share]):
         """Bring a key's row up to date. With a template, return its task if one is due."""
         stored, group = share.get(key), None
         state = KeyState() if stored is None else copy(stored)
-        may_skip = share.terms.above is None and not share.terms.keep_state
+        may_skip = share.terms.above is None and not (share.terms.keep_state or share.has_waits)
         is_large = may_skip and self._board.outline(key).is_large
         if is_large and self._can_wait(share, key, state, template is not None, now.monotonic_ns):
             self._events -= 1
@@ -490,6 +545,8 @@ class Reactions(Feeder[Share]):
             self._review(share, key, state, version, now)
         is_ready = state.needs_task and not (state.is_running or is_behind)
         is_waiting = state.is_due or state.is_running or is_behind
+        if share.has_waits and not is_behind:
+            is_ready = self._follow_wait(share, key, state, version, now) and is_ready
         if state.overflow and (closed := share.overflow.close_some(key, state, is_waiting)):
             self._partitions.change(share.partition)
             self._events, is_ready = self._events - closed, False
@@ -510,12 +567,35 @@ class Reactions(Feeder[Share]):
             self._partitions.change(share.partition)
         if is_collected and state.run is Run.FAILED:
             is_collected = not (has_failed or self._partitions.has(state.task, share.partition))
-        is_open = state.needs_task or state.is_running or state.merged or state.overflow
+        has_waiters = state.merged or state.overflow or state.wait
+        is_open = state.needs_task or state.is_running or has_waiters
         has_past = stored is not None or state.need is Need.MISSED
         if (row := state if is_open or (has_past and not is_collected) else None) != stored:
             self._partitions.change(share.partition)
             share.put(key, row)
         return group
+
+    def _follow_wait(
+        self, share: Share, key: str, state: KeyState, version: KeyVersion, now: Now
+    ) -> bool:
+        """Update a key's wait after a review, and return whether that lets a task start."""
+        if share.terms.parts:
+            follow_join(state, version)
+            return not is_gathering(share.terms, state)
+        has_items = bool(share.terms.within_ms) and self._is_unsent(share, key, state, version)
+        follow_batch(state, has_items, now.latest_wall_ns // MILLISECOND_NS)
+        if state.wait is None or not state.wait.is_over or self._board.includes(state.seen):
+            return True
+        # Without the last task's subtraction, the next one would get its items again.
+        if share.behind_since is not None and now.monotonic_ns - share.behind_since >= LOST_NS:
+            return True
+        self._retry_later(share, key, now.monotonic_ns)
+        return False
+
+    def _is_unsent(self, share: Share, key: str, state: KeyState, version: KeyVersion) -> bool:
+        return is_unsent(state, version, share.where) and share.covers(
+            self._board, key, state, version
+        )
 
     def _start(
         self, share: Share, template: Group, key: str, state: KeyState, version: KeyVersion,
@@ -548,7 +628,8 @@ class Reactions(Feeder[Share]):
         self._bytes -= size_of(state.kept) if state.kept else 0
         if before.is_due and not state.is_due and (version.is_new or version.has_expired):
             was_kept = before.kept and before.kept[-1].digest == before.judged
-            if not (was_kept or (version.digest and share.selects(key, version))):
+            is_selected = version.digest and share.selects(key, version)
+            if not (was_kept or is_selected or share.is_unopened(before)):
                 mover, causes = mover_of(key, version, share.names), (before.cause, *before.merged)
                 self._dropped.note_lost(share, key, state, mover, causes, now)
         if state.is_running:
@@ -596,6 +677,9 @@ class Reactions(Feeder[Share]):
         if state.maker is not Maker.REMOVAL:
             state.maker = Maker.LAST_TASK if is_own else Maker.OTHER
         state.set_due(state.is_due and share.covers(self._board, key, state, version))
+        is_late = state.wait is not None and state.wait.is_over and not state.wait.version
+        if is_late and self._is_unsent(share, key, state, version):
+            state.set_due(True)
         earlier = (state.cause,) if was_due else ()
         note_cause(state, version, Link(ENTRY, key, share.terms.name), was_due)
         note_merged(state, version, earlier)
@@ -671,6 +755,12 @@ class Reactions(Feeder[Share]):
             version.needs, share.progress.turn, state.write_back is not WriteBack.STANDS, basis,
             present,
         )  # fmt: skip
+        parts = None
+        if share.terms.parts and (wait := state.wait) is not None:
+            assert wait.version == version.digest, "parts-of-one-version"
+            missing, lacks = lacking(share.terms, wait)
+            change = replace(change, missing=missing, lacks=lacks)
+            parts = share.waits.values(key, wait)
         event = TopicEvent(
             BOARD_TOPIC,
             share.origin,
@@ -687,7 +777,7 @@ class Reactions(Feeder[Share]):
         link, identity = Link(ENTRY, key, name), version.digest or version.extent.clock
         terms, most = share.terms.chain, self._submissions.chain_tasks
         envelope = caused(envelope, task, link, identity, cause, terms, most)
-        return envelope, _data(key, version)
+        return envelope, _data(key, version, parts)
 
     # At the gate.
 
@@ -776,7 +866,12 @@ class Reactions(Feeder[Share]):
         # A pheromone reads differently by another leader's clock, so the task keeps its value.
         taken = msgspec.msgpack.decode(task.input, type=dict[str, msgspec.Raw])
         version.value = bytes(taken.get("value", version.value))
-        return _data(change.key, version)
+        parts = taken.get("parts")
+        if parts is None and (event := task.bounds.event) and (share := self.share_of(task, event)):
+            state = share.get(change.key) if share.terms.parts else None
+            if state is not None and state.wait and state.wait.version == version.digest:
+                return _data(change.key, version, share.waits.values(change.key, state.wait))
+        return _data(change.key, version, parts)
 
     def look(self, task: Task, event: TopicEvent) -> None:
         """Release the key of a task that has ended."""
@@ -794,6 +889,10 @@ class Reactions(Feeder[Share]):
         share.held_runs.pop(task.id, None)
         may_have_changed = self._note_end(share, task, event, state)
         self._release_chains(share, task, event.key, state)
+        if state.wait is not None and event.change and task.error_kind != SUPERSEDED:
+            end_wait(state, event.change.version)
+        if event.change and event.change.lacks and task.state == DONE:
+            share.count_dropped("incomplete", event.key, task.accepted_wall // MILLISECOND_NS)
         share.put(event.key, state)
         share.progress.started -= 1
         share.progress.done += task.state == DONE
@@ -802,7 +901,7 @@ class Reactions(Feeder[Share]):
         # A failed key is to be listed, and the row of a collected key can go now.
         has_news = may_have_changed or state.run is not Run.DONE or not state.extent.ops
         has_work = state.needs_task or state.overflow or is_worked_off(state, share.terms.above)
-        if has_news or has_work or event.key in share.troubles:
+        if has_news or has_work or share.has_waits or event.key in share.troubles:
             share.note_changed(event.key)
         self._ended(share)
 
@@ -858,6 +957,6 @@ class Reactions(Feeder[Share]):
                 assert (state.task, state.is_running) == (task.id, True), "one-task-a-key"
 
 
-def _data(key: str, version: KeyVersion) -> msgspec.Raw:
+def _data(key: str, version: KeyVersion, parts: object) -> msgspec.Raw:
     value = {"value": msgspec.Raw(version.value)} if len(version.value) <= VALUE_BYTES else {}
-    return msgspec.Raw(encode({"key": key, **value}))
+    return msgspec.Raw(encode({"key": key, **value, **({} if parts is None else {"parts": parts})}))

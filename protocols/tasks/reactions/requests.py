@@ -17,10 +17,13 @@ from protocols.tasks.reactions.dropped_work import trouble_of
 from protocols.tasks.reactions.failures import handle_again, why_not_retried
 from protocols.tasks.reactions.reactions import Reactions
 from protocols.tasks.reactions.share import ReactionProgress, Share, ShareHistory
+from protocols.tasks.reactions.waits import lacking
 from protocols.tasks.rows.partition import Partition
 
 FAILED_PAGE = 128
 """The most failed entries that one request covers."""
+WAITS_SHOWN = 5
+"""How many of its waiting keys a join or a batch lists."""
 DUE_KEYS_LIMIT = 256
 """The most keys that one `ListDue` asks about."""
 
@@ -94,6 +97,16 @@ class FailedPage(msgspec.Struct, frozen=True, array_like=True):
     entries: tuple[FailedEntry, ...]
 
 
+class WaitView(msgspec.Struct, frozen=True, array_like=True):
+    """A key whose time is running, when that is up, and for a join what it has and lacks."""
+
+    key: str
+    until_ms: int
+    parts: tuple[str, ...]
+    missing: tuple[str, ...]
+    lacks: int
+
+
 class ShareView(msgspec.Struct, frozen=True, array_like=True):
     """One partition's share of a reaction.
 
@@ -101,6 +114,7 @@ class ShareView(msgspec.Struct, frozen=True, array_like=True):
         undecided: How many keys have changed or are behind or withheld, and may need a task.
         stalled: Why it or one of its keys cannot go on, or "".
         warning: What is wrong with it although nothing waits (`dropped_work`, `names`), or "".
+        waits: The keys of a join or a batch that have waited longest.
     """
 
     name: str
@@ -111,6 +125,7 @@ class ShareView(msgspec.Struct, frozen=True, array_like=True):
     stalled: str
     history: ShareHistory | None = None
     warning: str = ""
+    waits: tuple[WaitView, ...] = ()
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -159,7 +174,10 @@ class ReactionRequests:
         for share in self._reactions.of_partition(partition.number):
             for key in (each for each in request.keys if each.startswith(share.terms.prefix)):
                 state = share.get(key)
-                if (state and state.needs_task) or key in share.changed or key in share.behind:
+                needs_task = state and state.needs_task and not share.is_unopened(state)
+                if state and (awaited := share.awaited_by(state)):
+                    entries.append((key, share.terms.name, f"it waits for {awaited}"))
+                elif needs_task or key in share.changed or key in share.behind:
                     why = self._reactions.why_stalled(share, stranded) or "it waits for its turn"
                     entries.append((key, share.terms.name, why))
         return DueList(tuple(entries))
@@ -231,4 +249,13 @@ class ReactionRequests:
             share.is_scanning, stalled,
             replace(share.history, start=None) if self._reactions.has_history else None,
             trouble_of(share) or warning,
+            tuple([_wait_view(share, key) for _, key in share.waits.oldest(WAITS_SHOWN)]),
         )  # fmt: skip
+
+
+def _wait_view(share: Share, key: str) -> WaitView:
+    state = share.get(key)
+    assert state is not None and state.wait is not None, "a timer belongs to a wait"
+    until_ms = state.wait.since_ms + share.terms.within_ms
+    names = tuple(sorted([part.name for part in state.wait.parts]))
+    return WaitView(key, until_ms, names, *lacking(share.terms, state.wait))

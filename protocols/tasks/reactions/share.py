@@ -6,7 +6,9 @@ r"""One partition's share of a reaction: the keys that hash to that partition.
     V/NUMBER fKEY       a key whose latest state has failed
     V/NUMBER kKEY       a `KeyState`
     V/NUMBER mKEY...    a further chain that waits for a key (`overflow`)
+    V/NUMBER pKEY...    a part of a join (`waits`)
     V/NUMBER qTICKET    a key that is due, and waits for room or for a host
+    V/NUMBER w...       a key of a join or a batch whose time is running (`waits`)
 
 Memory only says where to look. If that is lost or overflows, a scan compares all rows and keys.
 
@@ -31,9 +33,11 @@ from collections.abc import Iterable
 from typing import Literal
 
 import msgspec
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
+from mesh.quantities import exact_duration
 from mesh.selection import EntryRule
+from mesh.topic_format import parts_in_words
 from mesh.where import parse, with_decimal_ranges, with_decimals
 from protocols.board_view import BoardView, Extent, KeyVersion
 from protocols.tasks.bounds import KEPT_STATES, ReactionTerms
@@ -46,6 +50,7 @@ from protocols.tasks.reactions.large_keys import LargeKeys
 from protocols.tasks.reactions.merged_changes import waiting_chains
 from protocols.tasks.reactions.overflow import MERGED_LIMIT, OverflowRows
 from protocols.tasks.reactions.start import ALWAYS, Start
+from protocols.tasks.reactions.waits import WaitRows, is_gathering, lacking
 from protocols.tasks.rows.chain_rows import KEY, ChainRows, failure_of
 from protocols.tasks.rows.index import NUMBER_LENGTH, number_key
 from protocols.tasks.rows.rows import PartitionRows
@@ -60,7 +65,7 @@ NOTED_LIMIT = 8192
 """The most keys that are remembered as changed, as behind, and as withheld."""
 SCAN_KEYS = 512
 
-DropKind = Literal["expired", "yielded"]
+DropKind = Literal["expired", "yielded", "incomplete"]
 
 
 class ReactionProgress(msgspec.Struct, array_like=True):
@@ -98,6 +103,8 @@ class ShareHistory(msgspec.Struct, array_like=True):
         filter_since: When its filter got the meaning of mesh version 10, if it has yet.
         dropped: For the other kinds of `dropped_work`, the count and the latest time and key.
         replaces: The origin of a reaction whose work it repeats, as after an undeclared rename.
+        waiting: How many keys have a timer (`waits`).
+        has_waits: Whether it has ever been a join or a batch, so that its keys may have waits.
     """
 
     names: tuple[str, ...] = ()
@@ -108,8 +115,11 @@ class ShareHistory(msgspec.Struct, array_like=True):
     filter_since: Start | None = None
     dropped: dict[DropKind, tuple[int, int, str]] = {}
     replaces: str = ""
+    waiting: int = 0
+    has_waits: bool = False
 
 
+_FIELDS_WITHOUT_WAITS = ShareHistory.__struct_fields__.index("waiting")
 _history = msgspec.msgpack.Decoder(ShareHistory)
 
 
@@ -162,6 +172,7 @@ class Share:
         self.history = _history.decode(stored) if stored else ShareHistory()
         self.origin = origin or (self.history.names or [self.terms.name])[0]
         self.is_declared = False
+        self.has_waits = self.history.has_waits
         self.declared_turn = progress.turn
         self.clash = NO_CLASH
         self.withheld: dict[str, None] = {}
@@ -180,6 +191,7 @@ class Share:
         self.troubles: dict[str, str] = {}
         self.large = LargeKeys()
         self.overflow = OverflowRows(rows, chains, self.prefix + b"m", progress.number, self.origin)
+        self.waits = WaitRows(rows, self.prefix, self.history.waiting > 0)
         self._scanned: list[str] = []
         self._scan_after: str | None = None
         self._must_scan = True
@@ -243,6 +255,8 @@ class Share:
         self.where_of_text = with_decimal_ranges(self.where)
         self._rows.changes[self.prefix + b"t"] = encode(terms)
         self.declared_turn = self.progress.turn
+        if terms.within_ms:
+            self.has_waits = self.history.has_waits = True
         if terms.name not in self.names:
             self.history.names = (*self.names, terms.name)
         if self.history != ShareHistory():
@@ -262,7 +276,9 @@ class Share:
             self._save_history()
 
     def _save_history(self) -> None:
-        self._rows.changes[self.prefix + b"h"] = encode(self.history)
+        fields = astuple(self.history)
+        row = fields if self.history.has_waits else fields[:_FIELDS_WITHOUT_WAITS]
+        self._rows.changes[self.prefix + b"h"] = encode(row)
 
     def set_failed(self, key: str, is_failed: bool) -> bool:
         """List a key as failed or take it off that list, and return whether that is a change."""
@@ -281,7 +297,7 @@ class Share:
         self._save_history()
 
     def count_dropped(self, kind: DropKind, key: str, wall_ms: int) -> None:
-        """Count an entry that has expired before its turn, or a result that was dropped."""
+        """Count an entry that has expired before its turn, a dropped result, or missing parts."""
         if self._version.allows(KEPT_STATES):
             count, _, _ = self.history.dropped.get(kind, (0, 0, ""))
             self.history.dropped[kind] = count + 1, wall_ms, key
@@ -316,7 +332,7 @@ class Share:
         """Store or delete the row of a key, and count it as open in the chains that wait for it."""
         may_extend = self._version.allows(KEPT_STATES)
         if state and (len(state.merged) > MERGED_LIMIT or len(state.carried) > MERGED_LIMIT):
-            if may_extend and not self.terms.principal:
+            if may_extend and self._holds_chains(state):
                 self.overflow.add(key, state)
             state.merged, state.carried = state.merged[:MERGED_LIMIT], state.carried[:MERGED_LIMIT]
         before = (state or self.get(key) or KeyState()).counted
@@ -329,12 +345,33 @@ class Share:
                     self._chains.close(chain, KEY, name)
             if state is not None:
                 state.counted = after
+        if self.has_waits and (more := self.waits.follow(key, self.get(key), state)):
+            self.history.waiting += more
+            self._save_history()
         row = None if state is None else encode_state(state, may_extend)
         self._rows.changes[self._row(key)] = row
 
     def waiting_chains(self, state: KeyState) -> tuple[bytes, ...]:
-        """Return the posted chains that wait for a key. None waits for a reaction of the house."""
-        return () if self.terms.principal else waiting_chains(state)
+        """Return the posted chains that wait for a key."""
+        return waiting_chains(state) if self._holds_chains(state) else ()
+
+    def _holds_chains(self, state: KeyState) -> bool:
+        """No chain waits for a reaction of the house, or for a join that has no part yet."""
+        return not (self.terms.principal or (self.is_unopened(state) and not state.carried))
+
+    def is_unopened(self, state: KeyState) -> bool:
+        """Return whether a key is a join's and has no part, so that it may never get a task."""
+        return bool(self.terms.parts) and state.wait is None
+
+    def awaited_by(self, state: KeyState) -> str:
+        """Return in words what the key of a join or a batch waits for, or "" if for neither."""
+        wait, within = state.wait, exact_duration(self.terms.within_ms / 1000)
+        if not self.terms.parts:
+            is_timed = wait is not None and not (state.is_due or state.is_running)
+            return f"more items, for at most {within}" if is_timed else ""
+        if wait is None or not (state.is_due and is_gathering(self.terms, state)):
+            return ""
+        return f"{parts_in_words(*lacking(self.terms, wait))}, for at most {within}"
 
     def note_failure(self, state: KeyState, task: Task) -> None:
         """Tell the other chains whose changes a task has that it has failed, or is redriven."""

@@ -5,7 +5,7 @@
     C/rID tTASK   a task of the chain
     C/rID fTASK   a `ChainFailure`
     C/rID nNAME   a `ChainFailure` that does not fail the chain: a missed entry, or a child's
-    C/rID iTASK   a `ChainFailure` for a hop that is done, but whose result is incomplete
+    C/rID iTASK   a `ChainGap` for a hop that is done, but whose result is incomplete
     C/rID wKNAME  an entry or a topic that was written
     C/rID vNAME   the last report of a voter that has cost nothing
     C/kKEY        at the home partition, the id of a key's chain
@@ -23,11 +23,18 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from mesh.topic_format import parts_in_words
 from protocols.board_vectors import joined
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.bounds import NOTHING, Amounts
 from protocols.tasks.causes import chains_in, decode_cause
-from protocols.tasks.chain_messages import ChainFailure, ChainHead, ChainMark, ChainStirred
+from protocols.tasks.chain_messages import (
+    ChainFailure,
+    ChainGap,
+    ChainHead,
+    ChainMark,
+    ChainStirred,
+)
 from protocols.tasks.rows.index import number_key
 from protocols.tasks.rows.rows import PartitionRows
 from protocols.tasks.rows.tables import Row, end_of
@@ -42,7 +49,7 @@ from protocols.tasks.state.task import (
     UNFINISHED,
     Task,
 )
-from protocols.wire import encode
+from protocols.wire import TEXT_LIMIT, encode
 
 TALLIES, DETAILS, KEYS, MARKS, EXPIRIES = b"C/c", b"C/r", b"C/k", b"C/m", b"C/x"
 ORPHANS = b"C/s"
@@ -378,7 +385,7 @@ class ChainRows:
         for chain in chains_in(task.envelope.cause) if is_listed else ():
             if self.get(chain) is not None:
                 row = detail_key(chain, INCOMPLETE + task.id.encode())
-                self._rows.changes[row] = encode(failure_of(task))
+                self._rows.changes[row] = encode(_gap_of(task))
 
     def clear_failure(self, stand_in: Task) -> None:
         """Stop listing a stand-in as failed, because a redrive has completed its turn."""
@@ -417,6 +424,14 @@ def failure_of(task: Task) -> ChainFailure:
     # A stand-in cannot be redriven, so its turn is named once that is known to exist.
     named = task.envelope.stands_for if task.turn.has_turn else ""
     return ChainFailure(named or task.id, task.envelope.skill, source_of(task), task.error_kind)
+
+
+def _gap_of(task: Task) -> ChainGap:
+    """Return how a chain's report names an incomplete hop, with the parts that a join lacked."""
+    change = task.bounds.event.change if task.bounds.event else None
+    lacks = parts_in_words(change.missing, change.lacks) if change and change.lacks else ""
+    hop = failure_of(task)
+    return ChainGap(hop.task, hop.skill, hop.source, hop.error_kind, lacks[:TEXT_LIMIT])
 
 
 def _key(table: bytes, chain: bytes) -> bytes:

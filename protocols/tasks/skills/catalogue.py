@@ -542,6 +542,11 @@ class Catalogue(Part):
             if isinstance(known := self.known(digest), KnownSkill)
         ]
 
+    @property
+    def lacks_specs(self) -> bool:
+        """Whether a host has a skill whose spec has yet to arrive."""
+        return bool(self._wanted)
+
     def own_reactions(self) -> list[ReactionTerms]:
         """Return the reactions that this peer's skills declare."""
         return [terms for spec in self._own.values() for terms in reactions_in(spec)]

@@ -60,6 +60,7 @@ VERBS = {
     "board.search": ({"text": "salary"}, "--board-read"),
     "board.write": ({"edits": [{"key": "hr/1", "action": "delete"}]}, "--board-write"),
     "publish": ({"topic": "orders", "events": []}, "--topics orders"),
+    "contribute": ({"name": "risk", "value": 1}, "only for the entry of its own reaction"),
     "decide": ({"skill": "judge"}, "--calls judge"),
     "send": ({"task": "other", "name": "go"}, "only to its own tasks"),
     "blob.fetch": ({"blob": "0" * 64}, OWN_BLOBS),

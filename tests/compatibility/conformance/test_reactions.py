@@ -5,7 +5,7 @@ from protocols.blackboard.log.ops import Op
 from protocols.blackboard.values.crdts import Entry
 from protocols.board_view import Extent
 from protocols.tasks.bounds import ReactionTerms
-from protocols.tasks.reactions.key_state import KeyState, Need
+from protocols.tasks.reactions.key_state import KeyState, Need, Part, Wait
 from protocols.tasks.reactions.share import ReactionProgress, Share, partition_of_key
 from protocols.tasks.reactions.start import Start
 from protocols.tasks.rows.rows import PartitionRows
@@ -48,3 +48,16 @@ def test_names_a_start_and_failed_entries_have_their_frozen_rows():
     assert b"U/r" in rows.changes
     assert rows.changes[b"V/0000000000000001fa/k"] == b"\x01"
     assert rows.changes[b"V/0000000000000001h"].hex() == "9892a172a16e9207c401760100c0c080a0"
+
+
+def test_a_waiting_join_has_its_frozen_rows():
+    rows = PartitionRows(0, {}, None)
+    terms = ReactionTerms("r", "a/", parts=2, within_ms=9)
+    share = Share(0, rows, None, ReactionProgress(1, "s"), 0, ActiveVersion(12), terms)
+    share.declare("s", terms)
+    share.put("a/k", KeyState(need=Need.DUE, wait=Wait(7, False, b"d", (Part("n", "t", 1),))))
+    share.waits.put_part("a/k", "n", b"\x01")
+    own = {key.removeprefix(share.prefix): value.hex() for key, value in rows.changes.items()}
+    assert (own[b"pa/k\0n"], own[b"w0000000000000007a/k"]) == ("01", "")
+    assert own[b"ka/k"].endswith("9407c2c401649193a16ea17401")
+    assert own[b"h"].endswith("80a001c3")

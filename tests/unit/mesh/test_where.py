@@ -33,6 +33,8 @@ VALUE = {
         ({"tags": {"$contains": 1}}, {"tags": {"$contains": True}}),
         ({"tags": {"$ne": "y"}}, {"team": {"$contains": "a"}}),
         ({"tags": "x"}, {"tags": {"$ne": "x"}}),
+        ({"parts": {"$size": 3}}, {"parts": {"$size": {"$gt": 1, "$lt": 3}}}),
+        ({"$size": {"$gte": 1}}, {"team": {"$size": 1}}),
         ({"tags": {"$in": ["x", "y"]}}, {"tags": {"$nin": ["x", "y"]}}),
         ({"parts.n": {"$gt": 4, "$lt": 2}}, {"parts.n": {"$gt": 5}}),
         ({"parts.tags": "a"}, {"parts.m": {"$exists": True}}),

@@ -62,6 +62,7 @@ from protocols.tasks.chain_messages import (
     CHAINS,
     AddWrites,
     ChainFailure,
+    ChainGap,
     ChainPending,
     ChainTasks,
     ChainView,
@@ -387,7 +388,7 @@ class ChainService:
             is_cancelling=view.is_cancelling,
             _missed=[_missed(each) for each in view.notices if not each.task] or msgspec.UNSET,
             _children=[_failed(each) for each in view.notices if each.task] or msgspec.UNSET,
-            _incomplete=list(map(_failed, view.incomplete)) or msgspec.UNSET,
+            _incomplete=list(map(_incomplete, view.incomplete)) or msgspec.UNSET,
         )  # fmt: skip
 
 
@@ -411,6 +412,10 @@ def _failed(failure: ChainFailure) -> FailedWork:
     return FailedWork(
         kind=failure.error_kind, name=failure.skill, key=failure.source, task=failure.task
     )
+
+
+def _incomplete(gap: ChainGap) -> FailedWork:
+    return msgspec.structs.replace(_failed(gap), why=gap.lacks and f"it ran without {gap.lacks}")
 
 
 def _pending(pending: ChainPending) -> PendingWork:

@@ -14,6 +14,7 @@ from protocols.errors import Refused
 from protocols.tasks.bounds import REACTION_HISTORY, REACTIONS_FORMAT
 from protocols.tasks.reactions.requests import (
     DUE_KEYS_LIMIT,
+    WAITS_SHOWN,
     AwaitReactions,
     DueList,
     FailedPage,
@@ -23,6 +24,7 @@ from protocols.tasks.reactions.requests import (
     RetryFailed,
     ShareList,
     ShareView,
+    WaitView,
 )
 from protocols.tasks.reactions.share import DropKind, ShareHistory
 
@@ -160,10 +162,14 @@ def _row(shares: Collection[ShareView]) -> dict[str, Any]:
             "a partition has missed one of its renames, so some keys are handled twice or never; "
             'replace it by a reaction with a new name and start="now"'
         )
+    waiting = sum(each.waiting for each in histories)
+    waits = sorted((it for share in shares for it in share.waits), key=lambda it: it.until_ms)
     return {
         "reaction": first.name,
         "prefix": first.prefix,
-        "pending": started + sum(share.progress.queued + share.undecided for share in shares),
+        "pending": started
+        + waiting
+        + sum(share.progress.queued + share.undecided for share in shares),
         "failed": sum(max(each.failed, n) for each, n in zip(counts, entries, strict=True)),
         "skill": first.progress.skill,
         "in_flight": started,
@@ -176,7 +182,20 @@ def _row(shares: Collection[ShareView]) -> dict[str, Any]:
         "last_missed": last and {"time": last[0] / 1000, "key": last[1], "rival": last[2]},
         **_dropped(histories, "expired"),
         **_dropped(histories, "yielded"),
+        **_dropped(histories, "incomplete"),
+        "waiting": waiting,
+        "waits": [_wait_row(each) for each in waits[:WAITS_SHOWN]],
         "warning": next((share.warning for share in shares if share.warning), None),
+    }
+
+
+def _wait_row(wait: WaitView) -> dict[str, Any]:
+    return {
+        "key": wait.key,
+        "until": wait.until_ms / 1000,
+        "parts": list(wait.parts),
+        "missing": list(wait.missing),
+        "lacks": wait.lacks,
     }
 
 

@@ -24,6 +24,7 @@ from mesh.where import (
     DEPTH_LIMIT,
     NEGATIONS,
     RANGES,
+    SIZES,
     Condition,
     Junction,
     Where,
@@ -175,9 +176,11 @@ class Filter:
             operator = each.operator
             if operator == "$exists":
                 tests.append(f"{present if path else 1} = {int(each.operands[0] is True)}")
-            elif len(self.parameters) + len(each.operands) + 1 > room or (
-                operator in RANGES and _stored(each.operands[0]) != each.operands[0]
-            ):  # Hashes have no order.
+            elif (
+                operator in SIZES
+                or len(self.parameters) + len(each.operands) + 1 > room
+                or (operator in RANGES and _stored(each.operands[0]) != each.operands[0])
+            ):  # The index has no sizes, and hashes have no order.
                 tests.append(_EXACT)
             else:
                 wanted = self._compared(each)

@@ -1,4 +1,4 @@
-"""Erases what runs have left outside their tasks: their ballots, and their events.
+"""Erases what runs have left outside their tasks: their ballots, events and parts of joins.
 
 Ballots and events are found by *marks*, which are digests of a task, an owner or a chain. They are
 erased before the tasks, through which a repetition finds them. An erased ballot keeps its hashes
@@ -13,6 +13,9 @@ from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.refusals import unavailable
 from mesh.runtime.local_server.waits import Waits
+from protocols.tasks.bounds import JOINS
+from protocols.tasks.events import TaskView
+from protocols.tasks.reactions.joins import ERASED_RUNS_LIMIT, EraseParts, PartsChanged
 from protocols.tasks.topics import erasure as events
 from protocols.voting.commands import EraseBallots
 from protocols.voting.messages import MARKS_LIMIT
@@ -54,6 +57,18 @@ class Copies:
                     break
             silent += awaited
         return silent
+
+    async def erase_parts(self, views: Sequence[TaskView]) -> None:
+        """Have the parts erased that joins still hold of these tasks."""
+        prefixes = tuple(it.prefix for it in self._core.tasks.known_reactions() if it.parts)
+        if not (prefixes and self._core.version.allows(JOINS)):
+            return
+        keys = ((dict(view.tags).get("key", ""), view.task) for view in views)
+        runs = [(key, task) for key, task in keys if key.startswith(prefixes)]
+        for at in range(0, len(runs), ERASED_RUNS_LIMIT):
+            asked = EraseParts(tuple(runs[at : at + ERASED_RUNS_LIMIT]))
+            for number in range(await self._leaders.count()):
+                await self._leaders.ask(number, asked, PartsChanged, is_write=True)
 
     async def erase_events(self, marks: Sequence[bytes], since_ms: int) -> list[str]:
         """Have the events with these marks erased, and return the topics that keep some."""

@@ -123,6 +123,8 @@ class ErasureService:
                 )
             if copies and (asked.with_caused or asked.task is None):
                 remains |= await self._erase_copies(copies, asked, views)
+            if copies:
+                await copies.erase_parts(views)
             await self._erase_all(parts)
             for chain in chains:
                 await self._posted_chains().forget(chain)

@@ -386,6 +386,9 @@ def test_reactions_to_entries_marks_and_counters(mesh, app):
     assert 3.5 < board.sense("heat/db") <= 4
     assert board.get("unsent/mail") == 0
     assert {text[:14] for text in logged(mesh)} == {"heat/db has re", "sending 150 it"}
+    board.increment("unsent/mail", 3)
+    mesh.run(65)
+    assert board.get("unsent/mail") == 0
 
 
 @example("build/react-to-the-blackboard.md", "# desk.py", peers=4)
@@ -408,7 +411,7 @@ def test_rivals_observers_and_specialists(mesh, app):
     board = mesh.client.board
     assert board.post({"claims/1": {"state": "new"}, "photos/1": "a dent"}).wait().is_complete
     assert board.get("claims/1")["state"] in ("paid", "repaired")
-    assert board.get("verdicts/1") is True
+    assert board.get("verdicts/1") == "paid"
     assert {row["done"] for row in mesh.client.reactions()} == {1}
 
 

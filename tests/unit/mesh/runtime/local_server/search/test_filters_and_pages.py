@@ -20,6 +20,8 @@ def filters_to_try():
         yield from ({field: {"$gte": one, "$lt": other}} for other in SCALARS)
         yield {"$or": [{field: {"$in": [one, 9]}}, {"a.b": {"$exists": True}, "a": {"$ne": 5}}]}
         yield {"$or": [{field: one}, {"a": 9}]}
+    for field, size in itertools.product(("a", "a.b"), (0, 1, 2, {"$gte": 1})):
+        yield {field: {"$size": size}}
     deepest = {"a.b": {"$gte": TIMES[0], "$lt": TIMES[2]}}
     for _ in range(where.NESTING_LIMIT):
         deepest = {"$or": [{"a": {"$nin": SCALARS}}, deepest], "a": {"$exists": True}}

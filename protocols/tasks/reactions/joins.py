@@ -1,0 +1,175 @@
+"""The requests with which specialists hand their parts to joins, and erasures take them back.
+
+A specialist's peer first asks the leader of the specialist's own key which joins take the part.
+It then sends the part to the leader of each join's key, which stores it only if its copy of the
+blackboard has the writes that the specialist was given, and still shows that version. The first
+part of a name counts, so a repeated or late request changes nothing. `waits.py` has the states.
+"""
+
+from typing import Annotated
+
+import msgspec
+from msgspec.structs import replace
+
+from mesh.limits import NotAValue, check_value
+from mesh.quantities import size_text
+from mesh.topic_format import PARTS_BYTES, PARTS_LIMIT, EventKey, Name
+from protocols.board_vectors import extended, joined
+from protocols.errors import Refused
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.signals import VECTOR_BYTES_LIMIT
+from protocols.tasks.bounds import JOINS
+from protocols.tasks.context import LeaderContext
+from protocols.tasks.reactions.key_state import KeyState, Part, Wait
+from protocols.tasks.reactions.reactions import Reactions
+from protocols.tasks.reactions.share import Share, partition_of_key
+from protocols.tasks.rows.partition import Partition
+from protocols.wire import CountField, NameField
+
+STARTING_NS = 30 * SECOND_NS
+"""For so long after a specialist's start, its parts wait for joins that are being deployed too."""
+RETRY_NS = 500 * MILLISECOND_NS
+ERASED_RUNS_LIMIT = 256
+"""The most runs that one `EraseParts` names."""
+
+Vector = Annotated[bytes, msgspec.Meta(max_length=VECTOR_BYTES_LIMIT)]
+
+
+class FindJoins(msgspec.Struct, frozen=True, array_like=True, tag="joins.find"):
+    """List the joins that take a part of this name for a key, from the reaction `specialist`."""
+
+    key: EventKey
+    name: Name
+    specialist: Name
+
+
+class JoinList(msgspec.Struct, frozen=True, array_like=True):
+    """The answer to `FindJoins`: the origin of each join, and the partition that has its key."""
+
+    joins: tuple[tuple[Name, CountField], ...]
+
+
+class AddPart(msgspec.Struct, frozen=True, array_like=True, tag="joins.add"):
+    """Give a join a part for one version of a key.
+
+    Attributes:
+        needs: The version vector with which a copy shows that version, or a later one.
+        task: The specialist's task.
+        seen: The writes that the join's handler has to see, such as the specialist's.
+    """
+
+    origin: Name
+    key: EventKey
+    version: EventKey
+    needs: Vector
+    name: Name
+    value: bytes
+    task: NameField
+    seen: Vector
+
+
+class EraseParts(msgspec.Struct, frozen=True, array_like=True, tag="joins.erase"):
+    """Delete the parts that these tasks have made or were given. Each comes after its key."""
+
+    runs: Annotated[
+        tuple[tuple[EventKey, NameField], ...], msgspec.Meta(max_length=ERASED_RUNS_LIMIT)
+    ]
+
+
+class PartsChanged(msgspec.Struct, frozen=True):
+    """The answer to `AddPart` and `EraseParts`."""
+
+
+JoinRequest = FindJoins | AddPart | EraseParts
+
+
+class JoinRequests:
+    """Answers for the joins of the partitions that are led here."""
+
+    def __init__(self, context: LeaderContext, reactions: Reactions) -> None:
+        self._partitions = context.partitions
+        self._catalogue = context.catalogue
+        self._leaders = context.leaders
+        self._version = context.version
+        self._reactions = reactions
+
+    def answer(self, partition: Partition, request: JoinRequest, now: Now) -> msgspec.Struct | None:
+        """Answer a request, or return None if it is too early."""
+        if not self._version.allows(JOINS) or self._reactions.is_declaring:
+            return None
+        match request:
+            case FindJoins():
+                return self._find(partition.number, request, now)
+            case AddPart():
+                return self._add(partition.number, request, now)
+            case EraseParts():
+                return self._erase(partition.number, request)
+
+    def _find(self, partition: int, request: FindJoins, now: Now) -> JoinList:
+        shares, key = self._reactions.of_partition(partition), request.key
+        joins = [it for it in shares if it.terms.takes(key, request.name)]
+        own = next((it for it in shares if it.origin == request.specialist), None)
+        is_starting = own is not None and now.monotonic_ns - own.led_since < STARTING_NS
+        if is_starting and (not joins or self._catalogue.lacks_specs):
+            raise Refused("Busy", f"the joins of {key} may not have been declared yet", RETRY_NS)
+        count = self._leaders.count
+        return JoinList(
+            tuple([(it.origin, partition_of_key(it.origin, key, count)) for it in joins])
+        )
+
+    def _add(self, partition: int, request: AddPart, now: Now) -> PartsChanged | None:
+        reactions, key = self._reactions, request.key
+        if partition_of_key(request.origin, key, self._leaders.count) != partition:
+            raise Refused("InvalidInput", "a part was sent to another partition than its key's")
+        try:
+            check_value(msgspec.Raw(request.value))
+        except NotAValue as error:
+            raise Refused("InvalidInput", f"the part {request.name!r}: {error}") from None
+        share = reactions.shares.get(request.origin, {}).get(partition)
+        if share is None or not share.terms.takes(key, request.name):
+            text = f"the join {request.origin} is being declared or changed"
+            raise Refused("Busy", text, RETRY_NS)
+        version = reactions.version_after(key, request.needs, now)
+        if version is None or not reactions.look_now(share, key, now):
+            return None
+        state = share.get(key)
+        if state is None or not state.is_due or version.digest.hex() != request.version:
+            return PartsChanged()  # The entry has changed, is not selected, or has had its task.
+        wait = state.wait or Wait(now.latest_wall_ns // MILLISECOND_NS, version=version.digest)
+        if all(part.name != request.name for part in wait.parts):
+            self._store(share, state, wait, request)
+            reactions.look_now(share, key, now)
+        return PartsChanged()
+
+    def _store(self, share: Share, state: KeyState, wait: Wait, request: AddPart) -> None:
+        parts = (*wait.parts, Part(request.name, request.task, len(request.value)))
+        if len(parts) > PARTS_LIMIT:
+            return  # No join waits for more, so this one is about to run.
+        if (size := sum([part.size for part in parts])) > PARTS_BYTES:
+            raise Refused(
+                "TooLarge",
+                f"with the part {request.name!r}, the parts of {request.key} would have "
+                f"{size_text(size, PARTS_BYTES)}, and their limit is {size_text(PARTS_BYTES)}: "
+                "store it as a blob, and contribute the reference",
+            )
+        self._leaders.require_space((share.partition,))
+        self._partitions.change(share.partition)
+        state.wait = replace(wait, parts=parts)
+        state.seen = extended(state.seen, joined(request.seen))
+        share.put(request.key, state)
+        share.waits.put_part(request.key, request.name, request.value)
+
+    def _erase(self, partition: int, request: EraseParts) -> PartsChanged:
+        for share in self._reactions.of_partition(partition):
+            for key, task in request.runs if share.terms.parts else ():
+                if (state := share.get(key)) is None or (wait := state.wait) is None:
+                    continue
+                was_given = state.task == task and state.recent[-1:] == (wait.version,)
+                parts = () if was_given else tuple([it for it in wait.parts if it.task != task])
+                if parts != wait.parts:
+                    self._partitions.change(partition)
+                    state.wait = replace(wait, parts=parts) if parts else None
+                    share.put(key, state)
+                    share.note_changed(key)
+                    self._reactions.touch((share,))
+        return PartsChanged()

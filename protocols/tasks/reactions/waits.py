@@ -1,0 +1,133 @@
+r"""What a key waits for before its task: the parts of a join, or the time of a batch.
+
+    no wait -> open      a join gets its first part, or a batch is seen with something in it
+    open -> over         `within=` has passed since then
+    any -> no wait       a join's entry has changed, or a batch is empty, or the task has ended
+
+A join's task is created once its wait has all the parts, or is over. A join whose task has failed
+keeps its parts, so that its entry can be handled again. A batch whose wait is over is due, whatever
+its level. Its next wait begins when its task has ended.
+
+The `Wait` in a key's row is the whole state, so a new leader goes on where the last one stopped.
+These rows of the share follow it:
+
+    V/NUMBER pKEY\0NAME    the value of a part
+    V/NUMBER wSINCE KEY    a key that has no task, is not queued, and whose time is running
+
+A leader keeps only the oldest of these times in memory, however many keys wait.
+
+Invariants:
+    parts-of-one-version: a join's task gets only parts that were made for the version in its input.
+"""
+
+import msgspec
+from msgspec.structs import replace
+
+from mesh.where import Where
+from protocols.board_view import KeyVersion
+from protocols.tasks.bounds import ReactionTerms
+from protocols.tasks.reactions.key_state import KeyState, Run, Wait, passes
+from protocols.tasks.rows.index import NUMBER_LENGTH, number_key
+from protocols.tasks.rows.rows import PartitionRows
+
+
+def lacking(terms: ReactionTerms, wait: Wait | None) -> tuple[tuple[str, ...], int]:
+    """Return the names of the parts that a join still lacks, if it names any, and their number."""
+    present = {part.name for part in wait.parts} if wait else set()
+    if isinstance(terms.parts, int):
+        return (), max(0, terms.parts - len(present))
+    names = tuple([name for name in terms.parts if name not in present])
+    return names, len(names)
+
+
+def is_gathering(terms: ReactionTerms, state: KeyState) -> bool:
+    """Return whether a join's key must wait for further parts, or for its first one."""
+    return state.wait is None or not (state.wait.is_over or lacking(terms, state.wait)[1] == 0)
+
+
+def follow_join(state: KeyState, version: KeyVersion) -> None:
+    """Drop the parts that no task will need, after a version has been judged."""
+    is_needed = state.is_due or state.run in (Run.RUNNING, Run.FAILED)
+    if state.wait is not None and not (is_needed and state.wait.version == version.digest):
+        state.wait = None
+
+
+def is_unsent(state: KeyState, version: KeyVersion, where: Where) -> bool:
+    """Return whether a batch has something in it, and no task has been given this version."""
+    has_items = version.level is not None and version.level > 0
+    return has_items and state.recent[-1:] != (version.digest,) and passes(version, where)
+
+
+def follow_batch(state: KeyState, has_items: bool, wall_ms: int) -> None:
+    """Begin or end the wait of a batch, unless a task has its key."""
+    if state.is_running:
+        return
+    if not has_items:
+        state.wait = None
+    elif state.wait is None or state.wait.version:  # The reaction may have been a join.
+        state.wait = Wait(wall_ms)
+
+
+def end_wait(state: KeyState, version: str) -> None:
+    """End the wait that a task was created for, once that task has run or was cancelled."""
+    if (wait := state.wait) is None or wait.version.hex() not in ("", version):
+        return
+    if not wait.version:
+        state.wait = None
+    elif state.run is Run.FAILED or state.is_due:
+        state.wait = replace(wait, is_over=True)
+    else:
+        state.wait = None
+
+
+def _timed_since(state: KeyState | None) -> int | None:
+    if state is None or state.wait is None or state.wait.is_over:
+        return None
+    return None if state.is_running or state.ticket else state.wait.since_ms
+
+
+class WaitRows:
+    """The parts and the timers of one share.
+
+    Attributes:
+        oldest_ms: No timer began before this time. It is None if there is no timer.
+    """
+
+    def __init__(self, rows: PartitionRows, prefix: bytes, has_timers: bool) -> None:
+        self._rows = rows
+        self._parts, self._timers = prefix + b"p", prefix + b"w"
+        self.oldest_ms: int | None = 0 if has_timers else None
+
+    def follow(self, key: str, before: KeyState | None, after: KeyState | None) -> int:
+        """Bring the rows in line with a key's new state, and return the change in timers."""
+        changes = self._rows.changes
+        if before is not None and before.wait is not None:
+            kept = {part.name for part in after.wait.parts} if after and after.wait else set()
+            for part in before.wait.parts:
+                if part.name not in kept:
+                    changes[self._part(key, part.name)] = None
+        old, new = _timed_since(before), _timed_since(after)
+        if old is not None and old != new:
+            changes[self._timers + number_key(old) + key.encode()] = None
+        if new is not None and old != new:
+            changes[self._timers + number_key(new) + key.encode()] = b""
+            self.oldest_ms = new if self.oldest_ms is None else min(new, self.oldest_ms)
+        return (new is not None) - (old is not None)
+
+    def put_part(self, key: str, name: str, value: bytes) -> None:
+        """Store the value of a part, which the caller lists in the key's row."""
+        self._rows.changes[self._part(key, name)] = value
+
+    def values(self, key: str, wait: Wait) -> dict[str, msgspec.Raw]:
+        """Return a key's parts, in the order of their names."""
+        found = {part.name: self._rows.get(self._part(key, part.name)) for part in wait.parts}
+        return {name: msgspec.Raw(value) for name, value in sorted(found.items()) if value}
+
+    def oldest(self, most: int) -> list[tuple[int, str]]:
+        """Return the keys whose time has been running longest, each after its beginning."""
+        rows = self._rows.first(self._timers, most) if self.oldest_ms is not None else []
+        names = [row.removeprefix(self._timers) for row, _ in rows]
+        return [(int(it[:NUMBER_LENGTH], 16), it[NUMBER_LENGTH:].decode()) for it in names]
+
+    def _part(self, key: str, name: str) -> bytes:
+        return self._parts + key.encode() + b"\0" + name.encode()
