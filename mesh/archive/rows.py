@@ -48,6 +48,8 @@ COLUMNS = {
     "owner": TEXT,
     "own_tokens": "BIGINT",
     "own_usd": "DOUBLE",
+    "unpriced": TEXT,
+    "own_unpriced": "BIGINT",
 }
 """The names and types of the columns. They are a stored format: new ones go at the end."""
 _NOTHING_MARKED = StepMasks(())
@@ -64,6 +66,8 @@ def row_of(run: dict[str, Any]) -> dict[str, Any]:
     line = run.get("ledger", {})
     row["owner"], row["parent"] = line.get("owner"), row["parent"] or line.get("caller")
     row["own_tokens"], row["own_usd"] = line.get("tokens", 0), line.get("usd", 0.0)
+    row["unpriced"] = _json_of(run["unpriced"]) if "unpriced" in run else None
+    row["own_unpriced"] = sum(run.get("own_unpriced", {}).values())
     for name in ("input", "result"):
         row[name] = _json_of(masks.value(msgspec.Raw(run[name]))) if row[name] else None
     if error := run["error"]:

@@ -13,6 +13,7 @@ from typing import Annotated
 
 import msgspec
 
+from mesh.extra_costs import Extras
 from mesh.limits import AMOUNT_LIMIT, LOCAL_MESSAGE_LIMIT, VALUE_LIMIT
 from mesh.local.grants import Grant
 from mesh.topic_format import TopicEvent
@@ -561,6 +562,8 @@ class JobEnd(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """The part of `spent` that only limits count, because estimates are billed instead."""
     is_personal: bool = False
     """The handler has read its principal, so its result may be for that principal alone."""
+    extras: Extras | None = None
+    """Its costs that no limit counts, and what it has used without a price."""
 
 
 class Ended(LocalMessage, frozen=True, tag="ended"):

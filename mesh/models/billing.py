@@ -4,6 +4,8 @@ Each framework drops or renames some of this, so it is read from the provider's 
 names of the units and terms are those of the genai-prices package.
 """
 
+import re
+from collections import Counter
 from collections.abc import Mapping
 from typing import Any
 
@@ -31,6 +33,16 @@ _TOTALS = (
 """What each API calls the tokens in, the tokens out, and their sum."""
 _BESIDE_INPUT = {CACHE_READ: "cache_read_input_tokens", CACHE_WRITE: "cache_creation_input_tokens"}
 """What Anthropic leaves out of its ``input_tokens``."""
+WEB_SEARCHES = "web_searches"
+_HOSTED_TOOLS = {
+    "web_search_call": WEB_SEARCHES,
+    "file_search_call": "storage_searches",
+    "code_interpreter_call": "code_interpreter",
+    "image_generation_call": "image_generation",
+}
+"""The items of OpenAI's Responses API that cost more than their tokens, and the unit of each."""
+LISTED_TOOLS = (WEB_SEARCHES, "storage_searches")
+"""The units for which the price list may have a price."""
 
 
 class Billing:
@@ -39,11 +51,16 @@ class Billing:
     Attributes:
         counts: The units that the provider has reported.
         terms: What selects a tariff, such as the service tier.
+        model: The model that has answered, or "" if the response has not named it.
+        deployment: The Azure deployment that was asked, or "".
+        tools: How often the provider has used its hosted tools, by unit.
         arrived: An estimate of the tokens that have arrived.
         has_ended: Whether the answer has ended. Until then, the counts may still grow.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, deployment: str = "") -> None:
+        self.model, self.deployment = "", deployment
+        self.tools = Counter[str]()
         self.counts: dict[str, int] = {}
         self.terms: dict[str, str] = {}
         self.arrived = 0
@@ -62,6 +79,12 @@ class Billing:
             self.arrived += likely_tokens(event)
         inner = event.get("message") or event.get("response")
         answer = inner if isinstance(inner, dict) else event
+        if isinstance(model := answer.get("model") or answer.get("modelVersion"), str):
+            self.model = model or self.model
+        if event.get("type") == "response.output_item.done":
+            self.tools += _tools_in({"output": [event.get("item")]})
+        elif "output" in answer or "candidates" in answer:
+            self.tools |= _tools_in(answer)
         if isinstance(usage := answer.get("usage") or answer.get("usageMetadata"), dict):
             self.terms |= terms_in(answer) | terms_in(usage)
             self.add(_counts_in(usage))
@@ -71,6 +94,36 @@ class Billing:
         for unit, count in counts.items():
             if count or unit in (INPUT, OUTPUT):
                 self.counts[unit] = max(count, self.counts.get(unit, 0))
+
+
+def deployment_in(url: str) -> str:
+    """Returns the name of the Azure deployment in a URL, or ""."""
+    found = re.search(r"/openai/deployments/([^/?]+)", url)
+    return found[1] if found else ""
+
+
+def _tools_in(answer: dict[str, Any]) -> Counter[str]:
+    """Counts the uses of hosted tools that OpenAI and Google charge for outside their ``usage``."""
+    tools = Counter[str]()
+    for item in _objects(answer.get("output")):
+        unit, action = _HOSTED_TOOLS.get(str(item.get("type"))), item.get("action")
+        # A model also opens pages and looks through them, which is free.
+        is_search = isinstance(action, dict) and action.get("type") == "search"
+        if unit and (unit != WEB_SEARCHES or is_search):
+            tools[unit] += 1
+    match answer:
+        case {"tool_usage": {"web_search": {"num_requests": searches}}}:
+            tools[WEB_SEARCHES] = _count(searches) or 0
+        case {"candidates": [{"groundingMetadata": {"webSearchQueries": [*asked]} as found}, *_]}:
+            tools[WEB_SEARCHES] = len({str(each).strip() for each in asked} - {""})
+            # Before Gemini 3, a prompt costs one search, and only if that has found something.
+            if re.search(r"gemini-[12]\.", str(answer.get("modelVersion"))):
+                tools[WEB_SEARCHES] = int(bool(asked and found.get("groundingChunks")))
+    return tools
+
+
+def _objects(items: object) -> list[dict[str, Any]]:
+    return [each for each in items if isinstance(each, dict)] if isinstance(items, list) else []
 
 
 def _counts_in(usage: dict[str, Any]) -> Counts:

@@ -27,9 +27,10 @@ TOOL_PROMPT_TOKENS = 768
 """What a provider may add to explain tools, or the format of the answer."""
 
 IMAGE_TOKENS = 50_000
-"""What an image may cost, however few bytes name it."""
+"""What an image may cost, however few bytes name it, and however many it has."""
 
 _IMAGES = ("image", "image_url", "image-url", "input_image")
+_MADE_IMAGES = ("computer_screenshot", "image_generation_call")
 _ATTACHMENTS = (
     *_IMAGES,
     "audio",
@@ -116,6 +117,18 @@ def _is_attachment(value: Any) -> bool:
     return isinstance(value, Mapping) and value.get("type", value.get("kind")) in _ATTACHMENTS
 
 
+def _holds_image(part: Mapping[str, Any]) -> bool:
+    """Returns whether a part of a message is an image, although its type does not say so."""
+    if not _is_attachment(part):
+        return part.get("type") in _MADE_IMAGES
+    inner = part.get("file")
+    fields = inner if isinstance(inner, Mapping) else part
+    return any(
+        str(fields.get(name))[:16].removeprefix("data:").startswith("image/")
+        for name in ("media_type", "mime_type", "file_data")
+    )
+
+
 def _attached(value: Any) -> int:
     if _is_attachment(value):
         return _size(value)
@@ -129,7 +142,8 @@ def _size(value: Any) -> int:
     if isinstance(value, Mapping):
         if value.get("type", value.get("kind")) in _IMAGES:
             return IMAGE_TOKENS
-        return 2 + sum(_size(key) + _size(part) + 4 for key, part in value.items())
+        size = 2 + sum(_size(key) + _size(part) + 4 for key, part in value.items())
+        return min(size, IMAGE_TOKENS) if size > IMAGE_TOKENS and _holds_image(value) else size
     if isinstance(value, list | tuple):
         return 2 + sum(_size(part) + 2 for part in value)
     text = json.dumps(value, ensure_ascii=False, default=str)

@@ -3,6 +3,7 @@
 import contextlib
 import random
 from collections.abc import Iterator
+from functools import partial
 from typing import Any, Generic, TypeVar
 
 import msgspec
@@ -14,13 +15,14 @@ from mesh.limits import DECLINED
 from mesh.local.options import Backoff
 from mesh.local.values.step_summaries import MODEL
 from mesh.models.answers import WHOLE, Answer
+from mesh.models.billing import deployment_in
 from mesh.models.bounds import BYTES_A_TOKEN, prompt_size
 from mesh.models.errors import ModelFailed, ModelRefused
 from mesh.models.failures import Failure, excerpt
 from mesh.models.lengths import LENGTHS, Fields, LengthFields, fields_after
 from mesh.models.meter import Meter
 from mesh.models.structured import Structure, without_reasoning
-from mesh.models.tariffs import given_tariff
+from mesh.models.tariffs import endpoint_tariff, given_tariff
 
 T = TypeVar("T")
 
@@ -43,7 +45,7 @@ class Usage(msgspec.Struct, frozen=True):
     Attributes:
         input_tokens: The number of tokens in the prompt.
         output_tokens: The number of tokens in the answer.
-        usd: The cost in US dollars, or 0 if the model has no prices.
+        usd: The cost in US dollars, or 0 if the model's price is not known.
         is_estimate: Whether the endpoint reported no usage, so that the numbers are estimates.
     """
 
@@ -92,6 +94,7 @@ class Exchange:
         retries: int,
         lengths: LengthFields,
         host: str,
+        url: str,
     ) -> None:
         self._host = host
         body = dict(request)
@@ -104,7 +107,10 @@ class Exchange:
         given = {name: limit for name in LENGTHS if (limit := body.pop(name, None))}
         formats = [body["response_format"]] if "response_format" in body else []
         size, own_limit = prompt_size(body["messages"], formats), min(given.values(), default=0)
-        self.meter = Meter(context, body["model"], given_tariff(prices), lambda: size, own_limit)
+        self.meter = Meter(
+            context, body["model"], given_tariff(prices), lambda: size, own_limit,
+            listed=partial(endpoint_tariff, url=url), deployment=deployment_in(url),
+        )  # fmt: skip
         if self.meter.lacks_price:
             raise ModelRefused(
                 f"a budget in usd applies, and {body['model']} has no prices: write "
@@ -140,7 +146,8 @@ class Exchange:
                     self.meter.waive()
                 raise
             finally:
-                usage = Usage(*self.meter.charge(answer.billing, seen))
+                cost = self.meter.charge(answer.billing, seen)
+            usage = Usage(cost.read, cost.written, cost.billed_usd, cost.is_estimate)
             seen.finished(answer.finish)
             self._accept(answer, usage)
 

@@ -10,8 +10,13 @@ Under a budget, a try reserves the most that it can cost. That is a bound, and n
 
 The limit keeps the reservation because the provider may have charged for hidden reasoning. A try
 that is still under way when its attempt ends counts as stopped at that moment.
+
+Some costs show only in the response. They are *extras*, which are billed and which no limit counts:
+the tokens of a model that was asked for under a name without a price, and the hosted tools that its
+tariff leaves out. What still has no price is counted by its name.
 """
 
+from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, contextmanager
 from functools import cache, partial
@@ -20,32 +25,52 @@ from typing import NamedTuple
 from mesh.agent import Context
 from mesh.agent.context.observing import Observation
 from mesh.agent.context.spending import Amounts, Reservation
+from mesh.agent.workflow.annotations import shown_name
 from mesh.agent.workflow.step_positions import STEP
+from mesh.extra_costs import NO_EXTRAS, UNPRICED_NAME_LIMIT, Extras
+from mesh.limits import AMOUNT_LIMIT, UNITS, USD
 from mesh.local.amounts import amounts_of
-from mesh.models.billing import Billing
+from mesh.models.billing import LISTED_TOOLS, Billing
 from mesh.models.bounds import PromptSize, answer_bound
 from mesh.models.tariffs import (
     CACHE_READ,
     CACHE_WRITE,
     INPUT,
     OUTPUT,
+    Counts,
     Tariff,
     Terms,
     context_window,
+    first_tariff,
+    set_tariff,
 )
 
 
 class Cost(NamedTuple):
-    """The tokens that one try has read and written, and their price in US dollars."""
+    """The tokens that one try has read and written, and their price in US dollars.
+
+    `usd` is what a limit counts. The bill also has the `extras`.
+    """
 
     read: int = 0
     written: int = 0
     usd: float = 0.0
     is_estimate: bool = False
+    extras: Extras = NO_EXTRAS
+
+    @property
+    def billed_usd(self) -> float:
+        """The dollars that are billed, with the extras."""
+        return self.usd + self.extras.spent[USD] / UNITS["usd"]
+
+    @property
+    def billed(self) -> Amounts:
+        """All that is billed, in the units of budgets."""
+        return self._replace(usd=self.billed_usd).amounts
 
     @property
     def amounts(self) -> Amounts:
-        """The same in the units of budgets."""
+        """What a limit counts, in the units of budgets."""
         return amounts_of({"tokens": self.read + self.written, "usd": self.usd})
 
 
@@ -64,6 +89,8 @@ class Meter:
         prompt: Measures the prompt. It is called only if that is needed.
         max_tokens: The caller's limit on the length of an answer, or 0.
         answers: The number of answers that the request asks for.
+        listed: Gives the list prices for a name, which apply where `tariff` has none.
+        deployment: The name of the Azure deployment, if the request has one beside the model's.
         terms: What the request asks for that may select a dearer tariff.
         is_cached_long: The request asks to cache its prompt for an hour.
 
@@ -82,11 +109,14 @@ class Meter:
         max_tokens: int,
         answers: int = 1,
         *,
+        listed: Callable[[str], Tariff],
+        deployment: str = "",
         terms: Terms | None = None,
         is_cached_long: bool = False,
     ) -> None:
         self._ctx, self._tariff, self._prompt = ctx, tariff, cache(prompt)
         self._answers, self._terms = answers, terms or {}
+        self._model, self._deployment, self._listed = model, deployment, listed
         self._most = Cost()
         self._reservation: Reservation | None = None
         self._cost_so_far: Callable[[], Cost] = Cost
@@ -155,9 +185,41 @@ class Meter:
         read, written = counts[INPUT], counts[OUTPUT]
         cached = counts[CACHE_READ] = min(counts.get(CACHE_READ, 0), read)
         stored = counts[CACHE_WRITE] = min(counts.get(CACHE_WRITE, 0), read - cached)
-        usd = self._tariff(counts, billing.terms or (self._terms if is_estimate else {}))
-        observation.used(read, written, usd, cached, stored, is_estimate=is_estimate)
-        return Cost(read, written, usd or 0.0, is_estimate)
+        terms = billing.terms or (self._terms if is_estimate else {})
+        usd = self._tariff(counts, terms)
+        extras, is_priced = self._extras(billing, counts, terms, has_price=usd is not None)
+        cost = Cost(read, written, usd or 0.0, is_estimate, extras)
+        shown_usd = cost.billed_usd if is_priced else None
+        observation.used(read, written, shown_usd, cached, stored, is_estimate=is_estimate)
+        return cost
+
+    def _extras(
+        self, billing: Billing, counts: Counts, terms: Terms, *, has_price: bool
+    ) -> tuple[Extras, bool]:
+        """Prices what the request's tariff has not, and says whether its tokens have a price."""
+        tools = billing.tools | Counter({unit: counts.get(unit, 0) for unit in LISTED_TOOLS})
+        if has_price and not tools:
+            return NO_EXTRAS, True
+        asked = self._deployment or billing.deployment or self._model
+        names = [*dict.fromkeys(filter(None, (asked, self._model, billing.model)))]
+        known = first_tariff(*[find(it) for it in names for find in (set_tariff, self._listed)])
+        tariff = self._tariff if has_price else known
+        usd = 0.0 if has_price else known(counts, terms)
+        unpriced = [(asked, 1)] if usd is None else []
+        more = usd or 0.0
+        for unit, count in tools.items():
+            one, price = {INPUT: 0, OUTPUT: 0, unit: 1}, None
+            if unit in LISTED_TOOLS:
+                # The list gives a price of 0 for a unit that it does not know.
+                count -= counts.get(unit, 0) if tariff(one, terms) else 0
+                price = next(filter(None, (self._listed(it)(one, terms) for it in names)), None)
+            if price:
+                more += count * price
+            elif count:
+                unpriced.append((f"{asked} {unit.replace('_', ' ')}", count))
+        named = [(shown_name(name)[-UNPRICED_NAME_LIMIT:], count) for name, count in unpriced]
+        spent = amounts_of({"usd": min(more, AMOUNT_LIMIT // UNITS["usd"] - 1)})
+        return Extras(spent, tuple(named)), usd is not None
 
     def waive(self, *, is_certain: bool = True) -> None:
         """Bills nothing for a try that no model has worked on, unless it is charged already."""
@@ -179,6 +241,7 @@ class Meter:
             yield None
             return
         reservation = self._reservation = ctx.reserve(tokens=most.read + most.written, usd=most.usd)
+        reservation.extras = NO_EXTRAS
         under_way = ctx._meter.under_way  # noqa: SLF001
         under_way[reservation] = partial(self._settle_early, reservation)
         try:
@@ -189,11 +252,12 @@ class Meter:
 
     def _settle_early(self, reservation: Reservation) -> None:
         cost = self.cost or self._cost_so_far()
+        reservation.extras = cost.extras
         reservation.settle(cost.amounts, is_estimate=cost.is_estimate)
 
     def _pay(self, cost: Cost) -> Cost:
         self.cost = cost
         if self._reservation is not None:
             self._reservation.take(cost.amounts)
-            self._reservation.is_estimate = cost.is_estimate
+            self._reservation.is_estimate, self._reservation.extras = cost.is_estimate, cost.extras
         return cost

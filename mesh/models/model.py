@@ -248,7 +248,7 @@ class Model:
             _warn_of_thread(self.name)
         return Exchange(
             request, structure, context, prices=self._prices, retries=self._retries,
-            lengths=self._lengths, host=self._host,
+            lengths=self._lengths, host=self._host, url=self._url or "",
         )  # fmt: skip
 
     async def _prepare(

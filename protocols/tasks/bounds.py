@@ -7,6 +7,7 @@ from typing import Annotated, Any, Literal, NamedTuple
 
 import msgspec
 
+from mesh.extra_costs import NO_EXTRAS, Extras, Unpriced
 from mesh.limits import (
     AFTER_LIMIT,
     AMOUNT_LIMIT,
@@ -691,6 +692,32 @@ class Contribution(msgspec.Struct, frozen=True, array_like=True):
         return tuple([each for at, each in enumerate(written) if self.written >> at & 1])
 
 
+EXTRAS = "extras of bills"
+"""Their entry in `protocols/versions.py`."""
+
+
+class ExtraAccount(NamedTuple):
+    """The extras of a task (`limits/extras.py`).
+
+    Attributes:
+        run: Those of it and its descendants. `Account.spent_by` includes their cost.
+        attempts: The last totals of its latest attempts that had any, by their number.
+        own: What it alone has used without a price. Its partition's totals include `booked`.
+        polled: What the voters of its own votes have used without a price.
+        reported: The part of `run` that the run which pays for it has acknowledged.
+    """
+
+    run: Extras = NO_EXTRAS
+    attempts: tuple[tuple[CountField, Extras], ...] = ()
+    own: Unpriced = ()
+    booked: Unpriced = ()
+    polled: Unpriced = ()
+    reported: Extras = NO_EXTRAS
+
+
+NO_EXTRA = ExtraAccount()
+
+
 class Account(msgspec.Struct, frozen=True, array_like=True):
     """What a task has used.
 
@@ -729,6 +756,7 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
         has_gap: It or one of its descendants has got an incomplete result, so it is not cached.
         hold: The lease of its last taker (`takers/tickets.py`).
         after_done: One bit for each of its predecessors that is done, beginning with the lowest.
+        extras: Its costs that no limit counts, and what has no price, if there are any.
     """
 
     spent_by: tuple[tuple[str, Amounts], ...] = ()
@@ -773,6 +801,12 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
     has_gap: bool = False
     hold: Hold | None = None
     after_done: CountField = 0
+    extras: ExtraAccount | None = None
+
+    @property
+    def extra(self) -> ExtraAccount:
+        """Its extras, which may be empty."""
+        return self.extras or NO_EXTRA
 
     @property
     def spent(self) -> Amounts:
@@ -783,7 +817,13 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
     def used(self) -> Amounts:
         """What its budget counts. The tasks of voters are not among a run's calls."""
         voters = only(CALLS, max(0, self.voted[CALLS] - self.posted[CALLS]))
-        return minus(plus(self.spent, self.unbilled), voters)
+        used = minus(plus(self.spent, self.unbilled), voters)
+        return used if self.extras is None else minus(used, self.extras.run.spent)
+
+    @property
+    def uncounted(self) -> Amounts:
+        """By how much extras make its bill larger than what its budget counts."""
+        return NOTHING if self.extras is None else minus(self.extras.run.spent, self.unbilled)
 
 
 UNUSED = Account()
@@ -848,6 +888,7 @@ class Report(msgspec.Struct, frozen=True, array_like=True):
     """The part of `spent` that stays charged to limits, although an estimate is billed instead."""
     is_apart: bool = False
     """The new reservation is inside none of the others, so they do not wait for it."""
+    extras: Extras | None = None
 
 
 class TurnWanted(msgspec.Struct, frozen=True, array_like=True):

@@ -2,6 +2,7 @@
 
 import msgspec
 
+from mesh.extra_costs import Unpriced
 from mesh.limits import Tags
 from mesh.topic_format import TopicEvent
 from protocols.quotes import QuoteRequest
@@ -461,6 +462,10 @@ class TaskView(msgspec.Struct, frozen=True):
     posted: Amounts = NOTHING
     """The part of that which the chains have caused."""
     line: LedgerLine | None = None
+    unpriced: tuple[Unpriced, Unpriced] = ((), ())
+    """What has no price in its spending, and in its own line of the ledger."""
+    uncounted: Amounts = NOTHING
+    """The part of its spending that no limit counts."""
 
 
 class LongChain(msgspec.Struct, frozen=True, tag="tasks.long-chain"):
@@ -569,6 +574,7 @@ class EndedRun(msgspec.Struct, frozen=True, array_like=True):
     result_schema: bytes
     steps: bytes = b""
     line: LedgerLine | None = None
+    unpriced: tuple[Unpriced, Unpriced] = ((), ())
 
 
 class LeaderAnswered(msgspec.Struct, frozen=True, tag="tasks.leader-answered"):

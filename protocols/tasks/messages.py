@@ -9,6 +9,7 @@ from typing import Annotated
 
 import msgspec
 
+from mesh.extra_costs import Extras
 from mesh.limits import (
     ANNOTATED_MESSAGES,
     DEFERRED_BYTES,
@@ -362,12 +363,16 @@ class Outcome(msgspec.Struct, frozen=True, array_like=True):
     """The handler has read its principal, so its result may be for that principal alone."""
     sources: SourcesField = ()
     """The parties that the attempt has relied on, if its job had sources."""
+    extras: Extras | None = None
+    """Its costs that no limit counts, and what it has used without a price."""
 
     @property
     def size(self) -> int:
         """About how many bytes its variable parts take."""
         size, report = len(self.value) + len(self.error_message) + len(self.seen), self.workflow
         size += len(self.vector)
+        if self.extras is not None:
+            size += sum([len(name) for name, _ in self.extras.unpriced])
         for source in self.sources:
             size += len(source)
         for _, name in (*self.written, *self.more_written):
@@ -1563,6 +1568,7 @@ class SpendingReport(Message, frozen=True, array_like=True, tag=LEDGER):
         payer: The task whose account is charged.
         totals: What limits count for it, and the unbilled part. `known` was acknowledged before.
         bills: For a voter, the principals and the posted chains whose bills the receiver adds to.
+        extras: Its extras, if it has any, and the part of them that was acknowledged before.
     """
 
     partition: PartitionField
@@ -1571,6 +1577,7 @@ class SpendingReport(Message, frozen=True, array_like=True, tag=LEDGER):
     totals: tuple[Amounts, Amounts]
     known: tuple[Amounts, Amounts]
     bills: Bills | None
+    extras: tuple[Extras, Extras] | None = None
 
 
 class SpendingAck(Message, frozen=True, array_like=True, tag="tasks.spending-ack"):
@@ -1579,6 +1586,7 @@ class SpendingAck(Message, frozen=True, array_like=True, tag="tasks.spending-ack
     partition: PartitionField
     spender: NameField
     totals: tuple[Amounts, Amounts] | None
+    extras: Extras | None = None
 
 
 class PermitsWanted(Message, frozen=True, array_like=True, tag="tasks.permits-wanted"):

@@ -46,6 +46,7 @@ from protocols.tasks.lifecycle.worker_liveness import WorkerLiveness
 from protocols.tasks.lifecycle.workflow_outcomes import WorkflowOutcomes
 from protocols.tasks.limits.budgets import Budgets
 from protocols.tasks.limits.cache import Cache
+from protocols.tasks.limits.extras import ExtraCosts
 from protocols.tasks.limits.gatekeeper import Gatekeeper
 from protocols.tasks.limits.ledger import Ledger
 from protocols.tasks.limits.permits import Permits
@@ -247,11 +248,12 @@ class TaskLeader:
             context, gate, registers, self.settlements, self.attempts, self.submissions,
             self.actor_calls, local, ledger, SharedBudgets(context, gate, self.retention),
         )  # fmt: skip
+        self._extras = ExtraCosts(context, gate, ledger, registers, outcomes)
         permits = Permits(context, local, gate, registers)
         self.gatekeeper = Gatekeeper(
-            context, local, pools, gate, outcomes, registers, self.budgets, self.settlements,
-            firing, cache, self.versions, self.mailboxes, self.actor_calls, self.deliveries,
-            permits, self.kept_calls,
+            context, local, pools, gate, outcomes, registers, self.budgets, self._extras,
+            self.settlements, firing, cache, self.versions, self.mailboxes, self.actor_calls,
+            self.deliveries, permits, self.kept_calls,
         )  # fmt: skip
         self.register_rows = RegisterRows(context, self.retention, self.gatekeeper)
         forks = Forks(context, self.submissions, fork_groups)
@@ -340,6 +342,7 @@ class TaskLeader:
         readoption.reopen_tab = self.budgets.reopen
         self.attempts.allowance = self.budgets.allowance
         self.attempts.charge_late = self.budgets.ended_late
+        self.attempts.bill_extras = self.actor_calls.bill_extras = self._extras.take
         self.unloading.forget_idle = self.pager.forget
         workflow_outcomes.take_outage = outages.take
         workflow_outcomes.drop_stale_reads = outages.drop_stale_reads

@@ -27,12 +27,13 @@ from mesh.agent.records.step_records import (
 )
 from mesh.agent.workflow.history import Request
 from mesh.agent.workflow.step_positions import LANE, STEP, Wait
+from mesh.extra_costs import NO_EXTRAS, Extras
 from mesh.limits import AMOUNT_LIMIT, UNITS
 from mesh.local.amounts import REQUESTS, amounts_of, by_unit, rate_of
 from mesh.local.errors import BudgetExceeded, Refused
 from mesh.local.ipc.codec import encode_value
 from mesh.local.ipc.value_encoding import decode_value
-from mesh.local.messages import Keep, KeptStep
+from mesh.local.messages import NIL, Keep, KeptStep, Log
 from mesh.local.options import typed
 from mesh.local.parsing.durations import Duration
 
@@ -49,6 +50,10 @@ SILENCE_S = 1.0
 OPEN_LIMIT = 1024
 """Reservations that an attempt has or asks for: the custodian's `HOLDS_LIMIT`."""
 NOTHING = (0,) * len(UNITS)
+INCLUDED = (
+    "the costs that this attempt reports with `ctx.spend` are taken to include its embeddings, "
+    "hosted tools and models without a set price, so its bill has the larger amount and not the sum"
+)
 
 Amounts = tuple[int, ...]
 Waiting = Callable[[], Coroutine[Any, Any, None]]
@@ -74,6 +79,7 @@ class Meter:
             estimates that they were settled with.
         open: The reservations that are not settled yet, by their number.
         under_way: What settles each unfinished model request for its cost so far.
+        extras: Its costs that no limit counts and what has no price, or None if it has neither.
     """
 
     def __init__(self, allowed: Amounts | None = None) -> None:
@@ -84,7 +90,14 @@ class Meter:
         self.unbilled: Amounts = NOTHING
         self.open: dict[int, Reservation] = {}
         self.under_way: dict[Reservation, Callable[[], None]] = {}
+        self.extras: Extras | None = None
         self._number = 0
+        self._by_hand = NOTHING
+
+    def add_extras(self, more: Extras) -> None:
+        """Adds to the extras, which the next report carries."""
+        with _lock:
+            self.extras = (self.extras or NO_EXTRAS).plus(more)
 
     def report(
         self,
@@ -92,10 +105,15 @@ class Meter:
         wanted: "Reservation | None" = None,
         closed: int = 0,
         estimate: Amounts | None = None,
+        *,
+        is_by_hand: bool = False,
     ) -> msgspec.Raw:
         """Adds a cost, opens or closes a reservation, and returns the encoded report of totals.
 
         With an `estimate`, limits count `more`, and the bill gets only the estimate.
+
+        A handler may report the cost of its extras itself, so that a limit counts them. What it
+        reports `is_by_hand` is therefore taken to include them, and they are not billed twice.
         """
         with _lock:
             self._number += 1
@@ -104,6 +122,8 @@ class Meter:
                 self.spent = _sum(self.spent or NOTHING, more)
                 if estimate is not None:
                     self.unbilled = _sum(self.unbilled, tuple(map(sub, more, estimate)))
+                if is_by_hand:
+                    self._by_hand = _sum(self._by_hand, more)
             if wanted is not None:
                 wanted.number = self._number
                 if any(wanted.most):
@@ -111,7 +131,12 @@ class Meter:
             most = None if wanted is None else wanted.most
             totals = (self._number, self.spent or NOTHING, list(self.open), most)
             is_apart = wanted is not None and wanted.is_apart
-            return encode_value((*totals, None, b"", self.unbilled, is_apart))
+            fields = (*totals, None, b"", self.unbilled, is_apart)
+            if self.extras is None:
+                return encode_value(fields)
+            repeated = tuple(map(min, self.extras.spent, self._by_hand))
+            self.extras = self.extras._replace(repeated=repeated)
+            return encode_value((*fields, tuple(self.extras)))
 
     def answered(self, step: KeptStep) -> None:
         """Takes the leader's answer to a report, which says how much may be spent in all."""
@@ -155,6 +180,8 @@ class Reservation:
         self.number = 0
         self._is_settled = False
         self.is_open = self.is_estimate = False
+        self.extras: Extras | None = None
+        """Those of the model's request that it is for, or None if a handler has made it itself."""
         self.is_apart = not ((within := _RESERVED.get()) and within.is_open)
 
     async def __aenter__(self) -> None:
@@ -183,12 +210,14 @@ class Reservation:
             if self._is_settled:
                 return
             self._is_settled = True
+        if self.extras is not None and self.extras != NO_EXTRAS:
+            self._context._meter.add_extras(self.extras)  # noqa: SLF001
         if is_estimate and spent is not None:
             kept = tuple(map(max, self.most, spent))
             self._context._settle(kept, self.number, spent)  # noqa: SLF001
         elif self.number or spent is not None:
             spent = self.most if spent is None else spent
-            self._context._settle(spent, self.number)  # noqa: SLF001
+            self._context._settle(spent, self.number, is_by_hand=self.extras is None)  # noqa: SLF001
 
     def take(self, spent: Amounts) -> Amounts:
         """Adds a cost to this reservation, and returns the excess that must be reported at once.
@@ -263,11 +292,11 @@ class Spending(StreamingSteps):
             if within.number or not self._is_catching_up:
                 excess = within.take(spent)
                 if any(excess):
-                    self._settle(excess)
+                    self._settle(excess, is_by_hand=True)
                     self._check_contact()
             return _Optional()
         if not self._is_catching_up:
-            self._settle(spent)
+            self._settle(spent, is_by_hand=True)
             self._check_contact()
         if self._job.budget is None:
             return _Optional()
@@ -308,10 +337,18 @@ class Spending(StreamingSteps):
         return partial(self._reserve_as_step if is_replayed else self._reserve, reservation)
 
     def _settle(
-        self, spent: Amounts | None, reservation: int = 0, estimate: Amounts | None = None
+        self,
+        spent: Amounts | None,
+        reservation: int = 0,
+        estimate: Amounts | None = None,
+        *,
+        is_by_hand: bool = False,
     ) -> None:
         """Reports a cost to the peer that manages this task, without awaiting a reply."""
-        job, report = self._job, self._meter.report(spent, closed=reservation, estimate=estimate)
+        job, meter, before = self._job, self._meter, self._meter.extras
+        report = meter.report(spent, closed=reservation, estimate=estimate, is_by_hand=is_by_hand)
+        if before and meter.extras and not any(before.repeated) and any(meter.extras.repeated):
+            self._port.send(Log(job=job.job, level="info", text=INCLUDED, fields=NIL))
         number = UNAWAITED
         if job.left is not None:
             number -= job.job
@@ -322,6 +359,11 @@ class Spending(StreamingSteps):
                 label=SPEND, body=report,
             )
         )  # fmt: skip
+
+    def _bill_unreserved(self, extras: Extras) -> None:
+        """Bills a request for which nothing was reserved, and which no limit counts."""
+        self._meter.add_extras(extras)
+        self._settle(None)
 
     def _check_contact(self) -> None:
         if self._job.left is not None and self._meter.has_run_away(self._clock()):

@@ -229,6 +229,8 @@ def metered(end: JobEnd, context: Context | None) -> JobEnd:
         end = msgspec.structs.replace(end, is_personal=True)
     if end.job >= 0 and any(unbilled := context._meter.unbilled):  # noqa: SLF001
         end = msgspec.structs.replace(end, spent=spent, unbilled=unbilled)
+    if end.job >= 0 and (extras := context._meter.extras) is not None:  # noqa: SLF001
+        end = msgspec.structs.replace(end, extras=extras)
     if is_stopped:
         is_told = spent is not None and end.status == "cancelled"
         return msgspec.structs.replace(end, spent=spent) if is_told else end

@@ -22,6 +22,8 @@ OBSERVER: ContextVar[Observer | None] = ContextVar("mesh_model_observer", defaul
 """Is given each HTTP response of a model here. Whoever sets it has called `check_recorded`."""
 UNRECORDED: ContextVar[set[Branch] | None] = ContextVar("mesh_unrecorded", default=None)
 """Inside a framework's tool call or graph: the lanes that have made a request that is no step."""
+BILLERS: set[Callable[[Any], Callable[[Any], None] | None]] = set()
+"""Each is given the other HTTP requests, such as embeddings, and may ask for their responses."""
 
 _unwatched = {"httpx", "httpx2"}
 _watched: set[type] = set()
@@ -110,6 +112,9 @@ def _before(request: Any) -> Callable[[Any], None]:
         if observer := OBSERVER.get():
             return lambda response: observer(api, response)
         check_recorded()
+    for biller_of in BILLERS:
+        if biller := biller_of(request):
+            return biller
     return lambda response: None
 
 

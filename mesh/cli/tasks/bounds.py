@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
+from mesh.extra_costs import unpriced_text
 from mesh.quantities import amounts_text
 
 if TYPE_CHECKING:
@@ -51,6 +52,10 @@ def bounds_lines(task: Mapping[str, Any]) -> list[str]:
     if budget or spent.get("tokens") or spent.get("usd"):
         lines.append(f"spent: {_spent(spent)}")
         lines += _by_skill(task["spent_by"])
+    if budget and task.get("uncounted"):
+        lines.append(f"of that, no limit counts: {_spent(task['uncounted'])}")
+    if task.get("unpriced"):
+        lines.append(f"unpriced, so missing from the dollars: {unpriced_text(task['unpriced'])}")
     if any((task.get("undo_spent") or {}).values()):
         lines.append(f"of that, on undo steps: {_spent(task['undo_spent'])}")
     return lines

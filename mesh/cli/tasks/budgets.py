@@ -6,7 +6,7 @@ from typing import Annotated, Any
 import typer
 
 from mesh.cli.terminal.options import DirOption, JsonOption
-from mesh.cli.terminal.output import print_json, print_table
+from mesh.cli.terminal.output import plain, print_json, print_table
 from mesh.cli.terminal.target import connect
 from mesh.quantities import usd_text
 
@@ -71,8 +71,10 @@ def budget(
         With --reset, it shows the amounts from before the reset.
 
         --json prints `{"principal", "spent", "reserved", "raised", "counted"}`. `spent` is the
-        bill, with or without a budget. `counted` is what is compared with a limit.
+        bill, with or without a budget. `counted` is what is compared with a limit. If some
+        models or hosted tools had no known price, `"unpriced"` has the number of uses of each.
     """
+    from mesh.extra_costs import unpriced_text
     from mesh.local.changed_meanings import ChangedMeaning
     from mesh.local.wording.traces import amounts_of
 
@@ -92,5 +94,7 @@ def budget(
     print_table(rows, ["unit", "spent", "reserved"])
     if (counted := told.get("counted", told["spent"])) != told["spent"]:
         print(f"a limit counts {amounts_of(counted) or 'none of this'}")
+    if unpriced := told.get("unpriced"):
+        print(f"unpriced, so missing from the dollars: {plain(unpriced_text(unpriced))}")
     if reset:
         print("these are the amounts before the reset; spending now starts again from zero")

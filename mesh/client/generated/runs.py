@@ -35,6 +35,7 @@ class RunCalls(SharedStateCalls, TopicCalls):
         """Returns a dict of how much a principal has ``spent`` and ``reserved``.
 
         ``spent`` is its bill, with or without a budget. ``counted`` is what its limit counts.
+        If some models or hosted tools had no known price, ``unpriced`` counts the uses of each.
 
         Args:
             principal: The name that work is charged to, such as a tenant; see `options`.

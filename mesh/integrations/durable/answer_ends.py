@@ -19,7 +19,7 @@ from functools import partial
 from typing import Any
 
 from mesh.agent.workflow.model_requests import Api, body_of
-from mesh.models.billing import Billing
+from mesh.models.billing import Billing, deployment_in
 from mesh.models.failures import Failure, reported_failure
 from mesh.models.streams import DONE, EventReader
 from mesh.patching import Function
@@ -49,7 +49,7 @@ class AnswerEnd:
         self._api, self._request = api, response.request
         self._events = EventReader()
         self.reason = ""
-        self.billing = Billing()
+        self.billing = Billing(deployment_in(str(self._request.url)))
         self.failure: Failure | None = None
         if _asks_for_stream(self._request):
             response.iter_bytes = partial(self._chunks, response.iter_bytes)
@@ -67,7 +67,7 @@ class AnswerEnd:
         return self._take_body(await read())
 
     def _take_body(self, body: bytes) -> bytes:
-        self.billing = Billing()  # A client may read the body twice.
+        self.billing = Billing(self.billing.deployment)  # A client may read the body twice.
         if not self._take(body.decode(errors="replace")) and body.lstrip()[:1] in (b"", b"{"):
             self.failure = Failure(BROKEN)
         self.billing.has_ended = True

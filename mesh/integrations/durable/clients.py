@@ -17,9 +17,10 @@ from dataclasses import dataclass, field
 from functools import cache, lru_cache
 from typing import Any
 
-from mesh.agent.workflow.model_requests import OBSERVER, Api, watch_http_clients
+from mesh.agent.workflow.model_requests import BILLERS, OBSERVER, Api, watch_http_clients
 from mesh.integrations.durable.answer_ends import AnswerEnd
 from mesh.integrations.durable.failures import causes_of, status_of
+from mesh.integrations.durable.side_requests import biller_of
 from mesh.models.errors import ModelRefused
 from mesh.models.failures import delay_in, is_out_of_credit
 from mesh.models.lengths import LENGTHS, Fields, LengthFields, fields_after
@@ -36,6 +37,7 @@ class Sending:
         limit: the most tokens that the budget allows an answer; 0 without a budget.
         lengths: what is known about the endpoint, once the request has reached the client.
         end: how the answer ended, if the latest HTTP response was seen and was successful.
+        ends: the same for all successful responses, of which a batch of prompts has several.
         is_refused: the request was not sent, because the endpoint ignores limits.
         wants_usage: the user has left open whether a stream is to report its usage.
     """
@@ -43,12 +45,14 @@ class Sending:
     limit: int = 0
     lengths: LengthFields = field(default_factory=lambda: LengthFields(""))
     end: AnswerEnd | None = None
+    ends: list[AnswerEnd] = field(default_factory=list)
     is_refused: bool = False
     wants_usage: bool = False
 
     def __call__(self, api: Api, response: Any) -> None:
         """Takes an HTTP response. A client that retries has several, and the last one counts."""
         self.end = AnswerEnd(api, response) if response.is_success else None
+        self.ends += filter(None, [self.end])
 
 
 @contextmanager
@@ -195,6 +199,7 @@ def _wrapped_async(original: Callable[..., Any]) -> Callable[..., Any]:
 def watch_clients() -> None:
     """Checks and wraps the clients that the program has imported so far."""
     watch_http_clients()
+    BILLERS.add(biller_of)
     if "openai" in sys.modules:
         _wrap_openai()
 

@@ -4,8 +4,10 @@ An answer that was cut off is charged, and then raises an error.
 """
 
 import math
+from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
+from functools import partial
 from json import JSONDecodeError
 from typing import Any
 
@@ -25,19 +27,27 @@ from mesh.models.bounds import PromptSize, likely_tokens
 from mesh.models.errors import ModelFailed, ModelRefused
 from mesh.models.failures import REFUSING, UNSENT, is_out_of_credit, is_unbilled
 from mesh.models.meter import Meter, is_limited
-from mesh.models.tariffs import CACHE_READ, CACHE_WRITE, INPUT, OUTPUT, given_tariff, list_tariff
+from mesh.models.tariffs import (
+    CACHE_READ,
+    CACHE_WRITE,
+    INPUT,
+    OUTPUT,
+    SET_PRICES,
+    first_tariff,
+    list_tariff,
+    set_tariff,
+)
 from mesh.retry_headers import should_retry
 
 ONE_HOUR = "1h"
 """How a request asks Anthropic to cache its prompt for longer, at a higher price."""
-_prices: dict[str, tuple[float, float]] = {}
 
 
 def set_price(model: str, *, input: float, output: float) -> None:
     """Sets the price of a model for budgets, overriding its list price.
 
     Args:
-        model: The model's name.
+        model: The name of the model, or of its Azure deployment.
         input: The price in US dollars per million input tokens.
         output: The price in US dollars per million output tokens.
 
@@ -48,7 +58,7 @@ def set_price(model: str, *, input: float, output: float) -> None:
         raise ValueError(
             f"the prices of {model} must be finite and not negative, but are {input} and {output}"
         )
-    _prices[model] = (input, output)
+    SET_PRICES[model] = (input, output)
 
 
 class MeteredRequest:
@@ -62,6 +72,7 @@ class MeteredRequest:
         max_tokens: The user's limit on the length of an answer, or None.
         answers: The number of answers that the request asks for.
         is_default_limit: The framework has chosen `max_tokens`, so nobody wants a shortened answer.
+        deployment: The name of the Azure deployment, which may have a price of its own.
         messages: A function that returns the prompt, for the run's view.
         vendor: The provider's name in traces, where `provider` is not known.
         settings: The request's settings, which may ask for a dearer tier or cache.
@@ -85,6 +96,7 @@ class MeteredRequest:
         answers: int = 1,
         *,
         is_default_limit: bool = False,
+        deployment: str = "",
         messages: Messages = list,
         vendor: str = "",
         settings: Mapping[str, Any] | None = None,
@@ -95,16 +107,22 @@ class MeteredRequest:
         self._vendor, self._is_aborted = provider or vendor, False
         own_limit = max(0, max_tokens or 0)
         self._has_own_limit = own_limit > 0 and not is_default_limit
-        tariff = given_tariff(_prices[model]) if model in _prices else list_tariff(model, provider)
+        listed = partial(list_tariff, provider=provider)
+        tariff = first_tariff(
+            *map(set_tariff, filter(None, (deployment, model))),
+            *map(listed, filter(None, (model, deployment))),
+        )
         meter = self._meter = Meter(
-            ctx, model, tariff, prompt, own_limit, answers, terms=terms_in(settings or {}),
+            ctx, model, tariff, prompt, own_limit, answers, listed=listed, deployment=deployment,
+            terms=terms_in(settings or {}),
             is_cached_long=is_limited(ctx) and repr(ONE_HOUR) in repr((settings, messages())),
         )  # fmt: skip
         if meter.lacks_price:
+            priced = deployment or model
             raise Refused(
                 "UnknownPrice",
-                f"a budget in usd applies, and the price of {model} is not known: call "
-                f"`{__name__}.set_price({model!r}, input=…, output=…)`, or limit tokens instead",
+                f"a budget in usd applies, and the price of {priced} is not known: call "
+                f"`{__name__}.set_price({priced!r}, input=…, output=…)`, or limit tokens instead",
             )
         self.cap = meter.limit if meter.limit != own_limit else None
         self._sending = Sending(meter.limit if meter.is_limited else 0, wants_usage=wants_usage)
@@ -132,20 +150,36 @@ class MeteredRequest:
             yield
 
     def spend(
-        self, read: int, written: int, cache_read: int = 0, cache_write: int = 0, **others: int
+        self,
+        read: int,
+        written: int,
+        cache_read: int = 0,
+        cache_write: int = 0,
+        model: str | None = None,
+        /,
+        **others: int,
     ) -> None:
         """Charges the input (`read`) and output (`written`) tokens that the framework has counted.
 
         Tokens that were read from or written to the provider's cache are included in `read`.
-        `others` are further units of genai-prices, such as ``cache_write_1h_tokens``.
+        `model` is the one that has answered. `others` are further units of genai-prices, such as
+        ``cache_write_1h_tokens``.
         """
         billing = self._billing()
+        billing.model = billing.model or model or ""
+        billing.tools = sum([each.billing.tools for each in self._sending.ends], Counter[str]())
         if read + written:
             billing.add(
                 {INPUT: read, OUTPUT: written, CACHE_READ: cache_read, CACHE_WRITE: cache_write}
             )
             billing.add(others)
         self._meter.charge(billing, self.observation)
+
+    def spend_nothing(self) -> None:
+        """Bills nothing for an answer from the framework's own cache, unless a request was seen."""
+        if not self._sending.ends:
+            self.observation.used(0, 0, 0.0)
+            self._meter.waive()
 
     def check(
         self, finish_reason: str | None, *, is_empty: bool, needs_reason: bool = False
@@ -230,6 +264,7 @@ class MeteredRequest:
     @contextmanager
     def _settling(self) -> Iterator[None]:
         self._is_aborted = False
+        self._sending.ends.clear()
         try:
             with self.observation.running(), sending(self._sending), self._charging():
                 yield

@@ -22,6 +22,7 @@ from mesh.integrations.durable.descriptions import fingerprint
 from mesh.integrations.durable.metering import MeteredRequest
 from mesh.integrations.openai_agents import patches
 from mesh.integrations.openai_agents.events import EventCodec
+from mesh.models.billing import deployment_in
 from mesh.models.bounds import PromptSize, prompt_size
 
 _PARAMETERS = (
@@ -180,6 +181,8 @@ class _Proxy:
         vendor = "openai" if is_openai else self._name.rpartition("/")[0]
         body = settings.extra_body if isinstance(settings.extra_body, dict) else {}
         extra = {**(settings.extra_args or {}), **body}
+        # The SDK has no public way to a model's client. Without it, the response's URL still tells.
+        url = getattr(getattr(self._model, "_client", None), "base_url", "")
         with as_agent(self._agent):
             meter = MeteredRequest(
                 self._ctx,
@@ -187,6 +190,7 @@ class _Proxy:
                 "",
                 prompt,
                 limit,
+                deployment=deployment_in(str(url)),
                 messages=messages,
                 vendor=vendor,
                 settings=extra,

@@ -17,6 +17,7 @@ from mesh.agent import Context
 from mesh.integrations.durable.descriptions import fingerprint
 from mesh.integrations.durable.metering import MeteredRequest
 from mesh.integrations.pydantic_ai.patches import is_later_default
+from mesh.models.billing import deployment_in
 from mesh.models.bounds import PromptSize, prompt_size
 
 PRICED_UNITS = (
@@ -112,8 +113,9 @@ class _Metered(WrapperModel):
         merged: ModelSettings = {**(self.settings or {}), **(settings or {})}
         limit = merged.get("max_tokens")
         meter = MeteredRequest(
-            self._ctx, self.model_name, self.system, prompt, limit, messages=said, settings=merged
-        )
+            self._ctx, self.model_name, self.system, prompt, limit, messages=said, settings=merged,
+            deployment=deployment_in(self.wrapped.base_url or ""),
+        )  # fmt: skip
         return meter, {**(settings or {}), "max_tokens": meter.cap} if meter.cap else settings
 
 
@@ -143,6 +145,7 @@ def _spend(meter: MeteredRequest, response: ModelResponse) -> None:
         usage.output_tokens,
         usage.cache_read_tokens,
         usage.cache_write_tokens,
+        response.model_name,
         **{unit: getattr(usage, unit, 0) for unit in PRICED_UNITS},
     )
     # pydantic-ai has errors of its own for an answer without text that reached its limit.

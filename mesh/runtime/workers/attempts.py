@@ -257,6 +257,7 @@ def outcome_of(job: RunningJob, end: JobEnd) -> Outcome:
         more_written=_listed(end.more_written, MoreWritten) if end.more_written else (),
         has_written=end.has_written,
         unbilled=end.unbilled,
+        extras=end.extras,
         is_personal=end.is_personal,
         subtracted=min(max(0, end.subtracted), 2**62) if end.subtracted else 0,
     )

@@ -7,6 +7,7 @@ from contextlib import suppress
 from typing import Any
 from urllib.parse import urlencode
 
+from mesh.extra_costs import unpriced_text
 from mesh.limits import DRAWN_MARK
 from mesh.local.errors import Refused
 from mesh.telemetry.costs import DEPTH_LIMIT
@@ -159,6 +160,8 @@ class RunView:
                 "Unread messages": f"{top['unread']:,}" if top.get("unread") else None,
                 "Mailbox": "closed" if top.get("mailbox_closed") else None,
                 "Spent": amounts(top["spent"]),
+                "Unpriced": line(unpriced_text(top.get("unpriced", {}))),
+                "Not limited": amounts(top["budget"] and top.get("uncounted")),
                 "Spent on undo steps": amounts(top.get("undo_spent")),
                 "Budget": amounts(top["budget"]),
                 "Leader": f"{top['custodian']}, on {counted(top['copies'], 'disk')}",

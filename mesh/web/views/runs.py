@@ -193,6 +193,8 @@ def run_row(task: dict[str, Any], now: float) -> Row:
     key, name = task["task"], task["skill"].rpartition("@")[0]
     waits = task["waits_for"] and f"waits for {task['waits_for']}"
     going = "" if task["settled"] else waits or task["progress"] or ""
+    spent = amounts({unit: task["spent"].get(unit) for unit in ("tokens", "usd")})
+    unpriced = sum(task.get("unpriced", {}).values())
     warnings = len(task.get("warnings", ()))
     notes = (
         "running undo steps" if task.get("ends_as") else "",
@@ -204,6 +206,6 @@ def run_row(task: dict[str, Any], now: float) -> Row:
         {"time": task["accepted"]},
         duration((task["settled"] or now) - (task["accepted"] or now)),
         task["principal"] or "",
-        amounts({unit: task["spent"].get(unit) for unit in ("tokens", "usd")}),
+        " · ".join(filter(None, (spent, f"{unpriced:,} unpriced" if unpriced else ""))),
         line(error_of(task).partition("\n")[0] or going),
     )

@@ -37,11 +37,13 @@ A stand-in does not expire by itself, because its turn may have succeeded. The t
 of the call that started it. `ctx.submit` does not pass on the keys that its caller holds.
 """
 
+from collections.abc import Callable
 from typing import Protocol
 
 import msgspec
 from msgspec.structs import replace
 
+from mesh.extra_costs import Extras
 from protocols.machine import SECOND_NS, Now
 from protocols.sources import handed_by
 from protocols.tasks.actors.channels import Channels
@@ -157,6 +159,7 @@ class Ended(_About, frozen=True, tag="ended"):
     spent: Amounts = NOTHING
     version: NameField = ""
     unbilled: Amounts = NOTHING
+    extras: Extras | None = None
 
 
 class EndedAlone(_About, frozen=True, tag="ended-alone"):
@@ -165,6 +168,7 @@ class EndedAlone(_About, frozen=True, tag="ended-alone"):
     spent: Amounts
     is_done: bool
     unbilled: Amounts = NOTHING
+    extras: Extras | None = None
 
 
 _decoder = msgspec.msgpack.Decoder(
@@ -200,6 +204,8 @@ class ActorCalls:
 
     budgets: CallBudgets
     """An upcall: the budgets in turn use these calls to reach the run that pays."""
+    bill_extras: Callable[[Task, int, Extras | None, Now], None]
+    """An upcall too. A turn's extras count as those of its stand-in's attempt 0."""
 
     def __init__(
         self,
@@ -308,9 +314,10 @@ class ActorCalls:
         left = list(turn.turn.callers)
         # What its descendants have reserved will never be settled with the caller.
         used, payer = self.budgets.used_by(turn), turn.turn.payer
-        unbilled = turn.account.unbilled
+        unbilled, extras = turn.account.unbilled, turn.account.extras and turn.account.extras.run
         if turn.turn.owes_report and payer not in left:
-            self._report_alone(turn, EndedAlone(payer, turn.id, used, turn.state == DONE, unbilled))
+            alone = EndedAlone(payer, turn.id, used, turn.state == DONE, unbilled, extras)
+            self._report_alone(turn, alone)
         if turn.state != DONE:
             self._mailboxes.note_failed_with(turn, turn, left)
         elif turn.turn.failed_with:
@@ -323,7 +330,7 @@ class ActorCalls:
             caller = left.pop(0)
             ended = Ended(caller, turn.id, told_of(turn), NOTHING, turn.envelope.version)
             if caller == payer:
-                ended = replace(ended, spent=used, unbilled=unbilled)
+                ended = replace(ended, spent=used, unbilled=unbilled, extras=extras)
             self._post(turn.partition, ended)
         self._gate.note_turn(
             turn, callers=tuple(left), wanted=NOTHING, granted=NOTHING, denied=None,
@@ -443,6 +450,7 @@ class ActorCalls:
         if not self._partitions.page_in_ancestors(caller, partition, now, can_wait=True):
             return False
         self.budgets.charge_spent(stand_in, message.spent, message.unbilled)
+        self.bill_extras(stand_in, 0, message.extras, now)
         if message.is_done:
             self._partitions.change(partition).chains.clear_failure(stand_in)
         return True
@@ -484,6 +492,7 @@ class ActorCalls:
                 self._gate.note_turn(task, has_turn=True)  # A refusal has no version.
             if message.end.error_kind != LOST_TRACK:  # Otherwise its reservation counts as spent.
                 self.budgets.settle_call(task, message.spent, message.unbilled)
+                self.bill_extras(task, 0, message.extras, now)
             if message.version:  # Its schema says which parts of the result are sensitive.
                 self._versions.move(task, replace(task.envelope, version=message.version), now)
             self._outcomes.end_like(task, message.end, now)

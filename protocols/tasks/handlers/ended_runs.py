@@ -27,7 +27,7 @@ from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.rows.partition import Partition
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.skills.sensitive_schemas import ALL_MARKED, marked_schemas, question_schemas
-from protocols.tasks.state.bills import line_of
+from protocols.tasks.state.bills import line_of, unpriced_in
 from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.people import PEOPLE
 from protocols.wire import encode
@@ -172,4 +172,5 @@ def _run_of(number: int, kept: TaskSnapshot, of_input: bytes, of_result: bytes) 
         input_schema=of_input,
         result_schema=of_result,
         line=line_of(envelope, kept.account or UNUSED),
+        unpriced=unpriced_in(kept.account or UNUSED),
     )

@@ -24,6 +24,7 @@ from zlib import crc32
 
 import msgspec
 
+from mesh.extra_costs import Extras
 from mesh.limits import WRITTEN_LIMIT
 from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
@@ -178,6 +179,8 @@ class Attempts:
     """An upcall to the budgets: how much a task's current attempt may spend."""
     charge_late: Callable[[Task, Attempt, Amounts, Amounts], None]
     """An upcall to the budgets, with all that an attempt has spent that is no longer current."""
+    bill_extras: Callable[[Task, int, Extras | None, Now], None]
+    """An upcall to the ledger, with the number of an attempt and the totals of its extras."""
 
     def __init__(
         self,
@@ -507,6 +510,8 @@ class Attempts:
                 self._exclusion.heard_end(task, attempt.number, outcome.seen)
             if outcome.spent is not None and attempt is not task.current:
                 self.charge_late(task, attempt, outcome.spent, outcome.unbilled or NOTHING)
+            if outcome.extras is not None:
+                self.bill_extras(task, attempt.number, outcome.extras, now)
             if outcome.is_personal:
                 self._gate.note_personal(task)
             if task.state in FINISHED:

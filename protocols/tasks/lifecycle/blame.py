@@ -179,7 +179,9 @@ def _uncounted_usd(task: Task, last: Attempt, reported: Amounts | None = None) -
     """
     account, own = task.account, 0 if reported is None else reported[USD]
     charged = 0 if account.tab is None else account.tab.spent[USD]
-    whole = max(0, account.spent[USD] - account.quoted[USD]) + max(0, own - charged)
+    # Extras would raise the agent's corrected bids, and `max_cost` is a limit on those.
+    spent = account.spent[USD] - account.uncounted[USD]
+    whole = max(0, spent - account.quoted[USD]) + max(0, own - charged)
     counted, task.counted_usd = task.counted_usd, max(whole, task.counted_usd or 0)
     if counted is None and _may_have_been_counted(task, last):
         return 0 if task.envelope.is_workflow else own

@@ -65,7 +65,6 @@ import msgspec
 
 from mesh.limits import DECLINED, NO_RETRY
 from protocols.tasks.awards import BEGUN_ELSEWHERE, RULED_OUT, decoded_award
-from protocols.tasks.bounds import NOTHING
 from protocols.tasks.messages import ASK, BEGIN, CALL, DONE, NIL, NOTE, OPEN, RECEIVE, SPENT, UNDO
 from protocols.tasks.placement.ranking import TOO_DEAR, cost_of
 from protocols.tasks.records import StepSnapshot
@@ -178,7 +177,7 @@ def _has_limited_tries(task: Task, states_retries: bool) -> bool:
     limited if the task has cost something, and otherwise warned with `EXTRA_TRIES`.
     """
     envelope = task.envelope
-    if states_retries and cost_in(task.account.spent) != NOTHING:
+    if states_retries and cost_in(task.account.spent) != task.account.uncounted:
         return True
     return envelope.retries != USUAL_RETRIES or bool(envelope.stated and envelope.stated.retries)
 

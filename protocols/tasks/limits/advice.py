@@ -1,11 +1,22 @@
 """Says how work can go on once a budget is used up, which depends on whose budget it is."""
 
 from mesh.limits import VOTER_PRINCIPAL
-from protocols.tasks.bounds import VOTE_ACCOUNTS, Budget
+from protocols.tasks.bounds import CALLS, VOTE_ACCOUNTS, Budget, Shortage
 from protocols.tasks.causes import is_shared, owner_in
 from protocols.tasks.state.task import Task
 
 NOT_RAISED = "--raise-budget on this task does not raise that limit"
+
+
+def verdict_on(budget: Budget, short: Shortage, wanted: int, amounts: str) -> str:
+    """Say why a budget refuses an amount, and whether even an unused one would."""
+    if short.unit >= CALLS or not 0 < budget.limit(short.unit, short.raised) < wanted:
+        return f"is used up ({amounts})"
+    state = "is used up" if short.spent else "is too small"
+    return (
+        f"{state} ({amounts}), and this one request is larger than the whole budget (a model's "
+        "request reserves for its prompt, its images and its max_tokens)"
+    )
 
 
 def advice_for(budget: Budget, task: Task, *, can_fit: bool = True) -> str:

@@ -54,7 +54,8 @@ class Balance(msgspec.Struct, frozen=True):
     `changed_ms` says for each unit when an amount was last reserved or settled. `undo_spent` is the
     part of `spent` that undo steps have caused. `booked` is the part for which the ledger has the
     bill, so the rest is the balance from before the ledger. `baseline` is the ledger's sum at the
-    last reset. At `renewed_ms`, some task still held a reservation.
+    last reset. At `renewed_ms`, some task still held a reservation. `unpriced_baseline` is to the
+    ledger's counts of unpriced things what `baseline` is to its sum, by a digest of each name.
     """
 
     spent: Amounts = NOTHING
@@ -67,6 +68,7 @@ class Balance(msgspec.Struct, frozen=True):
     booked: Amounts | msgspec.UnsetType = msgspec.UNSET
     baseline: Amounts | msgspec.UnsetType = msgspec.UNSET
     renewed_ms: Amount | msgspec.UnsetType = msgspec.UNSET
+    unpriced_baseline: dict[str, int] | msgspec.UnsetType = msgspec.UNSET
 
 
 class Demand(NamedTuple):

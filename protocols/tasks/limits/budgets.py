@@ -76,7 +76,7 @@ from protocols.tasks.lifecycle.attempts import GIVEN_UP, Attempts
 from protocols.tasks.lifecycle.readoption import may_outlast
 from protocols.tasks.lifecycle.submission import Submissions
 from protocols.tasks.limits import legacy
-from protocols.tasks.limits.advice import advice_for
+from protocols.tasks.limits.advice import advice_for, verdict_on
 from protocols.tasks.limits.balances import ABANDONED_MS, DEADLOCK_MS, Balance, Change
 from protocols.tasks.limits.ledger import Ledger
 from protocols.tasks.limits.principals import Draw, Principal, Settlement
@@ -513,7 +513,8 @@ class Budgets:
         parts = ((short.spent, "spent"), (short.held, "reserved"), (need[unit], "wanted"))
         told = ", ".join(f"{in_words(unit, amount)} {what}" for amount, what in parts if amount)
         if short.is_final:
-            self._refuse(want, f"{name} is used up ({told}): {advice}", now)
+            verdict = verdict_on(budget, short, need[unit], told)
+            self._refuse(want, f"{name} {verdict}: {advice}", now)
         else:
             self._refuse(want, f"{name} is held by other reservations ({told}): {STUCK}", now)
         return ""

@@ -30,6 +30,7 @@ from protocols.tasks.lifecycle.kept_calls import KeptCalls
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.limits.budgets import Budgets
 from protocols.tasks.limits.cache import PERSONAL, Cache, Cached, key_of
+from protocols.tasks.limits.extras import ExtraCosts
 from protocols.tasks.limits.permits import Permits
 from protocols.tasks.limits.rates import Rates, needs_turn
 from protocols.tasks.limits.scopes import terms_now
@@ -77,6 +78,7 @@ class Gatekeeper(TimedPart):
         outcomes: Outcomes,
         registers: Registers,
         budgets: Budgets,
+        extras: ExtraCosts,
         settlements: UncommittedSettlements,
         firing: ScheduleFiring,
         cache: Cache,
@@ -95,6 +97,7 @@ class Gatekeeper(TimedPart):
         self._outcomes = outcomes
         self._registers = registers
         self._budgets = budgets
+        self._extras = extras
         self._firing = firing
         self._cache = cache
         self._versions = versions
@@ -123,6 +126,7 @@ class Gatekeeper(TimedPart):
         self.due = 0
         if isinstance(body, Report):
             self._budgets.reported(request, body, now)
+            self._extras.take(request.task, request.attempt, body.extras, now)
         else:
             self._rates.wanted(request, body, now.monotonic_ns)
 

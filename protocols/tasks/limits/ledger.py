@@ -21,8 +21,11 @@ run, and books nothing.
 If a model request ends without its usage, limits keep the reservation and the bill gets an
 estimate. Reports and accounts carry the difference as `unbilled`. A cancelled attempt is charged
 its reservations at once, and that difference is refunded on the bill when its worker reports it.
+
+Extras (`extras.py`) are the opposite: they are in every sum, and limits subtract them.
 """
 
+from mesh.extra_costs import Extras
 from protocols.tasks.bounds import LEDGER, NOTHING, Amounts, plus
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.placement.gate import Gate
@@ -70,6 +73,12 @@ class Ledger:
             posted = has.posted if is_voter else plus(has.posted, spent)
             self._gate.note(each, voted=plus(has.voted, spent), posted=posted)
 
+    def add_extras(self, task: Task, more: Extras) -> None:
+        """Add to the extras of a task and of its payers. The caller enters their cost."""
+        for each in self.payers(task):
+            has = each.account.extra
+            self._gate.note(each, extras=has._replace(run=has.run.plus(more)))
+
     def attribute(self, task: Task, number: int, spent: Amounts) -> None:
         """Note for which agent an attempt has spent something."""
         is_own = cost_in(spent) != NOTHING and not task.envelope.stands_for
@@ -84,7 +93,8 @@ class Ledger:
             self.owing[task] = None
         if task.partition in self._partitions.by_number:
             return
-        if cost_in(task.account.own) != NOTHING and any(bills_of(task)):
+        is_billed = cost_in(task.account.own) != NOTHING or task.account.extra.own
+        if is_billed and any(bills_of(task)):
             self._local.replicate_after_vote(task)
 
     def _add_up(self, task: Task, spent: Amounts, unbilled: Amounts) -> None:

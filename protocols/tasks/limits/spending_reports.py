@@ -17,6 +17,7 @@ what voters report, so a vote replicates no voter.
 from hashlib import blake2b
 from operator import sub
 
+from mesh.extra_costs import NO_EXTRAS, Extras, with_counts
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.bounds import CALLS, NOTHING, Amounts, minus, plus
 from protocols.tasks.context import LeaderContext
@@ -114,10 +115,12 @@ class SpendingReports(Part):
             if owed.partition == ANY_PARTITION and self._leaders.count:
                 owed.partition = self._leaders.partition_of(payer_of(task))
             if leader := self._resender.try_leader(owed, now):
+                extras = task.account.extras
                 report = SpendingReport(
                     owed.partition, _name_of(task), payer_of(task), totals_of(task),
                     task.account.reported or NO_TOTALS,
                     bills_of(task) if task.bounds.asker else None,
+                    extras and (extras.run, extras.reported),
                 )  # fmt: skip
                 self._outbox.send_about(task, leader, report)
 
@@ -129,10 +132,13 @@ class SpendingReports(Part):
         if message.totals is None:
             owed.partition = message.partition
             self._resender.hurry(owed)
-        elif message.totals == totals_of(owed.task):
+            return
+        extras = owed.task.account.extras
+        if message.totals == totals_of(owed.task) and message.extras == (extras and extras.run):
             self._resender.finish(self._owed.pop(message.spender))
             if self._store.tasks.get(owed.task.id) is owed.task:
-                self._gate.note(owed.task, reported=message.totals)
+                extras = extras and extras._replace(reported=extras.run)
+                self._gate.note(owed.task, reported=message.totals, extras=extras)
                 self._gate.write()
 
     # The payer's leader.
@@ -185,7 +191,29 @@ class SpendingReports(Part):
                 if report.bills is not None:
                     self._gate.note(payer, polled=plus(payer.account.polled, spent))
                     self._warn_of_voters(payer, now)
-        self._outbox.send_for(number, link, SpendingAck(number, report.spender, report.totals))
+        if report.extras is not None:
+            self._enter_extras(report, *report.extras, now)
+        ack = SpendingAck(number, report.spender, report.totals, report.extras and report.extras[0])
+        self._outbox.send_for(number, link, ack)
+
+    def _enter_extras(
+        self, report: SpendingReport, totals: Extras, known: Extras, now: Now
+    ) -> None:
+        """Enter a sender's new extras, whose cost its other totals have included."""
+        number, name = report.partition, f"extras of {report.spender}"
+        stored = decoded(self._retention.remembered(number, name), Extras, NO_EXTRAS)
+        before = stored.plus(known.since(stored))
+        if (more := totals.since(before)) == NO_EXTRAS:
+            return
+        self._retention.remember(number, name, encode(before.plus(more)), self._receipt_ns, now)
+        if report.bills is not None:
+            self._partitions.change(number).bills.add(report.bills, NOTHING, more.unpriced)
+        if (payer := self._store.tasks.get(report.payer)) is not None:
+            self._ledger.add_extras(payer, more)
+            if report.bills is not None:
+                has = payer.account.extra
+                polled = with_counts(has.polled, more.unpriced)
+                self._gate.note(payer, extras=has._replace(polled=polled))
 
     def _warn_of_voters(self, asker: Task, now: Now) -> None:
         """Warn each run whose voters alone have made more calls than its budget has."""

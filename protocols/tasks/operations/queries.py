@@ -39,7 +39,7 @@ from protocols.tasks.placement.exclusive import waits_for
 from protocols.tasks.rows.index import PagedOut
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.search.lists import Lists
-from protocols.tasks.state.bills import line_of
+from protocols.tasks.state.bills import line_of, unpriced_in
 from protocols.tasks.state.mailbox import summary_of
 from protocols.tasks.state.questions import question_id
 from protocols.tasks.state.schedule import current_schedule, is_schedule, state_of
@@ -229,6 +229,8 @@ def view_of(task: Task, me: bytes, partitions: LedPartitions, with_value: bool =
         voted=task.account.voted,
         posted=task.account.posted,
         line=line_of(task.envelope, task.account),
+        unpriced=unpriced_in(task.account),
+        uncounted=task.account.uncounted,
         inside=actor_around(task),
         called_by=task.turn.payer,
         redriven_by=task.account.redriven_by,

@@ -308,7 +308,7 @@ class Request:
     """
 
     def __init__(self, task: Task, link: bytes, message: StepsWanted, outbox: CommitOutbox) -> None:
-        self.task = task
+        self.task, self.attempt = task, message.attempt
         self.key = (task, message.attempt, message.number)
         (self.step,) = message.steps
         self._attempt = task.current

@@ -1,6 +1,7 @@
 """One partition's totals of the ledger, which are committed with the spending that they count.
 
     B/DIGEST    the tokens and dollars that a principal's tasks have ever spent here
+    B/DIGESTu   what they have ever used here without a price, if anything
 
 The total of a posted chain is in its tally (`chain_rows.py`), and expires with that.
 """
@@ -10,6 +11,7 @@ from operator import sub
 
 import msgspec
 
+from mesh.extra_costs import Unpriced, counts_since, with_counts
 from protocols.tasks.bounds import NOTHING, Amounts, Bills, plus
 from protocols.tasks.chain_messages import Digest
 from protocols.tasks.routing.registers import decoded
@@ -20,7 +22,7 @@ from protocols.tasks.state.contributions import cost_in
 from protocols.tasks.state.task import Task
 from protocols.wire import TextField, encode
 
-BILLS = b"B/"
+BILLS, UNPRICED = b"B/", b"u"
 
 
 class ReadBill(msgspec.Struct, frozen=True, array_like=True, tag="bills.read"):
@@ -30,10 +32,11 @@ class ReadBill(msgspec.Struct, frozen=True, array_like=True, tag="bills.read"):
     chain: Digest | None = None
 
 
-class Billed(msgspec.Struct, frozen=True):
+class Billed(msgspec.Struct, frozen=True, omit_defaults=True):
     """The answer to `ReadBill`."""
 
     spent: Amounts
+    unpriced: Unpriced = ()
 
 
 class BillRows:
@@ -46,28 +49,38 @@ class BillRows:
     def read(self, request: ReadBill) -> Billed:
         """Answer a `ReadBill`."""
         if request.chain is None:
-            return Billed(self._total(_key(request.principal)))
+            key = _key(request.principal)
+            return Billed(self._total(key), self._unpriced(key))
         tally = self._chains.get(request.chain)
-        return Billed(NOTHING if tally is None else tally.spent)
+        return Billed(NOTHING) if tally is None else Billed(tally.spent, tally.unpriced)
 
     def book(self, task: Task) -> None:
         """Add what the totals lack of a task, whose rows are about to be written."""
-        account = task.account
-        self.add(bills_of(task), tuple(map(sub, account.own, account.booked)))
-        task.account = msgspec.structs.replace(account, booked=account.own)
+        account, extras = task.account, task.account.extras
+        unpriced = () if extras is None else counts_since(extras.own, extras.booked)
+        self.add(bills_of(task), tuple(map(sub, account.own, account.booked)), unpriced)
+        extras = extras and extras._replace(booked=extras.own)
+        task.account = msgspec.structs.replace(account, booked=account.own, extras=extras)
 
-    def add(self, bills: Bills, more: Amounts) -> None:
+    def add(self, bills: Bills, more: Amounts, unpriced: Unpriced = ()) -> None:
         """Add to some totals. A refund is negative."""
         if (cost := cost_in(more)) != NOTHING:
             for key in map(_key, bills.principals):
                 self._rows.changes[key] = encode(plus(self._total(key), cost))
+        for key in map(_key, bills.principals if unpriced else ()):
+            self._rows.changes[key + UNPRICED] = encode(with_counts(self._unpriced(key), unpriced))
         for chain in bills.chains:
             if self._chains.get(chain) is not None:  # Otherwise it has expired, or was erased.
                 tally = self._chains.change(chain)
                 tally.spent = plus(tally.spent, more)
+                if unpriced:
+                    tally.unpriced = with_counts(tally.unpriced, unpriced)
 
     def _total(self, key: bytes) -> Amounts:
         return decoded(self._rows.get(key), Amounts, NOTHING)
+
+    def _unpriced(self, key: bytes) -> Unpriced:
+        return decoded(self._rows.get(key + UNPRICED), Unpriced, ())
 
 
 def _key(principal: str) -> bytes:

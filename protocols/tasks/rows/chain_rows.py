@@ -23,6 +23,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from mesh.extra_costs import Unpriced
 from mesh.topic_format import parts_in_words
 from protocols.board_vectors import joined
 from protocols.machine import MILLISECOND_NS
@@ -88,6 +89,7 @@ class Tally(msgspec.Struct, array_like=True):
     mark: ChainMark | None = None
     is_cut_short: bool = False
     is_cut: bool = False
+    unpriced: Unpriced = ()
 
 
 class _Noted(NamedTuple):

@@ -246,7 +246,8 @@ class LedPartitions(Part):
                         led.chains.note_incomplete(task)
                     if task.account.spent_by:
                         legacy.note_spent(led, task, store.version.allows(LEDGER))
-                if task.account.own != task.account.booked:
+                has, extras = task.account, task.account.extras
+                if has.own != has.booked or (extras is not None and extras.own != extras.booked):
                     led.bills.book(task)
                 kept = snapshot_of(task, store, with_steps=False)
                 led.write_task(task, kept, self._questions.told_at(task))

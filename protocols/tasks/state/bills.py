@@ -1,5 +1,6 @@
 """Who pays for a task, and what its own line in the ledger is. See docs/design/tasks.md."""
 
+from mesh.extra_costs import Unpriced, with_counts
 from mesh.limits import VOTER_PRINCIPAL
 from protocols.tasks.bounds import NOTHING, UNBOUND, Account, Amounts, Bills, LedgerLine, plus
 from protocols.tasks.causes import origin_in
@@ -36,6 +37,12 @@ def line_of(envelope: Envelope, account: Account) -> LedgerLine | None:
     return LedgerLine(owner, cost, caller) if owner or caller or cost != NOTHING else None
 
 
+def unpriced_in(account: Account) -> tuple[Unpriced, Unpriced]:
+    """Return what has no price in a task's run, and in its own line of the ledger."""
+    extra = account.extra
+    return extra.run.unpriced, with_counts(extra.own, extra.polled)
+
+
 def payer_of(task: Task) -> str:
     """Return the task of another run to which this one reports all that it spends, or ""."""
     bounds = task.envelope.bounds
@@ -48,7 +55,8 @@ def owes_report(task: Task) -> bool:
     """Return whether a task's payer has yet to acknowledge some of its spending."""
     if not (task.account.spent_by and payer_of(task)):
         return False
-    return task.account.reported != totals_of(task)
+    extra = task.account.extra
+    return task.account.reported != totals_of(task) or extra.reported != extra.run
 
 
 def totals_of(task: Task) -> tuple[Amounts, Amounts]:

@@ -37,7 +37,7 @@ from protocols.signals import (
 )
 from protocols.sources import of_peers
 from protocols.tasks import commands
-from protocols.tasks.bounds import LEDGER
+from protocols.tasks.bounds import EXTRAS, LEDGER
 from protocols.tasks.causes import awaited_by, chains_in
 from protocols.tasks.events import (
     AttemptsRan,
@@ -683,6 +683,8 @@ class Worker(Part):
                 outcome = msgspec.structs.replace(outcome, more_written=())
             if (outcome.unbilled or outcome.is_personal) and not self._version.allows(LEDGER):
                 outcome = msgspec.structs.replace(outcome, unbilled=None, is_personal=False)
+            if outcome.extras is not None and not self._version.allows(EXTRAS):
+                outcome = msgspec.structs.replace(outcome, extras=None)
             if outcome.has_written and not self._version.allows(HAS_WRITTEN):
                 outcome = msgspec.structs.replace(outcome, has_written=False)
             if outcome.subtracted and not self._version.allows(SUBTRACTED):

@@ -3,6 +3,7 @@
 import msgspec
 import pytest
 
+from mesh.extra_costs import Extras
 from protocols.tasks.bounds import (
     Account,
     Bounds,
@@ -58,10 +59,10 @@ FROZEN = [
     ),
     (
         AccountsRecorded((("t", ACCOUNT),)),
-        "92ae7461736b732e6163636f756e74739192a174dc00299192a1739401020304940506070801970194010203"
+        "92ae7461736b732e6163636f756e74739192a174dc002a9192a1739401020304940506070801970194010203"
         "040294050607088103940102030494000000009400000000c3c4106b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b02"
         "03c20405c0c2a0a0c2de000000a0940000000000009400000000c0909400000000909400000000a0c0909400"
-        "000000940000000094000000009400000000c0c2c2c2c000",
+        "000000940000000094000000009400000000c0c2c2c2c000c0",
     ),
     (
         ScheduleState(True, b"\x80", (QueuedRun(1, "t"),), 2, "l", ("r",), (3, 4)),
@@ -74,7 +75,11 @@ FROZEN = [
     ),
     (
         Report(number=9, spent=SOME, open=(8, 9), most=MORE),
-        "980994010203049208099405060708c0c4009400000000c2",
+        "990994010203049208099405060708c0c4009400000000c2c0",
+    ),
+    (
+        Report(9, SOME, (), extras=Extras(MORE, (("m", 2),), SOME)),
+        "9909940102030490c0c0c4009400000000c29394050607089192a16d029401020304",
     ),
     (TurnWanted(rate=RATE, amount=1, unused_ms=2), "93933ca6746f6b656e73cd03e80102"),
     (

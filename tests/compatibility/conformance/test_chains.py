@@ -77,7 +77,7 @@ def test_a_chain_has_its_frozen_rows():
     tally = [4, {"c": 1}, vector, 9, 0, 0, [0, 0, 0, 0], PLAIN_HEAD, ["me", False], False, False]
     name = ID.hex().encode()
     assert {key.replace(name, b"ID"): value for key, value in rows.changes.items()} == {
-        b"C/cID": msgspec.msgpack.encode(tally),
+        b"C/cID": msgspec.msgpack.encode([*tally, []]),
         b"C/k" + b"6b" * 16: ID,
         b"C/mID": msgspec.msgpack.encode(["me", False]),
         b"C/rIDoc0000000000000001a/1": b"r",
@@ -86,7 +86,7 @@ def test_a_chain_has_its_frozen_rows():
         b"C/x0000000000000009ID": b"",
     }
     restored = chain_rows.restored_tally(b"C/c" + name, rows.changes[b"C/c" + name])
-    assert msgspec.msgpack.decode(restored) == [*tally[:2], b"", *tally[3:]]
+    assert msgspec.msgpack.decode(restored) == [*tally[:2], b"", *tally[3:], []]
 
 
 def test_vectors_are_joined_in_a_frozen_order():

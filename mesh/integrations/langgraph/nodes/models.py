@@ -14,6 +14,8 @@ from itertools import chain
 from typing import Any
 
 from anyio import to_thread
+from langchain_core.caches import BaseCache
+from langchain_core.globals import get_llm_cache
 from langchain_core.language_models import BaseChatModel
 from langchain_core.messages import (
     AIMessageChunk,
@@ -93,7 +95,8 @@ class _Request:
 
         self._ctx, self._prompts, self._named, self._original = ctx, prompts, named, model
         self._reason: str | None = None
-        self._is_empty, self._is_gemini = True, False
+        self._is_empty, self._is_gemini, self._is_cached = True, False, True
+        self._answered_by: str | None = None
         self._usage: UsageMetadata = add_usage(None, None)
         name = setting("model", "model_name", "model_id")
         self._name = name if isinstance(name, str) else type(model).__name__
@@ -101,8 +104,10 @@ class _Request:
         limit = setting(*LIMITS)
         is_default = limit == _default_limit(model)
         vendor = type(model).__module__.partition(".")[0].partition("langchain_")[2]
+        deployment = setting("deployment_name")
         self.meter = MeteredRequest(
             ctx, self._name, "", prompt, limit, answers, is_default_limit=is_default,
+            deployment=deployment if isinstance(deployment, str) else "",
             messages=lambda: [*chain.from_iterable(self._sent())],
             vendor="azure" if hasattr(model, "azure_endpoint") else vendor,
             settings={name: setting(name) for name in (*TERMS, "cache_control", "tools")},
@@ -136,18 +141,24 @@ class _Request:
 
     def count(self, message: Any) -> None:
         self._received.append(message)
-        self._usage = add_usage(self._usage, getattr(message, "usage_metadata", None))
+        usage = getattr(message, "usage_metadata", None)
+        if not _is_from_cache(self._original, usage):
+            self._usage, self._is_cached = add_usage(self._usage, usage), False
         self._reason = _finish_reason(message) or self._reason
         self._is_empty &= not getattr(message, "text", "")
         # Gemini's client prefers aiohttp, whose responses the meter does not see.
         told = getattr(message, "response_metadata", {})
         self._is_gemini |= told.get("model_provider") == "google_genai"
+        if isinstance(name := told.get("model_name") or told.get("model"), str):
+            self._answered_by = name
 
     def spend(self, result: LLMResult | None = None) -> None:
         """Pays for the answer, and raises if it was cut off."""
         for answers in result.generations if result else ():
             for first in answers[:1]:  # each has the usage of all
                 self.count(getattr(first, "message", None))
+        if self._received and self._is_cached:
+            self.meter.spend_nothing()
         cache: Any = self._usage.get("input_token_details", {})
         # Anthropic's model reports either a total, or its writes by how long they are kept.
         short, long = (cache.get(f"ephemeral_{each}_input_tokens", 0) for each in ("5m", "1h"))
@@ -156,6 +167,7 @@ class _Request:
             self._usage["output_tokens"],
             cache.get("cache_read", 0),
             max(cache.get("cache_creation", 0), short + long),
+            self._answered_by,
             cache_write_1h_tokens=long,
         )
         if result is None:
@@ -305,6 +317,12 @@ def _metered() -> Iterator[None]:
         yield
     finally:
         _IS_METERED.reset(reset)
+
+
+def _is_from_cache(model: BaseChatModel, usage: Any) -> bool:
+    """Returns whether LangChain has marked a usage as that of an answer from its own cache."""
+    cache = get_llm_cache() if model.cache in (None, True) else model.cache
+    return isinstance(cache, BaseCache) and bool(usage) and usage.get("total_cost") == 0
 
 
 def _default_limit(model: BaseChatModel) -> int | None:

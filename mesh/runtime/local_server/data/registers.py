@@ -16,8 +16,10 @@ Calls and seconds are counted only under a budget, and come from the register.
 """
 
 import re
+from collections import Counter
 from collections.abc import Awaitable, Callable
 from functools import partial
+from hashlib import blake2b
 from typing import Annotated, Any
 
 import msgspec
@@ -42,6 +44,8 @@ from protocols.wire import encode
 
 TRIES_LIMIT = 256
 """How often a write is tried while others keep changing the register."""
+BASELINE_NAMES = 256
+"""How many unpriced names a reset sets to zero, which fit a register. Rarer ones keep counting."""
 BILL_MS = 10_000
 """How long a bill waits for the last partition."""
 
@@ -93,31 +97,37 @@ class RegisterService:
     async def budget(self, arguments: Any) -> dict[str, Any]:
         """Returns a principal's bill, and what its limit counts, before they are reset."""
         asked = checked(arguments, _Budget)
-        value, ledger = await self._account(asked.principal, is_reset=asked.reset)
+        value, ledger, unpriced = await self._account(asked.principal, is_reset=asked.reset)
         has, bill = balance_in(value), _bill(asked.principal, value, ledger)
         if any(has.spent) and any(minus(bill, has.spent)):
             warn_caller(
                 "`spent` is the whole bill, with work that had no budget too: for what "
                 "counts against the limit, which release 0.3 called `spent`, read `counted`"
             )
+        before = has.unpriced_baseline or {}
+        unpriced -= Counter({name: before.get(_digest(name), 0) for name in unpriced})
         return {
             "principal": asked.principal,
             "spent": by_unit(bill),
             "reserved": by_unit(has.held),
             "raised": has.raised,
             "counted": by_unit(has.spent),
+            **({"unpriced": dict(unpriced.most_common())} if unpriced else {}),
         }
 
-    async def _account(self, principal: str, *, is_reset: bool) -> tuple[bytes | None, Amounts]:
-        """Returns a budget's register and the ledger's sum, which a reset makes the baseline."""
-        key, ledger = BUDGETS_PREFIX + principal, await self._sum_of_ledger(principal)
+    async def _account(
+        self, principal: str, *, is_reset: bool
+    ) -> tuple[bytes | None, Amounts, Counter[str]]:
+        """Returns a budget's register and the ledger's sums, which a reset makes the baselines."""
+        key, sums = BUDGETS_PREFIX + principal, await self._sums_of_ledger(principal)
         if is_reset:
-            return await self._write(key, partial(_after_reset, ledger)), ledger
-        return await self._read(key), ledger
+            return await self._write(key, partial(_after_reset, *sums)), *sums
+        return await self._read(key), *sums
 
-    async def _sum_of_ledger(self, principal: str) -> Amounts:
+    async def _sums_of_ledger(self, principal: str) -> tuple[Amounts, Counter[str]]:
+        """Returns all that a principal has ever spent, and has used without a price."""
         if self._leaders is None or not self._leaders.understand(LEDGER):
-            return NOTHING
+            return NOTHING, Counter()
         chain = re.fullmatch(f"{re.escape(CHAIN_ACCOUNTS)}([0-9a-f]{{32}})", principal)
         asked = ReadBill(principal, bytes.fromhex(chain[1]) if chain else None)
         found, silent = await self._leaders.ask_each(asked, Billed, wait_ms=BILL_MS)
@@ -127,7 +137,8 @@ class RegisterService:
                 f"the bill would be incomplete, because partition {silent[0]} has not answered, "
                 "and nothing has changed; `mesh partitions` shows the leaders",
             )
-        return plus(*[each.spent for each in found.values()])
+        unpriced = sum([Counter(dict(each.unpriced)) for each in found.values()], Counter[str]())
+        return plus(*[each.spent for each in found.values()]), unpriced
 
     async def balance(self, principal: str) -> Balance:
         """Returns what a budget's register holds."""
@@ -157,7 +168,7 @@ class RegisterService:
             reason = swapped.reason
             value = swapped.value if reason else checks[key]
         elif key.startswith(BUDGETS_PREFIX) and writes == {key: None}:
-            value, _ = await self._account(key.removeprefix(BUDGETS_PREFIX), is_reset=True)
+            value, *_ = await self._account(key.removeprefix(BUDGETS_PREFIX), is_reset=True)
         else:
             value = await (self._write(key, lambda _: writes[key]) if writes else self._read(key))
         values = [[key, _decoded(value), 0]] if reason or action.reads else []
@@ -205,10 +216,19 @@ def _bill(principal: str, value: bytes | None, ledger: Amounts) -> Amounts:
     return plus(opening, recent)[:CALLS] + has.spent[CALLS:]  # Only budgets count the other units.
 
 
-def _after_reset(ledger: Amounts, value: bytes | None) -> bytes | None:
+def _after_reset(ledger: Amounts, unpriced: Counter[str], value: bytes | None) -> bytes | None:
     """Returns an empty balance. A reset at another peer may have seen a later sum."""
-    baseline = tuple(map(max, ledger, balance_in(value).baseline or NOTHING))
-    return None if baseline == NOTHING else encode(Balance(baseline=baseline))
+    has = balance_in(value)
+    baseline = tuple(map(max, ledger, has.baseline or NOTHING))
+    counts = Counter({_digest(name): count for name, count in unpriced.items()})
+    kept = dict((counts | Counter(has.unpriced_baseline or {})).most_common(BASELINE_NAMES))
+    if baseline == NOTHING and not kept:
+        return None
+    return encode(Balance(baseline=baseline, unpriced_baseline=kept or msgspec.UNSET))
+
+
+def _digest(name: str) -> str:
+    return blake2b(name.encode(), digest_size=6).hexdigest()
 
 
 def _register_in(action: Transact) -> str | None:

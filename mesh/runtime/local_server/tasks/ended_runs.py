@@ -16,7 +16,7 @@ from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.pending import PendingRequests
 from mesh.runtime.local_server.refusals import unavailable
-from mesh.runtime.local_server.views.core_views import Views, ledger_line, seconds
+from mesh.runtime.local_server.views.core_views import Views, ledger_line, seconds, unpriced_keys
 from protocols.errors import Refused
 from protocols.identity import text_id
 from protocols.tasks.commands import ReadEnds
@@ -116,6 +116,7 @@ class EndedRunService:
             "attempts": run.attempts,
             "spent": by_unit(run.spent),
             **ledger_line(run.line),
+            **unpriced_keys(*run.unpriced),
             "accepted_by": self._views.name_of(run.accepted_by) or None,
             "cancelled_by": self._views.person(run.cancelled_by),
             "error": {"kind": run.error_kind, "message": run.error_message} if has_error else None,

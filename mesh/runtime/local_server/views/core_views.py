@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 
 from mesh.core.peer import PeerCore
+from mesh.extra_costs import Unpriced
 from mesh.local.amounts import by_unit
 from mesh.local.requests.partition_status import kept
 from mesh.local.values.step_summaries import read_summary, summary_row
@@ -396,6 +397,8 @@ class Views:
             **_place_in_chain(view),
             **_charged_for_others(view),
             **ledger_line(view.line),
+            **unpriced_keys(*view.unpriced),
+            **({"uncounted": by_unit(view.uncounted)} if any(view.uncounted) else {}),
             **({"inherits_sensitive": True} if view.sensitive else {}),
         }
 
@@ -606,6 +609,11 @@ def ledger_line(line: LedgerLine | None) -> dict[str, Any]:
         return {}
     cost = {unit: by_unit(line.cost).get(unit) for unit in ("tokens", "usd")}
     return {"ledger": {"owner": line.owner or None, "caller": line.caller or None, **cost}}
+
+
+def unpriced_keys(run: Unpriced, own: Unpriced) -> dict[str, Any]:
+    """Return what has no price in a task's spending and in its own line, if anything."""
+    return {"unpriced": dict(run), "own_unpriced": dict(own)} if run else {}
 
 
 def contributions(view: TaskView) -> dict[str, Any]:

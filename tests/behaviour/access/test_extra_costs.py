@@ -1,0 +1,178 @@
+"""Costs that no limit counts, and things without a price, reach every bill exactly once."""
+
+import json
+
+import httpx
+import pytest
+
+from mesh import Agent, Context, TaskFailed
+from mesh.core.settings import CoreSettings
+from mesh.extra_costs import OTHERS, UNPRICED_LIMIT
+from mesh.integrations.durable.clients import watch_clients
+from mesh.testing import LocalMesh
+from protocols.versions import Software
+
+PRICED, UNKNOWN = "text-embedding-3-large", "home-made"
+TOKENS, USD = 100_000, 0.013
+TINY = {"tokens": 50, "usd": 0.001}
+agent, sent = Agent("library"), []
+talks = agent.actor("talk", key="user")
+
+
+def provider(request):
+    sent.append(json.loads(request.content)["model"])
+    return httpx.Response(200, json={"usage": {"prompt_tokens": TOKENS}})
+
+
+def embed(model):
+    with httpx.Client(transport=httpx.MockTransport(provider)) as http:
+        http.post("http://127.0.0.1/v1/embeddings", json={"model": model, "input": "text"})
+
+
+@agent.skill(slots=64, timeout=600)
+async def index(ctx: Context, seconds: float = 0, fails: int = 0) -> str:
+    embed(PRICED)
+    await ctx.sleep(seconds)
+    embed(UNKNOWN)
+    if ctx.attempt <= fails:
+        raise ConnectionError("the index is down")
+    return "yes"
+
+
+@talks.handler
+async def chat(ctx: Context, user: str) -> str:
+    return await ctx.call(index)
+
+
+@agent.on("docs/")
+async def digest(ctx: Context) -> None:
+    await ctx.call(index)
+
+
+@agent.workflow
+async def everything(ctx: Context, seconds: float = 0) -> None:
+    await ctx.call(index, seconds=seconds, fails=1)
+    await ctx.call(chat, user="u")
+    await ctx.decide(index, {"seconds": seconds})
+    await (await ctx.board.post({"docs/1": 1})).wait()
+    async with ctx.reserve(tokens=10):
+        ctx.spend(tokens=0)
+
+
+@pytest.fixture
+def mesh():
+    watch_clients()
+    sent.clear()
+    with LocalMesh(peers=4, agents=agent) as started:
+        yield started
+
+
+def assert_complete(bill):
+    assert bill["spent"]["tokens"] == TOKENS * len(sent)
+    assert bill["spent"]["usd"] == pytest.approx(USD * sent.count(PRICED))
+    assert bill["unpriced"] == {UNKNOWN: sent.count(UNKNOWN)}
+
+
+@pytest.mark.parametrize("of_principal", [None, TINY])
+@pytest.mark.parametrize("of_run", [{"calls": 100}, TINY])
+def test_they_are_on_every_bill_and_no_limit_counts_them(mesh, of_run, of_principal):
+    token = mesh.client.tokens.create("ada", principal="ada", budget=of_principal)
+    ada = mesh.connect(token=token.token).options(budget=of_run)
+    run = ada.submit("everything")
+    warnings = " ".join(run.outcome().warnings)
+    mesh.run(5)
+    assert (run.outcome().state, len(sent)) == ("done", 16)
+    assert_complete(mesh.client.task(run.id))
+    for text in ("passed the budget of 50 tokens", "passed the budget of $0.001", "no known price"):
+        assert warnings.count(text) == (TINY in (of_run, of_principal))
+    ada.call("index")  # This one begins in a local store.
+    mesh.run(5)
+    assert_complete(bill := mesh.client.budget("ada"))
+    assert bill["counted"]["tokens"] == bill["counted"]["usd"] == 0
+    lines = mesh.client.tasks(limit=100)
+    assert sum(it["ledger"]["tokens"] for it in lines) == TOKENS * len(sent)
+    assert sum(it.get("own_unpriced", {}).get(UNKNOWN, 0) for it in lines) == sent.count(UNKNOWN)
+
+
+@pytest.mark.parametrize("after", [3, 5, 7, 11])
+def test_they_are_billed_once_across_a_change_of_leader(mesh, after):
+    ada = mesh.connect(token=mesh.client.tokens.create("ada", principal="ada").token)
+    run = ada.options(budget=TINY).submit("everything", seconds=1)
+    mesh.run_until(lambda: len(sent) >= after)
+    mesh.run(0.5)
+    mesh.pause(mesh.client.task(run.id)["custodian"], 3)
+    run.result()
+    mesh.run(20)
+    assert_complete(mesh.client.task(run.id))
+    assert_complete(mesh.client.budget("ada"))
+
+
+def test_a_chain_has_them_and_a_reset_clears_them(mesh):
+    chain = mesh.client.board.post({"docs/1": 1})
+    chain.wait()
+    assert_complete(mesh.client.budget(f"mesh.chain/{chain.id}"))
+    for _ in range(2):
+        sent.clear()
+        mesh.client.options(principal="bob").call(index)
+        mesh.run(1)
+        assert_complete(mesh.client.budget("bob", reset=True))
+        assert "unpriced" not in mesh.client.budget("bob")
+
+
+@agent.skill
+async def by_hand(ctx: Context, reserves: bool) -> None:
+    if reserves:
+        async with ctx.reserve(tokens=TOKENS, usd=USD):
+            embed(PRICED)
+    else:
+        embed(PRICED)
+        ctx.spend(tokens=TOKENS, usd=USD)
+
+
+@pytest.mark.parametrize("reserves", [False, True])
+def test_a_handler_that_reports_them_itself_is_limited_and_pays_once(mesh, reserves):
+    ada = mesh.client.options(principal="ada", budget={"tokens": TOKENS})
+    assert not ada.submit(by_hand, reserves=reserves).outcome().warnings
+    mesh.run(1)
+    bill = mesh.client.budget("ada")
+    for amounts in (bill["spent"], bill["counted"]):
+        assert (amounts["tokens"], amounts["usd"]) == (TOKENS, USD)
+    with pytest.raises(TaskFailed, match="is used up"):
+        ada.call(by_hand, reserves=reserves)
+
+
+@agent.skill
+async def many_models(ctx: Context) -> None:
+    for number in range(40):
+        embed(f"{number}-{'long' * 50}")
+
+
+def test_names_beyond_the_limit_are_counted_together(mesh):
+    run = mesh.client.submit(many_models)
+    run.result()
+    unpriced = mesh.client.task(run.id)["unpriced"]
+    assert (len(unpriced), sum(unpriced.values()), unpriced[OTHERS]) == (UNPRICED_LIMIT, 40, 25)
+
+
+def test_nothing_of_them_is_stored_before_the_finalisation():
+    watch_clients()
+    with LocalMesh(agents=agent, settings=CoreSettings(software=Software(active=11))) as mesh:
+        run = mesh.client.options(principal="ada").submit(everything)
+        run.result()
+        for bill in (mesh.client.task(run.id), mesh.client.budget("ada")):
+            assert (bill["spent"]["tokens"], "unpriced" in bill) == (0, False)
+
+
+@agent.skill
+async def request(ctx: Context, tokens: int) -> None:
+    async with ctx.reserve(tokens=tokens):
+        pass
+
+
+def test_an_error_says_when_one_request_is_larger_than_the_whole_budget(mesh):
+    ada = mesh.client.options(principal="ada", budget={"tokens": 100})
+    with pytest.raises(TaskFailed, match=r"is too small .* larger than the whole budget"):
+        ada.call(request, tokens=101)
+    ada.call(request, tokens=60)
+    with pytest.raises(TaskFailed, match=r"is used up \([^)]*\): "):
+        ada.call(request, tokens=100)
