@@ -62,6 +62,7 @@ class EmbeddedWorker(Worker):
     ) -> None:
         super().__init__(sock, [agent], loop, may_inline=False)
         self.socket, self.loop, self.until = sock, loop, until
+        self.warns_of_rivals = True
         self._held: list[LocalJob] = []
         self._answered = threading.Event()
         self._refusal: errors.Refused | None = None
@@ -123,6 +124,8 @@ class EmbeddedWorker(Worker):
                     self._outbox.add(end_returned(self._held.pop(0)))
                 self._outbox.flush()
                 super()._receive(message)
+            case Rival() if not self.warns_of_rivals:
+                pass
             case Rival():
                 _log.warning(
                     "calls of %s may run other code than this program's: "
@@ -159,12 +162,22 @@ class LocalPeers(Protocol):
 class HostedAgent:
     """Keeps an agent, as it is defined now, connected to the mesh of a folder.
 
+    It warns when another program hosts one of its skills, unless `warns_of_rivals` is false.
+
     Raises:
         Refused: The peer does not accept its skills.
         NoPeer: No peer answers.
     """
 
-    def __init__(self, agent: Agent, peers: LocalPeers, loop: LoopHost | None = None) -> None:
+    def __init__(
+        self,
+        agent: Agent,
+        peers: LocalPeers,
+        loop: LoopHost | None = None,
+        *,
+        warns_of_rivals: bool = True,
+    ) -> None:
+        self._warns_of_rivals = warns_of_rivals
         self._agent = copy.copy(agent)
         self._agent.skills = dict(agent.skills)  # A notebook may go on changing them.
         self._peers = peers
@@ -225,6 +238,7 @@ class HostedAgent:
         except OSError as error:
             raise errors.NoPeer(f"no peer answers at {address}: {error}") from None
         worker = EmbeddedWorker(sock, self._agent, loop, until)
+        worker.warns_of_rivals = self._warns_of_rivals
         worker.register()
         return worker
 

@@ -407,7 +407,8 @@ def _work_locally(
         signal.signal(number, interrupt)
     with contextlib.suppress(_Signalled):
         for home in homes:
-            hosted.append(HostedAgent(agent, home))
+            # Several commands are meant to offer one skill, and to share its tasks.
+            hosted.append(HostedAgent(agent, home, warns_of_rivals=False))
         await_subscriptions(homes[0].socket())
         for home in homes:
             if as_json:
