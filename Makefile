@@ -21,6 +21,7 @@ TORTURE_ARGS ?=
 SWARMS_ARGS ?=
 SWEEP_ARGS ?=
 BASE ?= HEAD
+MESH_RIVALS ?= build/rivals
 EXPLORE_RUNS ?= 200
 QUICK_TESTS = $(BIN)/python -m pytest -n $(PYTEST_WORKERS) -m "not slow"
 COMPILE := env -u PIP_FIND_LINKS CUSTOM_COMPILE_COMMAND="make lock" $(BIN)/pip-compile --quiet \
@@ -119,8 +120,14 @@ unasync: $(STAMP) ## generate the synchronous modules from the async ones
 	$(BIN)/python -m tests.verification.tidy.unasync
 
 .PHONY: bench
-bench: $(STAMP) ## run benchmarks; BENCH_ARGS="rivals --rivals FOLDER" adds JetStream and Ray
+bench: $(STAMP) ## run benchmarks; BENCH_ARGS=rival_swarm compares with Restate
 	$(BIN)/python -m tests.benchmarks $(BENCH_ARGS)
+
+.PHONY: rivals
+rivals: $(STAMP) ## install Restate and the other systems that the benchmarks compare with; needs npm
+	$(BIN)/python -m venv $(MESH_RIVALS)/venv
+	$(MESH_RIVALS)/venv/bin/pip install --quiet -r tests/benchmarks/other_systems/requirements.txt
+	npm install --prefix $(MESH_RIVALS) --ignore-scripts @restatedev/restate-server@1.8.1
 
 .PHONY: figures
 figures: $(STAMP) ## measure and rewrite docs/benchmarks.md; FIGURES_ARGS=--help for what it needs

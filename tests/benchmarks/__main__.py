@@ -11,11 +11,11 @@ from types import ModuleType
 import msgspec
 
 from tests.benchmarks.figures import Figure
+from tests.benchmarks.other_systems import installation
 
 BENCHMARKS = (
     "command_line",
     "start_up",
-    "first_result",
     "small_starts",
     "worker_starts",
     "calls",
@@ -55,8 +55,8 @@ BENCHMARKS = (
 )
 SOAKS = ("steady", "idle_actors", "swarm_history", "swarm_soak")
 """These take up to an hour, and run only when they are named."""
-COMPARISONS = ("rival_workers", "rival_starts", "rival_steps", "rival_swarm", "real_text")
-"""These need other systems, and run only when they are named too."""
+COMPARISONS = ("first_result", "rival_starts", "rival_steps", "rival_swarm", "real_text")
+"""These need `make rivals`. They run only when named, in a namespace with loopback only."""
 
 OPTIONS = (
     (
@@ -65,13 +65,9 @@ OPTIONS = (
         "replication, streams, swarm, real_text: another checkout with a .venv, to compare with",
     ),
     ("rounds", int, "how often each row is measured, in the benchmarks that repeat theirs"),
-    ("rivals", Path, "rivals: the folder of the harness that measures other systems"),
-    ("dbos", Path, "first_result: a Python that has DBOS"),
-    ("restate", Path, "rival_steps, rival_swarm: a Python with restate-sdk, hypercorn and aiohttp"),
+    ("rivals", Path, "rivals, rival_workers: the folder of a harness for JetStream and Ray"),
     ("collections", Path, "real_text: the folder that has Cranfield, CISI and XQuAD"),
-    ("bm25s", Path, "real_text: a Python that has bm25s and PyStemmer"),
     ("documents", int, "real_text: how many the largest index has, else 300,000"),
-    ("seconds", int, "rival_steps: the time for all rounds, else 240"),
     ("takeovers", int, "replication: how often a leader is killed, and how often one is stopped"),
     ("peers", int, "page: how many peers, else 20"),
     ("tasks", int, "page, backlog, batches, text_search: how many tasks they keep, else 100,000"),
@@ -92,7 +88,7 @@ OPTIONS = (
 def main() -> None:
     """See the module."""
     parser = argparse.ArgumentParser(prog="python -m tests.benchmarks", description=__doc__)
-    known = (*BENCHMARKS, *SOAKS, *COMPARISONS)
+    known = (*BENCHMARKS, *SOAKS, *COMPARISONS, "rival_workers")
     parser.add_argument("names", nargs="*", metavar="NAME", help=", ".join(known))
     parser.add_argument("--json", action="store_true", help="one object per figure")
     parser.add_argument("--brief", action="store_true", help="decisions, reactions: the main rows")
@@ -102,6 +98,8 @@ def main() -> None:
     unknown = [name for name in options.names if name not in known]
     if unknown:
         parser.error(f"no such benchmark: {', '.join(unknown)}; there are {', '.join(known)}")
+    if set(options.names) & set(COMPARISONS):
+        installation.isolate()
     for name in options.names or BENCHMARKS:
         print(f"# {name}", file=sys.stderr, flush=True)
         run = _module(name).run

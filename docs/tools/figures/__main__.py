@@ -1,21 +1,13 @@
-"""Runs the benchmarks of docs/benchmarks.md, saves their results, and writes the page."""
+"""Runs the benchmarks of docs/benchmarks.md, saves their results, and writes the page.
+
+The comparisons with other systems need `make rivals` first.
+"""
 
 import argparse
 import sys
 
 from docs.tools.figures import measuring, page
-from docs.tools.figures.measuring import BENCHMARKS, FLAGS, RESULTS
-
-OPTIONS = {
-    "rivals": "the folder of the harness for other systems",
-    "restate": "a Python that has restate-sdk, hypercorn and aiohttp",
-    "dbos": "a Python that has dbos",
-    "collections": "the folder that has Cranfield, CISI and XQuAD",
-    "bm25s": "a Python that has bm25s and PyStemmer",
-    "beside": "a folder whose .venv has commit a242b26d installed",
-    "previous": "a folder whose .venv has commit effe9f6c installed",
-    "seconds": "the time for the rounds of rival_steps",
-}
+from docs.tools.figures.measuring import BENCHMARKS, COLLECTIONS, RESULTS
 
 
 def main() -> None:
@@ -23,25 +15,17 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m docs.tools.figures", description=__doc__)
     parser.add_argument("names", nargs="*", metavar="NAME", help=", ".join(BENCHMARKS))
     parser.add_argument("--only", choices=("measure", "render"), help="do one half of the work")
-    for flag, text in OPTIONS.items():
-        parser.add_argument(f"--{flag}", help=text)
-    given = vars(parser.parse_args())
-    names = [] if given["only"] == "render" else given["names"] or list(BENCHMARKS)
+    parser.add_argument("--collections", help="the folder that has Cranfield, CISI and XQuAD")
+    given = parser.parse_args()
+    names = [] if given.only == "render" else given.names or list(BENCHMARKS)
     for name in names:
         if name not in BENCHMARKS:
             parser.error(f"the page has no benchmark {name}; it has {', '.join(BENCHMARKS)}")
-        for flag in BENCHMARKS[name].needs:
-            if not given[flag]:
-                parser.error(f"{name} needs --{flag}, which names {OPTIONS[flag]}")
-
-    def options(name: str) -> list[str]:
-        # Other benchmarks would take `--beside` too, and measure twice.
-        flags = (*BENCHMARKS[name].needs, "seconds")
-        return [f"--{FLAGS.get(flag, flag)}={given[flag]}" for flag in flags if given[flag]]
-
-    if failed := [name for name in names if not measuring.measure(name, options(name), RESULTS)]:
+        if COLLECTIONS in BENCHMARKS[name].arguments and not given.collections:
+            parser.error(f"{name} needs --collections; name the other benchmarks to leave it out")
+    if failed := [it for it in names if not measuring.measure(it, RESULTS, given.collections)]:
         sys.exit(f"The other results are saved. Run these again: {' '.join(failed)}")
-    if given["only"] != "measure":
+    if given.only != "measure":
         for path, text in page.files(measuring.load(RESULTS)).items():
             path.write_text(text, "utf-8")
 

@@ -18,39 +18,33 @@ import psutil
 ROOT = Path(__file__).resolve().parents[3]
 RESULTS = Path(__file__).with_name("results.json")
 PROGRAM = (sys.executable, "-m", "tests.benchmarks")
-# Other systems get only loopback, and all their processes end with the benchmark.
-ISOLATED = (
-    *("unshare", "--net", "--pid", "--kill-child", "--mount-proc"),
-    *("sh", "-c", 'ip link set lo up && "$@"; exit $?', "sh"),
-)
 CLEAN_UP_S = 10
 
 
 class Benchmark(NamedTuple):
-    """A benchmark's arguments, the options that locate other systems, and its timeout."""
+    """A benchmark's arguments and its timeout."""
 
     arguments: str = ""
-    needs: tuple[str, ...] = ()
     timeout_s: int = 150
 
 
-FLAGS = {"previous": "beside"}
-"""The options that a benchmark knows by another name."""
+COLLECTIONS = "COLLECTIONS"
+"""This argument stands for the folder of the text collections."""
 BENCHMARKS = {
-    "rival_swarm": Benchmark("", ("rivals", "restate"), timeout_s=600),
-    "swarm": Benchmark("", ("previous",), timeout_s=900),
+    "rival_swarm": Benchmark(timeout_s=600),
+    "swarm": Benchmark(timeout_s=900),
     "calls": Benchmark(),
     "quotes": Benchmark(),
     "streams": Benchmark(),
     "shared_memory": Benchmark(),
-    "real_text": Benchmark("", ("collections", "bm25s", "beside"), timeout_s=900),
+    "real_text": Benchmark(f"--collections {COLLECTIONS}", timeout_s=900),
     "reactions": Benchmark("--brief"),
     "decisions": Benchmark("--brief"),
     "replication": Benchmark("--rounds 0 --takeovers 3"),
     "idle": Benchmark(),
-    "first_result": Benchmark("--rounds 3", ("dbos",)),
-    "rival_starts": Benchmark("--rounds 5", ("rivals",)),
-    "rival_steps": Benchmark("", ("rivals", "restate"), timeout_s=3600),
+    "first_result": Benchmark("--rounds 3"),
+    "rival_starts": Benchmark(),
+    "rival_steps": Benchmark(timeout_s=1200),
 }
 
 
@@ -59,10 +53,11 @@ def load(file: Path) -> dict[str, Any]:
     return json.loads(file.read_text("utf-8")) if file.exists() else {}
 
 
-def measure(name: str, options: list[str], file: Path) -> bool:
+def measure(name: str, file: Path, collections: str = "") -> bool:
     """Replaces a benchmark's results in the file, or returns False if it fails."""
-    arguments, needs, timeout_s = BENCHMARKS[name]
-    command = [*(ISOLATED if needs else ()), *PROGRAM, name, *arguments.split(), *options, "--json"]
+    arguments, timeout_s = BENCHMARKS[name]
+    words = [collections if word == COLLECTIONS else word for word in arguments.split()]
+    command = [*PROGRAM, name, *words, "--json"]
     busy, began = psutil.cpu_percent(0.3), time.monotonic()
     output = _output(command, timeout_s)
     outcome = f"{'done' if output else 'FAILED'} after {time.monotonic() - began:.0f} s"

@@ -1,13 +1,17 @@
-"""Renders the page and its chart from saved results."""
+"""Renders the page, its chart and the README's figure from saved results."""
 
+import re
 from pathlib import Path
 from typing import Any
 
 import jinja2
 
-from docs.tools.figures.measuring import BENCHMARKS, FLAGS, ROOT
+from docs.tools.figures.measuring import BENCHMARKS, ROOT
 
 FILES = (ROOT / "docs/benchmarks.md", ROOT / "docs/images/benchmarks.svg")
+README = ROOT / "README.md"
+HEADLINE = re.compile(r"(?<=\[)\d[^]]*(?=\]\(docs/benchmarks\.md#a-swarm-beside-restate\))")
+"""The README's one figure is the text of this link."""
 OWN_MACHINE = ("real_text", "rival_steps", "rival_swarm", "swarm")
 """These compare systems within one run. The page names their machines, so those may be others."""
 
@@ -19,7 +23,7 @@ def amount(value: float, unit: str) -> str:
 
 
 def files(results: dict[str, Any]) -> dict[Path, str]:
-    """Returns the text of the page and of the chart."""
+    """Returns the text of the page, of the chart and of the README."""
     if missing := [name for name in BENCHMARKS if name not in results]:
         raise SystemExit(f"The page needs more results. Run these too: {' '.join(missing)}")
     machine, *others = {it["machine"] for name, it in results.items() if name not in OWN_MACHINE}
@@ -39,10 +43,18 @@ def files(results: dict[str, Any]) -> dict[Path, str]:
         "versions": len({each["code"] for each in results.values()}),
         "command": _command,
     }
-    return {file: templates.get_template(f"{file.name}.jinja").render(values) for file in FILES}
+    texts = {file: templates.get_template(f"{file.name}.jinja").render(values) for file in FILES}
+    return texts | {README: HEADLINE.sub(headline(results), README.read_text("utf-8"))}
+
+
+def headline(results: dict[str, Any]) -> str:
+    """Returns the time of one incident, with the number of cores that it was measured on."""
+    run = results["rival_swarm"]
+    figure = run["figures"]["One incident alone"]
+    return f"{amount(figure['value'], figure['unit'])} on {run['machine'].partition(' (')[0]}"
 
 
 def _command(name: str) -> str:
-    arguments, needs, _ = BENCHMARKS[name]
-    words = [name, *arguments.split(), *(f"--{FLAGS.get(it, it)} {it.upper()}" for it in needs)]
-    return f"`python -m tests.benchmarks {' '.join(words)}`"
+    return (
+        f"`{' '.join(['python -m tests.benchmarks', name, *BENCHMARKS[name].arguments.split()])}`"
+    )

@@ -1,6 +1,6 @@
 """Search on real text: its quality beside bm25s, and its speed beside tantivy and another release.
 
-    python -m tests.benchmarks real_text --collections FOLDER --bm25s OTHER/bin/python
+    python -m tests.benchmarks real_text --collections FOLDER
 
 `text_collections` says what the folder holds. Quality, and the time at the largest size, are
 measured on a peer's index in this process. The rest is measured through a client and a real peer.
@@ -33,16 +33,18 @@ from protocols.wire import encode
 from tests.benchmarks.data import shared_memory, text_collections
 from tests.benchmarks.data.search_corpus import DIMENSIONS
 from tests.benchmarks.figures import Figure, local_mesh, median
+from tests.benchmarks.other_systems import installation
 from tests.benchmarks.other_systems.text_engines import Tantivy
 
 AT_A_PEER, UNRELATED, TAKEN, BATCH, VECTORS = 30_000, 20_000, 4096, 100, 41
 
 
 def run(
-    collections: Path, bm25s: Path, documents: int = 300_000, beside: Path | None = None
+    collections: Path, documents: int = 300_000, beside: Path | None = None
 ) -> Iterator[Figure]:
     """Yield all figures."""
-    command = [bm25s, "-m", "tests.benchmarks.other_systems.bm25s_search", collections]
+    reference = "tests.benchmarks.other_systems.bm25s_search"
+    command = [installation.python(), "-m", reference, collections]
     yield from quality(collections, json.loads(subprocess.check_output(command)))
     yield from beside_unrelated(collections)
     yield from at_a_peer(collections, beside)

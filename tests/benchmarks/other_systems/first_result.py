@@ -1,6 +1,6 @@
 """From the start of a script to its first workflow's result: `mesh.embedded` and DBOS on SQLite.
 
-Both keep one copy of their data. `--dbos` names a Python that has the package ``dbos``.
+Both keep one copy of their data.
 """
 
 import os
@@ -11,6 +11,7 @@ import time
 from pathlib import Path
 
 from tests.benchmarks.figures import Figure, median
+from tests.benchmarks.other_systems import installation
 
 MESH = """
 import mesh
@@ -48,15 +49,16 @@ VERSION = "from importlib.metadata import version; print(version('dbos'))"
 CASES = ("new folder", "second run")
 
 
-def run(dbos: Path | None = None, rounds: int = 5) -> list[Figure]:
+def run(rounds: int = 5) -> list[Figure]:
     """Return medians of rounds in turns, after one round that compiles the modules."""
-    systems = [(sys.executable, MESH), *([(str(dbos.absolute()), DBOS)] if dbos else [])]
+    dbos = installation.python()
+    systems = [(sys.executable, MESH), (dbos, DBOS)]
     times = [[_twice(*system) for system in systems] for _ in range(rounds + 1)][1:]
-    version = dbos and subprocess.check_output([dbos, "-c", VERSION], text=True).strip()
+    version = subprocess.check_output([dbos, "-c", VERSION], text=True).strip()
     figures = []
     for case, name in enumerate(CASES):
-        ours, *others = (median([it[case] for it in each]) for each in zip(*times, strict=True))
-        theirs = {f"DBOS {version}": each for each in others}
+        ours, other = (median([it[case] for it in each]) for each in zip(*times, strict=True))
+        theirs = {f"DBOS {version}": other}
         figures.append(
             Figure(f"script to first result, {name}", ours, "s", "<= 2 x DBOS", others=theirs)
         )

@@ -1,56 +1,50 @@
-"""Steps and actor calls beside Restate on one node and on three, in turns.
+"""Steps and actor calls on four peers, in turns with Restate on one node and on three.
 
-The harness that `--rivals` names starts each system. `restate-server` has to be on the PATH.
+Each system is started afresh for each round, and runs alone. Every result is checked.
 """
 
-import json
-import os
-import subprocess
 import sys
-import time
 from collections.abc import Iterator
-from pathlib import Path
 
 from tests.benchmarks.figures import Figure, median
+from tests.benchmarks.other_systems import restate_cluster
+from tests.benchmarks.swarms.driver import Driver, driven_mesh
+from tests.benchmarks.swarms.load import WORKFLOWS
 
-ROUND = Path(__file__).with_name("rival_steps_round.py")
-WORKFLOWS = {
-    "Steps, one after the other": (5, 200, 1),
-    "Steps of 200 short workflows, ten at a time": (200, 10, 10),
-    "Steps of ten long workflows at once": (10, 200, 10),
+ROWS = {
+    "Steps, one after the other": ("long", 5, 1),
+    "Steps of 200 short workflows, ten at a time": ("short", 200, 10),
+    "Steps of ten long workflows at once": ("long", 10, 10),
+    "Actor calls, one after the other": ("one_actor", 500, 1),
+    "Actor calls over 200 keys, eight callers": ("actor", 2000, 8),
+    "Actor calls to one key, eight callers": ("one_actor", 800, 8),
 }
-"""The numbers of workflows, of steps in each, and of callers."""
-ACTORS = {
-    "Actor calls, one after the other": (500, 1, 1),
-    "Actor calls over 200 keys, eight callers": (2000, 200, 8),
-    "Actor calls to one key, eight callers": (800, 1, 8),
-}
-"""The numbers of calls, of keys, and of callers."""
+"""The operation, how often it is carried out, and the number of callers."""
 
 
-def run(
-    rivals: Path | None = None, restate: Path | None = None, seconds: int = 240
-) -> Iterator[Figure]:
-    """Run rounds while another fits into the time, and yield the medians."""
-    if rivals is None or restate is None:
-        raise SystemExit("--rivals must name the harness, and --restate a Python with restate-sdk")
-    version = subprocess.check_output(["restate-server", "--version"], text=True).split()[1]
-    pythons = {"stigmesh": Path(sys.executable), "restate": restate, "restate-cluster": restate}
-    rounds, longest, ends = [], 0.0, time.monotonic() + seconds
-    while not rounds or time.monotonic() + longest < ends:
-        began = time.monotonic()
-        rounds.append({name: _rates(rivals, name, python) for name, python in pythons.items()})
-        longest = max(longest, time.monotonic() - began)
-    yield Figure("rounds", len(rounds), "")
-    for row in WORKFLOWS | ACTORS:
-        ours, one, three = (median([each[name][row] for each in rounds]) for name in pythons)
-        others = {f"Restate {version}, one node": one, f"Restate {version}, three nodes": three}
-        yield Figure(row, ours, "/s", others=others)
+def run(rounds: int = 3) -> Iterator[Figure]:
+    """Yield the medians of so many rounds."""
+    restate = restate_cluster.name()
+    ours, others = [], {"one node": [], "three nodes": []}
+    for _ in range(rounds):
+        with driven_mesh(warm_up_s=0) as (driver, _):
+            ours.append(_rates("stigmesh", driver))
+        for nodes, (size, rates) in zip((1, 3), others.items(), strict=True):
+            with restate_cluster.driven_restate(nodes) as driver:
+                rates.append(_rates(f"{restate}, {size}", driver))
+    yield Figure("rounds", rounds, "")
+    for row in ROWS:
+        theirs = {f"{restate}, {it}": median([each[row] for each in others[it]]) for it in others}
+        yield Figure(row, median([each[row] for each in ours]), "/s", others=theirs)
 
 
-def _rates(harness: Path, system: str, python: Path) -> dict[str, float]:
-    command = [python, "-P", ROUND, json.dumps([WORKFLOWS, ACTORS])]
-    env = os.environ | {"BENCH_SYSTEM": system, "PYTHONPATH": str(harness.resolve() / "durable")}
-    rates = json.loads(subprocess.check_output(command, env=env).splitlines()[-1])
-    print(system, *(f"{rate:.0f}/s" for rate in rates.values()), file=sys.stderr)
+def _rates(system: str, driver: Driver) -> dict[str, float]:
+    """Warm a system up, and return the steps or calls a second of each row."""
+    driver.turn("long", 1)
+    driver.turn("actor", 1, least=20)
+    rates = {
+        row: driver.turn(operation, callers, least=count).rate * WORKFLOWS.get(operation, 1)
+        for row, (operation, count, callers) in ROWS.items()
+    }
+    print(f"{system}:", *(f"{rate:.0f}/s" for rate in rates.values()), file=sys.stderr)
     return rates

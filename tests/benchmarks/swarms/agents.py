@@ -1,8 +1,12 @@
 """The README's swarm, and plainer work to compare it with. Older releases load this file too."""
 
+import inspect
+
 from mesh import Agent, Bid, Context
 
 HOPS = 5
+HAS_INDEPENDENT = "independent" in inspect.signature(Context.decide).parameters
+VOTE = {"independent": True} if HAS_INDEPENDENT else {}
 
 
 def expert(topic: str, fix: str) -> Agent:
@@ -30,7 +34,7 @@ def judge(fix: str) -> str:
 
 @juror.on("fixes/", strict=True)
 async def review(ctx: Context, key: str, value: str) -> None:
-    vote = await ctx.decide(judge, {"fix": value})
+    vote = await ctx.decide(judge, {"fix": value}, **VOTE)
     verdict = vote.choice if vote.is_certified else "ask a person"
     await ctx.board.put(key.replace("fixes/", "verdicts/"), f"{value}: {verdict}")
 

@@ -6,10 +6,14 @@ import json
 import statistics
 import sys
 import time
+from collections import defaultdict
 from collections.abc import Awaitable, Callable
+from functools import partial
 
-STEPS, MAPPED = 20, 1000
-"""The steps of one workflow, and the tasks of one `map`."""
+WORKFLOWS = {"short": 10, "steps": 20, "long": 200}
+"""The operations that run a workflow, with its number of steps."""
+ACTORS, MAPPED = 200, 1000
+"""The keys that actor calls are spread over, and the tasks of one `map`."""
 CASES = (("database", "add an index: approved"), ("network", "reboot the router: rejected"))
 """What is slow in an incident, and the verdict that has to follow."""
 
@@ -28,6 +32,31 @@ def expect(seen: object, right: object) -> None:
     """End the benchmark if a result is wrong."""
     if seen != right:
         raise RuntimeError(f"expected {right!r:.500}, but got {seen!r:.500}")
+
+
+def steps_and_actors(
+    steps: Callable[[int, int], Awaitable[list[int]]], add: Callable[[str], Awaitable[int]]
+) -> dict[str, Operation]:
+    """Return the operations on workflows and actors, which are the same for every system.
+
+    `steps` runs the workflow with a number for so many steps. `add` raises an actor's counter.
+    """
+    counts: dict[str, list[int]] = defaultdict(list)
+
+    async def workflow(count: int, number: int) -> None:
+        expect(await steps(number, count), list(range(count)))
+
+    async def actor(keys: int, number: int) -> Check:
+        name = str(number % keys)
+        counts[name].append(await add(name))
+
+        async def check() -> None:
+            expect(sorted(counts[name]), list(range(1, len(counts[name]) + 1)))
+
+        return check
+
+    workflows = {name: partial(workflow, count) for name, count in WORKFLOWS.items()}
+    return workflows | {"actor": partial(actor, ACTORS), "one_actor": partial(actor, 1)}
 
 
 class Load:

@@ -2,19 +2,14 @@
 
 import asyncio
 import sys
-from collections import Counter, deque
 from functools import partial
 
 from agents import HOPS
-from load import MAPPED, STEPS, Check, Load, expect, incident
+from load import MAPPED, Check, Load, expect, incident, steps_and_actors
 
 from mesh import AsyncClient
 
 TIMEOUT_S = 120
-ACTORS = 200
-
-counts: Counter[str] = Counter()
-idle_actors = deque(map(str, range(ACTORS)))
 
 
 async def chain(client: AsyncClient, entry: dict, last: str, value: object, hops: int) -> Check:
@@ -38,17 +33,6 @@ async def hops(client: AsyncClient, number: int) -> Check:
     )
 
 
-async def steps(client: AsyncClient, number: int) -> None:
-    expect(await client.call("steps", count=STEPS), list(range(STEPS)))
-
-
-async def actor(client: AsyncClient, number: int) -> None:
-    name = idle_actors.popleft()
-    counts[name] += 1
-    expect(await client.call("add", name=name), counts[name])
-    idle_actors.append(name)
-
-
 async def mapped(client: AsyncClient, number: int) -> None:
     results = client.map("echo", [{"number": each} for each in range(MAPPED)])
     expect([each async for each in results], list(range(MAPPED)))
@@ -63,7 +47,11 @@ async def main(folder: str) -> None:
             budget={"usd": 1000},
         )
         async with AsyncClient(dir=folder, token=made.token) as customer:
-            plain = {it.__name__: partial(it, client) for it in (swarm, hops, steps, actor, mapped)}
+            plain = {it.__name__: partial(it, client) for it in (swarm, hops, mapped)}
+            plain |= steps_and_actors(
+                lambda _, count: client.call("steps", count=count),
+                lambda name: client.call("add", name=name),
+            )
             await Load(plain | {"budgeted": partial(swarm, customer)}).serve()
 
 

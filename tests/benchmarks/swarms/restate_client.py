@@ -1,20 +1,11 @@
-"""Starts Restate's cluster and the pipeline's service, and is their client.
-
-A Python with restate-sdk, hypercorn and aiohttp runs this. Its arguments are the folder of the
-harness, which knows how to start the cluster, and a folder for the data.
-"""
+"""The client of a measured Restate. A Python with aiohttp runs this, with the port of a node."""
 
 import asyncio
-import importlib
-import os
-import subprocess
 import sys
-from contextlib import ExitStack
 from functools import partial
-from pathlib import Path
 
 import aiohttp
-from load import Check, Load, expect, incident
+from load import Check, Load, expect, incident, steps_and_actors
 
 
 async def pipeline(session: aiohttp.ClientSession, workflow: str, number: int) -> Check:
@@ -29,31 +20,23 @@ async def pipeline(session: aiohttp.ClientSession, workflow: str, number: int) -
     return check
 
 
-async def serve(port: str) -> None:
-    async with aiohttp.ClientSession(f"http://127.0.0.1:{port}") as session:
-        await Load({it: partial(pipeline, session, it) for it in ("Services", "Inline")}).serve()
+async def steps(session: aiohttp.ClientSession, number: int, count: int) -> list[int]:
+    async with session.post(f"/Steps/{number}/run", json=count) as answer:
+        return await answer.json()
 
 
-def main(harness: str, folder: str) -> None:
-    """Serve until the driver kills this process and its descendants."""
-    sys.path.append(f"{harness}/durable")
-    os.environ["BENCH_SYSTEM"] = "restate-cluster"
-    cluster = importlib.import_module("restate_flows")
-    with ExitStack() as stack:
-        ports, stop = cluster.infra(folder)
-        stack.callback(stop)
-        port, program = cluster.free_port(), Path(__file__).with_name("restate_pipeline.py")
-        stack.callback(
-            subprocess.Popen([sys.executable, program, str(port)], stdout=sys.stderr).kill
-        )
+async def add(session: aiohttp.ClientSession, name: str) -> int:
+    async with session.post(f"/Counter/{name}/add") as answer:
+        return await answer.json()
 
-        def ask(server: str, *request: object) -> None:
-            cluster.patiently(lambda: cluster.ask(cluster.connect(ports[server]), *request))
 
-        ask("BENCH_RESTATE_ADMIN", "POST", "/deployments", {"uri": f"http://127.0.0.1:{port}"})
-        ask("BENCH_RESTATE_INGRESS", "POST", "/Jurors/judge", {"fix": "none"})
-        asyncio.run(serve(ports["BENCH_RESTATE_INGRESS"]))
+async def main(port: str) -> None:
+    async with aiohttp.ClientSession(f"http://127.0.0.1:{port}", raise_for_status=True) as session:
+        swarms = {it: partial(pipeline, session, it) for it in ("Services", "Inline")}
+        await Load(
+            swarms | steps_and_actors(partial(steps, session), partial(add, session))
+        ).serve()
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    asyncio.run(main(sys.argv[1]))

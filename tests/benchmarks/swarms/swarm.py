@@ -13,7 +13,7 @@ from pathlib import Path
 
 from tests.benchmarks.figures import Figure
 from tests.benchmarks.swarms.driver import IN_FLIGHT, Driver, Turn, driven_mesh, medians
-from tests.benchmarks.swarms.load import MAPPED, STEPS
+from tests.benchmarks.swarms.load import MAPPED, WORKFLOWS
 from tests.benchmarks.swarms.usage import database_bytes
 
 LOADS = {
@@ -74,7 +74,7 @@ def _rows(turns: dict[str, list[Turn]], grown: int) -> dict[str, tuple[float, st
         "Written to disk for a chain alone": (alone.written_kb, "kB"),
         "Written to disk for a chain, 50 in flight": (many.written_kb, "kB"),
         "Kept in the databases for a chain": (grown / 1000 / chains, "kB"),
-        "Steps, ten workflows at a time": (steps.rate * STEPS, "/s"),
+        "Steps, ten workflows at a time": (steps.rate * WORKFLOWS["steps"], "/s"),
         "Actor calls over 200 keys, eight callers": (actor.rate, "/s"),
         "Tasks through `map`": (mapped.rate * MAPPED, "/s"),
     }

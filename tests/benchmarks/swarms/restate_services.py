@@ -1,9 +1,10 @@
-"""The README's swarm as a Restate workflow. A Python with restate-sdk and hypercorn runs this.
+"""The work of `agents.py`, written for Restate. A Python with restate-sdk and hypercorn runs this.
 
-One workflow asks two experts for quotes, has the cheaper one diagnose, and asks four judges, of
-which three have to agree. It stores the incident, the fix and the verdict in its state. Experts and
-judges are services, because the swarm's agents can be deployed apart too. The workflow `Inline`
-calls the same functions as durable steps instead, as one would if they are all in one program.
+The README's swarm is one workflow, which asks two experts for quotes, has the cheaper one diagnose,
+and asks four judges, of which three have to agree. It stores the incident, the fix and the verdict
+in its state. Experts and judges are services, because the swarm's agents can be deployed apart too.
+The workflow `Inline` calls the same functions as durable steps instead, as one would if they are
+all in one program.
 """
 
 import asyncio
@@ -81,10 +82,30 @@ def pipeline(name: str, start: Callable) -> restate.Workflow:
     return workflow
 
 
+steps, counter = restate.Workflow("Steps"), restate.VirtualObject("Counter")
+
+
+async def echo(number: int) -> int:
+    """Return the number. Restate would run a plain function in a thread, which is slower."""
+    return number
+
+
+@steps.main(name="run")
+async def take_steps(ctx: restate.WorkflowContext, count: int) -> list[int]:
+    return [await ctx.run_typed("echo", echo, number=each) for each in range(count)]
+
+
+@counter.handler()
+async def add(ctx: restate.ObjectContext) -> int:
+    count = (await ctx.get("count") or 0) + 1
+    ctx.set("count", count)
+    return count
+
+
 if __name__ == "__main__":
     config = Config()
     config.bind, config.loglevel = [f"127.0.0.1:{sys.argv[1]}"], "ERROR"
     config.h2_max_concurrent_streams = config.keep_alive_max_requests = 2**31 - 1
     config.keep_alive_timeout = 3600
-    services = [experts, jurors, pipeline("Services", as_call), pipeline("Inline", as_step)]
-    asyncio.run(serve(restate.app(services), config))
+    swarms = [pipeline("Services", as_call), pipeline("Inline", as_step)]
+    asyncio.run(serve(restate.app([experts, jurors, *swarms, steps, counter]), config))
