@@ -1,4 +1,4 @@
-"""The README's swarm and workflow do on real peers what it says, although a peer is killed."""
+"""The README's examples do on real peers what it says, although a peer is killed."""
 
 import pytest
 
