@@ -182,7 +182,7 @@ class Decision(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
         They are the voter itself, every other peer that ran, led or stored its task or one of its
         calls, and ``principal:NAME`` for each worker token that ran one. ``unknown parties`` stands
-        for any that could not be traced. Before mesh version 12, there are none.
+        for any that could not be traced.
         """
         return {} if self._sources is UNSET else self._sources
 

@@ -142,7 +142,7 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         return any(_matches(types, actor_type) and _matches(keys, key) for types, _, keys in halves)
 
     def without_board(self) -> "Grant":
-        """Returns the grant without its prefixes, as releases before mesh version 9 can read it."""
+        """Returns the grant without its prefixes, in the form that older releases can read."""
         return msgspec.structs.replace(self, board_read=msgspec.UNSET, board_write=msgspec.UNSET)
 
     def later_rights(self) -> dict[str, tuple[str, ...]]:

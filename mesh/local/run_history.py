@@ -123,7 +123,7 @@ class RunHistory(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
         budget: The run's budget limit for each unit, or None if it has no budget.
         scheduled_ms: The time for which a schedule started the run, in ms since 1970, or 0.
         event: The event of a topic that the run handles, or None.
-        mesh_version: The mesh version in which the history began, or 0 if that was before 9.
+        mesh_version: The mesh version in which the history began, or 0 if none was recorded.
         input: The workflow's inputs.
         go_on_state: How often the run has continued as new and with which state, or nil if it never
             has. A fork adds the id from which its random numbers are drawn.

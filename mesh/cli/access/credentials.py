@@ -130,8 +130,7 @@ def list_issuers(at: DirOption = None, as_json: JsonOption = False) -> None:
         --json prints lines of `{"id", "name", "ends", "state", "host", "address"}`.
 
         `host` names the peers in whose mesh folder the key was last reported, and `address` is that
-        of one of them. They are empty and null if that is not known. Peers report an `issuer.key`
-        or a root key from mesh version 12 on.
+        of one of them. They are empty and null if that is not known.
 
         `state` is issuer, retired (revoked as a member only), revoked or root.
     """
