@@ -12,8 +12,9 @@ import hashlib
 from functools import lru_cache
 from typing import Protocol
 
-from cryptography.exceptions import InvalidSignature
-from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+from protocols import ed25519
 
 PEER_ID_BYTES = 32
 SIGNATURE_BYTES = 64
@@ -101,9 +102,7 @@ class Ed25519Keyring:
         memo_key = _memo_key(author, signature, covered)
         if memo_key in self._memo:
             return True
-        try:
-            Ed25519PublicKey.from_public_bytes(author).verify(signature, covered)
-        except (InvalidSignature, ValueError):
+        if not ed25519.is_valid(author, signature, covered):
             return False
         self._memo.add(memo_key)
         return True
