@@ -29,9 +29,11 @@ from protocols.partitions.storage.layout import PEER_SPACE, Founding, read_repli
 from protocols.partitions.storage.store import DropSpace
 
 APPLY_DELAY_NS = 200 * MILLISECOND_NS
-"""Committed entries are collected for this long, and then applied in one write. No commit waits
-for that, and applying each with the next write would make every sync slower. A write that is
-made anyway takes them along after half of this time."""
+"""Committed entries are applied in one write once the store has had no write for this long. No
+commit waits for that, and applying each with the next write would make every sync slower."""
+APPLY_MOST_NS = 1500 * MILLISECOND_NS
+"""A busy store applies them after this long. A row that has changed several times by then is
+written once, and so is a page that many rows share."""
 APPLY_BYTES = 64 * 1024
 """If a log holds more than this in memory, the next write takes its entries along at once."""
 SURVEY_BYTES = 8 * 1024 * 1024
@@ -65,6 +67,8 @@ class LocalReplicas:
         self._stopped_in = 0
         """The write that records the end of the replica that stopped last."""
         self.propose_at = self._apply_at = NEVER
+        self._apply_by = NEVER
+        """Further writes postpone `_apply_at`, but not beyond this."""
         used = {PEER_SPACE}
         for record in read_replicas(context.store):
             stored = self.stored[record.replica] = StoredReplica(record, context)
@@ -272,9 +276,12 @@ class LocalReplicas:
         is_new_leader = leadership is not None and leadership.commits is None
         if is_new_leader or not log.is_cached(replica.raft.applied_index + 1):
             delay = 0  # It cannot serve before that, or much is waiting.
+        elif log.cache_bytes > APPLY_BYTES or log.fills_segment(replica.raft.applied_index):
+            delay = APPLY_DELAY_NS // 2  # A log is compacted only as far as it is applied.
         else:
-            delay = APPLY_DELAY_NS // 2 if log.cache_bytes > APPLY_BYTES else APPLY_DELAY_NS
-        self._apply_at = min(self._apply_at, now + delay)
+            delay = APPLY_MOST_NS
+        self._apply_by = min(self._apply_by, now + delay)
+        self._apply_at = min(self._apply_at, now + APPLY_DELAY_NS, self._apply_by)
 
     def write(self, now: Instant, expects_more: bool) -> None:
         """Start the next write, if one is wanted and none is under way.
@@ -289,9 +296,11 @@ class LocalReplicas:
             self.propose_at = min(self.propose_at, now)
         if self.propose_at != NEVER:
             return  # The step that proposes starts the write, with the new entries in it.
-        should_apply = self._apply_at <= now + APPLY_DELAY_NS // 2
+        should_apply = self._apply_at <= now or self._apply_by <= now + APPLY_DELAY_NS // 2
         if should_apply:
-            self._apply_at = NEVER
+            self._apply_at = self._apply_by = NEVER
+        elif self._apply_at != NEVER:
+            self._apply_at = min(now + APPLY_DELAY_NS, self._apply_by)
         for partition in self.running if should_apply else self._processed:
             if (replica := self.running.get(partition)) is not None:
                 replica.before_write(now, should_apply)

@@ -81,6 +81,10 @@ class StoredLog:
         """Return whether an entry is among the newest ones, which are kept in memory."""
         return bool(self._cache) and self._cache[0].index <= index
 
+    def fills_segment(self, index: int) -> bool:
+        """Return whether the entries after an index are as many as a segment holds."""
+        return (self._last - index) * SEGMENTS_PER_LOG >= self._parameters.log_entries
+
     def size_between(self, low: int, high: int) -> int:
         """Return the bytes in the whole segments that lie after index `low`, up to `high`."""
         size, start = 0, self._record.start_index

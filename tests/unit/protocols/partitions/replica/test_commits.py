@@ -30,6 +30,19 @@ def test_a_commit_reaches_the_rows_of_every_replica():
     assert [cluster[name].rows() for name in "abc"] == [{b"two": b"2"}] * 3
 
 
+def test_a_busy_replica_applies_seldom_but_does_apply_and_a_quiet_one_catches_up_soon():
+    cluster = Cluster("abc")
+    cluster.run(1)
+    leader, seen = cluster.leader(), set()
+    for number in range(200):
+        cluster.commit({b"key": b"%d" % number})
+        cluster.run(0.02)
+        seen.update(cluster[leader].rows().values())
+    assert 2 <= len(seen) <= 4
+    cluster.run(0.25)
+    assert cluster[leader].rows() == {b"key": b"199"}
+
+
 def test_a_commit_is_reported_only_when_a_majority_has_synced_it():
     cluster = Cluster("abc")
     cluster.run(1)
