@@ -26,6 +26,9 @@ LOOK_S = 0.05
 """A commit checks that its files are still in place, unless one has done so within this time."""
 WAL_KEEP_BYTES = 16 * 1024 * 1024
 """A longer log file is cut when it starts anew."""
+PAGE_BYTES = 2048
+"""The size of a new file's pages. Most commits change a few short rows in each of many pages, and a
+changed page is written whole. Still smaller pages cost more system calls than they save bytes."""
 BUSY_TIMEOUT_S = 1.0
 READER_WAIT_MS = 10
 """How long emptying the log waits for readers: enough for one read, but not for a snapshot."""
@@ -105,6 +108,7 @@ class Database:
         """
         if lack := lacks_for_peers():
             raise ConfigurationError(f"{lack}, and this is {sqlite3.sqlite_version}: {ADVICE}")
+        self.execute(f"PRAGMA page_size={PAGE_BYTES}")  # An existing file keeps its own.
         mode = self.execute("PRAGMA journal_mode=WAL").fetchone()[0]
         if mode != "wal":
             raise ConfigurationError(
@@ -114,7 +118,14 @@ class Database:
         self.execute("PRAGMA wal_autocheckpoint=0")
         self.execute(f"PRAGMA journal_size_limit={WAL_KEEP_BYTES}")
         self.execute("PRAGMA schema_version").fetchall()  # The first read creates the log.
-        self._log = WriteAheadLog(self.path, self.execute("PRAGMA page_size").fetchall()[0][0])
+        self._log = WriteAheadLog(self.path, self._page_bytes())
+
+    def limit_size(self, most_bytes: int) -> None:
+        """Make writes fail as on a full disk if the file would grow beyond this size."""
+        self.execute(f"PRAGMA max_page_count={most_bytes // self._page_bytes():d}").fetchall()
+
+    def _page_bytes(self) -> int:
+        return int(self.execute("PRAGMA page_size").fetchall()[0][0])
 
     def after_commit(self) -> None:
         """Checkpoint a long log, and check the files. Call it before a commit is acknowledged.

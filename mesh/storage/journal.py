@@ -173,7 +173,7 @@ class Journal:
                 "`mesh migrate`"
             )
         if page_limit is not None:
-            self._execute(f"PRAGMA max_page_count={page_limit:d}")
+            self._database.limit_size(page_limit * 4096)
         meta = {"checkpoint_base": 0, "unswept": 0, **read_meta(self._database, mesh, peer)}
         count = partial(count_in, self._database, meta)
         self.boot, self._is_unswept = count("boot"), bool(count("unswept"))

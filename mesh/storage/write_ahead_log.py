@@ -3,7 +3,7 @@
 SQLite ignores the errors of its automatic checkpoints, so the peer makes them itself. Python does
 not expose the log's length, and the file is reused instead of being cut. But every frame carries
 the salt of the log's header, which changes whenever the log starts anew. So the log has
-`WAL_PAGES` frames exactly if that frame has the header's salt.
+reached a certain frame exactly if that frame has the header's salt.
 """
 
 import contextlib
@@ -11,7 +11,7 @@ import os
 from pathlib import Path
 
 WAL_PAGES = 1000
-"""Pages in the write-ahead log before they are moved into the main file."""
+"""The length of the write-ahead log, in units of 4 KiB, at which it is moved into the main file."""
 
 _HEADER_BYTES, _HEADER_SALT_AT = 32, 16
 _FRAME_HEADER_BYTES, _FRAME_SALT_AT = 24, 8
@@ -24,7 +24,7 @@ class WriteAheadLog:
     def __init__(self, database: Path, page_bytes: int) -> None:
         database = database.resolve()
         names = database.name, f"{database.name}-wal"
-        frames_bytes = (WAL_PAGES - 1) * (_FRAME_HEADER_BYTES + page_bytes)
+        frames_bytes = (WAL_PAGES * 4096 // page_bytes - 1) * (_FRAME_HEADER_BYTES + page_bytes)
         self._salt_at = _HEADER_BYTES + frames_bytes + _FRAME_SALT_AT
         self._old_salt = b""
         with contextlib.ExitStack() as opened:
@@ -38,7 +38,7 @@ class WriteAheadLog:
             self._opened = opened.pop_all()
 
     def is_long(self) -> bool:
-        """Return whether the log has `WAL_PAGES` pages or more."""
+        """Return whether the log is as long as `WAL_PAGES` says, or longer."""
         salt = os.pread(self._file, _SALT_BYTES, self._salt_at)
         if not salt or salt == self._old_salt:
             return False

@@ -156,7 +156,7 @@ class StoreWriter:
         execute(f"PRAGMA cache_size=-{CACHE_KIB}")
         self._database.secure_delete("ON")
         if page_limit is not None:
-            execute(f"PRAGMA max_page_count={page_limit:d}").fetchall()
+            self._database.limit_size(page_limit * 4096)
 
     def _store_sync_count(self) -> None:
         if not self._syncs.is_stored:
