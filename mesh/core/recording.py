@@ -44,11 +44,11 @@ from protocols.wire import encode
 
 MAGIC = b"MESHREC\n"
 """Every segment begins with it."""
-FORMAT = 2
+FORMAT = 3
 HEAD_BYTES = 8
 LINK_BYTES = 16
 FIRST_LINK = bytes(LINK_BYTES)
-COMPRESSED_BYTES = range(32 * 1024, 64 * 1024 * 1024)
+COMPRESSED_BYTES = range(1024, 64 * 1024 * 1024)
 """Steps of such a size are compressed. That leaves more of the disk's speed to the store."""
 _IMAGE_START = b"\x92\xa5image\xc6"
 """An `Image` in MessagePack, up to the four bytes that give the length of its data."""
