@@ -22,7 +22,10 @@ def main() -> None:
         if name not in BENCHMARKS:
             parser.error(f"the page has no benchmark {name}; it has {', '.join(BENCHMARKS)}")
         if COLLECTIONS in BENCHMARKS[name].arguments and not given.collections:
-            parser.error(f"{name} needs --collections; name the other benchmarks to leave it out")
+            if given.names:
+                parser.error(f"{name} needs --collections")
+            sys.stderr.write(f"{name}: keeps its saved results, because it needs --collections\n")
+            names = [it for it in names if it != name]
     if failed := [it for it in names if not measuring.measure(it, RESULTS, given.collections)]:
         sys.exit(f"The other results are saved. Run these again: {' '.join(failed)}")
     if given.only != "measure":

@@ -24,10 +24,12 @@ async def work(url: str) -> None:
     await asyncio.Event().wait()
 
 
+async def ignore(error: Exception) -> None:
+    """Say nothing of the connections that are refused while the server starts."""
+
+
 async def start(url: str, count: str) -> None:
-    connection = await nats.connect(
-        url, reconnect_time_wait=0.2, error_cb=lambda _: asyncio.sleep(0)
-    )
+    connection = await nats.connect(url, reconnect_time_wait=0.2, error_cb=ignore)
     began = time.monotonic()
     await connection.jetstream().add_stream(
         name="WORK",
