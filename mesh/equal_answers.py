@@ -120,7 +120,7 @@ def _usual_width(character: str) -> str:
 
 
 def _spaced(line: str) -> str:
-    """Its indentation, and its words with one blank between them."""
+    """Return a line with its indentation, and with one blank between its words."""
     words = line.split()
     if not words:
         return ""

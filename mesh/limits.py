@@ -210,7 +210,7 @@ def _follow(data: bytes, levels: int) -> int:
 
 
 def _levels_followed() -> int:
-    """How many levels the library passes over before it gives up, wherever it is called."""
+    """Return how many levels of nesting the library skips before it gives up."""
     least, most = DEPTH_LIMIT, 1 << 16
     while most - least > 1:
         middle = (least + most) // 2
@@ -245,7 +245,7 @@ def _check_depth(data: bytes, around: int) -> None:
 
 
 def _sizes() -> bytes:
-    """By its first byte, how many bytes an item has that always has as many; 0 for others."""
+    """Return the size of each fixed-size item by its first byte, and 0 for other items."""
     sizes = bytearray(256)
     for first in (*range(0x81), 0x90, *range(0xC0, 0xC4), *range(0xE0, 0x100)):
         sizes[first] = 1
@@ -297,7 +297,7 @@ def _check_items(data: bytes) -> None:
 
 
 def is_whole(data: bytes, most: int | None = None) -> bool:
-    """Whether bytes are one value in MessagePack, of at most so many levels, or however deep.
+    """Return whether bytes are one MessagePack value, nested at most `most` levels if given.
 
     For what was written before there was a limit of depth: no decoder follows it everywhere,
     and all peers must say the same. It takes some ten times as long as decoding.
@@ -333,7 +333,7 @@ def is_whole(data: bytes, most: int | None = None) -> bool:
 
 
 def _end_of(data: bytes, place: int) -> int:
-    """Where an item that is no list or object ends."""
+    """Return where an item that is no list or object ends."""
     first = data[place]
     if first not in _LENGTHS:
         return place + _SIZES[first]

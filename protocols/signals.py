@@ -118,12 +118,12 @@ def takes_replicas(member: MemberUp) -> bool:
 
 
 def host_of(door: str) -> str:
-    """The host of a door such as ``tcp://host:port``."""
+    """Return the host of an address such as ``tcp://host:port``."""
     return door.rpartition("://")[2].rpartition(":")[0] or door
 
 
 def zone_of(labels: Iterable[str], prefix: str = ZONE_LABEL) -> str:
-    """The zone that a peer's labels name, or "". With `HOME_ZONE_LABEL`, the home zone."""
+    """Return the zone that a peer's labels name, or "". `HOME_ZONE_LABEL` gives the home zone."""
     zones = [label for label in labels if label.startswith(prefix)]
     return min(zones, default="")[len(prefix) :]
 

@@ -136,13 +136,13 @@ class Trust:
         return name if name in self._kept else None
 
     def lacking(self, theirs: Iterable[bytes]) -> Iterator[Signed]:
-        """The statements that somebody who keeps these does not."""
+        """Yields the statements that are missing from another peer's list."""
         if self._kept:
             known = dict.fromkeys(theirs)
             yield from (envelope for name, envelope in self._kept.items() if name not in known)
 
     def verify(self, encoded: bytes, wall_ns: int, keyring: Keyring) -> Credential:
-        """The peer credential at the end of a chain that holds now, and is not revoked.
+        """Verifies that a chain is valid now and not revoked, and returns its peer credential.
 
         Raises:
             CredentialRefused: with the first reason found.
@@ -154,7 +154,7 @@ class Trust:
         return credential
 
     def refusal(self, encoded: bytes) -> Revoked | None:
-        """What was revoked of a chain; its signatures and times are not looked at."""
+        """Returns what was revoked of a chain, without checking its signatures and times."""
         if not self._envelopes:
             return None  # nothing was revoked, in this mesh
         try:
@@ -182,15 +182,15 @@ class Trust:
         return None
 
     def is_issuer_revoked(self, issuer: Credential) -> bool:
-        """Whether what this issuer signed counts no more."""
+        """Returns whether an issuer was revoked, so that its signatures no longer count."""
         return self.is_issuer_key_revoked(issuer.subject) or (b"", issuer.serial) in self._serials
 
     def is_issuer_key_revoked(self, key: bytes) -> bool:
-        """Whether a root has revoked a key, so that no appointment of it counts."""
+        """Returns whether a root has revoked a key, so that no appointment of it counts."""
         return key in self._issuers_revoked
 
     def is_by_revoked_issuer(self, said: Statement) -> bool:
-        """Whether the issuer's credential that a statement carries has been revoked by a root.
+        """Returns whether a root has revoked the issuer's credential that a statement carries.
 
         `judge` must not depend on this. A peer that has acted on a revocation cannot take it back,
         so all others have to accept it too, even if they learned of its issuer's revocation first.
@@ -202,7 +202,7 @@ class Trust:
     # Taking statements.
 
     def judge(self, said: Statement, author: bytes, keyring: Keyring) -> Verdict:
-        """What `take` would say of a statement; nothing changes."""
+        """Returns the verdict that `take` would give on a statement, without changing anything."""
         verdict = self._weigh(said, author, keyring)
         if verdict is not Verdict.NEW:
             return verdict
@@ -366,7 +366,7 @@ def _naming_id(credential: Credential) -> bytes:
 
 
 def _age(credential: Credential) -> tuple[int, bytes]:
-    """Which of two credentials of one issuer is the newer; the same for everybody."""
+    """Returns a sort key by which all peers agree on an issuer's newest credential."""
     return credential.not_before_s, encode(credential)
 
 

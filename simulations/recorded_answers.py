@@ -26,12 +26,12 @@ class Answers:
     """What the keyring, the entropy and the store answered in the step that is replayed."""
 
     def __init__(self) -> None:
-        """Nothing is answered yet; `left` is filled for each step."""
+        """Begin without answers. `left` is filled for each step."""
         self.left: deque[Answer] = deque()
         self.missed = ""
 
     def next(self, wanted: type[A]) -> A:
-        """The next answer, where it is of the wanted kind."""
+        """Return the next recorded answer, if it is of the wanted kind."""
         answer = self.left.popleft() if self.left else None
         if isinstance(answer, ReadFailed):
             raise StorageCorrupt(answer.message)
@@ -52,7 +52,7 @@ class ReplayedKeyring:
         self._answers = answers
 
     def sign(self, domain: str, body: bytes) -> bytes:
-        """The recorded signature."""
+        """Return the recorded signature."""
         return self._answers.next(Signed).data
 
     def __reduce__(self) -> tuple[Callable[[str], object], tuple[str]]:
@@ -66,7 +66,7 @@ class ReplayedEntropy:
         self._answers = answers
 
     def __call__(self, size: int) -> bytes:
-        """The recorded secret bytes."""
+        """Return the recorded secret bytes."""
         return self._answers.next(Drew).data
 
     def __reduce__(self) -> tuple[Callable[[str], object], tuple[str]]:

@@ -169,7 +169,7 @@ MILD_DELAY_MS = 10
 
 
 def _is_mild(fault: Fault) -> bool:
-    """Whether every frame still arrives, and in good time."""
+    """Returns whether every frame still arrives, and in good time."""
     return (
         isinstance(fault, Conditions)
         and not fault.loss
@@ -180,7 +180,7 @@ def _is_mild(fault: Fault) -> bool:
 
 
 def _holds_nobody_up(faults: tuple[Fault, ...]) -> bool:
-    """Whether links always work and no process is ever held up, though some may die.
+    """Returns whether links always work and no process is ever held up, though some may die.
 
     Who leaves for good is drained first, and refuses all that is meant for it meanwhile.
     """
@@ -211,12 +211,12 @@ def _loss_checker(plan: Plan) -> LossesAreSeenAtOnce:
 
 
 def _is_peaceful(plan: Plan) -> bool:
-    """Whether nobody is ever held up, cut off or stopped."""
+    """Returns whether nobody is ever held up, cut off or stopped."""
     return all(isinstance(fault, Slow) or _is_mild(fault) for fault in plan.faults)
 
 
 def _has_only_slow_disks(plan: Plan) -> bool:
-    """Whether some disks are slow, and nothing else is wrong."""
+    """Returns whether some disks are slow, and nothing else is wrong."""
     faults = [fault for fault in plan.faults if not _is_mild(fault)]
     are_disks = all(isinstance(it, DiskTrouble) and it.kind == "slow" for it in faults)
     return bool(faults) and are_disks and not plan.scenario.liars
@@ -226,7 +226,7 @@ LOSS_BORNE = 0.1
 
 
 def _hears_everybody(plan: Plan) -> bool:
-    """Whether nobody is ever held up, cut off or stopped, though some frames may be lost."""
+    """Returns whether nobody is ever held up, cut off or stopped. Frames may be lost."""
     return all(
         isinstance(fault, Slow)
         or (
@@ -239,7 +239,7 @@ def _hears_everybody(plan: Plan) -> bool:
 
 
 def _can_fail(plan: Plan) -> bool:
-    """Whether a task may fail without anybody's fault."""
+    """Returns whether a task may fail without anybody's fault."""
     sick = plan.scenario.behaviour
     harm = sick.failing or sick.hanging or sick.crashing or sick.garbled or sick.slow
     harm = harm or plan.scenario.agents.poison or plan.scenario.runs.is_any
@@ -252,7 +252,7 @@ def _can_fail(plan: Plan) -> bool:
 
 
 def _may_run_anywhere(plan: Plan) -> bool:
-    """Whether each task may run at each peer, and each peer is well."""
+    """Returns whether each task may run at each peer, and each peer is well."""
     scenario = plan.scenario
     load, agents = scenario.load, scenario.agents
     if scenario.quotes.is_any:
@@ -262,13 +262,13 @@ def _may_run_anywhere(plan: Plan) -> bool:
 
 
 def _is_poison_clear(plan: Plan) -> bool:
-    """Whether one task at most ends processes, and nobody is stopped or cut off."""
+    """Returns whether one task at most ends processes, and nobody is stopped or cut off."""
     is_harmless = plan.scenario.agents.poison <= 1 and not plan.scenario.behaviour.crashing
     return is_harmless and _is_peaceful(plan)
 
 
 def checkers_of(plan: Plan) -> tuple[Checker, ...]:
-    """The checkers for a run of this plan, beside those that the run consults itself."""
+    """Returns the checkers for a run of this plan, beside those that the run consults itself."""
     liars = plan.scenario.liars
     away = Crash | Pause | Cut | Partition | Restore | Lose | Blackout | Revoke | Roam
     is_somebody_away = any(isinstance(fault, away) for fault in plan.faults)
@@ -559,7 +559,7 @@ class Run:
         return self._report(world.finish())
 
     def _start_peers(self) -> None:
-        """All at once, or as the scenario says."""
+        """Starts the peers, all at once or as the scenario says."""
         world, scenario = self.world, self.plan.scenario
         spares = scenario.spares
         start, rng = scenario.start, random.Random(f"{scenario.name} {self.plan.seed} start")
@@ -581,7 +581,7 @@ class Run:
         world.run(round((start.within_ms + start.agents_ms) * MILLISECOND_NS))
 
     def _serve(self) -> None:
-        """Until every client has its answers, or nothing ends any more.
+        """Runs until every client has its answers, or no more tasks end.
 
         How long that takes is the scenario's: a skill that only two slow peers host is
         busy for minutes. What must not be is that the mesh stands still.
@@ -596,14 +596,14 @@ class Run:
             self.world.run_until(are_served, STALLED_NS, 250 * MILLISECOND_NS)
 
     def _ask_for_untold_ends(self) -> None:
-        """An end that was committed just before a failover is told only to whoever asks."""
+        """Asks for open tasks, since an end just before a failover is reported only on request."""
         world = self.world
         if (tasks := self.accepted.open_tasks(world)) and world.homes:
             world.homes[0].submit(AttachTasks(ATTACH_REQUEST, tuple(tasks)))
             world.run_until(lambda: not self.accepted.open_tasks(world), ATTACHED_NS, SECOND_NS)
 
     def _is_whole(self) -> bool:
-        """Whether all peers run idle and see each other, and every partition has a leader."""
+        """Returns whether all peers are idle and see each other, and all partitions are led."""
         world = self.world
         peers = [peer for peer in world.peers if peer.core is not None]
         return world.promises.is_led() and all(
@@ -615,7 +615,7 @@ class Run:
         )
 
     def _is_busy(self) -> bool:
-        """Whether tasks go on, or may do so once their partition has a leader."""
+        """Returns whether tasks go on, or may do so once their partition has a leader."""
         cores = (peer.core for peer in self.world.honest if peer.core is not None)
         return not self.world.promises.is_led() or any(core.tasks.kept_undecided for core in cores)
 

@@ -250,7 +250,7 @@ def load_scenario(path: Path) -> Scenario:
 
 
 def read_file(path: Path) -> bytes:
-    """What the file of a scenario or a plan holds.
+    """Read the file of a scenario or a plan.
 
     Raises:
         OSError: there is no such file, or it cannot be read.
@@ -279,7 +279,7 @@ def _named() -> Iterator[Scenario]:
 
 
 def _electors_scenario(name: str) -> Scenario:
-    """Many ballots and orders over bad links, and little else."""
+    """Return a scenario with many ballots and orders over bad links, and little else."""
     return Scenario(
         name=f"byzantine-{name}",
         summary=f"One liar among the electors: {LIES[name]}.",
@@ -312,5 +312,5 @@ SCENARIOS: dict[str, Scenario] = {scenario.name: scenario for scenario in _named
 
 
 def unmet(scenario: Scenario, coverage: Mapping[str, int]) -> tuple[str, ...]:
-    """What a scenario promises to meet and never met, in the coverage of a whole sweep."""
+    """Return what a scenario must cover, but a whole sweep has never met."""
     return tuple(what for what in scenario.must_meet if not coverage.get(what))

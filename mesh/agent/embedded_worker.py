@@ -196,7 +196,7 @@ class HostedAgent:
             self._worker.leave()
 
     def close(self, deadline: float) -> None:
-        """After `leave`, wait for running attempts until a monotonic time, and disconnect."""
+        """Wait after `leave` for running attempts, until a monotonic time, and disconnect."""
         try:
             for worker in self._workers():
                 worker.ended.wait(min(deadline - time.monotonic(), threading.TIMEOUT_MAX))

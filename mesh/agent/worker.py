@@ -282,7 +282,7 @@ class Worker:
     # The port of contexts.
 
     def secret(self, name: str) -> str:
-        """The value of a secret."""
+        """Return the value of a secret."""
         return vault.secret(name)
 
     def send(self, message: LocalMessage) -> None:
@@ -313,7 +313,7 @@ class Worker:
         return self._loop.runs_here
 
     def parking(self, job: int) -> "Parking":
-        """Where a job stands with its slot; on the loop only."""
+        """Return the object that tracks whether a job holds its slot or has parked."""
         if job not in self._parkings:
             from mesh.agent.jobs.parking import Parking
 
@@ -369,7 +369,7 @@ class Worker:
 
     @contextlib.asynccontextmanager
     async def _wait_elsewhere(self, job: int) -> AsyncIterator[None]:
-        """The same for a plain handler that runs a loop of its own in its thread."""
+        """Wait without a slot, in a plain handler that runs its own loop in its thread."""
         from anyio.to_thread import run_sync
 
         self.run_on_loop(job, partial(self._begin_wait, job))
@@ -627,7 +627,7 @@ class Worker:
     # On any thread.
 
     def _forget(self, job: int) -> None:
-        """A job has ended; one that ends while parked has no slot to give back."""
+        """Forget a job that has ended. A parked one has no slot to give back."""
         runner = self._runner_of.pop(job)
         self._on_loop.pop(job, None)
         self._scopes.pop(job, None)
@@ -642,7 +642,7 @@ class Worker:
             self._finish()
 
     def _has_no_attempts(self) -> bool:
-        """Nobody waits for a quote handler that has been told to stop."""
+        """Return whether all jobs have ended, apart from quotes that were told to stop."""
         return self._runner_of.copy().keys() <= self._late_quotes
 
     def _finish(self) -> None:
@@ -712,7 +712,7 @@ def _check_interpreter(agent: Agent, target: str, chosen: str) -> None:
 
 
 def main() -> None:
-    """The command line of a worker."""
+    """Parse a worker's command line, and run the worker."""
     import argparse
 
     parser = argparse.ArgumentParser(prog="python -m mesh.agent.worker", description=__doc__)

@@ -35,7 +35,7 @@ class Verb:
         self.remote = remote
 
     def load(self) -> Callable[..., None]:
-        """The function, for which its module is imported."""
+        """Import the command's module, and return its function."""
         module = import_module(f"mesh.cli.{self._module}")
         function: Callable[..., None] = getattr(module, self._function)
         return function

@@ -122,7 +122,7 @@ class Bell(Protocol):
     """Wakes whoever waits for something to change."""
 
     def set(self) -> object:
-        """It has changed."""
+        """Signals a change to whoever waits."""
 
 
 class Submission:
@@ -323,7 +323,7 @@ class Awaited:
         self._has_come = has_come
 
     def __call__(self) -> object:
-        """Whether it has come."""
+        """Returns whether the awaited answer has come."""
         return self._has_come()
 
 
@@ -334,7 +334,7 @@ class Relay:
         self._other = other
 
     def set(self) -> None:
-        """It has changed."""
+        """Passes the signal of a change on to the other bell."""
         ring(self._other)
 
 
@@ -406,7 +406,7 @@ class ClientCore:
         full."""
 
     def __getstate__(self) -> NoReturn:
-        """Clients, and the handles that hold them, stay in their process."""
+        """Refuses pickling, because clients and their handles stay in their process."""
         raise TypeError(
             "clients and their handles cannot be pickled: pass `handle.id` to the other process, "
             "open a client there, and call `client.handle(id)`"
@@ -455,7 +455,7 @@ class ClientCore:
     def order(
         self, skill: SkillLike, options: Options, *, collect: bool, awaited: bool = False
     ) -> Submission:
-        """What the tasks of a call or map have in common; its deadline begins now.
+        """Returns what the tasks of a call or map have in common, and starts their deadline.
 
         `awaited`: whoever wants them awaits their ends, unless the options say otherwise.
 
@@ -471,7 +471,7 @@ class ClientCore:
         return self._run
 
     def new_key(self) -> str:
-        """An idempotency key that nobody has used, in a partition that the home peer reaches."""
+        """Returns an unused idempotency key, in a partition that the home peer reaches."""
         return self._drawn(next(self._numbers), self._hint)
 
     def _drawn(self, number: int, hint: str, is_deep: bool = False) -> str:
@@ -481,7 +481,7 @@ class ClientCore:
         return f"{self._run}{NUMBER_MARK if is_deep else '/'}{number}{DRAWN_MARK}{hint}"
 
     def entry(self, order: Submission, index: int, input: msgspec.Raw, key: str = "") -> ClientTask:
-        """A new task, not yet submitted; without a `key` it gets one when it is sent."""
+        """Creates a task that is not yet submitted. Without a `key`, it gets one when sent."""
         number = next(self._numbers)
         weight_us = round(order.options.weight * 1_000_000)
         entry = ClientTask(order, index, number, key, input, weight_us)
@@ -489,13 +489,13 @@ class ClientCore:
         return entry
 
     def follow(self, order: Submission, task: str) -> ClientTask:
-        """An entry for a task that exists already; `submit` asks for its outcome."""
+        """Creates an entry for an existing task, for which `submit` asks the outcome."""
         entry = ClientTask(order, 0, next(self._numbers), "", NIL, 0)
         entry.id, entry.is_shared, entry.is_followed = task, True, True
         return entry
 
     def like(self, entry: ClientTask) -> ClientTask:
-        """An entry of this core for the same task as an entry of another core."""
+        """Creates an entry in this core for the same task as another core's entry."""
         if entry.is_followed or entry.is_detached or entry.local_at is not None:
             return self.follow(entry.order, entry.id)
         # The same key is the same task, for another connection, too.
@@ -506,7 +506,7 @@ class ClientCore:
     def mapped(
         self, order: Submission, index: int, inputs: Mapping[str, Any], key: str
     ) -> ClientTask:
-        """The task of one of many inputs; one that cannot travel is refused in its place.
+        """Creates the task for one of many inputs, refused if that input cannot be sent.
 
         Raises:
             TypeError: it holds something of a type that cannot travel.
@@ -548,13 +548,13 @@ class ClientCore:
         return is_new and self._refusals >= FULL_REFUSALS and not self.is_alone
 
     def knows(self, entries: Iterable[ClientTask]) -> bool:
-        """Whether it waits for all of these that have not ended; it does, but after a fork."""
+        """Returns whether it awaits all of these that are open, which a fork can change."""
         if not self._was_forked:
             return True
         return all(entry.outcome is not None or entry.number in self._live for entry in entries)
 
     def resume(self, entries: Iterable[ClientTask]) -> None:
-        """Somebody waits for these; they are submitted anew where a fork has set them aside."""
+        """Awaits these tasks again, and resubmits those that a fork has set aside."""
         lost = [e for e in entries if e.outcome is None and e.number not in self._live]
         for entry in lost:
             self._live[entry.number] = entry
@@ -563,7 +563,7 @@ class ClientCore:
         self._submit_alike(lost)
 
     def attach(self, entry: ClientTask) -> None:
-        """Somebody waits for a task. If it is detached, the peer is asked to report its end."""
+        """Awaits a task. If it is detached, the peer is asked to report its end."""
         neighbours = entry.neighbours or []
         for each in filter(None, [alive() for alive in neighbours]):
             each.neighbours = None
@@ -591,7 +591,7 @@ class ClientCore:
         self._refuse_denied()
 
     def drop(self, question: Question) -> None:
-        """Nobody waits for its answer any more: its peer is told, and it is not asked again."""
+        """Withdraws a request whose answer nobody awaits, and tells its peer."""
         if self._asked.pop(question.request, None) is not None and self._is_connected:
             self._send(withdrawal(next(self._requests), question.request))
 
@@ -631,7 +631,7 @@ class ClientCore:
         self._send(Ping(request=next(self._requests)))
 
     def forget(self, entries: Iterable[ClientTask]) -> None:
-        """Nobody waits for these any more; they run on."""
+        """Stops waiting for these tasks, which go on running."""
         for entry in entries:
             if entry.outcome is None:
                 entry.outcome = Refused(
@@ -648,7 +648,7 @@ class ClientCore:
             self._by_id[entry.id] = others
 
     def give_up(self, entry: ClientTask, reason: str = "its caller no longer waits") -> None:
-        """Nobody will know how this one ends: it is stopped, unless its key is the caller's."""
+        """Stops waiting for a task, and cancels it unless its key is the caller's."""
         if entry.outcome is not None:
             return
         self.forget([entry])
@@ -668,7 +668,7 @@ class ClientCore:
             entry.is_unwanted = False
 
     def until(self, entry: ClientTask) -> float | None:
-        """When waiting for a task is over, whatever peers say; None for no such time."""
+        """Returns when the wait for a task ends, whatever peers say, or None if it does not."""
         order = entry.order
         if entry.is_detached:
             return None  # It may have ended in time, long before anybody asked.
@@ -681,12 +681,12 @@ class ClientCore:
         return max(latest, order.sent_at) + GRACE_S
 
     def is_overdue(self, entry: ClientTask) -> bool:
-        """Whether its time is up, and no peer has said how it ended."""
+        """Returns whether a task's time is up, and no peer has said how it ended."""
         latest = self.until(entry) if entry.outcome is None else None
         return latest is not None and self.clock() >= latest
 
     def is_late(self, order: Submission) -> bool:
-        """Whether the deadline of its tasks is over."""
+        """Returns whether the deadline of a submission's tasks has passed."""
         return order.deadline is not None and self.clock() >= order.deadline
 
     def expire_all(self, entries: Iterable[ClientTask]) -> None:
@@ -735,7 +735,7 @@ class ClientCore:
         return is_forged
 
     def forked(self, run: str) -> None:
-        """This is a copy in a new process. What its parent waits for is not submitted here."""
+        """Resets this core in a forked process, which must not submit its parent's tasks."""
         self._run = run
         self._was_forked = True
         self._live.clear()
@@ -751,12 +751,12 @@ class ClientCore:
         return bool(self._outgoing)
 
     def take_outgoing(self) -> bytes:
-        """What is to be sent now."""
+        """Takes the bytes that are waiting to be sent."""
         outgoing, self._outgoing = self._outgoing, []
         return outgoing[0] if len(outgoing) == 1 else b"".join(outgoing)
 
     def disconnected(self) -> None:
-        """The connection is gone; all that is unfinished waits for the next one."""
+        """Notes that the connection is gone, and keeps all unfinished work for the next one."""
         self._is_connected = False
         self._outgoing.clear()
         for entry in itertools.chain.from_iterable(self._submitted.values()):
@@ -772,7 +772,7 @@ class ClientCore:
         self.rejection = None
 
     def connected(self, peer: str = "", hint: str = "") -> None:
-        """A new connection is up: everything unfinished is submitted, and asked, again.
+        """Submits all unfinished tasks and requests again on a new connection.
 
         `peer` is the id of whoever is at its other end, and `hint` is from its welcome.
         """
@@ -799,7 +799,7 @@ class ClientCore:
                 question.take(Refused(OUTCOME_UNKNOWN, UNKNOWN))
 
     def due(self) -> float | None:
-        """The monotonic time at which `resubmit` is wanted, or None."""
+        """Returns the monotonic time at which `resubmit` is wanted, or None."""
         return self._delayed[0][0] if self._delayed else None
 
     def resubmit(self, now: float) -> None:
@@ -849,7 +849,7 @@ class ClientCore:
             self._look_elsewhere(self._turned_away[1])
 
     def _look_elsewhere(self, error: Refused) -> bool:
-        """Another home is wanted once this one has ended what it took: it runs nothing twice."""
+        """Asks for another peer once this one has ended what it took, so nothing runs twice."""
         is_asked = any(not question.is_repeatable for question in self._asked.values())
         if self._by_id or self._submitted or is_asked:
             return False
@@ -857,7 +857,7 @@ class ClientCore:
         return True
 
     def stay(self) -> None:
-        """All peers are full: the home that it has is asked for a while before another one is."""
+        """Keeps asking the present peer for a while, because all peers are full."""
         self.rejection = None
         self._refusals = -FULL_PATIENCE
 
@@ -975,7 +975,7 @@ class ClientCore:
         heapq.heappush(self._delayed, (self.clock() + seconds, stop.request, stop))
 
     def _give_up(self, error: Refused) -> None:
-        """What ends every connection is not sent again, nor what was sent beside it."""
+        """Fails the requests that keep ending connections, and those sent beside them."""
         self._hung_up = 0
         for entries in list(self._submitted.values()):
             for entry in entries:
@@ -1194,7 +1194,7 @@ class ClientCore:
                 self._send(Attach(request=request, tasks=tasks))
 
     def _wait_ms(self, entry: ClientTask) -> int:
-        """How long the peer may hold a submission that is sent now; notes the time for that."""
+        """Returns how long the peer may hold a submission that is sent now, and notes the time."""
         order = entry.order
         patience = order.options.patience
         if entry.id or (order.deadline is None and not patience):
@@ -1239,18 +1239,18 @@ def _described(unwanted: _Stop | ClientTask) -> str:
 
 
 def _waits_for_rate(entries: list[ClientTask]) -> bool:
-    """A new call is refused instead, and tasks that were accepted before are followed by id."""
+    """Returns whether to wait out a rate limit. New and already accepted calls do not."""
     is_new_call = entries[0].order.is_single and not entries[0].is_elsewhere
     return not (is_new_call or all(entry.id for entry in entries))
 
 
 def _is_unbound(entry: ClientTask) -> bool:
-    """Whether its key is the client's own, and no peer can have accepted it under that key."""
+    """Returns whether a task's key is the client's own, and no peer can have accepted it."""
     return not (entry.is_shared or entry.is_elsewhere)
 
 
 def advice_for(entry: ClientTask) -> str:
-    """What the caller of a task that may have been accepted can do."""
+    """Tells the caller of a task that may have been accepted what it can do."""
     if entry.local_at is not None:
         return (
             f"{MAYBE_ACCEPTED} in the local store of peer {entry.local_at}; once that peer has "

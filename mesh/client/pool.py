@@ -38,7 +38,7 @@ class PooledClient(AsyncClient):
 
     @contextlib.asynccontextmanager
     async def timeout(self, seconds: float) -> AsyncIterator[None]:
-        """Like `asyncio.timeout`, but starts again while the peer's data moves on a slow line."""
+        """Times out like `asyncio.timeout`, but not while data moves on a slow line."""
         core, loop = self._transport.usable().core, asyncio.get_running_loop()
         latest = core.clock() + PROGRESS_S
         timer: asyncio.TimerHandle

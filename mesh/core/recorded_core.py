@@ -98,7 +98,7 @@ class RecordedKeyring:
         self._tape = tape
 
     def sign(self, domain: str, body: bytes) -> bytes:
-        """The signature of `body` under `domain`."""
+        """Returns the signature of `body` under `domain`."""
         signature = self._sign(domain, body)
         if self._tape.entries is not None:
             self._tape.entries.append((_SIGNED, signature))
@@ -117,7 +117,7 @@ class RecordedEntropy:
         self._tape = tape
 
     def __call__(self, size: int) -> bytes:
-        """So many secret bytes."""
+        """Returns so many secret bytes, and records them."""
         data = self._entropy(size)
         if self._tape.entries is not None:
             self._tape.entries.append((_DREW, data))
@@ -268,7 +268,7 @@ class RecordedCore:
             self._tape.is_in_step = False
 
     def deadline(self) -> Instant | None:
-        """When `wake` is wanted."""
+        """Returns when `wake` is to be called."""
         entries, is_due = self._tape.entries, self._now.monotonic_ns - self._closed_at >= EARLY_NS
         if is_due and entries and entries[-1][0] == _TOOK:
             self._guard(self._end_block)
@@ -288,14 +288,14 @@ class RecordedCore:
         return self._core.has_proposals
 
     def take_records(self) -> tuple[StepRecord, ...]:
-        """The records to write."""
+        """Takes the records that have to be written."""
         records = self._core.take_records()
         if records:
             self._records += records
         return records
 
     def recorded(self, number: int) -> None:
-        """They are durable up to `number`."""
+        """Notes that the records up to `number` are durable."""
         entries = self._tape.entries
         if entries is not None:
             entries.append((_RECORDED, number))
@@ -304,7 +304,7 @@ class RecordedCore:
         self._core.recorded(number)
 
     def take_outward(self) -> list[Outward]:
-        """What may leave."""
+        """Takes the output that may leave the peer now."""
         tape = self._tape
         if tape.entries is not None:
             tape.entries.append((_TOOK,))  # Before the signatures of what leaves through a relay.
@@ -341,7 +341,7 @@ class RecordedCore:
         return self._guard(self._begin_segment)
 
     def _guard(self, action: Callable[[], None]) -> bool:
-        """Whatever fails here ends the recording for a while, and never the peer."""
+        """Runs an action whose failure suspends the recording, and never stops the peer."""
         try:
             action()
             reason = self._sink.failure

@@ -298,7 +298,7 @@ PARTITION_NEWS = frozenset(
 
 
 def route(event: msgspec.Struct) -> list[Routed]:
-    """What follows for which machines from an event of one of them."""
+    """Return the inputs that one machine's event gives to other machines."""
     kind = type(event)
     if (takers := TAKERS.get(kind)) is not None:
         return [(name, event) for name in takers]

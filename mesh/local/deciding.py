@@ -213,7 +213,7 @@ class Decision(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
 
 def decision_of(answer: Any) -> Decision:
-    """The decision in a peer's answer."""
+    """Return the decision in a peer's answer."""
     return msgspec.convert(answer, Decision)
 
 
@@ -294,7 +294,7 @@ def wanted(
     deadline: Duration | None = None,
     independent: bool = False,
 ) -> tuple[dict[str, Any], float]:
-    """The arguments of the verb ``decide``, and for how many seconds an answer is waited for.
+    """Return the arguments of the request ``decide``, and the seconds to wait for its answer.
 
     Raises:
         TypeError: neither a skill's name nor a decorated function.

@@ -403,7 +403,7 @@ def moment_of(name: str, given: datetime | str | float) -> float:
 
 
 def checked_count(name: str, count: int) -> int:
-    """How many of something there may be.
+    """Checks an option that counts something, and returns it.
 
     Raises:
         TypeError, ValueError: it is no whole number from 1 on.
@@ -414,7 +414,7 @@ def checked_count(name: str, count: int) -> int:
 
 
 def typed(name: str, value: Any, kind: type[T]) -> T:
-    """What was given under a name, as it travels: who sends other types is hung up on.
+    """Converts an option to the type that is sent, because a peer hangs up on other types.
 
     Raises:
         TypeError, ValueError: it stands for nothing of that type.
@@ -448,7 +448,7 @@ _NUMBERS: dict[str, type] = {
 
 
 def backoff_of(given: Backoff | Duration) -> Backoff:
-    """A backoff that can travel; a duration stands for waits that are all the same.
+    """Returns a backoff that can be sent. A duration stands for waits of equal length.
 
     Raises:
         TypeError: it is neither.
@@ -470,7 +470,7 @@ def backoff_of(given: Backoff | Duration) -> Backoff:
 
 
 def exclusive_key(given: bool | str) -> str | None:
-    """The key of exclusive tasks as it travels.
+    """Returns the key of exclusive tasks in the form that is sent.
 
     Raises:
         ValueError: an empty text, or one that is too long.
@@ -486,7 +486,7 @@ def exclusive_key(given: bool | str) -> str | None:
 
 
 def labels(given: str | Iterable[str]) -> tuple[str, ...]:
-    """Labels as they travel: sorted, each once. A text is one label.
+    """Returns labels sorted and without duplicates. A text is one label.
 
     Raises:
         TypeError: one is no text.
@@ -527,17 +527,17 @@ def _digits(value: object) -> object:
 
 
 def timeout_ms(timeout: Duration | None) -> int:
-    """A timeout as it travels, where 0 means none: one that is over already is the shortest."""
+    """Converts a timeout to milliseconds. 0 means none, so an elapsed one becomes the shortest."""
     return 0 if timeout is None else max(1, milliseconds(seconds_left("timeout", timeout)))
 
 
 def milliseconds(seconds: float) -> int:
-    """Whole milliseconds, rounded up so that a wish for a short time is not a wish for none."""
+    """Converts seconds to whole milliseconds, rounding up so that a short time is not 0."""
     return -int(-seconds * 1000 // 1)
 
 
 def remaining_ms(deadline: float | None, clock: Callable[[], float] = time.monotonic) -> int:
-    """Milliseconds until an instant of a clock; 0 for None, and at least 1 otherwise."""
+    """Returns the milliseconds until a deadline: 0 for None, and otherwise at least 1."""
     if deadline is None:
         return 0
     return max(1, milliseconds(deadline - clock()))
@@ -551,7 +551,7 @@ SkillLike = str | Callable[..., Any]
 
 
 def skill_named(skill: SkillLike) -> tuple[str, str]:
-    """The name and the version ("" for the highest) of what a caller gave as a skill.
+    """Returns the name and the version ("" for the highest) of the skill that a caller gave.
 
     Raises:
         TypeError: neither text nor a function decorated with ``@agent.skill``.
@@ -566,7 +566,7 @@ def skill_named(skill: SkillLike) -> tuple[str, str]:
 
 
 def script_of(skill: SkillLike) -> list[int]:
-    """The marks of the script that defines a function; none for a skill's name."""
+    """Returns the marks of the script that defines a function, or none for a skill's name."""
     return getattr(getattr(skill, "__mesh_skill__", None), "script", [])
 
 
@@ -583,7 +583,7 @@ def refuse_unnamed(args: tuple[Any, ...]) -> None:
 
 
 def reader_of(skill: SkillLike) -> ReadValue | None:
-    """What makes of a plain value what the function returns; None for a skill's name.
+    """Returns a converter to the function's return type, or None for a skill's name.
 
     It raises `msgspec.ValidationError` where the value does not fit.
     """

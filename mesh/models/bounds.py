@@ -138,7 +138,7 @@ def _attached(value: Any) -> int:
 
 
 def _size(value: Any) -> int:
-    """The bytes of a value with the punctuation that JSON gives it, images aside."""
+    """Returns the bytes of a value with the punctuation that JSON gives it, images aside."""
     if isinstance(value, Mapping):
         if value.get("type", value.get("kind")) in _IMAGES:
             return IMAGE_TOKENS

@@ -159,7 +159,7 @@ class Meter:
 
     @contextmanager
     def reserved_sync(self) -> Iterator[None]:
-        """Is `reserved` for a ``with`` block. It blocks only if the meter `is_limited`."""
+        """Does what `reserved` does, in a ``with`` block. It blocks only if `is_limited`."""
         with ExitStack() as stack:
             if (reservation := stack.enter_context(self._one_try())) and self.is_limited:
                 stack.enter_context(reservation)

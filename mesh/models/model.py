@@ -254,7 +254,7 @@ class Model:
     async def _prepare(
         self, request: dict[str, Any], structure: Structure | None, context: Context | None
     ) -> Exchange:
-        """`_exchange`, off the event loop if a schema needs the slow import of `openai`."""
+        """Calls `_exchange`, off the event loop if a schema needs the slow import of `openai`."""
         import anyio
 
         if structure is None:
@@ -320,7 +320,7 @@ class Model:
         return None if self._url else LocalServer(self.name)
 
     def _find(self, server: LocalServer | None, context: Context | None) -> Endpoint:
-        """All that may block before a request, and so is kept off an event loop."""
+        """Finds the model's endpoint. This may block, so it is kept off the event loop."""
         import_module("openai.resources.chat")
         if server:
             state = server.find(partial(_tell, context))
@@ -332,7 +332,7 @@ class Model:
 
 
 def _is_between_steps() -> bool:
-    """Whether this is a workflow's own code, which every replay runs again."""
+    """Returns whether this is a workflow's own code, which every replay runs again."""
     return BRANCH.get() is not None and not STEP.get()
 
 

@@ -105,7 +105,7 @@ Event = dict[str, Any]
 
 
 def public(event: msgspec.Struct) -> Event:
-    """An event as plain values: ids as text, payloads as sizes."""
+    """Converts an event to plain values, with ids as text and payloads as sizes."""
     tag = event.__struct_config__.tag
     assert isinstance(tag, str), f"{type(event).__name__} has no tag"
     shape = _SHAPES.get(type(event))
@@ -233,7 +233,7 @@ def _decided(event: BallotDecided) -> Event:
 
 
 def _blob(event: Any) -> Event:
-    """A name as people type it; the number is only of whoever asked."""
+    """Converts a blob's event, with the name as people type it and no request number."""
     shown: Event = _plain(event)
     shown.pop("number", None)
     return shown | {"blob": event.blob.hex()}
@@ -289,7 +289,7 @@ _BATCHES: dict[type[msgspec.Struct], str] = {
 
 
 def pieces(event: msgspec.Struct) -> Sequence[msgspec.Struct]:
-    """An event of many tasks as several, none of more than `TASKS_NAMED_LIMIT`."""
+    """Splits an event of many tasks into events of at most `TASKS_NAMED_LIMIT` each."""
     field = _BATCHES.get(type(event))
     many = getattr(event, field) if field else ()
     if field is None or len(many) <= TASKS_NAMED_LIMIT:
@@ -416,7 +416,7 @@ class Accusations:
         self._accused: dict[bytes, tuple[Instant, int]] = {}
 
     def event(self, accusation: Accuse) -> dict[str, Any] | None:
-        """The event that tells of it, or None where enough was told.
+        """Returns the event that reports an accusation, or None if enough were reported.
 
         `unsaid`, where it is there, is how many others of this peer were not told before.
         """

@@ -57,7 +57,7 @@ class Upload:
         del self._rest[:whole]
 
     def finish(self) -> tuple[bytes, Index]:
-        """All of it is there: syncs it, and gives it its name; see `BlobStore.put`.
+        """Syncs a complete upload, and gives it its name. See `BlobStore.put`.
 
         Raises:
             OSError: the disk does not take it.
@@ -205,7 +205,7 @@ class BlobStore:
         self.let_go(blob)
 
     def read(self, blob: bytes, chunk: int) -> bytes:
-        """One chunk of a blob; empty where it cannot be read. Nothing is checked here."""
+        """Reads one chunk of a blob without checking it. An unreadable one is empty."""
         try:
             with self.path(blob).open("rb") as file:
                 file.seek(chunk * CHUNK_BYTES)
@@ -214,7 +214,7 @@ class BlobStore:
             return b""
 
     def piece(self, blob: bytes, index: Index, offset: int, size: int) -> bytes | None:
-        """Bytes of a whole blob, checked; None where they are not what they were."""
+        """Reads and checks a range of a whole blob, or returns None if it is damaged."""
         end = min(offset + size, index.size)
         first = offset // CHUNK_BYTES
         found = bytearray()
@@ -233,14 +233,14 @@ class BlobStore:
         self._part(blob).unlink(missing_ok=True)
 
     def keep_only(self, blobs: Collection[bytes]) -> None:
-        """At start: what no record names goes, the newest unfinished ones aside."""
+        """Deletes at start-up the blobs that no record names, except the newest unfinished ones."""
         names = {blob.hex() for blob in blobs}
         for path in self._folder.iterdir():
             if path.name.startswith("put-") or (not path.suffix and path.name not in names):
                 path.unlink()
 
     def path(self, blob: bytes) -> Path:
-        """Where the bytes of a whole blob are."""
+        """Returns the path of a whole blob's file."""
         return self._folder / blob.hex()
 
     def _part(self, blob: bytes) -> Path:

@@ -130,7 +130,7 @@ class PeerFolder:
             return ()
 
     def running_pid(self) -> int | None:
-        """The process that runs the peer, paused or not; 0 where it has not said yet."""
+        """Return the peer's pid, paused or not, or 0 if its process has not said yet."""
         return running_pid(self.path)
 
 
@@ -205,7 +205,7 @@ class MeshFolder:
         keep_out_of_git(self.path)
 
     def exists(self) -> bool:
-        """Whether a mesh is in this folder."""
+        """Return whether a mesh is in this folder."""
         return (self.path / MESH_FILE).exists()
 
     def is_half_restored(self) -> bool:
@@ -225,7 +225,7 @@ class MeshFolder:
             )
 
     def read(self) -> MeshFile:
-        """`mesh.json` as it is now.
+        """Read the present `mesh.json`.
 
         Raises:
             ConfigurationError: missing or unreadable.
@@ -236,11 +236,11 @@ class MeshFolder:
             raise ConfigurationError(str(error)) from None
 
     def peers(self) -> list[PeerEntry]:
-        """The local peers, in natural order of their names."""
+        """Return the local peers, in natural order of their names."""
         return self.read().peers
 
     def peer(self, name: str) -> PeerEntry:
-        """One local peer.
+        """Return the local peer with this name.
 
         Raises:
             ConfigurationError: no peer of this name is in the folder.
@@ -256,7 +256,7 @@ class MeshFolder:
         )
 
     def peer_folder(self, name: str) -> PeerFolder:
-        """The paths of a peer's files.
+        """Return the paths of a peer's files.
 
         Raises:
             ConfigurationError: not a name that a peer can have.
@@ -413,12 +413,12 @@ class MeshFolder:
         return new
 
     def update_peers(self, **changes: Any) -> None:
-        """`update_peer`, for all of them."""
+        """Call `update_peer` for every peer."""
         for entry in self.peers():
             self.update_peer(entry.name, **changes)
 
     def socket_path(self, name: str, environ: Mapping[str, str] = os.environ) -> Path:
-        """Where a peer that starts now binds its local socket; makes the runtime folder.
+        """Return where a new peer binds its local socket, and create the runtime folder.
 
         Record it by `update_peer` when it differs from the entry's: the
         environment may have changed since the peer was added.
@@ -430,7 +430,7 @@ class MeshFolder:
         return self.runtime_dir(environ) / f"{name}.sock"
 
     def runtime_dir(self, environ: Mapping[str, str] = os.environ) -> Path:
-        """This mesh's folder for sockets, made and checked; it names the mesh folder.
+        """Create and check this mesh's folder for sockets, which points to the mesh folder.
 
         ``$XDG_RUNTIME_DIR/stigmesh`` or ``/tmp/stigmesh-<uid>``, and in it a hash
         of the mesh folder's path. A link there tells clients which mesh it is. Where
@@ -502,7 +502,7 @@ def _why_unfit(root: Path, place: Path) -> str:
 
 
 def _refuse_shared(folder: Path) -> None:
-    """Sockets are only as private as the folder that they are in."""
+    """Refuse a folder that others can reach, because its sockets would not be private."""
     status = os.stat(folder, follow_symlinks=False)
     if not stat.S_ISDIR(status.st_mode):
         raise ConfigurationError(f"{folder} is not a folder: remove it, or set XDG_RUNTIME_DIR")

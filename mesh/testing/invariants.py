@@ -223,7 +223,7 @@ def _runs_handlers(world: World) -> bool:
 
 
 def _stuck(world: World, tasks: list[str]) -> list[str]:
-    """The open tasks that have no reason to wait.
+    """Returns the open tasks that have no reason to wait.
 
     A task may wait for somebody, for the time, a retry or its turn, or for the key of a suspended
     workflow. A workflow, a handler's call and a delivery may wait for a peer that hosts its skill.

@@ -109,7 +109,7 @@ class LongWaits:
                 )
 
     def _other_waits(self) -> Iterator[int]:
-        """How long it is until each deadline, retry and expiry."""
+        """Yields the time until each deadline, retry and expiry."""
         for dues in self._timers.values():
             yield from (due - self._now for due in dues if due + LOOKED_NS > self._now)
         for peer in self._world.peers:
@@ -117,7 +117,7 @@ class LongWaits:
                 yield expiry_ms * MILLISECOND_NS - peer.date().wall_ns
 
     def _waits(self, open_tasks: Iterable[str]) -> Iterator[int]:
-        """How long each task waits; 0 where one does something."""
+        """Yields how long each task waits, or 0 for one that is working."""
         world = self._world
         for task in open_tasks:
             found = kept(world, task)

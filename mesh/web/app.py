@@ -59,7 +59,7 @@ async def _has_reactions(folder: MeshFolder) -> bool:
 
 
 def application(folder: MeshFolder, decisions: Path, examine: Examine) -> FastAPI:
-    """The page of a mesh; one in a process. It needs a `guard.Guard` in front of it.
+    """Creates a mesh's web UI, once in a process. It needs a `guard.Guard` in front of it.
 
     Args:
         folder: the mesh folder.
@@ -69,7 +69,7 @@ def application(folder: MeshFolder, decisions: Path, examine: Examine) -> FastAP
     certificates = Certificates(folder, decisions)
 
     def page(path: str, under: str = "") -> ui.page:
-        """A view that is not a section's own names the path of the section that it is `under`."""
+        """Declares a page. One that is not a section's own names the section that it is `under`."""
 
         async def check_access(request: Request) -> None:
             caller: Caller | None = request.scope[CALLER]

@@ -37,7 +37,7 @@ OWN_SECTIONS = ("Runs", "Skills", "Questions", "Actors")
 
 
 def sees_everything(grant: Grant | None) -> bool:
-    """Whether a viewer may see the state of the whole mesh, and the peers' event files."""
+    """Returns whether a viewer may see the state of the whole mesh, and the peers' event files."""
     return grant is None or grant.all_runs
 
 

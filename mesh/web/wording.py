@@ -16,7 +16,7 @@ ONE_LINE = 72
 
 
 def as_json(value: Any, indent: int = 2) -> str:
-    """A plain value as JSON; as Python writes it where JSON cannot."""
+    """Format a plain value as JSON, or as Python writes it if JSON cannot."""
     try:
         return msgspec.json.format(json_bytes(value), indent=indent).decode()
     except (TypeError, ValueError, OverflowError):
@@ -24,27 +24,27 @@ def as_json(value: Any, indent: int = 2) -> str:
 
 
 def whole(value: Any) -> str:
-    """A text as it is, anything else as JSON; says what is left out of a long one."""
+    """Format a text as it is and anything else as JSON, saying what is cut from a long one."""
     text = value if isinstance(value, str) else as_json(value)
     more = len(text) - TEXT_LIMIT
     return f"{text[:TEXT_LIMIT]}\n… and {more:,} more characters" if more > 0 else text
 
 
 def compact(value: Any) -> str:
-    """As `whole`, but short data stays on one line."""
+    """Format a value like `whole`, but keep short data on one line."""
     if not isinstance(value, str) and len(short := as_json(value, 0)) <= ONE_LINE:
         return short
     return whole(value)
 
 
 def line(value: Any) -> str:
-    """The beginning of a value, on one line."""
+    """Return the beginning of a value, on one line."""
     text = value if isinstance(value, str) else as_json(value, 0)
     return " ".join(text[:LINE_LIMIT].split()) + ("…" if len(text) > LINE_LIMIT else "")
 
 
 def error_of(task: Mapping[str, Any]) -> str:
-    """Why a task failed, with its traceback; "" where it did not."""
+    """Return why a task failed, with its traceback, or "" if it did not."""
     if not task["error"]:
         return ""
     kind, message = task["error"]["kind"], str(task["error"]["message"])
@@ -52,12 +52,12 @@ def error_of(task: Mapping[str, Any]) -> str:
 
 
 def tags_of(task: Mapping[str, Any]) -> str:
-    """The tags of a task as they are searched for; "" where it has none."""
+    """Format a task's tags as they are searched for, or return "" if it has none."""
     return ", ".join(f"{name}={value}" for name, value in task["tags"].items())
 
 
 def duration(seconds: float) -> str:
-    """To two or three digits."""
+    """Format a duration to two or three digits."""
     for size, unit in TIME_UNITS:
         if seconds >= size:
             return f"{seconds / size:.{int(seconds < 10 * size)}f} {unit}"
@@ -65,12 +65,12 @@ def duration(seconds: float) -> str:
 
 
 def counted(count: int, noun: str) -> str:
-    """Such as "1 run" and "1,200 runs"."""
+    """Format a count with its noun, such as "1 run" or "1,200 runs"."""
     return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 
 def amounts(spent: Mapping[str, Any] | None) -> str:
-    """What was spent, or may be; "" for nothing."""
+    """Format an amount of spending or a budget, or return "" for nothing."""
     spent = spent or {}
     words = [
         spent.get("tokens") and counted(spent["tokens"], "token"),

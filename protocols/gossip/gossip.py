@@ -160,16 +160,16 @@ class Gossip:
     # Questions
 
     def members(self) -> tuple[MemberView, ...]:
-        """Every known member, oneself excluded, in the order of ids; also dead and left ones."""
+        """Return all other known members in the order of their ids, also dead and left ones."""
         members = self._roster.members
         return tuple(members[peer].view(self._wall_offset_ms) for peer in sorted(members))
 
     def alive(self) -> tuple[bytes, ...]:
-        """Alive and suspect members, sorted, oneself excluded."""
+        """Return the other members that are alive or suspect, sorted."""
         return self._roster.alive()
 
     def myself(self) -> MemberView | None:
-        """This peer as it describes itself; None before it advertises."""
+        """Return this peer as it describes itself, or None before it advertises."""
         record = self._own.record
         if record is None:
             return None
@@ -177,7 +177,7 @@ class Gossip:
         return view_of(record, self._own.skills, state, self._pinger.load)
 
     def record_of(self, peer: bytes) -> MemberRecord | None:
-        """The newest record of a peer, oneself included."""
+        """Return the newest record of a peer, oneself included."""
         if peer == self._me:
             return self._own.record
         member = self._roster.members.get(peer)
@@ -214,7 +214,7 @@ class Gossip:
         return None if record is None else limit_of(record.credential)
 
     def contact(self, peer: bytes) -> KnownDoor | None:
-        """Where a peer can be met: a member, an acquaintance of before, or a contact."""
+        """Return where to contact a member, a peer that was known before, or a contact."""
         if peer in self.trust.outcasts:
             return None
         member = self._roster.members.get(peer)
@@ -223,11 +223,11 @@ class Gossip:
         return self._contacts.door(peer)
 
     def remembered_names(self) -> dict[bytes, str]:
-        """The names of the members in the journal, including those that stopped in good order."""
+        """Return the names of the members in the journal, including those that stopped cleanly."""
         return self._contacts.names()
 
     def confirmed_by(self, revocation: Signed) -> tuple[bytes, ...]:
-        """The live members that have shown since a `ConfirmRevocation` that they have stored it."""
+        """Return the live members that have stored a revocation, since `ConfirmRevocation`."""
         return self._statements.confirmed_by(revocation)
 
     def with_other_view(self) -> tuple[bytes, ...]:
@@ -236,11 +236,11 @@ class Gossip:
         return tuple(peer for peer in self.alive() if members[peer].acked_view != view)
 
     def drained(self) -> dict[bytes, int]:
-        """The latest peers that were drained, and in which boot. Some may have come back since."""
+        """Return the latest drained peers with their boots. Some may have come back since."""
         return {each.peer: each.boot for each in self._drains.entries}
 
     def unmet(self) -> tuple[KnownDoor, ...]:
-        """Whom this peer knew before its start, or was told of, and has not met since."""
+        """Return the peers that this one knew before its start or was told of, and has not met."""
         known = {*self._contacts.acquaintances, *self._contacts.given} - {*self._roster.members}
         return tuple(door for peer in sorted(known) if (door := self.contact(peer)) is not None)
 
@@ -252,7 +252,7 @@ class Gossip:
         return not self._has_joined or self._was_paused(now)
 
     def _was_paused(self, now: Now) -> bool:
-        """A suspended host's monotonic clock stands still, so the wall clock counts too."""
+        """Detect a pause, also by the wall clock, since the monotonic one stops in a suspend."""
         at, limit = now.monotonic_ns, self._parameters.paused_after_ns
         jump = now.wall_ns - at - self._wall_offset_ms * MILLISECOND_NS
         is_late = at - self._begun_at > limit and at - self._soonest() > limit
@@ -264,7 +264,7 @@ class Gossip:
         return self._detector.health.score
 
     def _view(self) -> int:
-        """A number that all peers share which see the same members and keep the same statements."""
+        """Return a number that is equal at all peers with the same members and statements."""
         mine = self._own.record
         if mine is None or mine.leaving:
             return 0
@@ -451,7 +451,7 @@ class Gossip:
     def _take_record(
         self, link: bytes, author: bytes, record: MemberRecord, envelope: Signed, at: Instant
     ) -> None:
-        """What a peer says of itself: only its own word counts."""
+        """Take a peer's record of itself, and blame a record that another peer has signed."""
         if author != record.peer:
             self._outbox.blame(link, "gossip-record-of-another", encode(envelope))
             return
@@ -489,7 +489,7 @@ class Gossip:
     def _take_own_record(
         self, link: bytes, record: MemberRecord, envelope: Signed, at: Instant
     ) -> None:
-        """A record of mine that I do not remember: my disk was restored from a backup."""
+        """Handle an own record that this peer has forgotten, as after a restore of its disk."""
         mine = self._own.record
         if mine is None:
             return
@@ -501,7 +501,7 @@ class Gossip:
     def _take_accusation(
         self, link: bytes, author: bytes, accusation: Accusation, envelope: Signed, at: Instant
     ) -> None:
-        """What a peer says of another: only its own word counts, and once."""
+        """Take an accusation, which counts once, and only if its accuser has signed it."""
         if author != accusation.accuser:
             self._outbox.blame(link, "gossip-accusation-by-another", encode(envelope))
             return
@@ -522,7 +522,7 @@ class Gossip:
             self._detector.watch(member.peer, at)
 
     def _take_accusation_of_me(self, link: bytes, accusation: Accusation, at: Instant) -> None:
-        """Any authentic accuser may be told that I live; only my present incarnation counts.
+        """Refute an accusation of the present incarnation, and correct an outdated accuser.
 
         An accusation of an incarnation that I never announced is a lie, or
         comes after a restored backup; my own signed record will tell me then.
@@ -552,7 +552,7 @@ class Gossip:
         return self._end(None, at)
 
     def _each_interval(self, at: Instant) -> None:
-        """Slow work rides on the probe interval, so that it causes no wake-ups of its own."""
+        """Do slow work once in each probe interval, so that it needs no wake-ups of its own."""
         if self._roster.lost():
             self._roster.forget_old(at)
             self._anti_entropy.retry_lost(at)
@@ -567,7 +567,7 @@ class Gossip:
             self._detector.stop()
 
     def deadline(self) -> Instant | None:
-        """The next instant at which anything is due."""
+        """Return the next instant at which anything is due."""
         if self._is_due_old:
             self._due = self._soonest()
             self._is_due_old = False
@@ -619,7 +619,7 @@ class Gossip:
     # Disk
 
     def snapshot(self) -> Iterator[msgspec.Struct]:
-        """The reserved incarnations, what authorities stated, whom to turn to, and the drains."""
+        """Yield the reserved incarnations, authorities' statements, contacts and drains."""
         if self._own.incarnations.reserved:
             yield IncarnationsReserved(self._own.incarnations.reserved)
         for envelope in self.trust.statements.values():

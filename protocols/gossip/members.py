@@ -42,7 +42,7 @@ from protocols.wire import Signed
 
 
 def observers_of(suspect: bytes, members: Iterable[bytes], count: int) -> tuple[bytes, ...]:
-    """The `count` members other than `suspect` that come first by hash, in that order.
+    """Returns the `count` members other than `suspect` that come first by hash, in that order.
 
     A rendezvous hash: everybody can compute who watches whom, and nobody can choose it.
     """
@@ -219,7 +219,7 @@ def view_of(
     load: int,
     clock_ms: int | None = None,
 ) -> MemberView:
-    """What a record says, with all its skills, a state, a load and a clock."""
+    """Returns the view of a member from its record, skills, state, load and clock."""
     return MemberView(
         peer=record.peer,
         name=record.name,
@@ -245,7 +245,7 @@ def allowed_skills(
 
 
 def mark_of(record: MemberRecord) -> int:
-    """A hash of a peer and its incarnation. Peers that see the same have the same sum of these."""
+    """Hashes a peer and its incarnation. Peers with equal views have equal sums of these."""
     named = record.peer + record.incarnation.to_bytes(8, "big")
     return int.from_bytes(hashlib.blake2b(named, digest_size=VIEW_BYTES).digest(), "big")
 
@@ -287,28 +287,28 @@ class Roster:
     # Questions
 
     def alive(self) -> tuple[bytes, ...]:
-        """Alive and suspect members, sorted."""
+        """Returns the other members that are alive or suspect, sorted."""
         if self._alive is None:
             self._alive = tuple(sorted(p for p, member in self.members.items() if member.present))
         return self._alive
 
     def marks(self) -> int:
-        """The sum of what alive and suspect members add to a view."""
+        """Returns the sum of what alive and suspect members add to a view."""
         if self._marks is None:
             self._marks = sum(self.members[peer].mark for peer in self.alive())
         return self._marks
 
     def population(self) -> int:
-        """Alive and suspect members, and oneself."""
+        """Counts the alive and suspect members, including this peer."""
         return len(self.alive()) + 1
 
     def present(self, peer: bytes) -> Member | None:
-        """The member, if it is alive or suspect."""
+        """Returns the member, if it is alive or suspect."""
         member = self.members.get(peer)
         return member if member is not None and member.state in PRESENT else None
 
     def partners(self) -> tuple[Member, ...]:
-        """The live members that are this peer's relays, or whose relay it is."""
+        """Returns the live members that are this peer's relays, or whose relay it is."""
         if self._partners is None:
             members = (self.members[peer] for peer in self.alive())
             mine, me = self._relays, self.me
@@ -316,7 +316,7 @@ class Roster:
         return self._partners
 
     def is_neighbour(self, peer: bytes) -> bool:
-        """Whether routine messages go to a member: always, unless a relay would have to carry them.
+        """Returns whether a member gets routine messages, as it does unless they need a relay.
 
         An outbound-only peer whose relays are all down is everybody's neighbour again.
         """
@@ -327,7 +327,7 @@ class Roster:
         return not any(map(self.present, (*self._relays, *theirs)))
 
     def quiet_intervals(self, partner: Member) -> int:
-        """After how many probe intervals without a word a partner is probed.
+        """Returns after how many silent probe intervals a partner is probed.
 
         An outbound-only peer pings its relays in turn, so they probe it only if it falls silent.
         """
@@ -340,7 +340,7 @@ class Roster:
         self._relays, self._partners = relays, None
 
     def observers(self, suspect: bytes) -> tuple[bytes, ...]:
-        """Who watches `suspect`, as far as this peer knows; it may be one of them."""
+        """Returns the members that watch `suspect`, which may include this peer."""
         known = self._observers.get(suspect)
         if known is None:
             everyone = (self.me, *self.alive())
@@ -349,31 +349,31 @@ class Roster:
         return known
 
     def suspects(self) -> tuple[Member, ...]:
-        """The members under suspicion."""
+        """Returns the members under suspicion."""
         return tuple(self._suspects.values()) if self._suspects else ()
 
     def lost(self) -> tuple[Member, ...]:
-        """The members that are dead or have left."""
+        """Returns the members that are dead or have left."""
         if len(self.alive()) == len(self.members):
             return ()
         return tuple(member for member in self.members.values() if not member.present)
 
     def unmet(self) -> list[bytes]:
-        """The members from before the restart that have not been heard of since."""
+        """Returns the members from before the restart that have not been heard of since."""
         return self._contacts.unmet(self.members)
 
     def unlisted(self) -> list[Member]:
-        """The live members whose listings have yet to be fetched."""
+        """Returns the live members whose listings have yet to be fetched."""
         return [
             it for it in self.members.values() if it.listing != it.record.listing and it.present
         ]
 
     def is_suspect(self, peer: bytes) -> bool:
-        """Whether a member is under suspicion."""
+        """Returns whether a member is under suspicion."""
         return peer in self._suspects
 
     def is_refused(self, record: MemberRecord) -> bool:
-        """Whether what a record rests on was revoked."""
+        """Returns whether the credential or issuer behind a record was revoked."""
         trust = self.trust
         return record.peer in trust.outcasts or trust.refusal(record.credential) is not None
 
@@ -455,7 +455,7 @@ class Roster:
                     self._emit_up(member)
 
     def suspect(self, member: Member, suspicion: Suspicion, now: Instant) -> None:
-        """A live member is under suspicion from now on."""
+        """Puts a live member under suspicion."""
         assert member.state is ALIVE, "gossip-suspect-was-alive"
         member.state, member.suspicion, member.changed_at = SUSPECT, suspicion, now
         self._suspects[member.peer] = member
@@ -463,7 +463,7 @@ class Roster:
         self._outbox.emit(MemberSuspected(record.peer, record.name, record.incarnation))
 
     def clear_suspicion(self, member: Member, now: Instant) -> None:
-        """A suspect answered us while others could not tell us more."""
+        """Marks a suspect as alive, because it has answered this peer."""
         assert member.state is SUSPECT, "gossip-acquitted-was-suspect"
         member.state, member.suspicion, member.changed_at = ALIVE, None, now
         del self._suspects[member.peer]
@@ -472,7 +472,7 @@ class Roster:
     def declare_dead(
         self, member: Member, confirmations: int, retry_at: Instant, now: Instant
     ) -> None:
-        """A suspect is dead."""
+        """Declares a suspect dead."""
         assert member.suspicion is not None, "gossip-dead-was-suspect"
         member.evidence = member.suspicion.envelopes[:EVIDENCE_LIMIT]
         member.state, member.suspicion, member.changed_at = DEAD, None, now
@@ -485,7 +485,7 @@ class Roster:
         )
 
     def expel(self, member: Member) -> None:
-        """A member was revoked: it is as if it had never been met."""
+        """Forgets a revoked member, as if it had never been met."""
         was_present = member.present
         self._suspects.pop(member.peer, None)
         self._changed()

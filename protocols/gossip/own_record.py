@@ -50,7 +50,7 @@ class Incarnations:
         self.present = self.reserved
 
     def raise_above(self, seen: int, outbox: Outbox) -> int:
-        """The next incarnation, above the present one and above `seen`."""
+        """Moves to an incarnation above both the present one and `seen`, and returns it."""
         following = max(self.present, seen) + 1
         assert following <= INCARNATION_LIMIT, "this identity has used up its incarnations"
         if following > self.reserved:
@@ -96,7 +96,7 @@ class OwnRecord:
         self._counted_at: Instant | None = None
 
     def refuse_after_leaving(self) -> None:
-        """A peer that has left says nothing more.
+        """Refuses a command after this peer has left the mesh.
 
         Raises:
             Refused: it has left.

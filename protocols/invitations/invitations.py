@@ -70,19 +70,19 @@ class Invitations:
     def receive(
         self, link: bytes, author: bytes, message: msgspec.Struct, now: Now
     ) -> tuple[Effect, ...]:
-        """Peers say nothing about invitations to each other."""
+        """Ignores a message, because peers exchange none about invitations."""
         return ()
 
     def wake(self, now: Now) -> tuple[Effect, ...]:
-        """Nothing is ever due: ends are looked at when somebody comes."""
+        """Does nothing, because an invitation's expiry is checked when it is used."""
         return ()
 
     def deadline(self) -> Instant | None:
-        """None."""
+        """Returns None, because nothing is ever due."""
         return None
 
     def snapshot(self) -> Iterator[msgspec.Struct]:
-        """What is known, oldest first."""
+        """Yields the records of the known invitations, oldest first."""
         for key, known in self._known.items():
             yield InvitationKept(key, known.not_after_ns, known.roles)
             if known.peer:
@@ -158,7 +158,7 @@ class Invitations:
         return (Persist(InvitationSpent(body.invitation, body.peer, body.curve), sync=True), told)
 
     def _judge(self, command: Redeem, now: Now) -> tuple[LimitedJoinBody, _Invitation]:
-        """Who wants to join, and by which invitation, when nothing is wrong with either."""
+        """Checks a request to join and its invitation, and returns both."""
         try:
             body = decode_body(command.join)
         except Malformed as error:

@@ -53,13 +53,13 @@ _sorted = msgspec.msgpack.Encoder(order="deterministic")
 
 
 def total(amounts: Iterable[Amounts]) -> Amounts:
-    """Their sum, unit by unit; it stays between 0 and `AMOUNT_LIMIT`."""
+    """Add up amounts unit by unit, keeping each sum between 0 and `AMOUNT_LIMIT`."""
     sums = map(sum, zip(NOTHING, *amounts, strict=True))
     return tuple([0 if each < 0 else min(AMOUNT_LIMIT, each) for each in sums])
 
 
 def plus(*amounts: Amounts) -> Amounts:
-    """Their sum."""
+    """Add up the amounts."""
     return total(amounts)
 
 
@@ -538,7 +538,7 @@ class Bounds(msgspec.Struct, frozen=True, array_like=True):
     after: After = ()
 
     def below(self, task: str) -> "Bounds":
-        """What the children of a task with these bounds inherit."""
+        """Return the bounds that the children of a task with these bounds inherit."""
         budgets = [msgspec.structs.replace(each, payer=each.payer or task) for each in self.budgets]
         run = (self.run or task) if self.repeats else ""
         return Bounds(

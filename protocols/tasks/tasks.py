@@ -377,7 +377,7 @@ class Tasks:
         return self._catalogue.own_slots(skill, version) > 0
 
     def local_hint(self) -> str:
-        """The hint for keys whose tasks are to be accepted in the local store."""
+        """Return the hint for keys whose tasks are to be accepted in the local store."""
         return self._leaders.local_hint()
 
     def breakers(self, skill: str = "") -> list[BreakerView]:
@@ -389,7 +389,7 @@ class Tasks:
         return self._leader.records.views(skill, after, limit, now)
 
     def output_schema(self, skill: str, version: str) -> bytes:
-        """The JSON Schema of a skill's results, as text; ``{}`` where it is not known."""
+        """Return the JSON Schema of a skill's results as text, or ``{}`` if it is unknown."""
         return self._catalogue.output_schema(skill, version)
 
     def actor_of(self, skill: str, version: str = "") -> ActorTerms | None:
@@ -411,7 +411,7 @@ class Tasks:
         return [skill for skill, terms in declared if terms.topic == topic]
 
     def input_schema(self, skill: str, version: str) -> bytes | None:
-        """The JSON Schema of a skill's inputs, as text; None where the skill is not known here."""
+        """Return the JSON Schema of a skill's inputs as text, or None if it is unknown here."""
         spec = self._catalogue.spec(skill, version)
         return None if spec is None else spec.input_schema or b"{}"
 
@@ -490,7 +490,7 @@ class Tasks:
         return self._leader.lists.queued()
 
     def has_queue(self, skill: str) -> bool:
-        """Whether tasks of a skill wait here for nothing but a slot."""
+        """Return whether tasks of a skill wait here for nothing but a slot."""
         return any(pool.queue.size for pool in self._leader.pools.all() if pool.skill == skill)
 
     @property

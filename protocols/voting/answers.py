@@ -106,7 +106,7 @@ class SignedAnswer(msgspec.Struct, frozen=True, array_like=True, order=True, gc=
         return plain[-CHOICE_BYTES:] if len(plain) > CHOICE_BYTES else b""
 
     def contradicts(self, other: "SignedAnswer") -> bool:
-        """Whether nobody honest signs both."""
+        """Return whether two answers conflict, so that no honest voter signs both."""
         return (self.choice, self.confidence) != (other.choice, other.confidence)
 
 
@@ -157,13 +157,13 @@ def sign_answer(
 def is_signed(
     keyring: Keyring, voter: bytes, epoch: int, ballot: bytes, answer: SignedAnswer
 ) -> bool:
-    """Whether a voter signed an answer in a ballot."""
+    """Return whether a voter signed an answer in a ballot."""
     body = encode(Answer(epoch, ballot, answer.choice, answer.confidence))
     return keyring.verify(ANSWER_DOMAIN, voter, body, answer.signature)
 
 
 def is_choice(request: Request, answer: SignedAnswer) -> bool:
-    """Whether an answer has one of the forms that a request allows."""
+    """Return whether an answer has one of the forms that a request allows."""
     plain = answer.plain
     if plain != answer.choice and not (
         isinstance(request, Request3) and with_sources(plain, answer.sources) == answer.choice
@@ -184,7 +184,7 @@ def encode_set(answers: Sequence[Answered]) -> bytes:
 
 
 def decode_set(payload: bytes) -> AnswerSet | None:
-    """A set from its bytes, in order and each voter once; None where they are not one."""
+    """Decode a set of answers, or return None unless it is sorted and has no voter twice."""
     try:
         found: AnswerSet = _decoder.decode(payload)
     except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError):
@@ -211,7 +211,7 @@ def set_fault(
     request: Request,
     answers: AnswerSet,
 ) -> str | None:
-    """What is wrong with a decoded set, or None; checks every signature in it.
+    """Check a decoded set with all its signatures, and return its fault or None.
 
     Args:
         keyring: verifies.
@@ -237,23 +237,23 @@ def set_fault(
 
 
 def tally_of(rule: str, voters: int, liars: int, answers: AnswerSet) -> Tally:
-    """What a set says under the rule of its request."""
+    """Count a set of answers by the rule of its request."""
     has_invalid = any(answered.is_invalid for answered in answers)
     return tally(parse_rule(rule), voters, liars, choices_in(answers), has_invalid)
 
 
 def choices_in(answers: AnswerSet) -> list[bytes]:
-    """The votes and abstentions in a set. All other voters count as left out."""
+    """Return the votes and abstentions in a set. All other voters count as left out."""
     return [each.counted for each in answers if not (each.is_invalid or each.is_unanswered)]
 
 
 def hashes_in(answers: AnswerSet) -> set[bytes]:
-    """The hashes of all texts that a set names."""
+    """Return the hashes of all texts that a set names."""
     return {name for each in answers for one in each.answers for name in (one.vote, one.given)}
 
 
 def contradiction(epoch: int, ballot: bytes, answers: Sequence[SignedAnswer]) -> bytes:
-    """Evidence against a voter: what it signed twice, for anybody to verify. No times in it."""
+    """Encode a voter's two signed answers as evidence, which has no times and anybody can check."""
     signed = [
         (encode(Answer(epoch, ballot, each.choice, each.confidence)), each.signature)
         for each in answers

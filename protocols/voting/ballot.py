@@ -236,7 +236,7 @@ class Ballot:
         return self.seat is not None and self.seat in self.voters and not self.is_silent
 
     def draw(self, lot: bytes, now: Now) -> None:
-        """Its panel is drawn, and has its time to answer from now on."""
+        """Seats the drawn panel, and starts its time to answer."""
         self._seat_panel(lot)
         left_ns = self.request.close_ms * MILLISECOND_NS
         self.closes = min(now.monotonic_ns + left_ns, self.ends)
@@ -254,7 +254,7 @@ class Ballot:
         self.lot = lot
 
     def outlive(self, epoch: int, is_lost: bool, now: Now) -> None:
-        """Those of an epoch decide from now on: if it is another's, it has a while left.
+        """Notes the epoch that decides from now on, and limits the time left to another's ballot.
 
         Some of its electors may be gone for good, and one that starts again has forgotten it;
         where `is_lost`, a quorum of them is gone, and it ends at once.
@@ -271,7 +271,7 @@ class Ballot:
             self.ending = CHANGED
 
     def hear_held(self, peer: bytes) -> None:
-        """An elector has shown that it takes part in this ballot."""
+        """Notes that an elector has shown that it takes part in this ballot."""
         if peer in self._calls:
             self._calls[peer] = 0
 
@@ -303,7 +303,7 @@ class Ballot:
         self._resend = 0
 
     def due(self) -> Instant:
-        """When something of it is due next."""
+        """Returns when this ballot next has something to do."""
         instants = [self.ends, self._resend]
         # Who only asks has nothing to do at the close, nor has anybody before a panel is drawn.
         if (
@@ -381,15 +381,15 @@ class Ballot:
                 self.texts[name] = each
 
     def texts_of(self, answer: SignedAnswer) -> tuple[bytes, bytes]:
-        """The normalised and the given text of an answer, as far as they are known."""
+        """Returns the normalised and the given text of an answer, as far as they are known."""
         return self.texts.get(answer.vote, b""), self.texts.get(answer.given, b"")
 
     def missing(self) -> list[int]:
-        """The voters that have not answered, as far as known here."""
+        """Returns the voters that have not answered, as far as known here."""
         return [voter for voter in self.voters if voter not in self.answered]
 
     def answers(self) -> AnswerSet:
-        """All that is known, as a set."""
+        """Returns all known answers as a set."""
         return tuple(
             Answered(voter, tuple(sorted(self.answered[voter])))
             for voter in self.voters
@@ -397,7 +397,7 @@ class Ballot:
         )
 
     def tally(self) -> Tally:
-        """What is known, counted."""
+        """Counts the known answers."""
         return tally_for(self.request, self._electors, len(self.voters), self.answers())
 
     # This voter's own answer.
@@ -415,7 +415,7 @@ class Ballot:
             )
 
     def cast(self, command: commands.CastAnswer, now: Now) -> None:
-        """This voter answers with what its agents have said: on disk first, then to all."""
+        """Casts this voter's answer from its agents: first to disk, and then to all electors."""
         choice, text, given, reason = cast_of(self.request, self.asked.options, command)
         stated = command.value and not reason and command.confidence >= 0
         confidence = command.confidence // MILLIONTHS if stated else UNSTATED
@@ -434,7 +434,7 @@ class Ballot:
         self._out.persist(record, sync=True)
 
     def restore_answer(self, record: CastRecord, now: Now) -> None:
-        """What this voter has said, now or in an earlier life."""
+        """Takes up the answer that this voter has recorded, now or before a restart."""
         assert self.own is None, "one-answer"
         assert self.seat is not None, "a voter has a seat"
         self.own = record.answer
@@ -475,7 +475,7 @@ class Ballot:
     # What others are told.
 
     def ask(self) -> None:
-        """The question goes to all electors."""
+        """Sends the question to all electors."""
         self._to_electors(self.asked, ())
 
     def wake(self, now: Now, slowdown: int) -> None:
@@ -507,7 +507,7 @@ class Ballot:
         self.instance.simplex.slow_down(max(1, min(slowdown, affordable)))
 
     def _say_again(self) -> None:
-        """What is this peer's own to say: the question to those that are silent, its answer."""
+        """Resends this peer's question to the silent electors, and its own answer."""
         electors = self._electors
         if self.request.opener == self._keyring.peer:
             missing = self.missing() if self.is_drawn else range(len(electors))
@@ -517,11 +517,11 @@ class Ballot:
             self._to_electors(self._shown(self.seat, self.own), ())
 
     def _tell_answer(self, voter: int, answer: SignedAnswer, but: Iterable[bytes] = ()) -> None:
-        """An answer goes to all electors but its voter and those that have it."""
+        """Sends an answer to all electors except its voter and those that have it."""
         self._to_electors(self._shown(voter, answer), (self._electors[voter], *but))
 
     def _tell_contradiction(self, voter: int) -> None:
-        """A voter has signed two answers: everybody is shown both at once."""
+        """Shows all electors the two answers that a voter has signed."""
         peer, answers = self._electors[voter], self.answered[voter]
         for answer in answers:
             self._tell_answer(voter, answer)
@@ -544,7 +544,7 @@ class Ballot:
     # Going on, and ending.
 
     def go_on(self, now: Now) -> None:
-        """Something is known that was not: the set may be ready, or nothing come of it."""
+        """Checks after news whether the set is ready, or the ballot cannot be decided."""
         if self.instance is not None:
             self._has_begun = self._has_begun or self.is_ready(now)
             self._has_called = now.monotonic_ns >= self.last_call
@@ -571,7 +571,7 @@ class Ballot:
             self.callers.clear()
 
     def certify(self, payload: bytes, proof: Proof, bundle: bytes) -> tuple[bytes, str, int]:
-        """The file of what was settled, with its status and margin; the bundle proves the roll."""
+        """Returns the certificate's file, status and margin. The bundle proves the roll."""
         answers = self.answers_in(payload)
         assert answers is not None, "a quorum accepted it"
         tally = tally_for(self.request, self._electors, len(self.voters), answers)
@@ -582,7 +582,7 @@ class Ballot:
         return file, tally.status, tally.margin
 
     def is_ready(self, now: Now) -> bool:
-        """Whether there is nothing to wait for."""
+        """Returns whether the ballot has nothing more to wait for."""
         if not self.voters:
             return False
         if now.monotonic_ns >= self.closes:
@@ -591,7 +591,7 @@ class Ballot:
         return all(map(self._is_down, missing)) or self._is_lost(self.answers())
 
     def can_settle(self) -> bool:
-        """Whether enough voters can have answered in the end, as it looks from here."""
+        """Returns whether enough voters can still answer, as far as this peer knows."""
         silent = sum(map(self._is_down, self.missing()))
         return bool(self.request.panel) or len(self.voters) - silent >= self._least()
 
@@ -603,7 +603,7 @@ class Ballot:
     # What its Simplex instance asks.
 
     def propose(self, view: int, parent: bytes, now: Now) -> bytes | None:
-        """All that is known, once there is nothing to wait for; None before."""
+        """Proposes all known answers, or returns None while there is more to wait for."""
         is_ready = self._is_grace_over or self.is_ready(now)
         if not is_ready or not self._is_enough(self.answered, now):
             return None
@@ -612,7 +612,7 @@ class Ballot:
     def accepts(
         self, view: int, payload: bytes, parent: bytes, nullified_views: int, now: Now
     ) -> bool | None:
-        """Whether a set is one to settle; None where that takes time to tell."""
+        """Returns whether a proposed set is acceptable, or None if it is too early to tell."""
         if not self.voters:
             return None
         answers = self.answers_in(payload)
@@ -635,19 +635,19 @@ class Ballot:
         return True
 
     def finalised(self, payload: bytes, proof: Proof) -> None:
-        """A set is settled."""
+        """Notes that a set of answers is final."""
         self._finalised.append((self, payload, proof))
 
     def may_sign(self) -> bool:
-        """Whether this elector may sign in it now."""
+        """Returns whether this elector may sign in this ballot now."""
         return not (self.is_silent or self._readmission.is_asking)
 
     def disk_found_old(self) -> None:
-        """Somebody has shown a vote of its own that its disk did not have."""
+        """Notes that a peer has shown a vote of this elector which its disk did not have."""
         self._readmission.disk_found_old()
 
     def answers_in(self, payload: bytes) -> AnswerSet | None:
-        """The answers of a payload; None where it has none, or was drawn by another lot."""
+        """Returns a payload's answers, or None if it has none or was drawn by another lot."""
         place = len(self.lot)
         return decode_set(payload[place:]) if payload[:place] == self.lot else None
 
@@ -661,7 +661,7 @@ class Ballot:
         return quorum(count) if isinstance(self.request, Request2) else count - self.liars
 
     def _is_enough(self, there: Collection[int], now: Now) -> bool | None:
-        """Whether so many have answered as must; None where that takes time to tell."""
+        """Returns whether enough voters have answered, or None if it is too early to tell."""
         if len(there) >= self._least():
             return True
         left_out = [voter for voter in self.voters if voter not in there]
@@ -675,7 +675,7 @@ class Ballot:
         return set_fault(self._keyring, self._electors, self.voters, ballot, self.request, answers)
 
     def _is_certain(self, answers: AnswerSet) -> bool:
-        """Whether the ballot may close early with a set."""
+        """Returns whether the ballot may close early with a set."""
         if not (self._grace_ns and self.is_drawn) or len(answers) < self._least():
             return False
         count, said = len(self.voters), choices_in(countable(self.request, self._electors, answers))
@@ -687,7 +687,7 @@ class Ballot:
         return is_lost(self._rule, len(self.voters), self.liars, said)
 
     def _leaves_out(self, answers: AnswerSet, until: Instant) -> bool:
-        """Whether a set lacks what this elector knew long enough before an instant."""
+        """Returns whether a set lacks what this elector knew long enough before an instant."""
         there = {answered.elector: answered.answers for answered in answers}
         for voter, known in self.answered.items():
             held = there.get(voter, ())
@@ -741,7 +741,7 @@ class PassingOn:
         self.due: Instant | None = None
 
     def hold(self, voter: int, answer: SignedAnswer, link: bytes, now: Now) -> None:
-        """An answer was seen for the first time."""
+        """Holds an answer that was seen for the first time, to pass it on later."""
         is_first = (self._seat - voter) % len(self._electors) <= self._enough
         due = now.monotonic_ns + (PASS_ON_NS if is_first else 2 * PASS_ON_NS)
         self._held[voter] = HeldAnswer(answer, due)
@@ -749,12 +749,12 @@ class PassingOn:
         self.due = due if self.due is None else min(self.due, due)
 
     def shown(self, voter: int, link: bytes) -> None:
-        """Somebody has shown an answer that is known here."""
+        """Notes that an elector has shown an answer that is known here."""
         if voter in self._held and link in self._electors:
             self._held[voter].shown_by[link] = None
 
     def take(self, now: Now) -> list[tuple[int, SignedAnswer, tuple[bytes, ...]]]:
-        """What is to be passed on now: whose answer, which, and who need not be told."""
+        """Takes the answers to pass on now, each with its voter and those who have it."""
         due = [voter for voter, held in self._held.items() if held.due <= now.monotonic_ns]
         taken = [(voter, self._held.pop(voter)) for voter in due]
         self.due = min((held.due for held in self._held.values()), default=None)
@@ -832,7 +832,7 @@ def question_of(
 
 
 def is_asked(keyring: Keyring, request: Request, asked: Question) -> bool:
-    """Whether a question is what its opener signed, all of it."""
+    """Returns whether the whole question is what its opener signed."""
     if requests.question_hash(asked.question) != request.question:
         return False
     if requests.options_fault(request, asked.options) is not None and request.options:

@@ -145,7 +145,7 @@ class BallotHistory:
         return [(record, cast.get(ballot)) for ballot, record in asked.items()]
 
     def records(self) -> Iterator[msgspec.Struct]:
-        """What gives the same when it is restored."""
+        """Yield the records that rebuild this history."""
         for opener, number in self._floors.items():
             yield FloorRecord(opener, number)
         for ballot, past in self._past.items():

@@ -161,29 +161,29 @@ class Ballots:
         return self._version.allows(SECOND_VERSION)
 
     def queue_reports(self, request: int) -> int:
-        """How often the voters of a caller's open ballot have reported waiting for a slot."""
+        """Counts the reports of an open ballot's voters that they are waiting for a slot."""
         return sum(each.queue_reports for each in self._open.values() if request in each.callers)
 
     def is_open(self, ballot: bytes) -> bool:
-        """Whether a ballot is open here."""
+        """Returns whether a ballot is open here."""
         return ballot in self._open
 
     def suspects(self) -> list[Suspect]:
-        """Who signed against itself, as far as this peer knows."""
+        """Lists the electors that are known to have signed conflicting statements."""
         return self._evidence.suspects()
 
     def certificates(self) -> Iterator[tuple[bytes, bytes]]:
-        """(ballot, certificate) of the decisions that it remembers, the last first."""
+        """Yields (ballot, certificate) for the remembered decisions, newest first."""
         for asked, _ in self._history.last_certificates():
             if certificate := self._history.certificate(ballot := ballot_id(asked.request)):
                 yield ballot, certificate
 
     def members(self) -> list[bytes]:
-        """The peers that may remember ballots: all electors, and whoever else is up."""
+        """Returns the peers that may remember ballots: all electors, and whoever else is up."""
         return [self._me, *self._up, *(self._roll.electors if self._roll else ())]
 
     def read(self, certificate: bytes) -> Decision:
-        """What a certificate's file says.
+        """Verifies a certificate's file, and returns its decision.
 
         Raises:
             CertificateRefused: it proves nothing.
@@ -295,7 +295,7 @@ class Ballots:
         return self._end_step(now)
 
     def deadline(self) -> Instant | None:
-        """When `wake` is wanted."""
+        """Returns when `wake` is to be called."""
         due = [untold.at for untold in self._untold.values()]
         for ballot in self._open.values():
             due.append(ballot.due())
@@ -307,7 +307,7 @@ class Ballots:
         return min(due, default=None)
 
     def snapshot(self) -> Iterable[msgspec.Struct]:
-        """The records that give today's durable state."""
+        """Yields the records that rebuild the present durable state."""
         if self._bundle:
             yield ElectorateRecord(self._bundle)
         yield from self._evidence.records()
@@ -399,7 +399,7 @@ class Ballots:
             ballot.go_on(now)
 
     def _take_lot(self, command: events.LotDrawn, now: Now) -> None:
-        """The log has drawn a panel: its voters are asked."""
+        """Takes the panel that the log has drawn, and asks its voters."""
         ballot = self._open.get(command.ballot)
         if ballot is None or ballot.is_drawn:
             return
@@ -457,7 +457,7 @@ class Ballots:
         self._want_answers(ballot, now)
 
     def _want_answers(self, ballot: Ballot, now: Now) -> None:
-        """A panel is drawn before anybody is asked; who has no seat hears of it in the end."""
+        """Asks for the draw of a panel if there is none yet, and then for this voter's answer."""
         if ballot.seat is not None and not ballot.is_drawn:
             left_ms = max(1, (ballot.ends - now.monotonic_ns) // MILLISECOND_NS)
             self._out.emit(events.LotWanted(ballot.id, left_ms))
@@ -503,7 +503,7 @@ class Ballots:
     # What others say of ballots.
 
     def _on_question(self, link: bytes, message: messages.Question, now: Now) -> None:
-        """A request, from its opener or from an elector that was asked what it is."""
+        """Handles a question from its opener, or from an elector that was asked for it."""
         ballot = ballot_id(message.request)
         if ballot in self._open:
             self._open[ballot].hear_held(link)
@@ -539,7 +539,7 @@ class Ballots:
             ballot.go_on(now)
 
     def _on_answer(self, link: bytes, message: messages.AnswerShown, now: Now) -> None:
-        """An answer, from its voter or passed on."""
+        """Handles an answer from its voter, or one that was passed on."""
         ballot = self._open.get(message.ballot)
         if ballot is None and message.ballot in self._history:
             self._show_past(link, message.ballot, now)
@@ -565,7 +565,7 @@ class Ballots:
         self, link: bytes, message: messages.VoteShown | messages.Proposal | messages.ProofShown,
         now: Now,
     ) -> None:  # fmt: skip
-        """An elector speaks in a ballot's Simplex instance."""
+        """Handles an elector's message in a ballot's Simplex instance."""
         ballot = self._open.get(message.ballot)
         if ballot is None or ballot.instance is None:
             if message.ballot in self._history:
@@ -579,7 +579,7 @@ class Ballots:
         ballot.instance.hear(link, message, now)
 
     def _on_want(self, link: bytes, message: messages.Want, now: Now) -> None:
-        """Somebody heard of a ballot and asks what it is."""
+        """Answers a peer that has heard of a ballot and asks for it."""
         if (ballot := self._open.get(message.ballot)) is None:
             certificate = self.erasure.certificate(message.ballot, now.monotonic_ns)
             self._replies.show_certificate(link, message.ballot, certificate, now, is_asked=True)
@@ -587,7 +587,7 @@ class Ballots:
             self._replies.show_question(link, message.ballot, ballot.asked, now)
 
     def _on_decided(self, link: bytes, message: messages.Decided, now: Now) -> None:
-        """A certificate, for one that opened a ballot or is behind."""
+        """Takes a certificate for a ballot that this peer has opened or is behind in."""
         ballot = self._open.get(message.ballot)
         if ballot is None:
             return
@@ -607,7 +607,7 @@ class Ballots:
         self._decide(ballot, message.certificate, tally.status, tally.margin, now)
 
     def _show_past(self, link: bytes, ballot: bytes, now: Now) -> None:
-        """Whoever speaks of a ballot that is over is behind."""
+        """Shows a finished ballot's certificate to a peer that is behind."""
         certificate = self.erasure.certificate(ballot, now.monotonic_ns)
         self._replies.show_certificate(link, ballot, certificate, now)
 
@@ -684,24 +684,24 @@ class Ballots:
         return roll
 
     def _tell_electorate(self, peer: bytes, known: Roll | None, now: Now) -> None:
-        """A peer learns who decides from one at least of `known` that is honest."""
+        """Tells a peer the electorate, so that it hears from at least one honest elector."""
         if self._is_teller(known):
             self._tell_roll(peer, now)
 
     def _is_teller(self, roll: Roll | None) -> bool:
-        """Whether this peer is among the first f + 1 electors that are alive."""
+        """Returns whether this peer is among the first f + 1 electors that are alive."""
         if roll is None:
             return False
         alive = [each for each in roll.electors if each == self._me or each in self._up]
         return self._me in alive[: roll.tolerates + 1]
 
     def _tell_roll(self, peer: bytes, now: Now) -> None:
-        """A peer is told until it says that it knows: nobody else would tell one that missed it."""
+        """Sends the roll to a peer until it confirms, since nobody else would repeat it."""
         self._out.send(peer, messages.RollShown(self._bundle))
         self._untold[peer] = Untold(now.monotonic_ns + AGAIN_NS)
 
     def _adopt(self, bundle: bytes, roll: Roll, now: Now) -> None:
-        """These decide from now on, if it is a later roll."""
+        """Adopts a roll of electors if it is later than the present one."""
         before = self._roll
         if before is not None and roll.epoch <= before.epoch:
             return
@@ -725,7 +725,7 @@ class Ballots:
                 self._tell_electorate(peer, before, now)
 
     def _on_roll(self, link: bytes, bundle: bytes, now: Now) -> None:
-        """The first roll, and a recovery, count at the root's word; the log proves any other.
+        """Takes a roll: the first or a recovery on the root's word, any other on the log's proof.
 
         For the root may have signed one that was never settled.
         """
@@ -790,7 +790,7 @@ class Ballots:
             self._sign_again(own, now)
 
     def _sign_again(self, above: int, now: Now) -> None:
-        """It may sign where it could not, or not any more; its requests are numbered `above`."""
+        """Rechecks where this elector may sign, and numbers its requests above `above`."""
         self._number = max(self._number, above)
         for ballot in list(self._open.values()):
             ballot.is_silent = self._readmission.is_silent(ballot.request)
@@ -798,7 +798,7 @@ class Ballots:
             ballot.go_on(now)
 
     def _on_seen(self, link: bytes, message: messages.Seen, now: Now) -> None:
-        """An elector tells what it has seen of this one."""
+        """Handles an elector's report of what it has seen of this one."""
         roll = self._own_roll
         if roll is None or link not in roll.electors:
             return
@@ -841,7 +841,7 @@ class Ballots:
     # What other electors ask after theirs.
 
     def _on_enquiry(self, link: bytes, message: messages.Enquiry, now: Now) -> None:
-        """An elector has started, and asks what was seen of it."""
+        """Tells an elector that has just started what was seen of it."""
         roll = self._own_roll
         if roll is None or link not in roll.electors or link == self._me:
             return
@@ -910,7 +910,7 @@ class Replies:
             self._out.send(to, messages.Decided(ballot, certificate))
 
     def settled(self, ballot: Ballot, now: Now) -> None:
-        """Whoever still speaks of a ballot that is just settled is not behind: it has all."""
+        """Holds back replies about a ballot that has just settled, since nobody is behind yet."""
         for elector in ballot.roll.electors:
             self._note((elector, ballot.id, "decided"), now.monotonic_ns + SETTLING_NS)
 
@@ -927,7 +927,7 @@ class Replies:
         return True
 
     def _note(self, key: tuple[bytes, bytes, str], until: Instant) -> None:
-        """The same is not said again before an instant."""
+        """Notes that a reply is not to be repeated before `until`."""
         self._replied.pop(key, None)
         self._replied[key] = until
         if len(self._replied) > TOLD_LIMIT:

@@ -115,7 +115,7 @@ _file_decoder = msgspec.msgpack.Decoder(CertificateFile)
 def make_certificate(
     request: bytes, answers: bytes, draw: bytes, tally: Tally, proof: bytes
 ) -> bytes:
-    """The certificate of a settled set."""
+    """Return the certificate of a settled set."""
     return encode(
         Certificate(request, answers, draw, tally.status, tally.choice, tally.margin, proof)
     )
@@ -129,20 +129,20 @@ def make_file(
     texts: dict[bytes, bytes],
     answers: AnswerSet,
 ) -> bytes:
-    """The file of a certificate: texts of what nobody chose are left out, the rest is in order."""
+    """Encode a certificate's file in canonical order, without texts that nobody chose."""
     chosen = hashes_in(answers)
     kept = tuple(texts[choice] for choice in sorted(chosen & texts.keys()))
     return encode(CertificateFile(certificate, bundle, question, options, kept))
 
 
 def without_texts(data: bytes) -> bytes:
-    """A verified file without what people have written. Only `answers_of` can still read it."""
+    """Remove what people wrote from a verified file. Only `answers_of` can still read it."""
     file = _decode(_file_decoder, data, "the file")
     return encode(CertificateFile(file.certificate, file.bundle, b"", (), ()))
 
 
 def answers_of(data: bytes, peer: bytes) -> tuple[SignedAnswer, ...]:
-    """What an elector said, in a file that was verified before."""
+    """Return an elector's answers from a file that was verified before."""
     file = _decode(_file_decoder, data, "the file")
     found = _decode(_certificate_decoder, file.certificate, "the certificate")
     electors = electors_in(file.bundle)
@@ -151,14 +151,14 @@ def answers_of(data: bytes, peer: bytes) -> tuple[SignedAnswer, ...]:
 
 
 def request_in(data: bytes) -> Request | None:
-    """What was asked in a file that is already known to be good."""
+    """Return the request from a file that was verified before."""
     file = _decode(_file_decoder, data, "the file")
     found = _decode(_certificate_decoder, file.certificate, "the certificate")
     return requests.decode_request(found.request)
 
 
 def verify(data: bytes, mesh: bytes, keyring: Keyring) -> Decision:
-    """What a file proves.
+    """Verify a certificate's file, and return the decision that it proves.
 
     Args:
         data: the file.
@@ -224,7 +224,7 @@ def _verified(
 def _finalisation(
     roll: Roll, ballot: bytes, payload: bytes, encoded: bytes, keyring: Keyring
 ) -> Proof | None:
-    """The proof that a quorum finalised a payload, with every signature checked; or None."""
+    """Check every signature of a quorum's finalisation, and return the proof or None."""
     proof = decode_proof(encoded)
     if proof is None or proof.phase != FINALISE or proof.digest != digest_of(payload):
         return None
@@ -249,7 +249,7 @@ _T = TypeVar("_T", bound=Message)
 
 
 def _decode(decoder: msgspec.msgpack.Decoder[_T], data: bytes, what: str) -> _T:
-    """What bytes hold, if they are its one encoding.
+    """Decode bytes, and refuse any encoding but the canonical one.
 
     Raises:
         CertificateRefused: they are not.

@@ -43,12 +43,12 @@ class Suspect(msgspec.Struct, frozen=True):
 
 
 def offence_of(evidence: bytes) -> str:
-    """What a piece that holds tells of, in words."""
+    """Describes in words the offence that valid evidence proves."""
     return OFFENCES[_domain(evidence)]
 
 
 def kind_of(elector: bytes, evidence: bytes, keyring: Keyring) -> str | None:
-    """What kind of evidence it is against an elector; None where it proves nothing."""
+    """Returns the kind of evidence against an elector, or None if it proves nothing."""
     if len(evidence) > EVIDENCE_LIMIT:
         return None
     try:
@@ -108,14 +108,14 @@ class Evidence:
         return True, True
 
     def suspects(self) -> list[Suspect]:
-        """Who signed against itself, as far as this peer knows."""
+        """Lists the electors that are known to have signed conflicting statements."""
         return [
             Suspect(elector, OFFENCES[kind], kept.since_ns)
             for (elector, kind), kept in self._kept.items()
         ]
 
     def shown(self) -> Iterator[EvidenceShown]:
-        """All of it, for another peer."""
+        """Yields all evidence, as messages for another peer."""
         for kept in self._kept.values():
             yield EvidenceShown(kept.elector, kept.evidence)
 
@@ -124,7 +124,7 @@ class Evidence:
         self._kept[record.elector, _domain(record.evidence)] = record
 
     def records(self) -> Iterator[EvidenceRecord]:
-        """What gives the same when it is restored."""
+        """Yields the records that rebuild this evidence."""
         yield from self._kept.values()
 
     def check(self) -> None:

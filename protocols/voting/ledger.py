@@ -220,7 +220,7 @@ class Ledger:
     # Who has been heard.
 
     def applied(self, submitter: bytes) -> int:
-        """The number of the last order of a submitter; no order up to it is applied again."""
+        """Return the number of a submitter's last order. No order up to it is applied again."""
         return self._applied.get(submitter, 0)
 
     def entries(self) -> dict[str, tuple[bytes, int]]:
@@ -232,7 +232,7 @@ class Ledger:
         return self._read(key)[1]
 
     def lease(self, name: str) -> HeldLease | None:
-        """Who holds a lease, as far as the blocks applied here tell."""
+        """Return who holds a lease, as far as the blocks applied here tell."""
         return self._leases.get(name)
 
     def tenant_since(self, name: str, token: int) -> int:
@@ -385,7 +385,7 @@ class Ledger:
     # As it is written down.
 
     def state(self) -> bytes:
-        """All of it, in the one encoding that it has."""
+        """Return the whole state in its canonical encoding."""
         parts = (
             tuple((key, *self._entries[key]) for key in sorted(self._entries)),
             tuple((name, self._leases[name]) for name in sorted(self._leases)),
@@ -424,7 +424,7 @@ _state_decoder = msgspec.msgpack.Decoder(StateWithVectors)
 
 
 def state_digest(state: bytes) -> bytes:
-    """The digest that a block has of the state before it."""
+    """Return the digest by which a block names the state before it."""
     return hashlib.sha256(STATE_DOMAIN + state).digest()
 
 

@@ -60,17 +60,17 @@ class Abstention(NoAnswer):
 
 
 def newest(folding: str) -> str:
-    """The rule that a caller means who asks for texts or numbers: no certificate needs it."""
+    """Return the newest rule for comparing texts or numbers. No certificate depends on it."""
     return {TEXT_1: TEXT, NUMBER_1: NUMBER}.get(folding, folding)
 
 
 def choice_of(text: bytes) -> bytes:
-    """The 32 bytes that stand for a normalised answer in a vote."""
+    """Return the 32 bytes that stand for a normalised answer in a vote."""
     return hashlib.sha256(ANSWER_DOMAIN + text).digest()
 
 
 def normalised(answer: object, folding: str = TEXT) -> bytes:
-    """An answer in the one form that it is compared in.
+    """Return an answer in the canonical form in which it is compared.
 
     Args:
         answer: what a skill returned: plain values.
@@ -91,7 +91,7 @@ def normalised(answer: object, folding: str = TEXT) -> bytes:
 
 
 def normalised_text(encoded: bytes, folding: str) -> bytes:
-    """The one form of an encoded value from anybody; empty if it has none."""
+    """Normalise an untrusted encoded value. One without a canonical form gives empty bytes."""
     try:
         return normalised(msgspec.msgpack.decode(encoded), folding)
     except (NoAnswer, TypeError, *UNDECODABLE):
@@ -99,7 +99,7 @@ def normalised_text(encoded: bytes, folding: str) -> bytes:
 
 
 def option(answer: object, options: Sequence[bytes], folding: str = TEXT) -> bytes:
-    """A normalised answer that says something, and is one of the options where there are any.
+    """Normalise an answer, which must not be empty and must be among the options, if any.
 
     Raises:
         NoAnswer: it is none of them, or no answer at all.
@@ -115,7 +115,7 @@ def option(answer: object, options: Sequence[bytes], folding: str = TEXT) -> byt
 
 
 def number(answer: object, folding: str = NUMBER) -> bytes:
-    """The choice of a number, for the median.
+    """Return the choice of a number, for the median.
 
     Args:
         answer: what a skill returned.
@@ -139,7 +139,7 @@ def number(answer: object, folding: str = NUMBER) -> bytes:
 
 
 def number_value(choice: bytes) -> int | float:
-    """The number behind a choice: an integer where it is whole."""
+    """Return the number behind a choice, as an integer if it is whole."""
     found = number_of(choice)
     if isinstance(found, Fraction):
         return int(found) if found.denominator == 1 else float(found)
@@ -147,7 +147,7 @@ def number_value(choice: bytes) -> int | float:
 
 
 def is_number(choice: bytes, folding: str) -> bool:
-    """Whether a choice is a number in its one form."""
+    """Return whether a choice is a number in its canonical form."""
     if folding == NUMBER_1:
         return len(choice) == MICRO_BYTES
     try:
@@ -209,6 +209,6 @@ def _map(value: Mapping[object, object], folding: str, depth: int) -> dict[str, 
 
 
 def _folded(text: str) -> str:
-    """As ballots of earlier versions ask for it; it takes 10² for 102."""
+    """Normalise a text as ballots of earlier versions do, which take 10² for 102."""
     folded = unicodedata.normalize("NFKC", unicodedata.normalize("NFKC", text).casefold())
     return " ".join(folded.split()).rstrip(".!? ")

@@ -128,24 +128,24 @@ def is_independent(request: Request) -> bool:
 
 
 def ballot_id(body: bytes) -> bytes:
-    """The 32 bytes that name the ballot of an encoded request."""
+    """Return the 32 bytes that name the ballot of an encoded request."""
     return hashlib.sha256(BALLOT_DOMAIN + body).digest()
 
 
 def question_hash(question: bytes) -> bytes:
-    """The hash of an encoded input."""
+    """Return the hash of an encoded input."""
     return hashlib.sha256(QUESTION_DOMAIN + question).digest()
 
 
 def options_hash(options: Sequence[bytes]) -> bytes:
-    """The hash of encoded options in their order; empty for none."""
+    """Return the hash of encoded options in their order, or nothing for none."""
     if not options:
         return b""
     return hashlib.sha256(OPTIONS_DOMAIN + encode(tuple(options))).digest()
 
 
 def decode_request(body: bytes) -> Request | None:
-    """The request within its bytes; None where they are not its one encoding, or it cannot be."""
+    """Decode a request, or return None if it is invalid or not encoded canonically."""
     if len(body) > REQUEST_LIMIT:
         return None
     try:
@@ -156,7 +156,7 @@ def decode_request(body: bytes) -> Request | None:
 
 
 def fault_of(request: Request) -> str | None:
-    """Why a request cannot be, or None."""
+    """Return why a request is invalid, or None if it is valid."""
     try:
         rule = parse_rule(request.rule)
     except ValueError as error:
@@ -178,7 +178,7 @@ def fault_of(request: Request) -> str | None:
 
 
 def options_fault(request: Request, options: Sequence[bytes]) -> str | None:
-    """Whether these are not the options of a request: why, or None."""
+    """Return why these are not the options of a request, or None if they are."""
     if options_hash(options) != request.options:
         return "the options are not those of the request"
     if len(options) > OPTIONS_LIMIT or any(len(option) > ANSWER_LIMIT for option in options):

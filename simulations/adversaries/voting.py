@@ -237,7 +237,7 @@ class Dripper(VotingLiar):
     def say(
         self, world: World, peer: SimulatedPeer, to: bytes, message: msgspec.Struct
     ) -> Iterable[msgspec.Struct]:
-        """Later."""
+        """Send the message after a random delay."""
         rng, data = world.faults_rng, encode(message)
         most_ms = 3_000 if isinstance(message, AnswerShown) else 1_100
         late_ns = rng.randrange(200, most_ms) * MILLISECOND_NS

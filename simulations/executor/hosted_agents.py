@@ -101,7 +101,7 @@ class HandlerSkill:
         return self.name, self.skill.version, self.agent.name if self.skill.quote else ""
 
     def spec(self) -> SkillSpec:
-        """The skill as peers advertise it."""
+        """Returns the skill as peers advertise it."""
         declared = self.declaration
         return as_advertised(skill_spec(declared), self.agent.name, declared.stated_retries)
 
@@ -205,7 +205,7 @@ class HostedAgents:
         return is_asked and inspect.iscoroutinefunction(function)
 
     def replays(self, skill: Skill) -> bool:
-        """Whether this skill's answers come from a recording."""
+        """Returns whether this skill's answers come from a recording."""
         return self.replay is not None and self.replay.holds(skill.name)
 
     def call(self, task: str) -> Hashable:
@@ -264,7 +264,7 @@ def plain_function(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _named(what: Any) -> Hashable:
-    """A skill's name; a function that is none may be a step of a workflow."""
+    """Returns a skill's name, also for a function that is a workflow's step."""
     if callable(what) and not hasattr(what, "__mesh_skill__"):
         return plain_function(what)
     return skill_named(what)[0]

@@ -116,7 +116,7 @@ class VirtualQueries:
         self._noted = self._waits.event()
 
     async def events(self, arguments: Any) -> dict[str, Any]:
-        """The events of this peer after a cursor, waiting for one where there is none."""
+        """Returns this peer's events after a cursor, and waits for one if there is none."""
         asked, cursor = events_asked(arguments)
         self._log.write_noted()
         if asked.from_end:

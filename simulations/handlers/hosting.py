@@ -102,17 +102,17 @@ class Handlers:
         return self._hosted
 
     def skills(self, world: World, peer: SimulatedPeer) -> tuple[HandlerSkill, ...]:
-        """What a peer hosts of them from the start."""
+        """Returns the skills that a peer hosts from the start."""
         skills = self._agents(world).skills[peer.name]
         return tuple(each for each in skills if each.agent not in self._reactors)
 
     def reactions(self, world: World) -> tuple[HandlerSkill, ...]:
-        """The skills of all versions of the reactions, which are deployed during the run."""
+        """Returns the skills of all the reactions' versions, which are deployed during the run."""
         skills = self._agents(world).skills[world.peers[0].name]
         return tuple(each for each in skills if each.agent in self._reactors)
 
     def executor(self, world: World, peer: SimulatedPeer, rng: random.Random) -> "Executors":
-        """What executes all the jobs of a peer that has just started."""
+        """Creates the executor for all jobs of a peer that has just started."""
         real = ObservedExecutor(self._agents(world), world, peer, random.Random(rng.random()))
         return Executors(Workers(world, peer, rng), real)
 
@@ -214,7 +214,7 @@ class ObservedExecutor(HandlerExecutor):
     def asked(
         self, number: int, link: InsideLink, message: Submit | Cancel | Ask | Keep | Recall | Part
     ) -> None:
-        """A handler wants something of its peer."""
+        """Observes a handler's request to its peer."""
         if isinstance(message, Submit):
             for each in message.inputs:
                 self._calls[message.parent, message.attempt, _call(message.skill, each)] += 1

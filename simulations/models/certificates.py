@@ -68,7 +68,7 @@ class Electorate:
         return self._keyring.verify(domain, self.rolls[epoch][elector], body, signature)
 
     def is_sound(self, world: World) -> bool:
-        """Whether no more electors of any epoch may lie than the protocol bears."""
+        """Return whether no epoch has more lying electors than the protocol tolerates."""
         return all(
             sum(world.by_id[each].liar is not None for each in electors)
             <= tolerated_of(len(electors))
@@ -76,12 +76,12 @@ class Electorate:
         )
 
     def able(self, world: World) -> list[SimulatedPeer]:
-        """The honest electors that run, and have everything that they had synced."""
+        """Return the honest electors that run, and have everything that they had synced."""
         running = [world.by_id[each] for each in self.electors if each not in self.forgetful]
         return [peer for peer in running if peer.is_running and peer.liar is None]
 
     def proof_fault(self, epoch: int, proof: list[Any], instance: bytes, payload: bytes) -> str:
-        """What is wrong with a proof that a payload is final; empty for nothing."""
+        """Return what is wrong with a proof that a payload is final, or "" if it is valid."""
         view, phase, digest, signatures = proof
         if (phase, digest) != (FINALISE, payload_digest(payload)):
             return "it is of another payload, or of no finalisation"
@@ -94,7 +94,7 @@ class Electorate:
         return ""
 
     def answer_fault(self, epoch: int, ballot: bytes, elector: int, answer: list[Any]) -> str:
-        """What is wrong with a voter's answer; empty for nothing."""
+        """Return what is wrong with a voter's answer, or "" if it is valid."""
         choice, confidence, signature = answer
         body = msgspec.msgpack.encode([ANSWER, epoch, ballot, choice, confidence])
         is_signed = self._is_signed(ANSWER, epoch, elector, body, signature)
@@ -123,7 +123,7 @@ class Audited(msgspec.Struct, frozen=True):
 
 
 def audit(world: World, electorate: Electorate, file: bytes) -> Audited:
-    """What a certificate's file proves.
+    """Check a certificate's file, and return what it proves.
 
     Raises:
         Violation: it proves nothing.
@@ -160,32 +160,32 @@ def _plain(choice: bytes) -> bytes:
 
 
 def ballot_of(request: bytes) -> bytes:
-    """The name of the ballot of a request."""
+    """Return the name of the ballot of a request."""
     return hashlib.sha256(b"stigmesh/voting.ballot/1\x00" + request).digest()
 
 
 def tolerated_of(count: int) -> int:
-    """How many of so many electors may do anything at all."""
+    """Return how many of so many electors may be faulty."""
     return (count - 1) // 3
 
 
 def quorum_of(count: int) -> int:
-    """The least number of electors of which any two share more than may lie."""
+    """Return the smallest quorum size at which any two quorums share an honest elector."""
     bad = tolerated_of(count)
     return next(q for q in range(1, count + 1) if 2 * q - count > bad)
 
 
 def payload_digest(payload: bytes) -> bytes:
-    """The digest that stands for a payload in votes."""
+    """Return the digest that stands for a payload in votes."""
     return hashlib.sha256(b"stigmesh/voting.payload/1\x00" + payload).digest()
 
 
 def height_instance(epoch: int, height: int) -> bytes:
-    """The name of the instance that settles a height."""
+    """Return the name of the instance that settles a height."""
     encoded = msgspec.msgpack.encode([epoch, height])
     return hashlib.sha256(b"stigmesh/voting.log/1\x00" + encoded).digest()
 
 
 def wall_ms(peer: SimulatedPeer) -> int:
-    """What a peer's wall clock says."""
+    """Return the time on a peer's wall clock, in milliseconds."""
     return peer.clock().wall_ns // MILLISECOND_NS

@@ -32,7 +32,7 @@ class LedgerModel:
         self._place = 0
 
     def apply(self, height: int, time_ms: int, actions: Sequence[Action]) -> list[Result]:
-        """The results of one order at a height, after the orders before it."""
+        """Return the results of one order at a height, after the orders before it."""
         if height != self._height:
             self._height, self._place = height, 0
         for name, held in list(self._leases.items()):
@@ -111,5 +111,5 @@ class LedgerModel:
         return Result(True, version=token if action.writes else 0, values=values)
 
     def _differs(self, key: str, value: bytes | None) -> bool:
-        """Whether a key holds anything but this."""
+        """Return whether a key holds anything but this."""
         return self._read(key)[1] != value

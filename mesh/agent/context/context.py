@@ -126,10 +126,10 @@ class Port(Asking, Protocol):
     labels: tuple[str, ...]
 
     def parking(self, job: int) -> "Parking":
-        """Where a job stands with its slot; the same object for the same job."""
+        """Returns the object that tracks whether a job holds its slot or has parked."""
 
     def secret(self, name: str) -> str:
-        """The value of a secret."""
+        """Returns the value of a secret."""
 
 
 class ChildHandle(Generic[ValueT]):
@@ -1119,7 +1119,7 @@ class Context(Contributing):
         return step_runner
 
     def _place(self, skill: SkillLike) -> AbstractContextManager[str]:
-        """Where a workflow's call stands."""
+        """Returns a context manager that gives the place of a workflow's call."""
         name = skill if isinstance(skill, str) else getattr(skill, "__name__", "a skill")
         options = self._options
         if not options.repeatable:
@@ -1138,7 +1138,7 @@ class Context(Contributing):
         *,
         is_one_way: bool = False,
     ) -> "ChildCalls":
-        """The calls of a workflow's step, with the inputs of each by its place."""
+        """Returns the calls of a workflow's step, with the inputs of each by its place."""
         from mesh.agent.workflow.child_calls import ChildCalls
 
         each = list(inputs.values())
@@ -1163,7 +1163,7 @@ class Context(Contributing):
         return calls
 
     def _values_of(self, calls: "ChildCalls", skill: SkillLike) -> list[Any]:
-        """The ends of a workflow's children: values, as `skill` returns them, or exceptions."""
+        """Returns each child's result, as the type that `skill` returns, or its exception."""
         step_runner, read = self._workflow("call"), reader_of(skill)
         values = []
         for child, place in zip(calls.children, calls.places, strict=True):
@@ -1238,7 +1238,7 @@ class Context(Contributing):
         return rated
 
     async def _next_parts(self, child: "Child", reader: StreamReader) -> dict[str, Any] | None:
-        """The next answer with parts of a child's stream; None when the child has ended."""
+        """Waits for the next parts of a child's stream, or returns None once it has ended."""
         while not child.is_settled:
             asked = BoardAsked(PARTS, reader.wanted, lambda told: told)
             told: dict[str, Any] | None = await self._port.children.ask(asked, child)
@@ -1248,7 +1248,7 @@ class Context(Contributing):
         return None
 
     async def _recorded_parts(self, calls: "ChildCalls", reader: StreamReader, number: int) -> Any:
-        """The same in a workflow, where a replay has to yield what the first run did."""
+        """Reads a child's stream in a workflow, so that a replay yields the same parts."""
         step_runner = self._workflow("stream")
 
         async def read(wait: Wait) -> Noted:
@@ -1261,7 +1261,7 @@ class Context(Contributing):
         return decode_value((await step_runner.note(request, read)).value)
 
     def _keys(self, calls: int) -> list[str]:
-        """The idempotency keys of so many calls."""
+        """Returns an idempotency key for each of so many calls."""
         key = self._options.key
         return [f"{key}/{index}" if calls != 1 else key for index in range(calls)] if key else []
 
@@ -1321,7 +1321,7 @@ class Context(Contributing):
         return children
 
     async def _result_of(self, child: "Child", *, outlives_race: bool = True) -> Any:
-        """The value of a plain handler's child."""
+        """Returns the result of a plain handler's child."""
         return self._returned(await self._ends_of([child], outlives_race=outlives_race), [child])
 
     async def _wait_for(self, children: list["Child"]) -> list[Any]:
@@ -1365,7 +1365,7 @@ class Context(Contributing):
 
 
 def _raised(values: list[Any]) -> list[Any]:
-    """The same values, unless one of them is an error."""
+    """Returns the values, or raises an error if there is one among them."""
     for value in values:
         if isinstance(value, Exception):
             raise value
@@ -1373,14 +1373,14 @@ def _raised(values: list[Any]) -> list[Any]:
 
 
 def _close(awaitables: Iterable[Awaitable[Any]]) -> None:
-    """Coroutines that were stopped before they began would be complained of."""
+    """Closes the coroutines that have not begun, so that Python does not warn of them."""
     for each in awaitables:
         if inspect.iscoroutine(each) and inspect.getcoroutinestate(each) == inspect.CORO_CREATED:
             each.close()
 
 
 def _fields_of(fields: dict[str, Any], sensitive: SensitiveValues | None) -> msgspec.Raw:
-    """The fields of a log line, encoded, without secrets."""
+    """Encodes the fields of a log line, without secrets."""
     told = {}
     for name, value in fields.items():
         try:

@@ -58,7 +58,7 @@ class Asking(Protocol):
         """Sends a message to the peer; callable from any thread."""
 
     def parking(self, job: int) -> "Parking":
-        """Where a job stands with its slot; the same object for the same job."""
+        """Return the object that tracks whether a job holds its slot or has parked."""
 
     def run_on_loop(self, job: int, function: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Runs a coroutine of a job on the loop, from the job's thread, and waits for it."""
@@ -166,7 +166,7 @@ class Shared:
         return decode_value(told.value) is True
 
     def _has_rival_sync(self) -> bool:
-        """This is `_has_rival` for synchronous handlers."""
+        """Call `_has_rival` from a synchronous handler."""
         return self._job.job >= 0 and self._port.run_on_loop(self._job.job, self._has_rival)
 
     def _turn_for(self, asked: BoardAsked) -> tuple[bytes, int, bool] | None:

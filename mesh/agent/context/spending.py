@@ -83,7 +83,7 @@ class Meter:
     """
 
     def __init__(self, allowed: Amounts | None = None) -> None:
-        """`allowed` is how much the budgets had left when the attempt was sent."""
+        """Begins to meter an attempt whose budgets had `allowed` left when it was sent."""
         self._allowed = allowed
         self._overdrawn_at: float | None = None
         self.spent: Amounts | None = None
@@ -408,7 +408,7 @@ class Spending(StreamingSteps):
             raise
 
     async def _reserve_as_step(self, reservation: Reservation) -> None:
-        """Between the steps of a workflow a refusal decides what follows, so it is kept."""
+        """Reserves as a recorded step, because a refusal decides what the workflow does next."""
 
         async def ask(wait: Wait) -> Noted:
             try:
@@ -455,7 +455,7 @@ class Spending(StreamingSteps):
         return _at_once if self._is_catching_up else wait
 
     async def _limit_as_step(self, name: str, take_turn: Waiting) -> None:
-        """Beside other branches a turn is recorded, so that a replay goes on in the same order."""
+        """Records a turn of a rate limit, so that a replay's branches keep their order."""
         step_runner = self._workflow("limit")
         step_runner.check_open("ctx.limit")
         branch = step_runner.branch
@@ -475,7 +475,7 @@ class Spending(StreamingSteps):
                 await take_turn()
 
     async def _granted(self, kind: str, label: str, body: msgspec.Raw) -> tuple[KeptStep, float]:
-        """The custodian's answer, and when it came; a long wait gives the slot back."""
+        """Returns the leader's answer and when it came. A long wait gives the slot back."""
         parking = self._port.parking(self._job.job)
         answered = parking.make_event()
         answers: list[tuple[KeptStep, float] | Refused] = []
@@ -502,7 +502,7 @@ class Spending(StreamingSteps):
         return answer
 
     def _may_leave(self) -> bool:
-        """A reservation belongs to its attempt, so a workflow that holds one stays in memory."""
+        """Returns whether the workflow may be suspended, which an open reservation prevents."""
         return not self._meter.open
 
     async def _at_most(self, event: "Event", seconds: float) -> None:

@@ -683,7 +683,7 @@ class Steps(Shared):
         return value
 
     def _for_portion(self, asked: BoardAsked) -> Self:
-        """A view in which a later step of `delete_many` has a name or key of its own."""
+        """Returns a view in which a later step of `delete_many` has its own name or key."""
         name, key = self._options.name, self._options.key
         if not ((name or key) and (portion := portion_name(asked))):
             return self
@@ -875,7 +875,7 @@ class Steps(Shared):
             )  # fmt: skip
 
     def _without_label(self) -> Self:
-        """A view whose steps are counted, whatever name or key this one has."""
+        """Returns a view whose steps are numbered, even if this one has a name or a key."""
         return self._with_options(msgspec.structs.replace(self._options, key="", name=""))
 
     async def _noted(
@@ -912,7 +912,7 @@ class Steps(Shared):
         write: IdentifiedWrite | None = None,
         is_inconclusive: Callable[[Any], bool] | None = None,
     ) -> Any:
-        """The plain answer to a request of the peer, now or in an earlier attempt.
+        """Returns the peer's answer to a request, from this attempt or an earlier one.
 
         Raises:
             Refused, TimeoutError: as the request did.
@@ -1003,7 +1003,7 @@ class Steps(Shared):
         fingerprint: Fingerprint = UNKNOWN,
         seconds: float = math.inf,
     ) -> KeptStep:
-        """How something ended that the custodian sees to."""
+        """Waits for a step that the leader carries out, and returns its record."""
         step_runner, options = self._step_runner, self._options
         if step_runner is None:
             async with self._port.parking(self._job.job).waiting():
@@ -1017,7 +1017,7 @@ class Steps(Shared):
             return await step_runner.kept(request, body, patience, seconds)
 
     def _value_of(self, step: KeptStep, kind: Any) -> Any:
-        """The value of a question or a message.
+        """Returns the value of a question or a message.
 
         Raises:
             StepFailed: there is none, or not of that type.
@@ -1096,7 +1096,7 @@ async def _within(seconds: float, call: Callable[[], Any]) -> Any:
 
 
 def step_runner_of(context: Steps | None) -> StepRunner | None:
-    """For integrations: the step runner of this code; None in plain skills and in steps."""
+    """Returns this code's step runner for an integration, or None in plain skills and steps."""
     return None if context is None or STEP.get() else context._step_runner  # noqa: SLF001
 
 
@@ -1113,12 +1113,12 @@ def hold_of(context: Steps) -> Hold:
 
 
 def handler_module_of(context: Steps | None) -> str:
-    """For integrations: the name of the module that defines the workflow's handler."""
+    """Returns the name of the module that defines the workflow's handler, for an integration."""
     return str(getattr(context and context._handler, "__module__", ""))  # noqa: SLF001
 
 
 def forget_undo_steps(context: Steps) -> None:
-    """For integrations that own a whole workflow: drops the undo steps registered so far."""
+    """Drops the undo steps registered so far, for an integration that owns a whole workflow."""
     run = context._run  # noqa: SLF001
     assert run is not None, "it is a workflow"
     run.forget_undo_steps()
@@ -1135,7 +1135,7 @@ def begin_turn(context: Steps, terms: ActorTerms, signature: Signature) -> None:
 
 
 def report_of(context: Steps, end: JobEnd) -> WorkflowReport | None:
-    """What the custodian is told with the end of an attempt; None for a plain skill's."""
+    """Returns the report for the leader at an attempt's end, or None for a plain skill."""
     run, progress = context._run, context._job.workflow  # noqa: SLF001
     if run is None or progress is None:
         return None
@@ -1184,7 +1184,7 @@ def _as_it_is(answer: Any) -> Any:
 
 
 def _gone_on(job: LocalJob) -> list[Any]:
-    """How many histories a run has had before, and its state.
+    """Returns how often a run has continued as new, and with which state.
 
     There may follow its seed, its spans, and how many of those histories it gave up to fall back.
     """

@@ -328,7 +328,7 @@ class Skill:
         return as_sent(declared)
 
     def _input_schema(self) -> str:
-        """The schema, with what custodians are to know of the skill besides."""
+        """Returns the input schema, extended by what leaders need to know of the skill."""
         known = dict(self._terms)
         if self.is_workflow:
             known["workflow"] = True
@@ -1202,7 +1202,7 @@ def _refuse_method(skill: str, function: Any) -> None:
 
 
 def _is_redefined(former: Any, handler: Any) -> bool:
-    """Whether a notebook's cell, or a line typed by hand, defines the same function anew.
+    """Returns whether a notebook's cell, or a line typed by hand, defines the same function anew.
 
     Two functions of one name in a file are a mistake. What is typed is in no file, and each
     cell is a source of its own.

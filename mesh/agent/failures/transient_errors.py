@@ -32,7 +32,7 @@ class Retry(NamedTuple):
     seconds: float = math.inf
 
     def is_worth(self, error: Refused | TimeoutError) -> bool:
-        """Whether the request is to be repeated after this error."""
+        """Return whether the request is to be repeated after this error."""
         return (error.kind if isinstance(error, Refused) else TIMEOUT) in self.kinds
 
 
@@ -44,13 +44,13 @@ OF_BLOBS = Retry((TIMEOUT,))
 
 
 def of_request(asked: BoardAsked) -> Retry:
-    """How a request to the blackboard is repeated."""
+    """Return the retry policy for a request to the blackboard."""
     if asked.verb != "strong":
         return NEVER
     return Retry(NOT_SETTLED + MAYBE_SETTLED if asked.may_repeat else NOT_SETTLED)
 
 
 def of_ballot(deadline: float | None, *, escalates: bool) -> Retry:
-    """How a ballot is repeated. With `escalates`, people decide where the electors cannot."""
+    """Return a ballot's retry policy. With `escalates`, people decide if the electors cannot."""
     no_end = () if escalates else ("NoQuorum", "NoDecision")
     return Retry(("NoElectorate", "UnknownSkill", NO_HOST, *no_end), deadline or math.inf)

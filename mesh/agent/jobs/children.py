@@ -47,7 +47,7 @@ class Event(Protocol):
     """Something that happens once, and may be awaited."""
 
     def set(self) -> None:
-        """It has happened: whoever waits goes on."""
+        """Wakes all who wait for the event."""
 
     async def wait(self) -> None:
         """Waits until it has happened."""
@@ -119,7 +119,7 @@ class Child:
         await self._ended.wait()
 
     def value(self) -> Any:
-        """The result of a settled child.
+        """Returns the result of a settled child.
 
         Raises:
             TaskFailed: it ended without one.
@@ -316,7 +316,7 @@ class Children:
         return answer.steps[0]
 
     async def recall(self, job: LocalJob, after: int | None = None) -> list[KeptStep]:
-        """The steps that are on record for a job's task: the ended ones as they ended, then others.
+        """Returns the recorded steps of a job's task, beginning with the ended ones in order.
 
         With `after`, only the steps that ended after so many others.
 

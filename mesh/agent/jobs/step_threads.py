@@ -92,7 +92,7 @@ class StepThreads:
             self._waiting[0].set()
 
     def give_back(self, turn: Turn) -> None:
-        """A turn is over, or is not used."""
+        """Release a turn that has ended or was not used, and wake the next step."""
         if self._running.get(turn.key) is turn:
             del self._running[turn.key]
         self._active.pop(turn, None)
@@ -145,7 +145,7 @@ _threads: RunVar[dict[OwnThreads | None, StepThreads]] = RunVar("mesh_step_threa
 
 
 def step_threads() -> StepThreads:
-    """Those of the running event loop and the current handler's skill."""
+    """Return the step threads of the running event loop and the current handler's skill."""
     by_owner, terms = _threads.get(None) or {}, THREADS.get()
     owner = terms if isinstance(terms, OwnThreads) else None
     threads = by_owner.get(owner)

@@ -53,7 +53,7 @@ clock_ns = time.monotonic_ns
 def end_with_value(
     skill: Skill, job: int, started_ns: int, value: Any, context: Context | None
 ) -> JobEnd:
-    """The end of a handler that returned.
+    """Return the end of a job whose handler has returned a value.
 
     Raises:
         BaseException: whatever code of the value's author does; see `end_with_error`.
@@ -110,7 +110,7 @@ def end_with_value(
 def end_with_error(
     job: int, started_ns: int, error: BaseException, backoff: Backoff | None = None
 ) -> JobEnd:
-    """The end of a handler that raised, or whose inputs did not fit.
+    """Return the end of a job whose handler has raised an error, or whose inputs did not fit.
 
     Errors that come again with any retry are ``rejected``: inputs that do not
     fit, `NoRetry`, a child that was refused for good, and what its backoff does not name.
@@ -176,7 +176,7 @@ def _judge(error: BaseException, backoff: Backoff | None) -> _Verdict:
 
 
 def _is_of_a_child(error: BaseException) -> bool:
-    """Whether it is that of a child that failed for good."""
+    """Return whether an error comes from a child that has failed for good."""
     return issubclass(type(error), TaskFailed) and _said(error, "state") in FAILED_FOR_GOOD
 
 
@@ -186,7 +186,7 @@ def _is_of_the_run(error: BaseException) -> bool:
 
 
 def _behind(error: BaseException) -> Iterator[BaseException]:
-    """An error, its causes, and those of a group."""
+    """Yield an error, its causes, and the members of an exception group."""
     waiting: list[BaseException | None] = [error]
     for _ in range(CHAIN_LIMIT):
         if not waiting:
@@ -202,12 +202,12 @@ def _behind(error: BaseException) -> Iterator[BaseException]:
 
 
 def _said(error: BaseException, name: str) -> Any:
-    """What an error has under a name, without asking code of its author."""
+    """Return an attribute of an error, without running any code of the error's class."""
     return BaseException.__dict__["__dict__"].__get__(error).get(name)
 
 
 def metered(end: JobEnd, context: Context | None) -> JobEnd:
-    """An end as it is sent: with a workflow's report and what was spent, and without secrets."""
+    """Add a workflow's report and the spending to a job's end, and remove its secrets."""
     if context is not None:
         context._meter.settle_requests()  # noqa: SLF001
     if context is not None and (report := report_of(context, end)) is not None:
@@ -245,18 +245,18 @@ def metered(end: JobEnd, context: Context | None) -> JobEnd:
 
 
 def end_away(job: int, started_ns: int, places: list[str]) -> JobEnd:
-    """The end of a workflow's attempt that was put away until one of these steps ends."""
+    """Return the end of an attempt that is suspended until one of these steps ends."""
     elapsed_us = (clock_ns() - started_ns) // 1000
     return JobEnd(job=job, status="away", value=encode_plain(places), elapsed_us=elapsed_us)
 
 
 def end_returned(job: LocalJob) -> JobEnd:
-    """The end of a job that its peer wanted back before it began."""
+    """Return the end of a job that its peer wanted back before it began."""
     return JobEnd(job=job.job, status="returned")
 
 
 def end_stopped(job: LocalJob | int, started_ns: int, reason: str) -> JobEnd:
-    """The end of a job that its peer stopped; `reason` is ``cancelled`` or ``timeout``."""
+    """Return the end of a job that its peer stopped, for ``cancelled`` or ``timeout``."""
     number = job if isinstance(job, int) else job.job
     elapsed_us = (clock_ns() - started_ns) // 1000 if started_ns else 0
     status = "timeout" if reason == "timeout" else "cancelled"

@@ -124,7 +124,7 @@ class _Replaying(Context):
     """The context of a handler that only goes through its history."""
 
     async def replay(self, skill: Skill, history: History) -> JobEnd | None:
-        """How the handler ends; None if it needs more than the history has, or contradicts it."""
+        """Return the handler's end, or None if it outruns or contradicts the history."""
         timers: list[Callable[[], object]] = []
 
         def after(seconds: float, function: Callable[[], None]) -> None:
@@ -193,7 +193,7 @@ class _Watched(History):
         return super().changed(difference)
 
     def left_over(self, *, has_ended: bool) -> str:
-        """What is on record and was not asked for, with what the code asks for instead."""
+        """Describe the recorded steps that were not replayed, and what the code asks instead."""
         wanted = None if has_ended else self._unrecorded
         unread = self.unread() or self._unread_in_lanes(wanted)
         if unread and wanted is not None:
@@ -201,7 +201,7 @@ class _Watched(History):
         return unread
 
     def _unread_in_lanes(self, wanted: Request | None) -> str:
-        """The same for the steps of frameworks, which a replay may skip once their run is over.
+        """Describe the unread steps of frameworks, which a replay may skip after their run.
 
         What a unit of work has done in its own lane is read with that unit.
         """
@@ -219,7 +219,7 @@ class _Watched(History):
 
 
 def _as_of_attempt(steps: Iterable[KeptStep], attempt: int) -> list[KeptStep]:
-    """The steps, with one record for each fresh call, as if this attempt had made it."""
+    """Return the steps, with one record for each fresh call, as if this attempt had made it."""
     by_place: dict[str, KeptStep] = {}
     for step in steps:
         place = step.place
@@ -237,7 +237,7 @@ def _is_same_error(history: RunHistory, end: JobEnd) -> bool:
 
 
 def _ends(skill: Skill, history: RunHistory, end: JobEnd | None) -> str:
-    """How the end of the replay differs from the end of the run; empty if it does not."""
+    """Describe how the replay's end differs from the run's, or return "" if it does not."""
     has_raised = end is not None and end.status not in _OUTCOMES
     if history.state == DONE:
         if end is not None and end.status == "ok" and _is_same(end.value, history.result.raw):

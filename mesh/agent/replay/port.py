@@ -46,11 +46,11 @@ class ReplayPort:
             self._parking.resume()
 
     def parking(self, job: int) -> Parking:
-        """Where the replay stands with its slot."""
+        """Return the object that tracks whether the replay holds its slot or has parked."""
         return self._parking
 
     def secret(self, name: str) -> str:
-        """The value of a secret."""
+        """Return the value of a secret."""
         return self._secret(name)
 
     def run_on_loop(self, job: int, function: Callable[[], Coroutine[Any, Any, T]]) -> T:
@@ -99,7 +99,7 @@ def _not_in_replay(what: str) -> Refused:
 
 
 def saved_blobs(blobs: Mapping[str, bytes]) -> Ask:
-    """What reads blobs from an exported history, in place of a peer."""
+    """Return a function that reads blobs from an exported history, in place of a peer."""
 
     async def read(asked: BoardAsked) -> Any:
         name = asked.arguments["blob"]
@@ -117,7 +117,7 @@ def saved_blobs(blobs: Mapping[str, bytes]) -> Ask:
 
 
 def secret_or_stand_in(name: str) -> str:
-    """A secret, or a stand-in where it cannot be had. Fingerprints know a secret by its name."""
+    """Return a secret, or a stand-in if it is missing. Fingerprints have only its name."""
     try:
         return vault.secret(name)
     except NoSecret:

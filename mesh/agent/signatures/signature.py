@@ -126,7 +126,7 @@ def compile_signature(
 
 
 def is_sensitive_type(kind: Any) -> bool:
-    """Whether the type of a value has a sensitive part, or may have one."""
+    """Returns whether the type of a value has a sensitive part, or may have one."""
     if kind in (None, str, int, float, bool):
         return False
     try:
@@ -153,7 +153,7 @@ def _discreet(read: ReadInput, marks: Marks) -> ReadInput:
 
 
 def _type_hints(function: Callable[..., Any], context: type) -> dict[str, Any]:
-    """The hints, with Context known even where it was imported for type checkers only."""
+    """Returns the type hints, also if `Context` was imported only for type checkers."""
     hints = hints_of(function, {context.__name__: context})
     return {name: _any_for_object(hint) for name, hint in hints.items()}
 
@@ -272,7 +272,7 @@ def _decoded(raw: msgspec.Raw, hint: Any = Any) -> dict[str, Any]:
 
 
 def _read_object(raw: msgspec.Raw, hint: Any = Any) -> dict[str, Any]:
-    """For a handler of ``**inputs`` alone."""
+    """Decodes the inputs of a handler that takes only ``**inputs``."""
     value = _decoded(raw, hint)
     for key in value:
         if not isinstance(key, str):
@@ -299,7 +299,7 @@ def _input_reader(struct: type[msgspec.Struct], names: frozenset[str], extra: An
 
 
 def result_of(hint: Any) -> Any:
-    """What a handler's result is, by its annotation: of a generator, the list of its parts."""
+    """Returns a handler's result type, which for a generator is the list of its parts."""
     if (typing.get_origin(hint) or hint) not in _YIELDING:
         return hint
     part = (*typing.get_args(hint), Any)[0]
@@ -309,7 +309,7 @@ def result_of(hint: Any) -> Any:
 
 
 def returned(hint: Any) -> Any:
-    """The type of the value that a return annotation promises."""
+    """Returns the type of the value that a return annotation promises."""
     if typing.get_origin(hint) is Result:
         return _any_for_object(typing.get_args(hint)[0])
     return Any if hint is Result else _any_for_object(hint)

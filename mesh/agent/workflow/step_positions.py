@@ -141,7 +141,7 @@ class Branch:
         self.joins: Sequence[Branch] = ()
 
     def lineage(self) -> Iterator["Branch"]:
-        """This branch, and those above it."""
+        """Yields this branch, and then those above it."""
         branch: Branch | None = self
         while branch is not None:
             yield branch
@@ -163,7 +163,7 @@ class Branch:
         return self._lane(digest, self._number(digest))
 
     def next_lane(self, name: str) -> "Branch":
-        """What `lane` would return now, without opening it."""
+        """Returns the branch that `lane` would open now, without opening it."""
         digest = _digest(name)
         return self._lane(digest, self.lanes.get(digest, 0) + 1 if self.lanes else 1)
 
@@ -262,55 +262,55 @@ RACE: ContextVar[Race | None] = ContextVar("mesh_race", default=None)
 
 
 def branch_of(place: str, number: int) -> Branch:
-    """A branch that a step opens, by its number from 1."""
+    """Returns a branch that a step opens, by its number from 1."""
     return below(f"{place}.{number}")
 
 
 def below(place: str) -> Branch:
-    """The branch whose steps stand below a place."""
+    """Returns the branch whose steps stand below a place."""
     return Branch(f"{_short(place)}.")
 
 
 def keyed(key: str) -> str:
-    """The place of what has a key."""
+    """Returns the place of a step that has a key."""
     return _short(f"={key}")
 
 
 def once_more(place: str) -> str:
-    """The place of a keyed step that is asked for again after it was cancelled."""
+    """Returns the place of a keyed step that is asked for again after it was cancelled."""
     found = _AGAIN.search(place)
     return f"{first_try(place)}#a{int(found[1]) + 1 if found else 2}"
 
 
 def first_try(place: str) -> str:
-    """The place that such a step had at first."""
+    """Returns the place that a repeated keyed step had at first."""
     return _AGAIN.sub("", place)
 
 
 def named(name: str) -> str:
-    """The place of what has a name. It has none of the marks that mean something in a place."""
+    """Returns the place of a named step, without the characters that structure a place."""
     return _short(":" + quote(name, safe=" /:=,").replace(".", "%2E"))
 
 
 def is_in_lane(place: str) -> bool:
-    """Whether a place belongs to a framework, whose replay may skip it."""
+    """Returns whether a place belongs to a framework, whose replay may skip it."""
     return "@" in place and _LANE.search(place) is not None
 
 
 def tasks_above(place: str) -> list[str]:
-    """The `Branch.place` of each asyncio task that a step is in, the outermost first."""
+    """Returns the `Branch.place` of each asyncio task that a step is in, the outermost first."""
     if "+" not in place or place.startswith("="):
         return []
     return [place[: found.end() + 1] for found in _TASK.finditer(place)]
 
 
 def is_fresh(place: str) -> bool:
-    """Whether a place is that of a fresh call, or of the parts that were read from one."""
+    """Returns whether a place is that of a fresh call, or of the parts that were read from one."""
     return "!" in place and _FRESH.search(place) is not None
 
 
 def is_added(place: str) -> bool:
-    """Whether a place is that of a fresh call, or of what the mesh records on behalf of a step."""
+    """Returns whether a place is a fresh call's, or one that the mesh adds for a step."""
     return _ADDED.search(place) is not None
 
 
@@ -323,7 +323,7 @@ def _short(place: str) -> str:
 
 
 def _cut_in_task(place: str, most: int) -> str:
-    """The names of tasks can push the mark of a lane into the part that is cut, so it is kept."""
+    """Shortens a place inside a task, but keeps the mark of its lane."""
     return f"{place[: most - 27]}~{'.@' * is_in_lane(place)}{_digest(place)}"
 
 

@@ -237,7 +237,7 @@ class StepRunner:
         self.history.warn(text)  # A comparison with an old run replaces the history.
 
     def begin_again(self) -> None:
-        """The handler has been put aside; what follows has branches and waits of its own."""
+        """Give the code that follows an abandoned handler its own branches and waits."""
         self.scheduler.root.is_cancelled = True
         self.has_lost_key = False  # The leader takes the key for undo steps.
         hands_over = self.scheduler.hands_over
@@ -284,7 +284,7 @@ class StepRunner:
 
     @contextmanager
     def in_lane(self, find: Callable[[], Branch]) -> Iterator[None]:
-        """Steps stand in the lane that `find` gives, also those of tasks that are started here."""
+        """Place a block's steps, and those of its tasks, in the lane that `find` gives."""
         self.check_open("a framework's step")
         reset = LANE.set((self.asking, find))
         try:
@@ -302,7 +302,7 @@ class StepRunner:
         )
 
     def has_gone_on(self, branch: Branch) -> bool:
-        """Whether an earlier attempt began the step that comes next in a branch.
+        """Return whether an earlier attempt began the step that comes next in a branch.
 
         After the last step of a branch, that is the next one of the branch that opened it.
         """
@@ -328,7 +328,7 @@ class StepRunner:
         is_harmless: bool = False,
         may_retry: bool = False,
     ) -> Iterator[str]:
-        """A step is under way; gives its place. One that `is_harmless` changes nothing outside.
+        """Yield the place of a running step. One that `is_harmless` has no effects.
 
         With `may_retry`, a key whose step was cancelled gets another place.
 
@@ -411,7 +411,7 @@ class StepRunner:
         self.history.warn(f"{refusal.kind}: {refusal.message}")
 
     def refuse(self, kind: str, message: str) -> NoReturn:
-        """As `refuse_or_warn`, for what no run can do: one that only warns gets the error too."""
+        """Call `refuse_or_warn`, and raise the refusal even in a run that only warns."""
         refusal = Refused(kind, message)
         self.refuse_or_warn(refusal)
         raise refusal
@@ -427,7 +427,7 @@ class StepRunner:
     # What is on record.
 
     def claim(self, request: Request) -> KeptStep | None:
-        """The record for a step, open or ended.
+        """Return the record for a step, open or ended.
 
         Raises:
             WorkflowChanged: it was made for something else.
@@ -462,12 +462,12 @@ class StepRunner:
             self.fail(error)
 
     def recorded(self, place: str, kind: str, label: str) -> KeptStep | None:
-        """As `claim`, for a step that has no fingerprint."""
+        """Claim the record of a step that has no fingerprint."""
         return self.claim(Request(place, kind, label))
 
     @contextmanager
     def fatal(self, kind: type[Exception]) -> Iterator[None]:
-        """An error of this kind ends the attempt, even if the handler catches it."""
+        """End the attempt at an error of this kind, even if the handler catches it."""
         try:
             yield
         except kind as error:
@@ -497,7 +497,7 @@ class StepRunner:
         self.causes.suspect(places, (*self.counting.lineage(), *self.asking.lineage()))
 
     def outage_at(self, place: str) -> Outage | None:
-        """The outage of a provider with which a function or a request has failed."""
+        """Return the outage of a provider with which a function or a request has failed."""
         step = self.history.steps.get(place)
         return outage_in(step.error_message) if step is not None and step.kind == NOTE else None
 
@@ -510,7 +510,7 @@ class StepRunner:
         *,
         is_repeatable: bool = True,
     ) -> KeptStep:
-        """What `make` came to at a place, now or in an earlier attempt."""
+        """Record the outcome of `make` at a place, or return that of an earlier attempt."""
         place = request.place
         step = self.claim(request)
         if step is None:
@@ -550,13 +550,13 @@ class StepRunner:
         return await self._step(request, step, work)
 
     def has_ended(self, place: str) -> bool:
-        """Whether the end of a step is known here."""
+        """Return whether the end of a step is known here."""
         return place in self.history.steps and self.history.steps[place].state != OPEN
 
     async def kept(
         self, request: Request, body: msgspec.Raw, patience: Patience, seconds: float
     ) -> KeptStep:
-        """How a sleep, a question or a message ended, which takes so many seconds at most."""
+        """Wait for a sleep, a question or a message, and return its record."""
         step = self.claim(request)
         if step is None:
             check_step(request.place, request.label, body)
@@ -579,7 +579,7 @@ class StepRunner:
         return await self._step(request, step, work)
 
     async def keep(self, place: str, label: str, noted: Noted, mark: str = "") -> KeptStep:
-        """For frameworks: record the end of work that is done, and go on in its turn."""
+        """Record the end of a framework's finished work, and continue in its turn."""
         request = Request(place, NOTE, label, Fingerprint.of_text(mark))
 
         async def work(wait: Wait) -> None:
@@ -590,11 +590,11 @@ class StepRunner:
         return self.history.steps[place]
 
     async def answered(self, place: str) -> None:
-        """For frameworks: wait until it is the turn of a step that has ended."""
+        """Wait until it is the turn of a framework's step that has ended."""
         await self.wait(self.waiting_for((place,)))
 
     async def end_in_order(self, run: Branch) -> None:
-        """For frameworks: record when a run ended, if it is in a task that others may race.
+        """Record when a framework's run ended, if it is in a task that others may race.
 
         A framework takes its own time after its last step, so that step does not fix the order.
         """
@@ -611,7 +611,7 @@ class StepRunner:
         await self.note(request, end)
 
     async def until_new_work(self, place: str) -> None:
-        """For frameworks: wait until the work of a new step may start, after the replay."""
+        """Wait until the replay is over, and a framework may start the work of a new step."""
 
         async def heed_pause(wait: Wait) -> None:
             if self._ask_if_paused is not None:
@@ -689,7 +689,7 @@ class StepRunner:
             )
 
     def waiting_for(self, places: Sequence[str]) -> Wait:
-        """A wait of the caller, which has not begun."""
+        """Return a new wait of the caller for these places, which has not begun."""
         wait = Wait(places, self.asking)
         if self.scheduler.current is None:
             wait.cancel = canceller()
@@ -795,14 +795,14 @@ class StepRunner:
     # Retries of a function.
 
     def failed_tries(self, place: str) -> int:
-        """How often a function has failed and was to be tried again, by the record."""
+        """Return how many failed tries of a function are recorded as due for a retry."""
         tries = 0
         while f"{place}#r{tries + 1}" in self.history.steps:
             tries += 1
         return tries
 
     def is_between_tries(self, place: str) -> bool:
-        """Whether a function that is not repeatable has failed, and its next try has not begun."""
+        """Return whether an unrepeatable function has failed, and awaits its next try."""
         tries = self.failed_tries(place)
         return tries > 0 and f"{place}#t{tries}" not in self.history.steps
 
@@ -895,7 +895,7 @@ class StepRunner:
             self.causes.cancelled(self.withdraw(wait), wait.owner)
 
     def withdraw(self, wait: Wait) -> list[str]:
-        """The handler no longer waits for the steps of a wait; returns those that it gives up."""
+        """End the handler's wait for some steps, and return those that it gives up."""
         assert wait.withdraws is not None, "it is a step's"
         steps = self.history.steps
         before = [place for place in wait.places if place in steps and steps[place].is_withdrawn]
@@ -1055,7 +1055,7 @@ class StepRunner:
     # Time limits of the event loop.
 
     def has_deadline(self) -> bool:
-        """Whether the caller is in a cancel scope to which the handler has given a deadline."""
+        """Return whether the caller is in a cancel scope with a deadline of the handler's."""
         return -math.inf < self.host.deadline() < self._outer_deadline
 
     def _limit_began(self) -> None:
@@ -1064,7 +1064,7 @@ class StepRunner:
             self._limits_apply()
 
     def _limits_apply(self) -> None:
-        """A time limit of the event loop runs while the handler waits for a step."""
+        """Warn of an event loop's timeout around a step, or stop a strict run."""
         said = "the workflow sets an event loop timeout around a step"
         if self.history.is_strict:
             self.stop(

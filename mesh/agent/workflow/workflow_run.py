@@ -213,7 +213,7 @@ class WorkflowRun:
         return ends[0] if ends else None
 
     def report(self) -> WorkflowReport:
-        """What the custodian is told with the end of this attempt."""
+        """Return the report that goes to the leader with the end of this attempt."""
         step_runner = self._step_runner
         causes = step_runner.revived or self._causes
         return WorkflowReport(
@@ -225,7 +225,7 @@ class WorkflowRun:
     # Undo steps.
 
     def register(self, undo: Undo, call: partial[Any], undoes: str) -> None:
-        """The handler registers an undo step, which makes this call and may name its step."""
+        """Register an undo step, which makes this call and may name the step that it undoes."""
         self._step_runner.check_open("ctx.compensate")
         self._step_runner.needs_withdrawal("ctx.compensate")
         self._undos.append(undo)
@@ -271,7 +271,7 @@ class WorkflowRun:
             self._wind_down()
 
     def _wind_down(self) -> None:
-        """The undo steps are due: start nothing more, and suspend once no function runs."""
+        """Start no more steps, and suspend for the undo steps once no function runs."""
         step_runner = self._step_runner
         scheduler, after = step_runner.scheduler, step_runner.host.after
         if not scheduler.starts_work or scheduler.error is not None:
@@ -317,7 +317,7 @@ class WorkflowRun:
             step_runner.scheduler.let_go()
 
     async def _let_stopped_work_end(self) -> None:
-        """A function or a child that was told to stop may still run, and must not be overtaken."""
+        """Wait for stopped functions and children, so that no undo step overtakes them."""
         history, host = self._step_runner.history, self._step_runner.host
         steps = history.steps
         if any(place.startswith(f"{UNDO}.") for place in steps):
@@ -355,7 +355,7 @@ class WorkflowRun:
 
 
 def _is_unfinished_function(step: KeptStep) -> bool:
-    """Whether a function had begun, and the workflow went on without knowing what it did."""
+    """Return whether a function had begun, and the workflow went on without knowing what it did."""
     is_own = (
         step.place == UNDO or is_added(step.place) or step.label in ("now", "budget", *ORDERING)
     )

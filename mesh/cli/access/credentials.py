@@ -188,7 +188,7 @@ def list_issuers(at: DirOption = None, as_json: JsonOption = False) -> None:
 
 
 def day(wall_s: int) -> str:
-    """A time as people write it."""
+    """Format a time for people."""
     return time.strftime("%Y-%m-%d %H:%M", time.localtime(wall_s))
 
 

@@ -9,7 +9,7 @@ FORCED = "--force revokes it anyway"
 
 
 def electors_known(entry: Any) -> list[str]:
-    """Who decides, as far as a peer knows; to revoke must not fail because it does not yet."""
+    """Return the electors that a peer knows of. A revocation must not fail for lack of them."""
     from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
 
     try:

@@ -516,13 +516,13 @@ def new_folder(at: Path | None) -> Path:
 
 
 def host_name() -> str:
-    """This host's name as a peer may have it."""
+    """Return this host's name, in a form that is valid for a peer."""
     kept = re.sub(r"[^A-Za-z0-9._-]", "-", platform.node().partition(".")[0]).strip("-._")
     return kept[:48] or "peer"
 
 
 def _inviting_peer(folder: Any, name: str | None) -> Any:
-    """The local peer that is to invite: the one that is named, or the first that runs."""
+    """Return the local peer that is to invite: the one that is named, or the first that runs."""
     from mesh.runtime.process.launcher import running
     from mesh.storage.authority import has_issuer_key
 

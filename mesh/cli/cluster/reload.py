@@ -186,7 +186,7 @@ def _files(entry: "PeerEntry") -> list[Path]:
 
 
 def _meant(said: Path) -> Path:
-    """The one file that a file or a module is."""
+    """Return the file that a path or a module's name refers to."""
     from mesh.local.workers.agent_files import BadAgentFile, split_target, targets_of
 
     try:
@@ -199,7 +199,7 @@ def _meant(said: Path) -> Path:
 
 
 def _stamps(files: list[Path]) -> dict[Path, tuple[int, int]]:
-    """When each file changed last, and its size; one that is just being replaced is left out."""
+    """Return each file's time of change and size, leaving out one that is being replaced."""
     stamps = {}
     for path in files:
         with contextlib.suppress(OSError):

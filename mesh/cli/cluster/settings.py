@@ -24,7 +24,7 @@ def peer_settings(
     quota: str | None,
     board_quota: str | None,
 ) -> dict[str, Any]:
-    """The changes to every peer's entry; None leaves what is set."""
+    """Return the changes to every peer's entry. An argument of None changes nothing."""
     return {
         "worker_memory": _amount(memory),
         "blob_quota": _blob_quota(blobs),
@@ -134,7 +134,7 @@ def _interpreter(python: Path | None) -> str | None:
 
 
 def checked_secrets(path: Path) -> str:
-    """The absolute path of a file of secrets that can be used; else the verb ends here."""
+    """Return the absolute path of a usable file of secrets, or end the command."""
     from mesh.agent.vault import BadSecrets, read_sources
 
     try:
@@ -145,7 +145,7 @@ def checked_secrets(path: Path) -> str:
 
 
 def checked_target(notify: str) -> str:
-    """Whom to tell of questions, found from any folder; else the verb ends here."""
+    """Return the target of notifications in a form that works from any folder, or exit."""
     from mesh.runtime.question_notifier import placed
     from protocols.errors import ConfigurationError
 

@@ -70,7 +70,7 @@ class Lines:
     """
 
     def __init__(self, path: Path, layout: Layout, advance: Callable[[], None]) -> None:
-        """`advance` is called for each row of the file."""
+        """Opens a file of records. `advance` is called for each of its rows."""
         self.notes: list[str] = []
         self._cells = _Cells(self.notes.append)
         self._file = InputFile(path, self._cells)
@@ -224,7 +224,7 @@ def _is_vector(value: Any) -> bool:
 
 
 def _type_of(cell: str, decimal: str) -> str:
-    """A number has one spelling, so 007, +49 and a fraction with too many digits stay text."""
+    """Returns a cell's type. 007, +49 and a fraction with too many digits stay text."""
     written = cell.translate(str.maketrans(",.", ".,")) if decimal == "," else cell
     if number := _NUMBER.fullmatch(written):
         is_exact = not number["fraction"] or Decimal(repr(float(written))) == Decimal(written)

@@ -298,7 +298,7 @@ def _verdict(found: dict[str, Any]) -> str:
 
 
 def _reasons(home: Path, decision: "Decision") -> dict[str, str]:
-    """Why voters on this machine cast no vote, by their ids. Each knows only its own reason."""
+    """Return why this machine's voters cast no vote, by id. Each knows only its own reason."""
     from mesh.local.ipc.discovery import read_mesh
 
     abstained = {vote.id for vote in decision.votes if vote.abstains or vote in decision.invalid}

@@ -83,7 +83,7 @@ def doctor(at: DirOption = None, as_json: JsonOption = False) -> None:
 
 
 def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
-    """Everything that is looked at, in the order in which it is told.
+    """Run all checks, and yield their findings in the order of the report.
 
     With `compare`, every replica reads all its rows to compute a checksum.
 
@@ -170,12 +170,12 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
 
 
 def _size_of(peers: list[Any]) -> int:
-    """How many members the mesh has, as far as anybody here knows."""
+    """Return how many members the mesh has, as far as anybody here knows."""
     return max([len(peers), *(len(peer.status.get("members", ())) + 1 for peer in peers)])
 
 
 def told(finding: "Finding", columns: int) -> list[str]:
-    """A finding in lines no longer than the terminal is wide."""
+    """Format a finding as lines that fit the terminal."""
     width = max(40, columns)
     first = f"{MARKS[finding.level]:{MARK_WIDTH}}  {finding.check}: {finding.subject}: "
     lines = textwrap.wrap(
@@ -194,7 +194,7 @@ def told(finding: "Finding", columns: int) -> list[str]:
 
 
 def summed(counts: dict[str, int]) -> str:
-    """The last line."""
+    """Return the report's last line, which sums up the findings."""
     problems, warnings = counts["problem"], counts["warning"]
     if not problems and not warnings:
         return f"all {counts['ok']} checks passed"

@@ -129,7 +129,7 @@ def _clock() -> Finding:
 
 
 def _synchronised(is_alone: bool) -> Finding | None:
-    """Whether something keeps the wall clock right; None where the system does not say."""
+    """Check that the wall clock is synchronised, or return None if the system does not say."""
     if sys.platform != "linux":
         return None
     try:
@@ -228,7 +228,7 @@ def _mounts() -> str:
 
 
 def file_system(path: str, mounts: str) -> str:
-    """The kind of the file system that holds a path; "" where `mounts` does not tell."""
+    """Return the kind of the file system that holds a path, or "" if `mounts` does not tell."""
     best, kind = "", ""
     for line in mounts.splitlines():
         words = line.split()
@@ -242,7 +242,7 @@ def file_system(path: str, mounts: str) -> str:
 
 
 def descriptors(peers: int, limit: int) -> Finding:
-    """Whether a peer may have the descriptors that a mesh of this size takes."""
+    """Check that a peer may open as many descriptors as a mesh of this size needs."""
     need = DESCRIPTORS_OF_ITS_OWN + CLIENTS + DESCRIPTORS_A_LINK * max(0, peers - 1)
     text = "no limit" if limit == resource.RLIM_INFINITY else str(limit)
     found = f"up to {text}; each peer in a mesh of {peers} needs about {need}"

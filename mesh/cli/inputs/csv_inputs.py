@@ -76,7 +76,7 @@ class Columns:
         self.left_out: list[str] = []
 
     def named(self, cell: str) -> str:
-        """The input that a cell of the header means, as it is called; "" where there is none."""
+        """Returns the name of the input that a header's cell refers to, or "" if none."""
         name = cell.strip()
         if name in self.known:
             return name
@@ -86,7 +86,7 @@ class Columns:
         return "" if self._others is None else name
 
     def knows(self, cell: str) -> bool:
-        """Whether a cell of the header means an input that the skill describes."""
+        """Returns whether a cell of the header means an input that the skill describes."""
         return self.named(cell) in self.known
 
     def check(self, names: list[str], others: list[str]) -> None:
@@ -122,7 +122,7 @@ class Columns:
                 )
 
     def value(self, name: str, cell: str, separator: str) -> Any:
-        """What a cell says; `msgspec.UNSET` where it is empty, and the skill has a default.
+        """Converts a cell to a value, or to `msgspec.UNSET` if it is empty and has a default.
 
         Raises:
             ValueError: it is not what the skill takes, or may mean several things.
@@ -174,7 +174,7 @@ class Columns:
         return _whole_number(cell, number[0])
 
     def _with_point(self, cell: str, text: str, separator: str) -> str:
-        """A number without marks between its thousands, and with a point before its fraction."""
+        """Rewrites a number without thousands separators, and with a decimal point."""
         marks = [mark for mark in text if mark in ".,"]
         if not marks:
             return text
@@ -209,7 +209,7 @@ class Columns:
         return found
 
     def _types(self, schema: Any, forms: list[str], depth: int) -> set[str]:
-        """The JSON types that a schema allows; none where it allows all."""
+        """Returns the JSON types that a schema allows, or none if it allows all."""
         if not isinstance(schema, dict) or depth > DEPTH_LIMIT:
             return set()
         if reference := schema.get("$ref", ""):
@@ -243,7 +243,7 @@ def _total_in(cells: list[str]) -> str:
 
 
 def _whole_number(cell: str, text: str) -> int:
-    """The exact value of a whole number that is written with a point or an exponent."""
+    """Returns the exact value of a whole number that is written with a point or an exponent."""
     try:
         exact = Decimal(text)
     except InvalidOperation:
@@ -275,7 +275,7 @@ class BadRow(ValueError):
 def rows(
     first: str, number: int, lines: Iterator[str], columns: Columns, cell_limit: int
 ) -> Iterator[tuple[int, dict[str, Any]]]:
-    """The inputs of a table, each with its line; rows without any content are passed over.
+    """Yields the inputs of a table's rows, each with its line, and skips empty rows.
 
     Args:
         first: the line with the header, or one that says what separates cells (``sep=;``).
@@ -342,7 +342,7 @@ def _separator(first: str, number: int, columns: Columns) -> str:
 
 
 def _header(cells: list[str], line: int, columns: Columns) -> list[str]:
-    """The inputs that the columns are; "" for those that the skill does not take."""
+    """Returns the input for each column, or "" for a column that the skill does not take."""
     while cells and not cells[-1].strip():
         cells.pop()
     names: list[str] = []

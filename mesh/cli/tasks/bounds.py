@@ -79,7 +79,7 @@ def _first(rows: list[str]) -> list[str]:
 
 
 def latency(task: Mapping[str, Any], family: Iterable["TaskStory"]) -> dict[str, Any]:
-    """How long a task took or has taken, its delay aside, and which below it were late."""
+    """Return a task's latency without its delay, and which of its descendants were late."""
     begin = max(task.get(key) or 0 for key in ("accepted", "redriven", "not_before"))
     late = [
         {"task": each.task, "skill": each.skill, "target_ms": each.target_ms,
@@ -92,7 +92,7 @@ def latency(task: Mapping[str, Any], family: Iterable["TaskStory"]) -> dict[str,
 
 
 def target_lines(story: Mapping[str, Any]) -> list[str]:
-    """Whether a task has met its skill's target, and which below it have not."""
+    """Say whether a task has met its skill's target, and which descendants have not."""
     lines = []
     if story["target_ms"]:
         verdict = "missed" if story["latency_ms"] > story["target_ms"] else "met"

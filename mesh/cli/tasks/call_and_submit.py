@@ -559,12 +559,12 @@ def _tell_faults(faults: list[str], skill: str, is_strict: bool) -> None:
 
 
 def _is_unknown(line: dict[str, Any]) -> bool:
-    """Whether a task was refused since nobody has its skill."""
+    """Return whether a task was refused since nobody has its skill."""
     return line["state"] == "refused" and bool(line["error"]["kind"] == UNKNOWN_SKILL)
 
 
 def _taken(client: "Client", skill: str) -> dict[str, Any] | None:
-    """The schema of a skill's inputs; None where it is not known."""
+    """Return the schema of a skill's inputs, or None if it is not known."""
     from mesh.client import Refused
 
     name, _, version = skill.partition("@")
@@ -596,7 +596,7 @@ def with_actor_key(client: "Client", skill: str, values: dict[str, Any]) -> dict
 
 
 def with_options(client: "Client", **changes: Any) -> "Client":
-    """A client's view with these options.
+    """Return a view of the client with these options.
 
     Raises:
         SystemExit: one of them is out of range, or no such thing.
@@ -608,7 +608,7 @@ def with_options(client: "Client", **changes: Any) -> "Client":
 
 
 def exclusive_of(given: str | None) -> bool | str | None:
-    """What ``--exclusive`` says, as the option of a client.
+    """Convert ``--exclusive`` to the option of a client.
 
     Raises:
         SystemExit: it is no key.
@@ -624,7 +624,7 @@ def exclusive_of(given: str | None) -> bool | str | None:
 
 
 def outcome_line(outcome: "Outcome") -> dict[str, Any]:
-    """An outcome with the stable keys of `call`, `task` and `map`."""
+    """Return an outcome as an object with the stable keys of `call`, `task` and `map`."""
     error = outcome.error
     return {
         "task": outcome.task or None,
@@ -639,18 +639,18 @@ def outcome_line(outcome: "Outcome") -> dict[str, Any]:
 
 
 def say_incomplete(line: dict[str, Any]) -> None:
-    """That parts of a result are missing, for people."""
+    """Tell the user that parts of a result are missing."""
     say(f"mesh: this result is incomplete: `mesh why {line['task']}` tells what is missing")
 
 
 def say_warnings(line: dict[str, Any]) -> None:
-    """A workflow's warnings, for people."""
+    """Print a workflow's warnings."""
     for warning in line.get("warnings", ()):
         say(line_of(f"mesh: warning: {warning}"))
 
 
 def say_failure(line: dict[str, Any]) -> None:
-    """Why a task has no result, for people."""
+    """Tell the user why a task has no result."""
     error = line["error"] or {"kind": line["state"], "message": ""}
     from mesh.local.errors import counted
 

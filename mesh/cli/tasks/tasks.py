@@ -145,7 +145,7 @@ def task(
 
 
 def _ended(client: "Client", task_id: str, until: float | None) -> dict[str, Any]:
-    """A task once it has ended, or as it is when the time is up. It waits through a failover."""
+    """Wait for a task's end or the time limit, also through a failover, and return the task."""
     from mesh.client import Refused
 
     pause = FIRST_PAUSE_S
@@ -404,7 +404,7 @@ def _why_ballot(folder: Path, ballot: str, as_json: bool) -> None:
 
 
 def _claims(events: "MeshEvents", story: dict[str, Any]) -> list[dict[str, Any]]:
-    """Who claimed its work; of before its leader was started again, by the events."""
+    """Return who claimed a task's work, using the events for claims before a leader's restart."""
     from mesh.telemetry.finding import claims
 
     known = {each["lot"]: each for each in story["claims"]}
@@ -416,7 +416,7 @@ def _claims(events: "MeshEvents", story: dict[str, Any]) -> list[dict[str, Any]]
 
 
 def _from_leader(folder: Path, story: dict[str, Any]) -> dict[str, Any]:
-    """The story as its leader tells it, where that is a local peer: it alone knows the lots."""
+    """Ask a task's leader for its story if that is a local peer. Only it knows the lots."""
     from mesh.local.ipc.discovery import sockets
     from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
 
@@ -432,7 +432,7 @@ def _from_leader(folder: Path, story: dict[str, Any]) -> dict[str, Any]:
 
 
 def _lots(folder: Path, story: dict[str, Any]) -> list[dict[str, Any]]:
-    """The lots of its attempts, including those that an earlier leader in this folder opened."""
+    """Return the lots of a task's attempts, also those of an earlier leader in this folder."""
     from mesh.local.ipc.discovery import read_mesh
     from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
     from protocols.auction.messages import lot_prefix
@@ -452,7 +452,7 @@ def _lots(folder: Path, story: dict[str, Any]) -> list[dict[str, Any]]:
 
 
 def age(accepted: float | None) -> str:
-    """How long ago something was, in its greatest unit."""
+    """Format how long ago something was, in its largest unit."""
     if accepted is None:
         return ""
     seconds = max(0, time.time() - accepted)

@@ -23,7 +23,7 @@ ENDS = {"away": "suspended", "anew": "continued as new"}
 
 
 def task_lines(story: dict[str, Any]) -> list[str]:
-    """A task's story in lines, times relative to when it was accepted."""
+    """Format a task's story as lines, with times relative to its acceptance."""
     begin = story["accepted"]
     lines = [
         f"task {story['task']}: {story['skill']}, {story['state']}",
@@ -142,7 +142,7 @@ def _attempt_lines(attempt: dict[str, Any], begin: float) -> list[str]:
 
 
 def _journal_lines(story: dict[str, Any], begin: float) -> list[str]:
-    """What the task had kept, and how much that is; of many steps the newest."""
+    """Format the size of a task's history, and its newest steps."""
     from mesh.local.errors import counted
 
     journal = story.get("journal", ())
@@ -163,7 +163,7 @@ def _journal_lines(story: dict[str, Any], begin: float) -> list[str]:
 
 
 def disks(count: int) -> str:
-    """On how many disks something is, for people."""
+    """Format a number of disks."""
     return "1 disk" if count == 1 else f"{count} disks"
 
 
@@ -188,12 +188,12 @@ def _since(begin: float, instant: float | None) -> str:
 
 
 def progress(row: dict[str, Any]) -> str:
-    """What a handler has said of how far it is, after a comma; "" where it said nothing."""
+    """Format a handler's reported progress after a comma, or return "" if it has none."""
     return f", {row['progress']}" if row.get("progress") else ""
 
 
 def spent(events: "MeshEvents", story: dict[str, Any]) -> dict[str, Any]:
-    """What `mesh why --json` has beside the story.
+    """Return the account of time and costs that `mesh why --json` adds to the story.
 
     Args:
         events: the logs of the mesh, which tell what the leader does not know.
@@ -229,7 +229,7 @@ def spent(events: "MeshEvents", story: dict[str, Any]) -> dict[str, Any]:
 
 
 def spending_lines(spending: dict[str, Any]) -> list[str]:
-    """The same for people: the critical path step by step, and the sums."""
+    """Format a task's spending: the critical path step by step, and the sums."""
     if not spending["path"]:
         return []
     lines = ["  critical path:"]
@@ -252,12 +252,12 @@ def spending_lines(spending: dict[str, Any]) -> list[str]:
 
 
 def file_of(folder: Path, ballot: str) -> Path:
-    """Where a ballot's certificate is kept."""
+    """Return where a ballot's certificate is kept."""
     return folder / DECISIONS / f"{ballot[:FILE_DIGITS]}.cert"
 
 
 def ballot_of(folder: Path, text: str) -> str:
-    """The ballot that is meant, in hexadecimal; "" where it is none.
+    """Return the hexadecimal id of the ballot that a text names, or "" if it names none.
 
     Args:
         folder: the mesh folder.
@@ -276,7 +276,7 @@ def ballot_of(folder: Path, text: str) -> str:
 
 
 def ballot_story(folder: Path, ballot: str) -> dict[str, Any]:
-    """A ballot's outcome, where its certificate is kept, and the stories of its voters.
+    """Return a ballot's outcome, its certificate's file, and the stories of its voters.
 
     Args:
         folder: the mesh folder.
@@ -309,7 +309,7 @@ def ballot_story(folder: Path, ballot: str) -> dict[str, Any]:
 
 
 def reason_of(folder: Path, ballot: str, peer: str) -> str | None:
-    """Why a peer of this folder abstained: it alone knows. None where it did not, or is away."""
+    """Ask a peer of this folder why it abstained. Give None if it did not, or is away."""
     from mesh.local.ipc.discovery import sockets
     from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
 
@@ -324,7 +324,7 @@ def reason_of(folder: Path, ballot: str, peer: str) -> str | None:
 
 
 def _proven(folder: Path, ballot: str) -> dict[str, Any]:
-    """What the certificate in the folder proves; empty where there is none, or a bad one."""
+    """Return what the folder's certificate proves, or nothing if it is missing or invalid."""
     from mesh.local.ipc.discovery import read_mesh
     from mesh.runtime.local_server.views.certificates import read_decision
     from mesh.storage.keys import load_key
@@ -345,7 +345,7 @@ def _proven(folder: Path, ballot: str) -> dict[str, Any]:
 
 
 def _stories(folder: Path, ballot: str) -> dict[str, dict[str, Any]]:
-    """The stories of the answers that peers of this folder have, by the peers' names."""
+    """Return the stories of the answers that peers of this folder have, by the peers' names."""
     from mesh.local.ipc.discovery import sockets
     from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
     from mesh.telemetry.finding import NotFound, find
@@ -385,7 +385,7 @@ def _voter(
 
 
 def ballot_lines(story: dict[str, Any]) -> list[str]:
-    """A ballot's story in lines."""
+    """Format a ballot's story as lines."""
     end = "no certificate of it is kept here"
     if story["certificate"]:
         end = f"{story['status']}, margin {story['margin']}, needed above {story['needed']}"
@@ -405,7 +405,7 @@ def ballot_lines(story: dict[str, Any]) -> list[str]:
 
 
 def apart(pair: dict[str, Any]) -> str:
-    """Why two answers that look alike are two."""
+    """Explain why two answers that look alike count as different."""
     one, other = pair["answers"]
     return f"{one!r} and {other!r} count as different answers: {pair['difference']}"
 

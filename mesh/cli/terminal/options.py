@@ -33,7 +33,7 @@ class TakesNumbers(TyperCommand):
 
 
 def finite(number: float | None) -> float | None:
-    """A number that can travel, of an option that has fractions.
+    """Check that an option's number is finite, so that it can be sent.
 
     Raises:
         typer.BadParameter: it is none, or beyond all bounds.
@@ -205,7 +205,7 @@ MetricsOption = Annotated[
 
 
 def parse_seconds(text: str) -> float:
-    """Seconds of ``90``, ``1.5``, ``500ms``, ``90s``, ``15m``, ``2h``, ``7d`` or ``1h30m``.
+    """Parse ``90``, ``1.5``, ``500ms``, ``90s``, ``15m``, ``2h``, ``7d`` or ``1h30m`` as seconds.
 
     Raises:
         typer.BadParameter: it is none of these.
@@ -219,7 +219,7 @@ def parse_seconds(text: str) -> float:
 
 
 def duration_option(flag: str, help: str, least: float = 0, most: float = LARGEST) -> Any:
-    """An option that takes seconds, or a duration with its unit.
+    """Return an option that takes seconds, or a duration with its unit.
 
     Args:
         flag: as people type it.
@@ -262,7 +262,7 @@ RetentionOption = Annotated[
 
 
 def addresses_of(words: list[str], hint: str) -> tuple[str, ...]:
-    """Addresses as they were typed, each once."""
+    """Parse the addresses that were typed, and drop duplicates."""
     from mesh.runtime.transport.address import Address
 
     found: dict[str, None] = {}

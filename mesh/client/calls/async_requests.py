@@ -123,7 +123,7 @@ class AsyncRequests:
         return view
 
     def _over(self, carrier: AsyncCarrier) -> Self:
-        """This client, or a view of it that uses another connection."""
+        """Returns this client, or a view of it that uses another connection."""
         if carrier is self._transport:
             return self
         view = copy.copy(self)

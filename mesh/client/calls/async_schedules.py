@@ -198,7 +198,7 @@ class AsyncScheduleCalls(AsyncSubmittingCalls, AsyncQuestionCalls, AsyncRunCalls
         return schedule_row(task)
 
     async def _existing(self, name: str) -> list[dict[str, Any]]:
-        """As `_scheduled`, but refuses a name that no schedule has."""
+        """Returns a schedule's tasks, or refuses a name that no schedule has."""
         tasks = await self._scheduled(name)
         if not tasks:
             text = (
@@ -208,7 +208,7 @@ class AsyncScheduleCalls(AsyncSubmittingCalls, AsyncQuestionCalls, AsyncRunCalls
         return tasks
 
     async def _scheduled(self, name: str) -> list[dict[str, Any]]:
-        """The tasks that are a schedule of this name, newest first."""
+        """Returns the tasks of the schedule with this name, newest first."""
         told = await self._all_schedules()
         found = [t for t in told["tasks"] if t["schedule"] and t["schedule"]["name"] == name]
         if told.get("unavailable") and not found:

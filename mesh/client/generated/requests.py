@@ -124,7 +124,7 @@ class Requests:
         return view
 
     def _over(self, carrier: Carrier) -> Self:
-        """This client, or a view of it that uses another connection."""
+        """Returns this client, or a view of it that uses another connection."""
         if carrier is self._transport:
             return self
         view = copy.copy(self)

@@ -69,7 +69,7 @@ def sending(request: Sending) -> Iterator[None]:
 
 
 def limit_ignored(model: str) -> ModelRefused:
-    """The error for an endpoint whose answer cost more than was reserved for it."""
+    """Returns the error for an endpoint whose answer cost more than was reserved for it."""
     return ModelRefused(
         f"model {model}: its endpoint ignored the limit on an answer's length, so a budget cannot "
         "hold: use another endpoint, or run this without a budget of tokens or usd"
@@ -77,7 +77,7 @@ def limit_ignored(model: str) -> ModelRefused:
 
 
 def retry_after(error: BaseException) -> float:
-    """The seconds that a provider asked to wait with its error; 0 if it did not ask."""
+    """Returns the seconds that a provider's error asks to wait, or 0 if it does not ask."""
     if isinstance(error, BaseExceptionGroup):
         return min(map(retry_after, error.exceptions))
     for each in causes_of(error):
@@ -122,7 +122,7 @@ class _Negotiation:
         self._fields = lengths.first((), is_budgeted=True)
 
     def options(self) -> Any:
-        """The client's options for the next try."""
+        """Returns the client's options for the next try."""
         if not (self._fields or self._asks_usage):
             return self._options
 

@@ -125,7 +125,7 @@ class CheckedRun:
             keep_later(runner, place, label, NIL, self.fingerprint)
 
     async def _would_repeat(self, label: str) -> bool:
-        """A strict run first waits, because it may only have overtaken a run beside it."""
+        """Checks for a repeat. A strict run first waits, in case it has overtaken another."""
         looks = round(SIBLING_S / _LOOK_S) if self._step_runner.history.is_strict else 0
         while any((other, label) in self._runs.uses for other in self._passed_by()):
             if (looks := looks - 1) < 0:

@@ -129,7 +129,7 @@ class Url:
             yield streams
 
     async def _authorise(self, request: httpx2.Request) -> None:
-        """For each request anew, since secrets are rotated."""
+        """Adds the secret headers to each request, because secrets are rotated."""
         try:
             request.headers.update(await _with_secrets(self._headers))
         except NoSecret as error:
@@ -137,7 +137,7 @@ class Url:
 
 
 async def _check_status(response: httpx2.Response) -> None:
-    """The SDK would tell all of these as one error of the server's, without the status."""
+    """Raises a specific error for an HTTP status, which the SDK would not report."""
     status = response.status_code
     if response.request.method != "POST":
         return

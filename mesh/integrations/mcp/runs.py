@@ -106,7 +106,7 @@ class Runs:
         return await self._look(run)
 
     async def _task(self, run: str) -> dict[str, Any]:
-        """The topmost task of a run; one that is not offered looks like one that is not there."""
+        """Returns a run's root task. A run that is not offered is treated as unknown."""
         try:
             task = await self._client.task(run)
             if not task["parent"] and self._offer.includes(task["skill"]):
@@ -117,7 +117,7 @@ class Runs:
         raise Refused("UnknownRun", f"no run {run!r} of an offered skill is known. Check the id")
 
     async def _again(self, status: Status) -> Status:
-        """A newer status; the same while another peer takes the run over."""
+        """Returns a newer status, or the same one while another peer takes the run over."""
         try:
             return await self._look(status["run"])
         except Refused:

@@ -248,7 +248,7 @@ def _described(name: str, kind: type[msgspec.Struct], hints: types.ToolAnnotatio
 
 
 def _trace_in(params: types.CallToolRequestParams) -> dict[str, Any]:
-    """The caller's W3C trace context, as options. The peer ignores one that is malformed."""
+    """Returns the caller's W3C trace context as options. The peer ignores a malformed one."""
     meta: dict[str, Any] = dict(params.meta or {})
     return {
         name: value
@@ -273,7 +273,7 @@ def _reporter(session: ServerSession) -> Report:
 
 
 def _result_of(status: Status) -> types.CallToolResult:
-    """What a call of a short skill answers."""
+    """Returns the tool result for a call of a short skill."""
     if status["state"] in OPEN:
         return _result(status, "This is no result yet. The run goes on: call `status` with its id.")
     why = "{kind}: {message}".format(**status["error"]) if "error" in status else "no reason given"
@@ -283,7 +283,7 @@ def _result_of(status: Status) -> types.CallToolResult:
 
 
 def _status_result(status: Status) -> types.CallToolResult:
-    """What `status`, `answer` and `cancel` answer. Media follow the text, and are not in it."""
+    """Returns the result of `status`, `answer` or `cancel`, with media after the text."""
     result = _result(status)
     if blocks := blocks_of(status.get("result")):
         rest = {key: each for key, each in status.items() if key != "result"}

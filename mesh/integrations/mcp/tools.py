@@ -205,7 +205,7 @@ def _endpoint(
 
 
 def _callers_folder() -> Path:
-    """That of the file that adds the tools: a peer may be started anywhere."""
+    """Return the folder of the file that adds the tools, since a peer may start anywhere."""
     frame = inspect.currentframe()
     while frame is not None and frame.f_globals.get("__name__") in (__name__, Agent.__module__):
         frame = frame.f_back

@@ -97,7 +97,7 @@ def _wraps(schema: dict[str, Any]) -> bool:
 
 
 def _checkable(schema: dict[str, Any], limit: int) -> str:
-    """The schema, or else the same without patterns (peers know no look-around), or else ""."""
+    """Returns the schema if peers can check it, else one without patterns, else ""."""
     for candidate in (schema, _without_patterns(schema)):
         text = json.dumps(candidate, separators=(",", ":"))
         if len(text) <= limit:

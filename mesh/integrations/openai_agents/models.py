@@ -220,7 +220,7 @@ def _settle_calls(request: dict[str, Any], output: list[Any]) -> None:
 
 
 def _details(request: dict[str, Any], model: str) -> str:
-    """What tells apart the requests of agents that have one name and run side by side.
+    """Returns a text that tells apart the requests of concurrent agents with one name.
 
     The agents of the run itself take turns, so their instructions and tools may change while the
     run waits. A guardrail runs in every replay, and its instructions may hold the time.
@@ -237,7 +237,7 @@ def _details(request: dict[str, Any], model: str) -> str:
 
 
 def _is_cache_key(fields: dict[Any, Any], name: Any) -> bool:
-    """The SDK draws a key for OpenAI's prompt cache in each attempt. Older runs have fixed ones."""
+    """Recognises the prompt cache key that the SDK draws in each attempt. Older runs fix it."""
     return name == "prompt_cache_key" and (
         str(fields[name]).startswith("agents-sdk:run:")
         or units.workflow()[1].mesh_version >= RECORDED_SINCE

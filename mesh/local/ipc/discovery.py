@@ -146,7 +146,7 @@ def natural_key(name: str) -> tuple[tuple[int, int, str], ...]:
 
 
 def read_mesh(folder: Path, *, as_stored: bool = False) -> MeshFile:
-    """What a mesh folder says of itself, its peers in natural order.
+    """Read a mesh folder's description, with its peers in natural order.
 
     A copy names the sockets of its original until its own peers start. They are replaced by the
     copy's own, unless `as_stored` is set.
@@ -193,7 +193,7 @@ def _with_own_socket(folder: Path, peer: PeerEntry) -> PeerEntry:
 
 
 def sockets(folder: Path) -> list[tuple[str, Path]]:
-    """The local peers' names and sockets, in natural order; not all need be running.
+    """Return the local peers' names and sockets in natural order, running or not.
 
     Raises:
         NoMesh: there is no mesh in this folder.
@@ -253,7 +253,7 @@ def read_note(path: Path) -> str:
 
 
 def running_pid(peer_folder: Path) -> int | None:
-    """The process that holds a peer's folder, paused or not; 0 where it has not said yet."""
+    """Return the pid that holds a peer's folder, paused or not, or 0 if it has not said yet."""
     try:
         with (peer_folder / LOCK_FILE).open("rb") as file:
             try:
@@ -267,7 +267,7 @@ def running_pid(peer_folder: Path) -> int | None:
 
 
 def is_running(folder: Path) -> bool:
-    """Whether any local peer of the mesh in `folder` runs."""
+    """Return whether any local peer of the mesh in `folder` runs."""
     try:
         peers = read_mesh(folder).peers
     except NoMesh:
@@ -302,7 +302,7 @@ def note_restart(peer_folder: Path, is_expected: bool) -> None:
 
 
 def runtime_roots(environ: Mapping[str, str] = os.environ) -> list[Path]:
-    """Where runtime folders may be, best first; the folders need not exist."""
+    """Return the possible roots of runtime folders, best first. They need not exist."""
     user = os.geteuid()
     roots = [Path(f"/tmp/stigmesh-{user}")]  # noqa: S108 - checked for owner and mode before use
     given = environ.get("XDG_RUNTIME_DIR", "")
@@ -316,7 +316,7 @@ def runtime_roots(environ: Mapping[str, str] = os.environ) -> list[Path]:
 
 
 def runtime_place(folder: Path, root: Path) -> Path:
-    """The runtime folder of a mesh under one root: named by a hash of the mesh folder's path."""
+    """Return a mesh's runtime folder under one root, named by a hash of the mesh's path."""
     import hashlib  # loads a library that a client does without
 
     digest = hashlib.sha256(os.fsencode(os.path.realpath(folder))).hexdigest()
@@ -324,7 +324,7 @@ def runtime_place(folder: Path, root: Path) -> Path:
 
 
 def running_meshes(environ: Mapping[str, str] = os.environ) -> list[Path]:
-    """The folders of this user's running meshes, in order of their paths."""
+    """Return the folders of this user's running meshes, in order of their paths."""
     return _meshes(environ, is_running)
 
 
@@ -353,7 +353,7 @@ def find_folder(
     start: Path | None = None,
     guess: bool = True,
 ) -> Path:
-    """The folder of the mesh that is meant.
+    """Find the folder of the mesh that a command or client is to use.
 
     That is `explicit` (``--dir``), otherwise ``$MESH_DIR``, the nearest
     ``.mesh`` of this user upwards from `start` (the current folder), or, with
@@ -385,7 +385,7 @@ def find_folder(
 
 
 def _is_mine(path: Path) -> bool:
-    """Whether this is a file of this user: nobody else's folder is ever picked up by chance."""
+    """Return whether this user owns a file, so that nobody else's mesh is used by chance."""
     try:
         return path.stat().st_uid == os.geteuid()
     except OSError:

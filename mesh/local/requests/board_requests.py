@@ -257,7 +257,7 @@ def _write(*edits: dict[str, Any], durable: bool = False, is_repeatable: bool = 
 
 
 def _written(answer: Mapping[str, Any]) -> Written:
-    """Older workers could not replay an answer with a further key, so None says "yielded"."""
+    """Decodes a write's answer. None means "yielded", since older workers replay no new key."""
     return Written(bool(answer["replicated"]), answer["replicated"] is None)
 
 
@@ -294,7 +294,7 @@ def _ms(name: str, duration: Duration | None) -> int:
 
 
 def entry_of(told: Mapping[str, Any]) -> Entry:
-    """An entry as a peer tells it."""
+    """Decodes an entry from a peer's answer."""
     expires_ms, half_life_ms = told.get("expires_ms", 0), told.get("half_life_ms", 0)
     parts = [each / 1000 if each else None for each in told.get("part_expires_ms", ())]
     return Entry(
@@ -321,24 +321,24 @@ def drop_part_expiry(asked: BoardAsked, answer: Any) -> None:
 
 
 def full_prefix(prefix: str) -> str:
-    """A prefix of whole keys: as with keys, one without a slash is of the space ``default``."""
+    """Completes a prefix. As with keys, one without a slash is in the space ``default``."""
     return prefix if not prefix or "/" in prefix else f"default/{prefix}"
 
 
 def entry_asked(key: str) -> BoardAsked:
-    """What is at a key: an `Entry`, or None."""
+    """Returns the request for the `Entry` at a key, which gives None if there is none."""
     return BoardAsked(
         "board.get", {"key": key}, lambda answer: None if answer is None else entry_of(answer)
     )
 
 
 def status_asked() -> BoardAsked:
-    """The request for whether the peer's copy is up to date."""
+    """Returns the request for whether the peer's copy is up to date."""
     return BoardAsked("board.status", {}, lambda answer: msgspec.convert(answer, BoardStatus))
 
 
 def mark_asked(key: str) -> BoardAsked:
-    """What is left at a key of all deposits; 0.0 where nothing is."""
+    """Returns the request for what is left of a key's deposits, which is 0.0 without any."""
 
     def left(answer: Any) -> float:
         if answer is None:
@@ -359,7 +359,7 @@ Page = tuple[list[Entry], bool]
 
 
 def page_asked(prefix: str, after: str, limit: int, embeddings: bool = False) -> BoardAsked:
-    """A `Page` of a prefix in the order of keys, from after one on."""
+    """Returns the request for a `Page` of a prefix, in the order of keys after `after`."""
     arguments = {
         "prefix": full_prefix(prefix), "after": after, "limit": limit,
         "paged": True, "embeddings": embeddings,
@@ -374,7 +374,7 @@ def page_asked(prefix: str, after: str, limit: int, embeddings: bool = False) ->
 
 
 def changes_asked(prefix: str, since: str | None) -> BoardAsked:
-    """What changed since a cursor; waits for it. See `changes_of`."""
+    """Returns the request that waits for changes since a cursor. See `changes_of`."""
     arguments: dict[str, Any] = {
         "prefix": full_prefix(prefix),
         "limit": PAGE,
@@ -386,7 +386,7 @@ def changes_asked(prefix: str, since: str | None) -> BoardAsked:
 
 
 def changes_of(answer: Mapping[str, Any]) -> Iterator[Change]:
-    """The changes of an answer, each with a cursor from which it and those before are past."""
+    """Yields an answer's changes, each with a cursor that lies just after it."""
     told, begun = answer["changes"], answer["begun"].rpartition(".")[0]
     for left, each in zip(range(len(told))[::-1], told, strict=True):
         entry = None if each["entry"] is None else entry_of(each["entry"])
@@ -402,7 +402,7 @@ def sql_asked(
     everywhere: bool,
     searches: Mapping[str, Mapping[str, Any]] | None = None,
 ) -> BoardAsked:
-    """A question in SQL.
+    """Returns the request for an SQL query.
 
     Raises:
         TypeError: the parameters are neither a list nor named, or a search has an unknown key.
@@ -451,7 +451,7 @@ def search_asked(
     where: Mapping[str, Any] | None = None,
     offset: int = 0,
 ) -> BoardAsked:
-    """A search by a vector, by words, by fields, or by several of these.
+    """Returns the request for a search by a vector, by words, by fields, or by several.
 
     Raises:
         ValueError: `where` is not a valid filter.
@@ -478,7 +478,7 @@ def search_asked(
 
 
 def events_asked(kinds: Iterable[str], task: str, since: str | None, wait_ms: int) -> BoardAsked:
-    """The events after a cursor; None asks from the end on."""
+    """Returns the request for the events after a cursor, or for new ones if it is None."""
     arguments = {
         "cursor": since or "", "from_end": since is None, "kinds": list(kinds), "task": task,
         "limit": EVENTS_PAGE, "wait_ms": wait_ms,
@@ -487,7 +487,7 @@ def events_asked(kinds: Iterable[str], task: str, since: str | None, wait_ms: in
 
 
 def events_of(answer: Any) -> Iterator[dict[str, Any]]:
-    """The events of an answer; a gap before them is an event of its own."""
+    """Yields an answer's events, after an event for any gap that precedes them."""
     if answer["gap"]:
         yield {"event": "log.gap", "cursor": ""}
     yield from answer["events"]
@@ -661,7 +661,7 @@ def restoring(entries: Iterable[Entry]) -> Iterator[tuple[Edits, int]]:
 
 
 def checked(value: T, schema: type[T] | None) -> Any:
-    """What to write for a value, so that a reader of the type gets it unchanged.
+    """Returns the plain data to write, from which a reader of the type gets the same value.
 
     Raises:
         TypeError: it is not of the type, or would arrive changed.
@@ -679,7 +679,7 @@ def checked(value: T, schema: type[T] | None) -> Any:
 
 
 def typed(entry: Entry, schema: type[T] | None) -> T:
-    """An entry's value as one of a type.
+    """Converts an entry's value to a type.
 
     Raises:
         msgspec.ValidationError: it is none.

@@ -127,7 +127,7 @@ def swap_asked(key: str, expected: Any, value: Any) -> BoardAsked:
 
 
 def value_asked(key: str, default: Any) -> BoardAsked:
-    """The value at a key; `default` where it is absent."""
+    """Returns the request for the value at a key, which gives `default` if it is absent."""
 
     def value(told: Mapping[str, Any]) -> Any:
         found = _transaction(told).values[key]
@@ -137,7 +137,7 @@ def value_asked(key: str, default: Any) -> BoardAsked:
 
 
 def lease_asked(name: str, ttl: Duration, holder: str) -> BoardAsked:
-    """A lease, if nobody holds it: a `Grant`, or None."""
+    """Returns the request for a lease, which gives a `Grant`, or None if somebody holds it."""
     began, seconds = time.monotonic(), seconds_of(ttl, "ttl")
     who = holder or f"process {os.getpid()} on {platform.node() or 'a host without a name'}"
     action = {"do": "acquire", "name": name, "ttl_ms": _ttl(seconds), "holder": who}
@@ -145,7 +145,7 @@ def lease_asked(name: str, ttl: Duration, holder: str) -> BoardAsked:
 
 
 def renewal_asked(grant: Grant, ttl: Duration) -> BoardAsked:
-    """The same lease for longer: a `Grant`, or None where it has ended."""
+    """Returns the request to renew a lease, which gives a `Grant`, or None if it has ended."""
     began, seconds = time.monotonic(), seconds_of(ttl, "ttl")
     action = {"do": "renew", "name": grant.name, "token": grant.token, "ttl_ms": _ttl(seconds)}
     return _asked(action, lambda told: _grant(grant.name, told, began + seconds))
@@ -158,7 +158,7 @@ def release_asked(grant: Grant) -> BoardAsked:
 
 
 def holding_asked(name: str) -> BoardAsked:
-    """Who has a lease: a `Holding`, or None."""
+    """Returns the request for a lease's holder, which gives a `Holding` or None."""
 
     def holding(told: Mapping[str, Any]) -> Holding | None:
         lease = told.get("lease")
@@ -181,7 +181,7 @@ def _grant(name: str, told: Mapping[str, Any], ends: float) -> Grant | None:
 
 
 def _has_room(told: Mapping[str, Any]) -> Mapping[str, Any]:
-    """What was told; refused where it would be taken for another's lease or value."""
+    """Returns an answer, or raises `Full`, which would otherwise look like a conflict."""
     if told["reason"] == "full":
         raise Refused("Full", "the strong board is full: delete what is not needed")
     return told

@@ -115,7 +115,7 @@ async def _publish(request: Request) -> Any:
 
 
 async def _contribute(request: Request) -> Any:
-    """Its peer takes the entry from the job, which `check_job` has allowed."""
+    """Contribute a part to the entry of the worker's job, which `check_job` has allowed."""
     if (event := _of_worker(request)[1].event) is None or event.change is None:
         raise forbidden("contribute a part", "it may do so only for the entry of its own reaction")
     request.caller.use.charge(1)
@@ -138,7 +138,7 @@ async def _send(request: Request) -> Any:
 
 
 async def _feedback(request: Request) -> Any:
-    """It scores its attempt's calls and the tasks that it sees, and all for one principal."""
+    """Score a call of the worker's attempt or a task that it sees, under one principal."""
     job = _of_worker(request)[1]
     row = await request.ask("task", {"task": request.argument("task", str)})
     if row["parent"] != job.task:
@@ -296,7 +296,7 @@ class WorkerGate(Gate):
     # To the worker.
 
     def caught_up(self) -> None:
-        """The worker has read what it was sent, so it has room for the ends of further calls."""
+        """Send more ends of calls, now that the worker has read what it was sent."""
         self._server.tell_more(self.link)
 
     def sending(self, message: local.LocalMessage) -> None:

@@ -89,13 +89,13 @@ class Flusher:
             self.send()
 
     def mark(self, connection: "LocalConnection") -> None:
-        """A connection has something to send."""
+        """Notes that a connection has something to send."""
         self._dirty.append(connection)
         if not self.depth:
             self._wanted.set()
 
     def linger(self, connection: "LocalConnection") -> None:
-        """A connection has something that may wait `LINGER_S` for more."""
+        """Notes that a connection has output which may wait `LINGER_S` for more."""
         if not self._lingering:
             self._lingers.set()
         self._lingering[connection] = None
@@ -186,7 +186,7 @@ class LocalConnection:
         return message
 
     def asked(self, request: int) -> None:
-        """One that `waits_at_end` waits for an answer to this request."""
+        """Notes a request whose answer a connection that `waits_at_end` will wait for."""
         self._asked[request] = None
 
     def send(self, message: LocalMessage, *, may_linger: bool = False) -> None:

@@ -92,16 +92,16 @@ class Workers(Protocol):
         """Takes how handlers inside this process submit tasks."""
 
     def joined(self, link: LocalConnection) -> None:
-        """A worker said hello; `link.pid` tells which process it is."""
+        """Takes in a worker that has said hello. `link.pid` identifies its process."""
 
     def received(self, link: LocalConnection, message: LocalMessage) -> None:
-        """A message that only workers send."""
+        """Handles a message that only workers send."""
 
     def left(self, link: LocalConnection) -> None:
-        """A worker's connection is closed."""
+        """Forgets a worker whose connection has closed."""
 
     def hosts(self, skill: str, version: str) -> list[LocalConnection]:
-        """The connections of the workers that are given the jobs of a skill."""
+        """Returns the connections of the workers that are given the jobs of a skill."""
 
     def claim(self, call: Submit) -> None:
         """Raise `Refused` if another script might run the function that a caller has passed."""
@@ -118,7 +118,7 @@ class Guard(Protocol):
         """Takes a message."""
 
     def close(self) -> None:
-        """The connection is closed."""
+        """Releases what the guard holds for a connection that has closed."""
 
 
 PEER_STOPS = "the peer is stopping"
@@ -254,7 +254,7 @@ class LocalServer:
         self._tasks.may_restart = True
 
     def leave(self) -> None:
-        """This peer is no member any more: its clients find another one, and submit again there."""
+        """Disconnects the clients of a peer that has left, so that they submit at another."""
         self._welcome = msgspec.structs.replace(self._welcome, left=True)
         for connection in list(self._connections):
             if connection.role == "client":
@@ -608,7 +608,7 @@ class LocalServer:
 
 
 def _user_of(link: Link) -> str:
-    """The person behind a connection: a token's, this process's user, or the administrator."""
+    """Returns who uses a connection: a token's user, this process's, or the administrator."""
     if isinstance(link, TokenLink):
         return link.user
     return name_of_user(link.user if isinstance(link, LocalConnection) else os.geteuid())

@@ -117,7 +117,7 @@ async def join(
 async def _first_answer(
     sockets: Sockets, token: Token, said: Join, wall_ns: int
 ) -> tuple[Welcome | handshake.TurnedAway, str]:
-    """What the first door that answers says, and its address."""
+    """Return the answer of the first handshake port that answers, and its address."""
     failures: list[str] = []
     is_certain = True
     for address in token.doors:
@@ -158,7 +158,7 @@ class _Visit:
         self._address = address
 
     async def ask(self, said: bytes) -> Welcome | handshake.TurnedAway:
-        """The door's answer.
+        """Send a message to the handshake port, and return its answer.
 
         Raises:
             DialFailed: there was none.
@@ -192,7 +192,7 @@ class _Visit:
 
 
 def _verified(token: Token, keys: PeerKeys, answer: Welcome, wall_ns: int) -> Credential:
-    """The credential, as every neighbour will check it."""
+    """Verify the issued credential as every neighbour will, and return it."""
     keyring = Ed25519Keyring(keys.seed, token.mesh)
     try:
         credential = verify_founded(answer.credential, token.mesh, wall_ns, keyring)

@@ -193,7 +193,7 @@ class Renewal:
         )
 
     def _kept(self, said: list[str]) -> tuple[Credential, bytes] | None:
-        """What lies in the folder, where it is newer than what this peer shows."""
+        """Return the credential in the peer's folder, if it is newer than the one in use."""
         try:
             newer = self._membership.take_kept()
         except (OSError, CredentialRefused) as error:
@@ -208,7 +208,7 @@ class Renewal:
         return newer, decode_chain(encoded)[1].subject
 
     def _doors(self) -> list[tuple[str, Contact]]:
-        """Whom to ask: named issuers first, the others in any order."""
+        """List the peers to ask: named issuers first, and the others in any order."""
         trust = self._core.trust
         alive = list(self._core.gossip.alive())
         self._rng.shuffle(alive)

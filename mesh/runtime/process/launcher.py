@@ -113,7 +113,7 @@ def discard(path: Path) -> None:
 
 @contextlib.contextmanager
 def _one_at_a_time(path: Path) -> Iterator[None]:
-    """Whoever prepares the same folder waits, and then finds it prepared."""
+    """Locks a folder while it is prepared, so that others wait and then find it ready."""
     make_private_folder(path)
     with refusing_unwritable(path / LOCK):
         descriptor = os.open(path / LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
@@ -175,13 +175,13 @@ def _prepare(
 
 
 def _shared(peers: Sequence[PeerEntry]) -> dict[str, Any]:
-    """The settings that are the same for all of them: one more peer has them, too."""
+    """Returns the settings that all these peers share, which a further peer gets too."""
     found = {name: [getattr(peer, name) for peer in peers] for name in SETTINGS}
     return {name: each[0] for name, each in found.items() if each and each == each[:1] * len(each)}
 
 
 def place_agents(agents: Sequence[str], names: Sequence[str]) -> dict[str, list[str]]:
-    """Which peer runs which agent files: ``FILE`` everywhere, ``FILE@NAME,NAME`` there.
+    """Assigns agent files to peers: ``FILE`` to all, and ``FILE@NAME,NAME`` to those named.
 
     A folder or a module stands for its files; see `mesh.local.workers.agent_files.targets_of`.
 
@@ -212,7 +212,7 @@ def place_agents(agents: Sequence[str], names: Sequence[str]) -> dict[str, list[
 
 
 def running(folder: MeshFolder) -> dict[str, int]:
-    """The pids of the folder's peers that run, paused ones included, by name."""
+    """Returns the pids of the folder's running and paused peers, by name."""
     pids = {entry.name: folder.peer_folder(entry.name).running_pid() for entry in folder.peers()}
     return {name: pid for name, pid in pids.items() if pid}
 
@@ -377,7 +377,7 @@ def stop(folder: MeshFolder, names: Sequence[str], timeout_s: float = STOP_S) ->
 
 @contextlib.contextmanager
 def _at_ctrl_c(act: Callable[[], None]) -> Iterator[None]:
-    """Ctrl-C does this instead of interrupting, where it would interrupt this thread."""
+    """Makes Ctrl-C call `act` instead of interrupting, if it would interrupt this thread."""
     if threading.current_thread() is not threading.main_thread():
         yield
         return

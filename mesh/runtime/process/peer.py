@@ -258,7 +258,7 @@ def _leaves(group: BaseExceptionGroup[Any]) -> list[BaseException]:
 
 @contextlib.contextmanager
 def _asked_to_stop() -> Iterator[AsyncIterator[int]]:
-    """The signals that ask this process to stop.
+    """Yields the signals that ask this process to stop.
 
     What comes when they are not awaited any more is ignored: the process is closing its
     files, and about to end.
@@ -392,7 +392,7 @@ class PeerProcess:
 
     @contextlib.contextmanager
     def _recorded(self, tape: Tape) -> Iterator[Core]:
-        """The core as the driver shall know it: with a flight recorder, where one is wanted."""
+        """Yields the core for the driver, wrapped in a flight recorder if one is wanted."""
         limit = self._entry.recording_mb * MEGABYTE
         if not limit:
             yield self._core
@@ -786,7 +786,7 @@ class PeerProcess:
         await self._departures.give_up_replicas()
 
     def _me(self) -> tuple[str, Seed]:
-        """This peer's name, and where it is met."""
+        """Returns this peer's name, and the seed by which others contact it."""
         door = str(self._views.status()["address"])
         return self._name, Seed(self._core.peer, door, self._material.keys.curve_public)
 
@@ -959,7 +959,7 @@ def bind(serving: Serving, transport: Transport, known: str) -> tuple[str, str]:
 
 
 def contacts(mine: str, peers: list[PeerEntry], seeds: list[SeedEntry]) -> tuple[Contact, ...]:
-    """Whom a peer meets first: the other peers of its folder, then members on other hosts."""
+    """Returns a peer's first contacts: the other peers of its folder, then other hosts' members."""
     others = [entry for entry in peers if entry.name != mine and entry.door]
     # Each peer begins with those after it, so that not all crowd at the first.
     after = [entry for entry in others if entry.name > mine]
@@ -1019,7 +1019,7 @@ def reading_back() -> Iterator[None]:
 
 
 def raise_descriptor_limit() -> None:
-    """Each link costs four descriptors; the hard limit is there to be used."""
+    """Raises the limit on descriptors, because each link costs four."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = DESCRIPTORS if hard == resource.RLIM_INFINITY else min(DESCRIPTORS, hard)
     if soft < wanted:

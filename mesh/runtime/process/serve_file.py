@@ -116,7 +116,7 @@ class ServeFile(msgspec.Struct, frozen=True):
     connect: list[str] = []
 
     def serving(self) -> Serving:
-        """What a peer process needs of it."""
+        """Return the settings that a peer's process needs."""
         return Serving(
             host=self.listen.host,
             door=self.listen.door,
@@ -189,7 +189,7 @@ def read_serve_file(path: Path, told: Mapping[str, Any] | None = None) -> ServeF
 
 
 def with_hosts(found: ServeFile, host: str, advertised: str) -> ServeFile:
-    """The same with other hosts to listen on and to be reached by; "" leaves as it is.
+    """Return a copy with other hosts to listen on and to advertise. "" changes nothing.
 
     Raises:
         ConfigurationError: nobody could know which address to dial.
@@ -219,7 +219,7 @@ class BecomePeer(msgspec.Struct):
 
 
 def command(folder: Path, name: str, serving: Serving) -> list[str]:
-    """What to execute so that a process becomes this peer."""
+    """Return the command line that makes a process this peer."""
     order = msgspec.json.encode(BecomePeer(str(folder), name, serving)).decode()
     return [sys.executable, "-P", "-m", "mesh.runtime.process.foreground", order]
 
@@ -287,6 +287,6 @@ def _notify_target(notify: str, base: Path) -> str:
 
 
 def _placed(message: str) -> str:
-    """`message - at $.listen.door` as ``listen.door: message``."""
+    """Rewrite `message - at $.listen.door` as ``listen.door: message``."""
     text, at, place = message.rpartition(" - at `$")
     return f"{place.rstrip('`').lstrip('.')}: {text}" if at else message

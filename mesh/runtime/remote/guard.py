@@ -176,7 +176,7 @@ class WorkerGuard:
                 self._replays[message.request] = message.task
 
     def _stop_quotes(self, jobs: list[int]) -> None:
-        """A stopped quote has no rights, but may still report what it has spent."""
+        """Take a stopped quote's rights away, but let it report what it has spent."""
         self._stopped_quotes |= {job: self._quotes.pop(job) for job in jobs if job in self._quotes}
         while len(self._stopped_quotes) > STOPPED_QUOTES_LIMIT:
             del self._stopped_quotes[next(iter(self._stopped_quotes))]

@@ -261,7 +261,7 @@ class Dialler:
         """Why each member last refused a handshake."""
 
     async def dial(self, peer: bytes, *, handshakes: bool = True) -> Connection:
-        """A fresh connection to a peer's data port.
+        """Open a new connection to a peer's data port.
 
         Args:
             peer: whose.
@@ -341,7 +341,7 @@ class Dialler:
         )
 
     async def ask(self, contact: Contact, said: bytes) -> handshake.Answer:
-        """What a door answers to one message. Whose door it is, its CURVE key has shown.
+        """Send a message to a handshake port, whose CURVE key identifies it, and return its answer.
 
         Raises:
             DialFailed: nothing, or what no door says.
@@ -409,7 +409,7 @@ class Dialler:
             connection.close()
 
     def _is_introduced(self, contact: Contact) -> bool:
-        """Whether gossip has shown of a peer what its door would, and that is still good."""
+        """Return whether gossip has given us what a handshake would, and that is still valid."""
         credential = self._introduced(contact.curve) if contact.data_port else b""
         if not credential:
             return False
@@ -473,7 +473,7 @@ class Dialler:
         return connection
 
     async def who_is_at(self, address: str, known: Iterable[Contact]) -> Contact:
-        """Which of these peers has its door at an address: the one whose CURVE key it proves.
+        """Find which of these peers listens at an address, by the CURVE key that it proves.
 
         Raises:
             DialFailed: nobody answers there, or none of them.
@@ -621,7 +621,7 @@ async def numeric(address: str) -> list[Address]:
 
 
 async def answer_or_loss(connection: Connection, address: Address) -> bytes:
-    """The door's answer.
+    """Wait for a handshake port's answer, or for the loss of the connection.
 
     Raises:
         DialFailed: the connection broke first.

@@ -134,17 +134,17 @@ TakeRenewal = Callable[[Credential], bytes]
 
 
 def encode_hello(credential: bytes) -> bytes:
-    """What this release says at another peer's door."""
+    """Encode the greeting that this release sends to another peer's handshake port."""
     return _encoder.encode(Hello(OLDEST_VERSION, NEWEST_VERSION, FEATURES, credential))
 
 
 def encode_link(credential: bytes, door: str) -> bytes:
-    """What a peer says that wants a two-way link."""
+    """Encode a peer's request for a two-way link."""
     return _encoder.encode(LinkWanted(OLDEST_VERSION, NEWEST_VERSION, FEATURES, credential, door))
 
 
 def encode_renew(credential: bytes) -> bytes:
-    """What a peer says that wants a newer credential."""
+    """Encode a peer's request for a newer credential."""
     return _encoder.encode(Renew(credential))
 
 
@@ -442,7 +442,7 @@ class HandshakeServer:
             self._take_join(bytes.fromhex(key), join, answer)
 
     def _checked(self, key: str, encoded: bytes) -> Credential:
-        """A good credential for the key that the connection proved to hold."""
+        """Check that a credential is valid for the key which the connection has proved."""
         if not encoded:
             raise CredentialRefused("malformed", "no credential was shown")
         credential = self._verify(encoded)

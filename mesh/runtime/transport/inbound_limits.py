@@ -111,7 +111,7 @@ class InboundLimits:
         self._ran_dry = False
 
     def hear(self, number: object, size: int, sender: str) -> None:
-        """A whole message was taken.
+        """Accounts for a whole message that was received.
 
         Args:
             number: ZeroMQ's descriptor of the connection that it came by.
@@ -123,7 +123,7 @@ class InboundLimits:
         self._heard[sender] += size + (_SHORT_ENVELOPE if size <= LONGEST_SHORT else _LONG_ENVELOPE)
 
     def batch_ended(self, is_dry: bool) -> None:
-        """Some messages were taken, and each was told.
+        """Notes the end of a batch of messages, each of which was passed to `hear`.
 
         All that were whole before a measure have been heard once the socket ran dry
         after it, or took more messages than there are connections: ZeroMQ serves these
@@ -281,7 +281,7 @@ class InboundLimits:
             self.end(number)
 
     def _taken(self, connection: TcpConnection, account: _Account) -> int:
-        """Bytes that ZeroMQ took, or a little more where that does not matter."""
+        """Returns how many bytes ZeroMQ has read, or slightly more if that does not matter."""
         received = connection.received()
         if received - account.whole <= self._limit:
             return received

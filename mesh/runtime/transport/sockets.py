@@ -91,7 +91,7 @@ async def resolve(address: Address) -> list[Address]:
 
 
 async def nobody_listens(address: Address) -> bool:
-    """Whether a TCP connection to a numeric address is refused.
+    """Return whether a TCP connection to a numeric address is refused.
 
     Only a refusal counts: no answer, no route or a reset say nothing about the
     process. ZeroMQ reports a refused connection and a timed-out one alike, which
@@ -121,14 +121,14 @@ def bound_address(socket: Socket) -> Address:
 
 
 def descriptor(socket: Socket) -> int:
-    """The descriptor that turns readable when `EVENTS` may have changed."""
+    """Return the descriptor that turns readable when `EVENTS` may have changed."""
     fd = socket.getsockopt(zmq.FD)
     assert isinstance(fd, int), "a descriptor is a number"
     return fd
 
 
 def events(socket: Socket) -> int:
-    """What can be done with a socket now, as POLLIN and POLLOUT."""
+    """Return what a socket is ready for, as POLLIN and POLLOUT."""
     flags = socket.getsockopt(zmq.EVENTS)
     assert isinstance(flags, int), "events are a number"
     return int(flags)
@@ -156,11 +156,11 @@ class Sockets:
         self._monitors = 0
 
     def plain(self, kind: int) -> Socket:
-        """A socket for use inside this process."""
+        """Create a socket for use inside this process."""
         return self._register(self._context.socket(kind))
 
     def monitor(self, watched: Socket, kinds: int) -> Socket:
-        """A socket that receives what happens to another one."""
+        """Create a socket that receives the events of another one."""
         self._monitors += 1
         address = f"inproc://monitor.{self._monitors}"
         watched.monitor(address, kinds)
@@ -188,7 +188,7 @@ class Sockets:
         return socket
 
     def client(self, kind: int, server_key: bytes, message_limit: int, high_water: int) -> Socket:
-        """A DEALER or a PUSH, not connected yet, that connects once and never again by itself."""
+        """Create an unconnected DEALER or PUSH socket that never reconnects by itself."""
         socket = self.plain(kind)
         socket.setsockopt(zmq.CURVE_PUBLICKEY, self.keys.public)
         socket.setsockopt(zmq.CURVE_SECRETKEY, self.keys.secret)

@@ -51,7 +51,7 @@ class TcpConnection:
         """How much had come when nothing waited: as long as no more has come, nothing does."""
 
     def port(self, *, remote: bool = False) -> int:
-        """The port on this side, or on the other one; 0 where there is none any more."""
+        """Returns the local or the remote port, or 0 if there is none any more."""
         name = self._socket.getpeername if remote else self._socket.getsockname
         try:
             return int(name()[1])
@@ -59,7 +59,7 @@ class TcpConnection:
             return 0
 
     def received(self) -> int:
-        """Bytes that came in so far; 0 where the system does not tell."""
+        """Returns how many bytes have arrived so far, or 0 if the system does not tell."""
         if sys.platform != "linux":
             return 0
         try:
@@ -72,7 +72,7 @@ class TcpConnection:
         return int(received)
 
     def taken(self) -> int:
-        """Of the bytes that came in, those that ZeroMQ has read; never more than it has."""
+        """Returns how many of the arrived bytes ZeroMQ has read, never overstating it."""
         received = self.received()
         if received == self._all_taken:
             return received
@@ -91,7 +91,7 @@ class TcpConnection:
         self._socket.close()
 
     def _waiting(self) -> int:
-        """Bytes in the kernel's buffer. Read after `received`, so that the difference is safe."""
+        """Returns the bytes in the kernel's buffer. To subtract safely, `received` goes first."""
         try:
             answer = fcntl.ioctl(self._socket, termios.FIONREAD, bytes(4))
         except OSError:

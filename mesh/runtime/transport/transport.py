@@ -185,7 +185,7 @@ class Transport:
         self._dialler.forget(peer)
 
     def renewed(self, peer: bytes, credential: bytes) -> None:
-        """A peer showed a newer credential, which is good: its links may last as long."""
+        """Extends a peer's links to the end of its newer credential, if that is valid."""
         try:
             shown = self._verify(credential)
         except CredentialRefused:
@@ -223,7 +223,7 @@ class Transport:
         return True
 
     async def ask(self, contact: Contact, said: bytes) -> Answer:
-        """What a peer's door answers to one message.
+        """Sends a message to a peer's handshake port, and returns its answer.
 
         Raises:
             DialFailed: nothing.
@@ -239,11 +239,11 @@ class Transport:
         (await self._dialler.dial(peer)).close()
 
     async def who_is_at(self, address: str, known: Iterable[Contact]) -> Contact:
-        """Which of these peers has its door at an address; see `Dialler.who_is_at`."""
+        """Finds which of these peers listens at an address. See `Dialler.who_is_at`."""
         return await self._dialler.who_is_at(address, known)
 
     def counters(self) -> TransportCounters:
-        """What passed so far."""
+        """Returns the counters of all traffic so far."""
         return TransportCounters(
             self._handshakes.counters, self._inbound.counters, self.links.counters
         )

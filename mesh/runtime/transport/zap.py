@@ -91,18 +91,18 @@ class AdmittedPeers:
         return True
 
     def peer_of(self, user_id: str) -> bytes | None:
-        """The peer behind a `User-Id`, while it is admitted."""
+        """Return the peer behind a `User-Id`, while it is admitted."""
         known = self._by_key.get(user_id)
         return None if known is None else known.peer
 
     def renewed(self, peer: bytes, curve: bytes, not_after_ns: int, credential: bytes) -> None:
-        """An admitted peer showed a newer credential for the same key: it may stay for longer."""
+        """Extend the admission of a peer that has shown a newer credential for the same key."""
         known = self._by_peer.get(peer)
         if known is not None and known.key == curve.hex():
             self.admit(peer, curve, not_after_ns, credential, known.is_introduced)
 
     def refused(self, is_good: Callable[[bytes], bool]) -> tuple[bytes, ...]:
-        """The admitted whose credential is not good any more."""
+        """Return the admitted peers whose credentials are no longer valid."""
         return tuple(
             known.peer
             for known in self._by_peer.values()
@@ -119,11 +119,11 @@ class AdmittedPeers:
         self._dismiss(peer)
 
     def is_revoked(self, peer: bytes) -> bool:
-        """Whether a peer was revoked."""
+        """Return whether a peer was revoked."""
         return peer in self._revoked
 
     def must_handshake(self, user_id: str) -> bool:
-        """Whether somebody who is admitted no more is to notice that, and shake hands again.
+        """Return whether a sender is no longer admitted, and has to shake hands again.
 
         A revoked peer learns there why, and a forgotten one is admitted again. A peer whose
         credential has expired knows that itself, unless it was introduced: then it does not know
@@ -155,7 +155,7 @@ class AdmittedPeers:
         self._turned_away[key] = self._now().monotonic_ns + TURNED_AWAY_NS
 
     def is_turned_away(self, key: str) -> bool:
-        """Whether a key is not listened to just now."""
+        """Return whether a key's messages are ignored for now."""
         until = self._turned_away.get(key)
         if until is None:
             return False

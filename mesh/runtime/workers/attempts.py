@@ -182,7 +182,7 @@ class RunningJob:
 
 
 def local_job(number: int, run: RunJob) -> LocalJob:
-    """An attempt as its worker is told of it."""
+    """Convert an attempt to the job that its worker is sent."""
     return LocalJob(
         job=number,
         task=run.task,
@@ -221,7 +221,7 @@ def local_job(number: int, run: RunJob) -> LocalJob:
 
 
 def outcome_of(job: RunningJob, end: JobEnd) -> Outcome:
-    """A worker's word as the core is given it, within the bounds of the wire."""
+    """Convert a job's end to an outcome for the core, within the limits of the wire."""
     _, task, attempt = job.id
     status, value, kind, message = end.status, end.value, end.error_kind, end.error_message
     if status not in STATUSES:
@@ -286,12 +286,12 @@ def _report_of(end: JobEnd) -> WorkflowReport | None:
 
 
 def stop_status(reason: str) -> str:
-    """The status of a job that was stopped for this reason."""
+    """Return the status of a job that was stopped for this reason."""
     return "timeout" if reason == "timeout" else "cancelled"
 
 
 def log_event(message: Log, task: str, attempt: int) -> dict[str, Any]:
-    """A handler's log line as watchers see it."""
+    """Return a handler's log line as watchers see it."""
     event: dict[str, Any] = {
         "event": "agent.span" if message.is_span else "agent.log",
         "task": task,
@@ -382,11 +382,11 @@ class Attempts:
             self._driver.submit(JobsGiven(ids, worker.connection.source))
 
     def number_of(self, job_id: JobId) -> int | None:
-        """The number of a job; None where it has ended."""
+        """Return the number of a job, or None if it has ended."""
         return self._numbers.get(job_id)
 
     def are_of(self, worker: WorkerLink, number: int) -> bool:
-        """Whether this worker runs that job: nobody speaks of another's."""
+        """Return whether this worker runs that job. No worker may report on another's."""
         job = self.running.get(number)
         return job is not None and job.link is worker
 
@@ -437,7 +437,7 @@ class Attempts:
             self._driver.submit(JobsEnded(tuple(outcomes)))
 
     def ended_by(self, worker: WorkerLink, ends: list[JobEnd]) -> None:
-        """A worker says how jobs of its own ended."""
+        """Take a worker's report of how its own jobs have ended."""
         worker.silent_looks = 0
         for end in ends if worker.overdue else ():
             worker.overdue.pop(end.job, None)
@@ -463,7 +463,7 @@ class Attempts:
         self.end([end if job.stuck is None else _lost(job, worker)])
 
     def lost_with(self, worker: WorkerLink) -> None:
-        """A worker is gone; what it ran has crashed, or could not help that it was killed."""
+        """End the jobs of a lost worker, as crashed or as killed through no fault of theirs."""
         ends = [_lost(self.running[number], worker) for number in worker.jobs]
         worker.jobs.clear()
         self.end(ends)

@@ -214,7 +214,7 @@ class WorkerHost:
         return await self._replacements.replace(self._process(target))
 
     def move(self, socket: Path) -> None:
-        """Workers that start from now on find this peer at another socket."""
+        """Makes workers that start from now on connect to this peer at another socket."""
         self._socket = socket
         for process in self._processes:
             process.socket = socket
@@ -276,7 +276,7 @@ class WorkerHost:
         return self._skills.with_default_slot()
 
     def hosts(self, skill: str, version: str) -> list[LocalConnection]:
-        """The connections of the workers that are given the jobs of a skill."""
+        """Returns the connections of the workers that are given the jobs of a skill."""
         if f"{skill}@{version}" in self.forbidden:
             return []
         links = self._skills.links(skill, version) or self.fleet.hosts(skill, version)
@@ -299,11 +299,11 @@ class WorkerHost:
         return process
 
     def draining(self, target: str) -> list[WorkerProcess]:
-        """The workers of a file that finish what they run, and have made way for newer ones."""
+        """Returns a file's replaced workers, which are still finishing their jobs."""
         return [p for p in self._processes if p.successor and p.target == target]
 
     def workers_of(self, process: WorkerProcess) -> list[WorkerLink]:
-        """The connection of a process, if it has one."""
+        """Returns the connection of a process, if it has one."""
         return [worker for worker in self._links.values() if worker.process is process]
 
     @property
@@ -343,7 +343,7 @@ class WorkerHost:
         self._place_waiting()
 
     def _crashed(self, process: WorkerProcess) -> None:
-        """A worker ended, and is about to be started again."""
+        """Notes that a worker has ended, and is about to be started again."""
         if self._skills.crashed(process):
             self._declare()
             self._place_waiting()
@@ -556,7 +556,7 @@ class WorkerHost:
         self._port.connect(send)
 
     def attempt_of(self, link: Link, number: int) -> tuple[str, int] | None:
-        """The task and the attempt of a job, unless another worker runs it. Guards check tokens.
+        """Returns a job's task and attempt, unless another worker runs it. Guards check tokens.
 
         Raises:
             Refused: Busy, while the job is still being brought here from another peer.
@@ -570,7 +570,7 @@ class WorkerHost:
         return job.id[1:] if is_own else None
 
     def joined(self, link: LocalConnection) -> None:
-        """A worker said hello; its pid tells whether it is one of ours."""
+        """Takes in a worker that has said hello. Its pid tells whether this peer started it."""
         process = next((p for p in self._processes if p.pid and p.pid == link.pid), None)
         worker = self._links[link] = WorkerLink(link, process)
         if worker.is_remote:
@@ -579,7 +579,7 @@ class WorkerHost:
             self._attempts.avoid_numbers_of_others()
 
     def received(self, link: LocalConnection, message: LocalMessage) -> None:
-        """A message of a worker."""
+        """Handles a message from a worker."""
         worker = self._links[link]
         worker.missed_beats = 0
         match message:
@@ -637,7 +637,7 @@ class WorkerHost:
             self._declare()
 
     def left(self, link: LocalConnection) -> None:
-        """A worker is gone; what it ran has crashed."""
+        """Forgets a worker that has gone, and counts its jobs as crashed."""
         worker = self._links.pop(link)
         self._blocked.left(worker)
         self._skills.remove(worker)

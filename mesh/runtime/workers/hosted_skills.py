@@ -85,7 +85,7 @@ class HostedSkills(Generic[L]):
         """The latest link of each process, and its agents that quote. Each is a group by itself."""
 
     def try_inline(self, skills: list[SkillDeclaration], agent: str = "") -> bool:
-        """Skills that the peer itself runs; False where one is declared otherwise elsewhere."""
+        """Add skills that the peer itself runs. The result is False if one conflicts."""
         try:
             for skill in skills:
                 self._check(skill, agent)
@@ -96,21 +96,21 @@ class HostedSkills(Generic[L]):
         return True
 
     def promise(self, process: WorkerProcess, agent: str, skills: list[SkillDeclaration]) -> None:
-        """Skills of a worker that starts at their first use."""
+        """Advertise the skills of a worker that starts at their first use."""
         for skill in skills:
             self._check(skill, agent)
         self._promised[process] = {(skill.name, skill.version): skill for skill in skills}
         self._agents.update({(process, key): agent for key in self._promised[process]})
 
     def withdraw_promise(self, process: WorkerProcess) -> None:
-        """This process will not run again."""
+        """Withdraw the skills of a process that will not run again."""
         self._promised.pop(process, None)
         self._forget(process)
 
     def add(
         self, link: L, process: WorkerProcess | None, agent: str, skills: list[SkillDeclaration]
     ) -> None:
-        """Skills of a connected worker.
+        """Add the skills of a connected worker.
 
         Raises:
             SkillConflict: one is declared otherwise elsewhere; none was added.
@@ -147,7 +147,7 @@ class HostedSkills(Generic[L]):
     def check(
         self, skills: list[SkillDeclaration], instead_of: WorkerProcess, agent: str = ""
     ) -> None:
-        """Whether these could be added where that worker was not.
+        """Check that these skills could be added in place of that worker's.
 
         Raises:
             SkillConflict: one is declared otherwise elsewhere.
@@ -164,7 +164,7 @@ class HostedSkills(Generic[L]):
             raise SkillConflict(excess)
 
     def remove(self, link: L) -> None:
-        """A worker is gone; skills of a process that will be restarted stay promised."""
+        """Remove a worker's skills. Those of a process that will restart stay promised."""
         process, mine = self._by_link.pop(link, (None, {}))
         for key in mine:
             self._links[key].remove(link)
@@ -174,7 +174,7 @@ class HostedSkills(Generic[L]):
             self._forget(link)
 
     def crashed(self, process: WorkerProcess) -> bool:
-        """A process ended; whether it does so time and again, and promises nothing any more.
+        """Note a crash, and return whether it recurs so often that the skills are withdrawn.
 
         Also one that never got as far as to connect: what was given to it would wait in vain.
         """
@@ -203,7 +203,7 @@ class HostedSkills(Generic[L]):
         return before
 
     def ailing(self) -> list[tuple[str, str]]:
-        """The agents that cannot work, by name, each with the reason."""
+        """Return the agents that cannot work, by name, each with the reason."""
         return sorted((agent, reason) for (_, agent), reason in self._sick.items())
 
     def set_blocked(self, link: L, skills: frozenset[Key]) -> None:
@@ -231,7 +231,7 @@ class HostedSkills(Generic[L]):
         return (owner, agent) not in self._sick
 
     def links(self, skill: str, version: str) -> list[L]:
-        """The workers that run a skill, those of them whose agents can if there are any."""
+        """Return a skill's workers, and only those with healthy agents if there are any."""
         links = self._links.get((skill, version), [])
         if not (self._sick or self._blocked):
             return links
@@ -276,7 +276,7 @@ class HostedSkills(Generic[L]):
         return tuple(found[key] for key in sorted(found) if key[:2] in specs)
 
     def is_promised(self, skill: str, version: str) -> bool:
-        """Whether a process will run it; it is asked to start."""
+        """Return whether a process will run a skill, and ask that process to start."""
         key = (skill, version)
         promised = [it for it, has in self._promised.items() if key in has and not has[key].quote]
         for process in promised:
@@ -284,7 +284,7 @@ class HostedSkills(Generic[L]):
         return bool(promised)
 
     def changed(self) -> HostSkills | None:
-        """Every skill with its slots added up, where that is not what was said before."""
+        """Return all skills with their total slots, or None if nothing has changed."""
         declared = self._now()
         if declared == self._declared:
             return None
@@ -333,12 +333,12 @@ class HostedSkills(Generic[L]):
         }
 
     def label(self, link: L, process: WorkerProcess | None, agent: str, labels: list[str]) -> None:
-        """What this peer is fit for as long as it has this agent."""
+        """Set the labels that this peer has for as long as it hosts this agent."""
         fit = tuple(label[:LABEL_LIMIT] for label in labels[:LABELS_PER_PEER_LIMIT] if label)
         self._labels_of[process or link, agent] = fit
 
     def _sources(self) -> list[tuple[L | WorkerProcess | None, dict[Key, SkillDeclaration]]]:
-        """Who has which skills: the peer itself, workers, and processes not connected."""
+        """List who has which skills: the peer itself, workers, and unconnected processes."""
         sources: list[tuple[L | WorkerProcess | None, dict[Key, SkillDeclaration]]] = [
             (None, self._inline)
         ]
@@ -491,7 +491,7 @@ def quote_terms(skill: SkillDeclaration) -> QuoteTerms | None:
 
 
 def skill_spec(skill: SkillDeclaration) -> SkillSpec:
-    """A skill as the core is told of it."""
+    """Convert a skill to its declaration for the core."""
     skill = as_hosted(skill)
     return SkillSpec(
         skill.name,

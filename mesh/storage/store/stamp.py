@@ -91,7 +91,7 @@ class Stamp:
         return self._seal.stat().st_blocks * 512 >= _RESERVED_BYTES
 
     def _identity(self) -> str:
-        """Inode numbers are used again, so the birth times have to be known as well."""
+        """Identify the files by inode and birth time, because inode numbers are reused."""
         born = birth_ns(self._seal), birth_ns(self._file)
         return f"{self._seal.stat().st_ino} {born[0]} {born[1]}" if all(born) else ""
 
@@ -105,7 +105,7 @@ class Stamp:
 
 
 def _reserve_blocks(descriptor: int) -> None:
-    """Python's `posix_fallocate` would make the file longer, and a copy would then be as long."""
+    """Reserve disk blocks without making the file longer, as `posix_fallocate` would."""
     library = ctypes.CDLL(None)
     if fallocate := getattr(library, "fallocate64", None) or getattr(library, "fallocate", None):
         start, length = ctypes.c_int64(0), ctypes.c_int64(_RESERVED_BYTES)

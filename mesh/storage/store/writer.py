@@ -285,7 +285,7 @@ class StoreWriter:
             self._database.secure_delete("FAST" if is_sparing else "ON")
 
     def _lacks_room_to_overwrite(self) -> bool:
-        """Overwritten pages go through the log, and one write may free most of a blackboard."""
+        """Return whether the disk lacks room to log the overwriting of most of a blackboard."""
         if self._database.kind is STORE:
             return False
         disk = os.fstatvfs(self._log)

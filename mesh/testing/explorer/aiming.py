@@ -84,7 +84,7 @@ class Aiming:
         self.is_disrupted = self.is_over = False
 
     def reached(self, peer: str, attempt: Attempt, effect: Effect, phase: Phase) -> float:
-        """As `Probe.reached`."""
+        """Implement `Probe.reached`."""
         held = self._clock.take_owed()
         if self.is_over or (effect.kind == "record" and self._is_known(attempt, effect)):
             return held
@@ -117,15 +117,15 @@ class Aiming:
         return held
 
     def take_slept(self) -> float:
-        """As `Probe.take_slept`."""
+        """Implement `Probe.take_slept`."""
         return self._clock.take_owed()
 
     def origin(self) -> str:
-        """As `Probe.origin`."""
+        """Implement `Probe.origin`."""
         return calling_line() or ORIGIN.get()
 
     def ended(self, peer: str, attempt: Attempt, end: JobEnd) -> None:
-        """As `Probe.ended`."""
+        """Implement `Probe.ended`."""
         if attempt in self._begun and not self.is_over:
             self.story.ended(peer, attempt, end)
             self.timers.look_at([attempt.run.task])
@@ -162,7 +162,7 @@ class Aiming:
         return random.Random(f"{self._plan.seed} {aimed}").choice(others)
 
     def _is_known(self, attempt: Attempt, record: Effect) -> bool:
-        """Whether a record is that of a step, a model request or a tool that was an effect."""
+        """Return whether a record is of a step, a model request or a tool that was an effect."""
         is_tool = record.name.rpartition(":")[2] in self._tools[attempt]
         return is_tool or (attempt, record.place) in self._places
 

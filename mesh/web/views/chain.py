@@ -151,7 +151,7 @@ class ChainView:
         confirm(self._viewer, "Cancel this chain", EFFECT, cancel)
 
     async def _score(self, action: str, task: str) -> None:
-        """Why a score does not count stays beside the run, where a passing notice would not."""
+        """Score a run, and show beside it why the score does not count, if it does not."""
 
         async def give() -> str:
             self._said.pop(task, None)

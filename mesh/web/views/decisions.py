@@ -43,7 +43,7 @@ VOTED = "tasks.voted"
 async def _known(
     viewer: Viewer, certificates: Certificates, of_all: bool
 ) -> tuple[list[Certificate], Names]:
-    """The certificates, and what peers are called. For news one elector is enough."""
+    """Returns the certificates and the peers' names. For new ones, one elector is enough."""
     status = await viewer.ask("status")
     electors = (status["electorate"] or {}).get("electors", ())
     asked = [status["id"]] if status["id"] in electors and not of_all else electors

@@ -131,7 +131,7 @@ class RunView:
         return False
 
     def _may_stand(self, picked: dict[str, Any], now: float) -> bool:
-        """Whether the last listing is recent enough."""
+        """Return whether the last listing is recent enough."""
         if (picked["task"], picked["state"]) != self._picked:
             return False
         ended = max(task["settled"] or now for task in self._tasks.values())

@@ -174,7 +174,7 @@ class RunsView:
 
 
 def _selection(given: dict[str, Any], now: float) -> dict[str, Any]:
-    """What the leaders are asked for.
+    """Return the selection of runs that the leaders are asked for.
 
     Raises:
         ValueError: the tags cannot be read, or no task can have them.

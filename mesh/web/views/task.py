@@ -121,7 +121,7 @@ class Steering:
         return "Cancelled" if state == "cancelled" else f"The task had already ended as “{state}”"
 
     async def _ask_for_redrive(self) -> None:
-        """A refusal's reason stays on the page, because it takes a while to read."""
+        """Redrives the task, and keeps a refusal's reason on the page for reading."""
         self._explain("")
         await self._viewer.act(self._redriven, self.refusal.set_text)
 

@@ -324,7 +324,7 @@ class OpBuilder:
     # Kinds of ops.
 
     def _delete(self, key: str) -> None:
-        """A delete for each cell that holds anything.
+        """Adds a delete for each of a key's cells that holds anything.
 
         One op for all of them would name all that a writer did up to a number. In a cell
         whoever wrote that number knew the earlier ones; at the whole key nobody need have.
@@ -364,7 +364,7 @@ class OpBuilder:
         return False
 
     def _filled_cells(self, key: str) -> dict[Cell, None]:
-        """The cells that hold a put that shows, the ops of this request counted."""
+        """Returns the cells that hold a visible put, including this request's ops."""
         state = self._state
         is_shown = self._replica.mask(key, self._wall_ms)
         cells: dict[Cell, None] = {}
@@ -414,7 +414,7 @@ class OpBuilder:
         self._add(key, type_, field, PUT, value, edit)
 
     def _deciding(self, key: str, type_: str, field: bytes) -> Op | None:
-        """The op that a cell reads as, the ops of this request counted."""
+        """Returns the op that decides a cell's value, including this request's ops."""
         made = self._made_in.get((key, type_, field))
         counting = made[-1:] if made else without_late(self._shown_in(key, type_, field))
         return deciding(counting, self._wall_ms)
@@ -437,7 +437,7 @@ class OpBuilder:
         return puts + len(self._made.get(key, ())) >= CELLS_LIMIT
 
     def _count_cells(self, key: str) -> int:
-        """How many cells of a key hold a put: those of whoever may not write there do not.
+        """Counts a key's cells that hold a put, except from writers who may not write there.
 
         They are counted where there may be too many, and from then on counted along.
         """
@@ -477,7 +477,7 @@ class OpBuilder:
         self._add(key, COUNTER, field, PUT, encode((total, series) if series else total), edit)
 
     def _series(self) -> int:
-        """The number of a series that begins with the next op (`resets`)."""
+        """Returns the number of a series that begins with the next op (`resets`)."""
         return self._next if self._has_resets and not self._has_identity else 0
 
     def _deposit(self, edit: Edit, key: str) -> None:
@@ -498,7 +498,7 @@ class OpBuilder:
         self._add(key, PHEROMONE, field, PUT, value, edit)
 
     def _half_life_of(self, key: str) -> int:
-        """The half-life of the key's newest deposit, or of its policy."""
+        """Returns the half-life of the key's newest deposit, or of its policy."""
         state = self._state
         ops = [op for op in self._made.get(key, ()) if op.action == PUT]
         if state is not None:
@@ -518,7 +518,7 @@ class OpBuilder:
         return self._writer_field() + self._next.to_bytes(8, "big")
 
     def _sum_field(self, key: str, type_: str) -> bytes:
-        """The cell to add to. For a write with an identity, that is a tally (`receipts`)."""
+        """Returns the cell to add to: a tally (`receipts`) for a write with an identity."""
         own = self._writer_field()
         if not self._has_identity:
             return own
@@ -534,7 +534,7 @@ class OpBuilder:
         return field
 
     def _own_sum(self, key: str, type_: str, field: bytes) -> Op | None:
-        """This writer's sum so far."""
+        """Returns the op with this writer's sum so far."""
         state = self._state
         made = self._made_in.get((key, type_, field))
         if made:
@@ -544,7 +544,7 @@ class OpBuilder:
         return next((op for op in mine if is_there(op, self._wall_ms)), None)
 
     def _to_supersede(self, key: str, type_: str, field: bytes) -> list[Op]:
-        """The ops that one more in a cell supersedes: the live ones, and those of this request."""
+        """Returns the ops that a new one in a cell supersedes: live ones, and this request's."""
         state = self._state
         made = self._made_in.get((key, type_, field), [])
         if state is None:
@@ -594,7 +594,7 @@ class OpBuilder:
         self._append(key, type_, field, action, value, sources, edit)
 
     def _is_credible(self, op: Op, turn: Turn) -> bool:
-        """A reaction's numbers follow the clock's microseconds. A client checks its own."""
+        """Checks a turn's number. A reaction's follow the clock, and a client checks its own."""
         furthest_us = max(turn.number, self._wall_ms * 1000) + FUTURE_MS * 1000
         return turn.is_one_write or number_in(op, turn.source) <= furthest_us
 
@@ -730,7 +730,7 @@ class OpBuilder:
         self._grown[rule.prefix] = grown
 
     def _stamp(self, key: str) -> int:
-        """A stamp later than all at the key, unless those are far ahead of the clock."""
+        """Returns a stamp later than all at the key, unless those are far ahead of the clock."""
         stamp = self._wall_ms << 16
         seen = self._stamps.get(key) or (self._state.newest if self._state is not None else 0)
         self._stamps[key] = seen + 1 if stamp <= seen <= stamp + (FUTURE_MS << 16) else stamp
@@ -738,7 +738,7 @@ class OpBuilder:
 
 
 def _is_equal(op: Op, put: Op) -> bool:
-    """Whether an op puts the same value as another, in whatever order its maps have their keys."""
+    """Returns whether two ops put the same value, ignoring the order of their maps' keys."""
     if op.action != PUT or bool(op.embedding) != bool(put.embedding):
         return False
     try:
@@ -748,7 +748,7 @@ def _is_equal(op: Op, put: Op) -> bool:
 
 
 def _canonical(value: bytes) -> bytes:
-    """An element in the one encoding by which equal ones are found.
+    """Encodes an element canonically, so that equal elements are found.
 
     Raises:
         Refused: it is no value.
@@ -782,7 +782,7 @@ def _check_value(value: bytes) -> None:
 
 
 def _whole(value: bytes, least: int, most: int, what: str) -> int:
-    """A whole number between two.
+    """Checks that a value is a whole number within bounds, and returns it.
 
     Raises:
         Refused: it is none.
@@ -835,7 +835,7 @@ def make_ops(
     attempt: Attempt | None = None,
     is_replaced: bool = False,
 ) -> list[EncodedOp]:
-    """The ops of a local request, numbered from `first`. There are none if all of it is late.
+    """Returns a local request's ops, numbered from `first`, or none if all of it is late.
 
     The ops that have overtaken a part of it are added to `later`.
 

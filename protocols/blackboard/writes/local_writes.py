@@ -141,7 +141,7 @@ class LocalWrites:
     # Starting.
 
     def resume(self, kept: records.GenerationKept, others: list[bytes], now: Now) -> None:
-        """After a restart: goes on in the generation that the disk names, once that is safe.
+        """Continues after a restart in the generation that the disk names, once that is safe.
 
         The disk may be an old copy, so the `others` that wrote are asked what they have seen.
         """
@@ -181,7 +181,7 @@ class LocalWrites:
                 self._end_write(waiting, is_replicated=False)
 
     def take_own(self, link: bytes, own: Own, now: Now) -> None:
-        """A member's answer to `AskOwn`: the newest op of this peer that it has seen."""
+        """Takes a member's answer to `AskOwn`: the newest op of this peer that it has seen."""
         if own.generation != self.generation or self.generation == 0:
             return
         if own.last >= self._next:
@@ -410,7 +410,7 @@ class LocalWrites:
                 self._outbox.send(peer, Push((part,), is_ack_wanted=False))
 
     def _generation_at(self, wall_ms: int) -> int:
-        """The generation to write in, which is a new one if this peer has never written."""
+        """Returns the generation to write in, which is a new one if this peer has never written."""
         bits = GENERATION_RANDOM_BITS
         return self.generation or (wall_ms << bits) + self._rng.getrandbits(bits)
 
@@ -448,14 +448,14 @@ class LocalWrites:
             self._outbox.send(peer, Push((part,), is_ack_wanted=index < ACKS_WANTED))
 
     def stored(self, generation: int, last: int) -> None:
-        """A member says that it stored a segment of this peer, up to the number `last`."""
+        """Notes that a member has stored a segment of this peer, up to the number `last`."""
         self._is_answered = True
         waiting = self._waiting.get((generation, last))
         if waiting is not None:
             self._end_write(waiting, is_replicated=True)
 
     def covered(self, generation: int, prefix: int) -> None:
-        """A member's version vector shows that it has all ops of this peer up to `prefix`."""
+        """Notes that a member's version vector covers all ops of this peer up to `prefix`."""
         if self._waiting:
             for waiting in list(self._waiting.values()):
                 if waiting.generation == generation and waiting.last <= prefix:
@@ -491,13 +491,13 @@ class LocalWrites:
             self._is_answered = False
 
     def _gives_up_at(self) -> Instant:
-        """When the oldest request ends as not replicated."""
+        """Returns when the oldest request ends as not replicated."""
         parameters = self._parameters
         patience = parameters.replication_ns if self._is_answered else parameters.unanswered_ns
         return next(iter(self._waiting.values())).began + patience
 
     def deadline(self) -> Instant | None:
-        """When `wake` is wanted next."""
+        """Returns when `wake` is to be called next."""
         dues = [self._ready_at] if self._ready_at is not None else []
         if self._waiting:
             dues.append(self._gives_up_at())

@@ -21,7 +21,7 @@ class Inspection:
     """How far the log and then the rows of one replica have been read. A change outdates it."""
 
     def __init__(self, record: ReplicaRecord, context: ReplicaContext, write: int) -> None:
-        """`write` is the number of the last write that may change the replica."""
+        """Begin an inspection. `write` numbers the last write that may change the replica."""
         self.condition = Condition.UNCHECKED
         self._record = record
         self._context = context

@@ -447,7 +447,7 @@ class Attempts:
         self._dirty[pool_of(task)] = None
 
     def skip_undo(self, task: Task, now: Now, why: str = "by a forced cancel") -> None:
-        """A workflow whose undo steps are due ends at once, without them."""
+        """End a workflow at once, without the undo steps that are due."""
         trouble = f"its undo steps were skipped {why}"
         self._outcomes.compensated(task, trouble, now, self._call_off(task, now))
         self._dirty[pool_of(task)] = None
@@ -672,7 +672,7 @@ class Attempts:
             self.stop(task, FAILED, "ExclusiveKeyLost", f"{text}; {advice}", now)
 
     def wake_leases(self, now: Now) -> None:
-        """Attempts whose leases could not be renewed in time are given up."""
+        """Give up the attempts whose leases could not be renewed in time."""
         for lease in self._exclusion.tend_leases(now):
             self._lease_over(lease.task, now)
 

@@ -183,7 +183,7 @@ def _has_limited_tries(task: Task, states_retries: bool) -> bool:
 
 
 def _may_have_advanced(task: Task, attempt: Attempt) -> bool:
-    """Steps do not name their attempts, so any of them may be from one that was taken over."""
+    """Return whether an attempt may have recorded a step. For a restored one, any step counts."""
     is_unknown = attempt.is_restored and task.envelope.is_workflow
     return attempt.has_advanced or (is_unknown and bool(steps_of(task).by_place))
 

@@ -1057,7 +1057,7 @@ def _pause_left(task: Task, now: Now) -> int:
 
 
 def _keeps_input(task: Task) -> bool:
-    """Dead letters and workflows keep inputs for redrive or replay, others only small ones."""
+    """Return whether an ended task keeps its input: for a redrive or replay, or if it is small."""
     return task.state == DEAD or task.envelope.is_workflow or len(task.input) <= INPUT_KEPT_BYTES
 
 

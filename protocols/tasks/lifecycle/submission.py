@@ -422,7 +422,7 @@ class Checks:
     """Validates tasks before they are accepted, without changing anything."""
 
     def __init__(self, context: LeaderContext, may_submit: Callable[[str], bool]) -> None:
-        """`may_submit(parent)` is False for calls that a draining peer refuses."""
+        """Set up the checks. `may_submit(parent)` is False for calls that a drain refuses."""
         self._parameters = context.parameters
         self._store = context.store
         self._catalogue = context.catalogue
@@ -856,7 +856,7 @@ def replace(store: ResidentTasks, task: Task) -> None:
 
 
 def key_conflict(index: int, key: str) -> InputRefused:
-    """The refusal of a key that is too long, or belongs to a task with another skill or input."""
+    """Return the refusal of a key that is too long, or is used with another skill or input."""
     what = "is too long" if len(key) > KEY_LIMIT else "belongs to another task"
     text = f"the key {key[:64]!r} {what}; use one key for one skill and input"
     return _refused(index, "KeyConflict", text)

@@ -588,7 +588,7 @@ class Budgets:
     def _ask_caller(
         self, want: _Want, budget: Budget, turn: Task, need: Amounts, now: Now
     ) -> str | None:
-        """Like `_check`, for the budgets of a turn's caller."""
+        """Do what `_check` does, for the budgets of a turn's caller."""
         # The turn's seconds grow while it waits, so no grant would ever catch up with them.
         has = self._shared.balance(turn)
         used_ms = has.spent[SECONDS]

@@ -122,7 +122,7 @@ class Versions(Part):
         )
 
     def envelope_to_continue(self, task: Task, version: str) -> Envelope:
-        """As `envelope_for`, for a workflow that continues as new with an empty history."""
+        """Do what `envelope_for` does, for a workflow that continues as new."""
         began_in = version_of_new_history(self._mesh_version)
         envelope = self.envelope_for(task, version)
         is_open = envelope.is_version_open and _is_turn_or_delivery(task)

@@ -356,7 +356,7 @@ class Share:
         return waiting_chains(state) if self._holds_chains(state) else ()
 
     def _holds_chains(self, state: KeyState) -> bool:
-        """No chain waits for a reaction of the house, or for a join that has no part yet."""
+        """Return whether chains wait here, unlike for an own principal or an empty join."""
         return not (self.terms.principal or (self.is_unopened(state) and not state.carried))
 
     def is_unopened(self, state: KeyState) -> bool:

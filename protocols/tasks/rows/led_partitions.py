@@ -141,7 +141,7 @@ class LedPartitions(Part):
         return found is None or self.load_family(found[0], task_id, found[1], now, can_wait)
 
     def page_in_beside(self, relative: Task, task_id: str, now: Now) -> bool:
-        """As `page_in`, for a task that is stored with a relative. Local ones are in memory."""
+        """Page in a task that is stored with a relative. Local ones are already in memory."""
         return relative.partition == LOCAL or self.page_in(task_id, relative.partition, now)
 
     def resident(self, task_id: str, partition: int) -> Task | None:

@@ -594,7 +594,7 @@ def restore_outcome(task: Task, end: End, wall: int) -> None:
 
 
 def end_of(task: Task) -> End:
-    """A settled task's end, for a snapshot."""
+    """Return a settled task's end, for a snapshot."""
     attempt = task.attempt(task.decided) if task.decided else None
     status = attempt.status if attempt is not None else ""
     return End(
@@ -676,7 +676,7 @@ class Pending(NamedTuple):
 
 
 def ended_call(caller: Task, step: StepSnapshot, child: Task, wall: int) -> StepSnapshot:
-    """The step of a call whose child has ended; they share the value."""
+    """Return the step of a call whose child has ended, sharing the child's value."""
     since = INTRODUCED["protocols.tasks.records.StepSnapshot:confidence"]
     return StepSnapshot(
         step.place, CALL, step.label, child.state, child.value, child.error_kind,

@@ -405,7 +405,7 @@ class StepRequests(Part):
         self._outbox.send_about(task, link, answer)
 
     def _withdraw(self, task: Task, step: Step, now: Now) -> list[str]:
-        """The handler no longer waits for some steps; returns the place to answer with.
+        """Withdraw steps that the handler no longer awaits, and return the place to answer with.
 
         Raises:
             Refused: nothing has changed.
@@ -626,7 +626,7 @@ class StepRequests(Part):
             self._make_room(task, steps, now)
 
     def _may_annotate(self) -> bool:
-        """Annotations leave most of the memory for histories to the steps themselves."""
+        """Return whether annotations have room. Most of the memory is left to the steps."""
         has_room = self._store.steps_bytes < self._parameters.histories_bytes // 4
         return has_room and self._store.version.allows(ANNOTATIONS)
 

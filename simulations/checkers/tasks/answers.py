@@ -79,7 +79,7 @@ class RequestsAreAnswered:
                 raise Violation(f"refused-is-void: {task} was refused, and has run")
 
     def finish(self, world: World) -> None:
-        """Nothing old is open, and nothing has run that was refused."""
+        """Check that requests were answered in time, and no refused task ran."""
         self._check_void(self._ran)
         for request, (peer, asked_at) in self._open.items():
             if not _is_of_handler(world, request) and asked_at + PATIENCE_NS < world.now:

@@ -90,7 +90,7 @@ class AttemptsRunOnce:
         self._on_the_way[task] = dict.fromkeys(self._on_the_way.get(task, ()), True)
 
     def finish(self, world: World) -> None:
-        """Nothing is left to say."""
+        """Does nothing, because all checks are made during the run."""
 
 
 def _was_finished_by_taker(view: TaskView) -> bool:
@@ -158,4 +158,4 @@ class ResultsAreEarned:
                 world.coverage["a late result counts"] += 1
 
     def finish(self, world: World) -> None:
-        """Nothing is left to say."""
+        """Does nothing, because all checks are made during the run."""

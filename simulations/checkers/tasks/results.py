@@ -52,4 +52,4 @@ class ResultsAreRight:
                         raise Violation(f"right-result: {settled.task} gave {value!r}")
 
     def finish(self, world: World) -> None:
-        """Nothing is left to say."""
+        """Do nothing, because all checks are made during the run."""

@@ -326,7 +326,7 @@ def _is_from_cache(model: BaseChatModel, usage: Any) -> bool:
 
 
 def _default_limit(model: BaseChatModel) -> int | None:
-    """Anthropic requires a limit, so its model fills one in, which then looks like the user's."""
+    """Returns the output limit that Anthropic's model fills in if the user gives none."""
     is_anthropic = any(kind.__name__ == "ChatAnthropic" for kind in type(model).__mro__)
     return (model.profile or {}).get("max_output_tokens", ANTHROPIC_LIMIT) if is_anthropic else None
 

@@ -86,7 +86,7 @@ REASONS_KEPT = 1_000
 
 
 def shared_by(distinct: Iterable[str], voters: Iterable[tuple[str, Sequence[str]]]) -> str:
-    """Why voters are not as distinct as is asked; "" where they are.
+    """Explain why the voters are not as distinct as required, or return "" if they are.
 
     Args:
         distinct: what must differ: ``peer``, or what labels begin with, before a colon.
@@ -242,7 +242,7 @@ class BallotService:
     # From clients.
 
     def verbs(self) -> dict[str, Callable[[Any], Any]]:
-        """What it answers."""
+        """Return the handlers of this service's requests, by verb."""
         return {
             "decide": self.decide,
             "decide.queues": self.queues,
@@ -692,6 +692,6 @@ def _with_callers_vector(origin: bytes) -> bytes:
 
 
 def _traceparent(ballot: bytes) -> str:
-    """The W3C trace context of all that voters do for a ballot; nothing is above it."""
+    """Return the root W3C trace context for all that voters do for a ballot."""
     trace = ballot.hex()[:32]
     return f"00-{trace}-{trace[:16]}-01"

@@ -98,35 +98,35 @@ class Board(Protocol):
         """Raises `Refused` if a write could not be made now."""
 
     def read(self, key: str, wall_ms: int) -> Entry | None:
-        """What a key reads as."""
+        """Returns the entry at a key, or None if there is none."""
 
     def readings(self, prefix: str, wall_ms: int, after: str) -> Iterator[tuple[str, Entry | None]]:
-        """What keys under a prefix read as."""
+        """Returns the keys under a prefix, each with its entry."""
 
     @property
     def position(self) -> int:
         """The position of the latest change."""
 
     def changed_after(self, position: int) -> Iterable[tuple[str, int]]:
-        """The keys that changed after a position."""
+        """Returns the keys that changed after a position."""
 
     def cursor(self) -> bytes:
-        """From here on."""
+        """Returns a cursor for the changes from now on."""
 
     def changes(
         self, prefix: Prefix, cursor: bytes, limit: int, wall_ms: int, keys: int = 0
     ) -> tuple[list[Change], bytes, bool]:
-        """What changed since."""
+        """Returns the changes since a cursor."""
 
     def begun(self, cursor: bytes) -> bytes:
-        """A cursor from which those of single changes are made."""
+        """Returns the cursor from which the cursors of single changes are made."""
 
 
 class Names(Protocol):
     """Who knows peers by name."""
 
     def name_of(self, peer: bytes) -> str:
-        """A peer's name."""
+        """Returns a peer's name."""
 
 
 class _Key(msgspec.Struct):
@@ -249,7 +249,7 @@ class BoardService:
         self._strong = StrongService(driver, self.vectors, self._waits, version)
 
     def verbs(self) -> dict[str, Callable[[Any], Any]]:
-        """The verbs of ``ask``, and what answers them."""
+        """Returns the handlers of this service's requests, by verb."""
         return {
             "board.get": self.get,
             "board.chain": self.chain,
@@ -292,7 +292,7 @@ class BoardService:
         return told | {"write": entry and self._write_of(entry)} if wanted.with_write else told
 
     def _write_of(self, entry: Entry) -> dict[str, Any]:
-        """The value and its origin come from one read, so that they belong together."""
+        """Reads a value together with its origin, so that the two belong together."""
         cause, author = decode_cause(entry.cause), author_in(entry.cause)
         is_small = len(entry.value) <= TRACED_BYTES
         return {
@@ -535,7 +535,7 @@ class BoardService:
         )
 
     def _submit(self, command: WriteBoard) -> None:
-        """Each op repeats the cause and the turn. A write leaves out what it does not fit with."""
+        """Submits a write. If the cause and turn in each op make it too large, they shrink."""
         try:
             self._driver.submit(command)
         except Refused as refused:
@@ -614,7 +614,7 @@ class BoardService:
             await self._waits.sleep(0)
 
     def _spelled(self, text: str) -> str:
-        """A key as it is spelled on the blackboard, however its accents were typed.
+        """Returns a key as the blackboard spells it, however its accents were typed.
 
         Where something is there as it was typed, that is meant; else it is composed (NFC),
         unless something stands at the same key decomposed.
@@ -632,7 +632,7 @@ class BoardService:
     def shown(
         self, entry: Entry, has_embedding: bool = False, version_of: str = ""
     ) -> dict[str, Any]:
-        """An entry as plain values. A reaction names its own key, to get its version too."""
+        """Converts an entry to plain values, with its version if a reaction names its own key."""
         value: Any = msgspec.Raw(entry.value)
         if entry.type == PHEROMONE:
             value = msgspec.msgpack.decode(entry.value) / MICRO
@@ -723,14 +723,14 @@ def _verdicts(entry: Entry, where: Where) -> set[bool]:
 
 
 def spellings(text: str) -> tuple[str, ...]:
-    """A text composed (NFC), and decomposed where that differs: what macOS makes of accents."""
+    """Returns a text composed (NFC), and also decomposed as on macOS if that differs."""
     if text.isascii():
         return (text,)
     return tuple(dict.fromkeys(unicodedata.normalize(form, text) for form in ("NFC", "NFD")))
 
 
 def narrowed(prefix: str, within: Sequence[str] | None) -> tuple[str, ...]:
-    """Prefixes for the keys under `prefix` and one of `within`, sorted and without overlaps."""
+    """Returns sorted, disjoint prefixes for the keys under both `prefix` and one of `within`."""
     allowed = ("",) if within is None else within
     pairs = (sorted((wanted, each)) for wanted in spellings(prefix) for each in allowed)
     found: list[str] = []
@@ -771,7 +771,7 @@ def _edit(wanted: _Wanted, key: str, wall_ms: int) -> Edit:
 
 
 def _cursor(text: str) -> bytes:
-    """A cursor as it is shown: base64, and after a point the position that it ends with."""
+    """Parses a cursor from its text: base64, then a point and the position that it ends with."""
     seen, _, position = text.rpartition(".")
     try:
         decoded = base64.b64decode(seen, altchars=b"-_", validate=True)

@@ -96,12 +96,12 @@ class BoardGate:
         return self.marked(await value if isawaitable(value) else value)
 
     async def _write(self, answer: Answerer, arguments: Any) -> Any:
-        """Every write rests on this copy, for its policy, its type and what it replaces."""
+        """Wait for a current copy before a write, which depends on its policy, type and value."""
         await self.wait()
         return await answer(arguments)
 
     async def _changes(self, answer: Answerer, arguments: Any) -> Any:
-        """A new watch gets its cursor at once, or it would miss what is written while it waits."""
+        """Give a new watch its cursor at once, so that it misses no write while it waits."""
         is_new = isinstance(arguments, dict) and arguments.get("since") is None
         if is_new and self._freshness.must_wait(self._now()):
             return await answer(arguments | {"wait_ms": 0})

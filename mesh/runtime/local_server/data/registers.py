@@ -232,7 +232,7 @@ def _digest(name: str) -> str:
 
 
 def _register_in(action: Transact) -> str | None:
-    """The key of the register that a transaction names, if it names nothing else."""
+    """Returns the key of the register that a transaction names, if it names nothing else."""
     keys = {*dict(action.checks), *dict(action.writes), *action.reads}
     if len(keys) != 1 or action.held:
         return None
@@ -241,7 +241,7 @@ def _register_in(action: Transact) -> str | None:
 
 
 def _decoded(value: bytes | None) -> Any:
-    """A register's value. One that cannot be read counts as nothing, as it does for peers."""
+    """Decodes a register's value. An unreadable one counts as absent, as it does for peers."""
     try:
         return None if value is None else msgspec.msgpack.decode(value)
     except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError):

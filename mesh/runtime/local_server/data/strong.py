@@ -185,7 +185,7 @@ class StrongService:
         return extended(seen, own, min(size, VECTOR_BYTES_LIMIT))
 
     def _give_up(self, command: PutInOrder) -> NoReturn:
-        """Nobody waits any longer.
+        """Withdraw a request that no quorum has answered in time, and refuse it.
 
         Raises:
             Refused: `NoQuorum` where nothing has changed and nothing will, else `OutcomeUnknown`.
@@ -215,7 +215,7 @@ def _actions_of(asked: _Asked) -> tuple[Action, ...]:
 
 
 def transaction_in(arguments: Any) -> Transact | None:
-    """The transaction that a ``strong`` request consists of; None if it is anything else."""
+    """Return the transaction of a ``strong`` request, or None if the request is no such one."""
     actions = actions_in(arguments)
     return actions[0] if len(actions) == 1 and isinstance(actions[0], Transact) else None
 
@@ -244,7 +244,7 @@ def _action(asked: _Transact | _Acquire | _Renew | _Release, quotas: Quotas) -> 
 
 
 def _encoded(value: Any) -> bytes | None:
-    """A value in its one encoding, so that equal values compare as equal; None is absent."""
+    """Encode a value canonically, so that equal values compare equal. None means absent."""
     if value is None:
         return None
     encoded = _encoder.encode(value)

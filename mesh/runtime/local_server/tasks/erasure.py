@@ -84,7 +84,7 @@ class ErasureService:
         chains: PostedChains | None,
         copies: Copies | None,
     ) -> None:
-        """`ask` takes a request to whoever has its task, and raises its refusal."""
+        """Sets up the service. `ask` sends a request to its task's leader, and raises refusals."""
         self._ask = ask
         self._name_of = name_of
         self._chains = chains

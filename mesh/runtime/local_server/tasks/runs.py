@@ -101,7 +101,7 @@ class RunService:
         self._erasure = ErasureService(driver, self._ask, name_of, waits, chains, copies)
 
     def verbs(self) -> dict[str, Callable[[Any], Any]]:
-        """What it answers, by verb."""
+        """Returns the handlers of this service's requests, by verb."""
         return {
             "steps": self.steps,
             "export": self.export,

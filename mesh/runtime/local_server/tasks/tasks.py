@@ -103,7 +103,7 @@ WithLimits = Callable[[Callable[[TokenLimits], None]], None]
 
 
 def new_traceparent() -> str:
-    """A W3C trace context for work that came without one: a new trace, sampled.
+    """Returns a new, sampled W3C trace context, for work that came without one.
 
     Its span is the beginning of its trace id, by which exporters know that no
     caller has a span above.
@@ -194,7 +194,7 @@ class TaskService:
     # From connections.
 
     def first_hint(self, connection: Link) -> str:
-        """The hint for the welcome of a client, which is told from now on when it changes."""
+        """Returns the hint for a client's welcome, and sends it later changes from now on."""
         return self._hints.fresh(connection)
 
     def submit(self, connection: Link, message: Submit, may_merge: bool = False) -> None:
@@ -466,7 +466,7 @@ class TaskService:
     def _with_missing(
         self, answer: dict[str, Any], event: events.TasksListed | events.TasksRedriven
     ) -> dict[str, Any]:
-        """An answer, with the peers and the partitions that were asked and said nothing."""
+        """Adds to an answer the peers and partitions that were asked but did not reply."""
         silent = [self._name_of(peer) for peer in event.silent]
         return {**answer, "silent": silent, "unavailable": list(event.unavailable)}
 
@@ -488,7 +488,7 @@ class TaskService:
                 self._lose_interest(task, connection)
 
     def forget(self, connection: Link) -> None:
-        """A connection is closed; its tasks run on."""
+        """Forgets a closed connection. Its tasks go on running."""
         for task in connection.tasks:
             others = [c for c in self._interested.get(task, ()) if c is not connection]
             if others:
@@ -500,7 +500,7 @@ class TaskService:
         self._hints.forget(connection)
 
     def tell_more(self, connection: LocalConnection | TokenLink) -> None:
-        """A connection has read what it was told: it hears of further ends, if there are any."""
+        """Sends further ends of tasks to a connection that has read the earlier ones."""
         untold = self._untold.get(connection)
         if not untold:
             return
@@ -827,7 +827,7 @@ def _kept_step(step: StepTold) -> KeptStep:
 
 
 def _named(task: str, custodian: bytes) -> str:
-    """What interest in a task is filed under: handlers are told of it with their `custodian`."""
+    """Returns the key for an interest in a task, which for handlers includes its leader."""
     return f"{task} {custodian.hex()}" if custodian else task
 
 

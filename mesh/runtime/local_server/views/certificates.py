@@ -32,7 +32,7 @@ _LATIN = str.maketrans("аеорсухіѕјαικνορυ", "aeopcyxisjaikvopu"
 
 
 def read_decision(data: bytes, mesh: bytes, name_of: Callable[[bytes], str]) -> dict[str, Any]:
-    """What a certificate's file proves, as `mesh verify` prints it.
+    """Verify a certificate's file, and return what it proves as `mesh verify` prints it.
 
     Args:
         data: the file.
@@ -51,7 +51,7 @@ def read_decision(data: bytes, mesh: bytes, name_of: Callable[[bytes], str]) -> 
 def described(
     decision: Decision, name_of: Callable[[bytes], str], options: Iterable[Any] = ()
 ) -> dict[str, Any]:
-    """A decision as `mesh decide` and `mesh verify` print it.
+    """Return a decision as `mesh decide` and `mesh verify` print it.
 
     Args:
         decision: a certificate that was found good.
@@ -163,7 +163,7 @@ def _vote(
 
 
 def _spelled(decision: Decision, options: Sequence[bytes]) -> Any:
-    """The winner as the caller wrote it, or else as most of its voters did."""
+    """Return the winner as the caller wrote it, or else as most of its voters did."""
     winner, folding = decision.tally.choice, decision.request.folding
     spellings = Counter(
         decision.texts.get(each.answers[0].given or winner, b"")
@@ -182,7 +182,7 @@ def _said(decision: Decision, answer: SignedAnswer) -> Any:
 
 
 def _shown(decision: Decision, choice: bytes) -> Any:
-    """The answer behind a choice; its hash where the file does not have it."""
+    """Return the answer behind a choice, or its hash if the file does not have it."""
     if choice == NO_CHOICE:
         return None
     if decision.request.folding in NUMBERS:
@@ -196,7 +196,7 @@ def _text(decision: Decision, choice: bytes) -> Any:
 
 
 def _decoded(encoded: bytes) -> Any:
-    """A plain value; in hexadecimal where it does not decode, since anybody may have made it."""
+    """Decode a value that anybody may have made, or show it in hexadecimal if that fails."""
     try:
         return msgspec.to_builtins(msgspec.msgpack.decode(encoded), str_keys=True)
     except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError, TypeError):
@@ -204,7 +204,7 @@ def _decoded(encoded: bytes) -> Any:
 
 
 def _has_honest_majority(decision: Decision) -> bool:
-    """Whether more than half of the honest voters, however many lie, chose what won."""
+    """Return whether most honest voters chose the winner, however many voters lie."""
     tally = decision.tally
     return dict(tally.counts).get(tally.choice, 0) >= quorum(tally.voters)
 
@@ -231,7 +231,7 @@ def _written(answer: Any) -> str:
 
 
 def _outline(answer: Any) -> str:
-    """What is left at a glance: letters and digits, however they are written; else all of it."""
+    """Reduce an answer to its normalised letters and digits, if it has any."""
     text = unicodedata.normalize("NFKC", _written(answer)).casefold().translate(_LATIN)
     return "".join(filter(str.isalnum, text)) or text
 

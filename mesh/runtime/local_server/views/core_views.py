@@ -56,7 +56,7 @@ _MARK = re.compile(r"#([a-z]+)\d+$")
 
 
 def seconds(wall_ns: int) -> float | None:
-    """Wall-clock nanoseconds as seconds since 1970; None for 0, which means unknown."""
+    """Convert wall-clock nanoseconds to seconds since 1970, and 0 (unknown) to None."""
     return round(wall_ns / SECOND_NS, 6) if wall_ns else None
 
 
@@ -69,7 +69,7 @@ def _roles_of(credential: bytes) -> list[str] | None:
 
 
 def ends_of(credential: bytes) -> int | None:
-    """When a credential ends, or the issuer's that it rests on, in wall seconds."""
+    """Return when a credential or its issuer's credential expires, in wall-clock seconds."""
     try:
         _, issuer, peer = decode_chain(credential)
     except Malformed:
@@ -110,7 +110,7 @@ class Views:
         return installed_version()
 
     def name_of(self, peer: bytes) -> str:
-        """A peer's short name where it is known, else its text id; "" for no peer."""
+        """Return a peer's short name if it is known, else its text id, or "" for no peer."""
         if not peer:
             return ""
         if peer == self._core.peer:
@@ -124,7 +124,7 @@ class Views:
         return self._names.get(peer) or text_id(peer)
 
     def status(self) -> dict[str, Any]:
-        """What this peer says of itself and of every member it knows."""
+        """Return the status of this peer and of every member that it knows."""
         mine = self._core.hosted_skills()
         members = self.members()
         alive = sum(1 for member in members if member["state"] in ("alive", "suspect"))
@@ -163,7 +163,7 @@ class Views:
         return sorted(map(self.name_of, self._core.gossip.relays_of(peer)))
 
     def labels_of_electors(self) -> list[tuple[str, tuple[str, ...]]]:
-        """The names of those who decide, and what they say that they are fit for."""
+        """Return each elector's name with the labels that it advertises."""
         roll = self._core.voting.electorate
         labels = {member.peer: member.labels for member in self._core.gossip.members()}
         labels[self._core.peer] = self._core.labels
@@ -171,14 +171,14 @@ class Views:
         return [(self.name_of(elector), labels.get(elector, ())) for elector in electors]
 
     def _electorate(self) -> dict[str, Any] | None:
-        """Who decides, as far as this peer knows."""
+        """Return the electorate, as far as this peer knows it."""
         roll = self._core.voting.electorate
         if roll is None:
             return None
         return {"epoch": roll.epoch, "electors": [text_id(each) for each in roll.electors]}
 
     def alive_peers(self) -> set[bytes]:
-        """This peer, and the members that it takes to be alive."""
+        """Return this peer, and the members that it believes to be alive."""
         members = self._core.gossip.members()
         return {self._core.peer, *(it.peer for it in members if it.state in ("alive", "suspect"))}
 
@@ -193,7 +193,7 @@ class Views:
         }
 
     def shards(self) -> list[dict[str, Any]]:
-        """How well the tasks of each member are replicated, this peer's own first.
+        """Return how well the tasks of each member are replicated, this peer's own first.
 
         Earlier releases kept one shard for each peer, and programs still read these rows. They are
         derived from the routes, without asking the leaders.
@@ -219,7 +219,7 @@ class Views:
         ]
 
     def _full_skills(self) -> dict[str, int]:
-        """The slots of the skills that use all of them, in a version or a group of workers."""
+        """Return the slots of each skill that is full, in a version or a group of workers."""
         full: dict[str, int] = {}
         for each in self._core.tasks.occupancy:
             if each.running >= each.slots > 0:
@@ -227,7 +227,7 @@ class Views:
         return full
 
     def _work(self) -> dict[str, Any]:
-        """How busy this peer is: the undecided tasks that it keeps, and the jobs that it runs."""
+        """Count the unfinished tasks that this peer keeps, and the jobs that it runs."""
         busy = self._core.tasks.occupancy
         return {
             "open": self._core.tasks.kept_undecided,
@@ -238,7 +238,7 @@ class Views:
         }
 
     def suspects(self) -> list[dict[str, Any]]:
-        """Who signed against itself, by evidence that is kept here; `since` where it is known."""
+        """List the peers that evidence here shows to have equivocated, with `since` if known."""
         found = [
             (each.peer, each.offence, each.since_ns) for each in self._core.voting.suspects()
         ] + [(writer, FORKED, 0) for writer in self._core.board.forked]
@@ -253,7 +253,7 @@ class Views:
         ]
 
     def standing(self) -> dict[str, Any]:
-        """How far this peer may sign as an elector, as it may trust its own disk."""
+        """Return how far this elector may trust its own disk, and so what it may sign."""
         ballots, log = self._core.voting, self._core.log
         waits, is_old, silent = ballots.abstention
         log_waits, log_is_old, bar = log.abstention
@@ -262,13 +262,13 @@ class Views:
         return {"state": state, "silent_ballots": silent, "silent_to_height": left}
 
     def peers(self) -> list[dict[str, Any]]:
-        """This peer and every other member, as this peer sees them."""
+        """List this peer and every other member, as this peer sees them."""
         mine = self.status()
         members: list[dict[str, Any]] = mine.pop("members")
         return [mine, *members]
 
     def skills(self) -> list[dict[str, Any]]:
-        """Every skill that an alive member hosts, and by whom, and those that wait for workers."""
+        """List the skills of live members with their hosts, and those that wait for workers."""
         hosts: dict[str, list[str]] = {name: [self._name] for name in self._core.hosted_skills()}
         for member in self.members():
             if member["state"] in ("alive", "suspect"):
@@ -280,7 +280,7 @@ class Views:
         return [{"skill": name, "peers": peers} for name, peers in sorted(hosts.items())]
 
     def skill(self, arguments: Any) -> dict[str, Any]:
-        """What a skill takes, of a version or of the highest; the schema is null where unknown."""
+        """Describe a skill's inputs, for one version or the highest. An unknown schema is null."""
         wanted = msgspec.convert(arguments, _SkillWanted)
         version = wanted.version or self.newest_version(wanted.skill)
         schema = self._core.tasks.input_schema(wanted.skill, version)
@@ -295,7 +295,7 @@ class Views:
         }
 
     def newest_version(self, skill: str) -> str:
-        """A skill's current version, or the highest that an alive member hosts; "" for none."""
+        """Return a skill's current version, else the highest that is hosted, else ""."""
         if current := self._core.tasks.current_version(skill):
             return current
         hosted = [row["skill"].partition("@") for row in self.skills()]
@@ -303,7 +303,7 @@ class Views:
         return max(versions, key=version_order, default="")
 
     def find_peer(self, text: str) -> bytes | None:
-        """The peer of this name or text id; None where nobody is known by it."""
+        """Return the peer of this name or text id, or None if nobody is known by it."""
         if text == self._name:
             return self._core.peer
         # A host that was replaced under its name is listed twice, and the live one is meant.
@@ -313,7 +313,7 @@ class Views:
         return self._core.peer if text == text_id(self._core.peer) else None
 
     def members(self) -> list[dict[str, Any]]:
-        """Every other member, by name."""
+        """List every other member, sorted by name."""
         rows = [
             {
                 "name": member.name,
@@ -337,7 +337,7 @@ class Views:
         return sorted(rows, key=lambda row: str(row["name"]))
 
     def task(self, view: TaskView) -> dict[str, Any]:
-        """A task as `mesh task` prints it."""
+        """Return a task as `mesh task` prints it."""
         failed = view.error_kind or view.error_message
         return {
             "task": view.task,
@@ -408,19 +408,19 @@ class Views:
         return self.person(f"{text_id(view.accepted_by or view.custodian)} {view.submitted_by}")
 
     def _runs_at(self, view: TaskView) -> str | None:
-        """Where its current attempt is; None where none is out."""
+        """Return where a task's current attempt runs, or None if none was sent."""
         last = view.history[-1] if view.history else None
         return self.name_of(last.peer) if last is not None and view.state == "running" else None
 
     def _shown(self, view: TaskView) -> Any:
-        """A result, what is sensitive in it masked: whoever submitted it is told it all."""
+        """Return a result with its sensitive parts masked. Only its submitter gets it all."""
         tasks = self._core.tasks
         shown = masked(decoded(view.value), tasks.output_schema(view.skill, view.version))
         schema = tasks.input_schema(view.skill, view.version) if view.input else None
         return without_inputs(shown, view, schema)
 
     def breakers(self, skill: str = "") -> list[dict[str, Any]]:
-        """This peer's circuit breakers for others, of a skill or of all that were in use lately."""
+        """List this peer's circuit breakers, for one skill or for all that were used lately."""
         return [self._breaker(view) for view in self._core.tasks.breakers(skill)]
 
     def _breaker(self, view: BreakerView) -> dict[str, Any]:
@@ -435,13 +435,13 @@ class Views:
         }
 
     def listed(self, view: TaskView) -> dict[str, Any]:
-        """A task as `mesh tasks` lists it: its result is for `mesh task` to show."""
+        """Return a task as `mesh tasks` lists it, without its result."""
         row = self.task(view)
         del row["result"]
         return row
 
     def why(self, view: TaskView) -> dict[str, Any]:
-        """A task's story: its attempts, and how their slots were won.
+        """Return a task's story: its attempts, and how their slots were won.
 
         If an attempt has no stored award, only the peer that held the auction knows its lot.
         """
@@ -518,7 +518,7 @@ class Views:
         }
 
     def person(self, by: str) -> str | None:
-        """Who answered, cancelled or redrove something, as ``user@peer``; None if nobody did.
+        """Return who answered, cancelled or redrove, as ``user@peer``, or None if nobody did.
 
         Of a peer that did not say for whom it asked it is that peer's name alone.
 
@@ -561,7 +561,7 @@ class Views:
 
 
 def person_of(by: str, name_of: Callable[[bytes], str]) -> str | None:
-    """As `Views.person`, with a function that names peers."""
+    """Do what `Views.person` does, with a function that names peers."""
     if not by:
         return None
     peer, _, user = by.partition(" ")
@@ -574,19 +574,19 @@ def person_of(by: str, name_of: Callable[[bytes], str]) -> str | None:
 
 
 def _exclusive(view: TaskView) -> str | None:
-    """The key of an exclusive task; None for any other."""
+    """Return the key of an exclusive task, or None for any other."""
     return None if view.exclusive is None else view.exclusive or view.task
 
 
 def role_of(step: StepView | StepTold) -> str | None:
-    """What a step is for, where the handler did not ask for it directly."""
+    """Return what a step is for, if the handler did not ask for it directly."""
     found = _MARK.search(step.place)
     role = found and ADDED_STEPS.get((step.kind, found[1], step.label.partition(" ")[0]))
     return role or ("undo" if is_undo(step.place) else None)
 
 
 def _reason(view: TaskView) -> str:
-    """Why a dead letter is one, in a word."""
+    """Return in one word why a task became a dead letter."""
     if view.error_kind == "InvalidInput" and not view.attempts:
         return "invalid"
     reasons = {"PoisonTask": "poison", "PeerGone": "peer-gone"}
