@@ -132,6 +132,8 @@ def declare(owner, member, option, value):
         agent.add(handler, workflow=True, **{option: value})
     elif member == "add_queue":
         agent.add_queue("fix", **{option: value})
+    elif option == "within":
+        agent.on("keys/", above=1, within=value)(handler)
     elif callable(decorator := call(getattr(target, member), option, value)):
         decorator((lambda: None) if member == "quote" else handler)
 
