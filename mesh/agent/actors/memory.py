@@ -17,6 +17,7 @@ from mesh.agent.actors.partial_answer import PartialAnswer
 from mesh.agent.actors.turn import TurnSteps, split_list
 from mesh.agent.outcome import StepFailed
 from mesh.agent.records.fingerprints import of_values
+from mesh.agent.records.new_fields import Digested
 from mesh.agent.records.step_records import LABEL_LIMIT, MEMORY
 from mesh.agent.signatures.signature import is_sensitive_type, note_received
 from mesh.agent.workflow.history import Request
@@ -244,6 +245,12 @@ def as_undo_step(method: Any) -> Callable[..., Any] | None:
     )
 
 
+def _digest_of(given: list[list[Any]]) -> str:
+    """Returns the digest that a step's fingerprint has for the values of its operations."""
+    encoded = [[Value.of(each, is_sensitive=False).encoded for each in values] for values in given]
+    return of_values(None, encoded).function
+
+
 async def _apply(
     steps: TurnSteps, operations: list[_Operation], label: str = "", page: int = 0
 ) -> list[Any]:
@@ -255,7 +262,12 @@ async def _apply(
     fingerprint = of_values(
         [(each.verb, each.name, each.start, each.most) for each in operations],
         [[value.encoded for value in each.values] for each in operations],
-    )._replace(is_sensitive=any(is_sensitive_type(each.type) for each in operations))
+    )
+    given = Digested([[value.given for value in each.values] for each in operations], _digest_of)
+    fingerprint = fingerprint._replace(
+        is_sensitive=any(is_sensitive_type(each.type) for each in operations),
+        digested=(("function", given),),
+    )
     body = _body_of(steps, operations)
     with steps.place(f"ctx.memory ({label})", is_harmless=is_read, page=page) as place:
         taking = steps.take(Request(place, MEMORY, label, fingerprint, is_exact=True), body)

@@ -23,10 +23,11 @@ _WITHOUT_SECRETS = msgspec.structs.replace(SENT, secrets="refuse")
 
 
 class Value(NamedTuple):
-    """An encoded value, and whether it is sensitive."""
+    """An encoded value, whether it is sensitive, and the object that a handler gave for it."""
 
     encoded: bytes
     is_sensitive: bool
+    given: Any = None
 
     @classmethod
     def of(cls, value: Any, *, is_sensitive: bool) -> "Value":
@@ -51,7 +52,8 @@ class Value(NamedTuple):
             )
         # A value that only looks as if it had the mark gets one, so that it comes back whole.
         is_sensitive = is_sensitive or encoded.startswith(SENSITIVE_PREFIX)
-        return cls(encoded, is_sensitive or any(map(_has_marked_fields, _classes_in(value))))
+        is_sensitive = is_sensitive or any(map(_has_marked_fields, _classes_in(value)))
+        return cls(encoded, is_sensitive, value)
 
     @classmethod
     def of_stored(cls, stored: msgspec.Raw) -> "Value":

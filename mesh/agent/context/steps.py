@@ -47,6 +47,7 @@ from mesh.agent.records.fingerprints import (
     of_request,
     of_values,
 )
+from mesh.agent.records.new_fields import Schema
 from mesh.agent.records.question_records import NOTHING, body_of, check_default, question_of
 from mesh.agent.records.step_records import (
     ASK,
@@ -545,7 +546,7 @@ class Steps(Shared):
         check_default(question, type)
         self._check_timeout("ask", timeout)
         label = question.text.partition("\n")[0][:LABEL_LIMIT]
-        asked = [text, question.options, about], [question.schema, question.who]
+        asked = [text, question.options, about], [Schema(question.schema), question.who]
         described = f"{text} {list(question.options)}" if question.options else text
         fingerprint = of_values(*asked, described)
         if is_marked(question.schema.decode()):
@@ -1014,7 +1015,12 @@ class Steps(Shared):
             what, options.key, options.name, is_harmless=kind in (ASK, SLEEP, REST), may_retry=True
         ) as place:
             request = Request(place, kind, label, fingerprint, is_exact=True)
-            return await step_runner.kept(request, body, patience, seconds)
+            if kind != ASK:
+                return await step_runner.kept(request, body, patience, seconds)
+            step_runner.history.answers.ask(place)
+            step = await step_runner.kept(request, body, patience, seconds)
+            step_runner.history.answers.use(place)
+            return step
 
     def _value_of(self, step: KeptStep, kind: Any) -> Any:
         """Returns the value of a question or a message.

@@ -40,6 +40,7 @@ import msgspec
 from mesh.agent.masking.credential_guessing import without_credentials
 from mesh.agent.masking.redaction import redactor
 from mesh.agent.records.lambdas import CODES_REMEMBERED, is_simple, names_of, tokens_of
+from mesh.agent.records.new_fields import Digested, NewFields
 from mesh.agent.signatures.annotations import Unresolved, annotations_of, hint_of
 from mesh.local.values.sensitive import KEY as SENSITIVE
 
@@ -93,6 +94,8 @@ class Fingerprint(NamedTuple):
             Python or release, or None if that cannot be computed. It is not recorded.
         respelt: what `arguments` is if a duration among them is written in another way, or "". It
             is not recorded.
+        digested: what the digests that may cover records were made of, each with the name of its
+            field here. It is not recorded.
     """
 
     function: str = ""
@@ -104,6 +107,7 @@ class Fingerprint(NamedTuple):
     python: str = ""
     aliases: tuple[str, ...] | None = ()
     respelt: str = ""
+    digested: tuple[tuple[str, Digested], ...] = ()
 
     @property
     def text(self) -> str:
@@ -129,6 +133,15 @@ class Fingerprint(NamedTuple):
             return True
         must_be_equal = self.python and self.python == recorded.python
         return bool(self.portable) and self.portable == recorded.portable and not must_be_equal
+
+    def without_new_fields(self, recorded: "Fingerprint", new: NewFields) -> "Fingerprint":
+        """Return this with each recorded digest that differs only because types have new fields."""
+        explained: dict[str, Any] = {}
+        for name, digested in self.digested:
+            had = getattr(recorded, name)
+            if had and had != getattr(self, name) and new.explain(digested, had):
+                explained[name] = had
+        return self._replace(**explained) if explained else self
 
     def differs_beyond_sample(self, other: "Fingerprint") -> bool:
         """Whether both cover their large collections in full, and these differ."""
@@ -257,13 +270,11 @@ def _of_any(
     named = [(name or "", "", each) for name, each in zip_longest(parameters[: len(args)], args)]
     named += [(name, f"{name}=", kwargs[name]) for name in sorted(kwargs)]
     named += [(name, f"{name} is ", captured[name]) for name in sorted(captured)]
-    pieces = [
-        (name, prefix.encode(), _encoded(each if is_whole else _sample(each)))
-        for name, prefix, each in named
-    ]
-    said = b", ".join([prefix + data for _, prefix, data in pieces])
+    values = [each if is_whole else _sample(each) for _, _, each in named]
+    prefixes, pieces = [prefix.encode() for _, prefix, _ in named], list(map(_encoded, values))
+    said = _joined(prefixes, pieces)
     description = _shown(
-        b", ".join([prefix + without_credentials(name, data) for name, prefix, data in pieces])
+        _joined(prefixes, map(without_credentials, (name for name, _, _ in named), pieces))
     )
     if isinstance(plain, FunctionType) and _takes_sensitive(plain):
         description = SENSITIVE_ARGUMENTS
@@ -280,9 +291,29 @@ def _of_any(
     digests = _digest(encoded, FUNCTION_BYTES), _digest(said, ARGUMENTS_BYTES)
     sampled = [changing[name] for name in sorted(changing)]
     sampled += [] if is_whole else [each for _, _, each in named]
-    large = [_encoded(each) for each in sampled if is_strict and _is_large(each)]
-    whole = _digest(b",".join(large), ARGUMENTS_BYTES) if large else ""
-    return Fingerprint(*digests, description, whole)
+    large = [each for each in sampled if is_strict and _is_large(each)]
+    digested = (
+        ("function", Digested(identity, _of_identity)),
+        ("arguments", Digested(values, partial(_of_arguments, prefixes))),
+        ("whole", Digested(large, _of_collections)),
+    )
+    return Fingerprint(*digests, description, _of_collections(large), digested=digested)
+
+
+def _joined(prefixes: Iterable[bytes], pieces: Iterable[bytes]) -> bytes:
+    return b", ".join(map(bytes.__add__, prefixes, pieces))
+
+
+def _of_identity(identity: Any) -> str:
+    return _digest(_encoded(identity), FUNCTION_BYTES)
+
+
+def _of_arguments(prefixes: list[bytes], values: list[Any]) -> str:
+    return _digest(_joined(prefixes, map(_encoded, values)), ARGUMENTS_BYTES)
+
+
+def _of_collections(large: list[Any]) -> str:
+    return _digest(b",".join(map(_encoded, large)), ARGUMENTS_BYTES) if large else ""
 
 
 def _of_scalars(
@@ -305,9 +336,16 @@ def _of_scalars(
 
 def of_values(essential: Any, incidental: Any = None, description: str = "") -> Fingerprint:
     """The fingerprint of what is no function: its arguments, and the rest of what defines it."""
-    rest, arguments = _encoded(incidental), _encoded(essential)
     shown = _shown(description.encode(errors="replace"))
-    return Fingerprint(_digest(rest, FUNCTION_BYTES), _digest(arguments, ARGUMENTS_BYTES), shown)
+    digested = (
+        ("function", Digested(incidental, _of_identity)),
+        ("arguments", Digested(essential, _of_value)),
+    )
+    return Fingerprint(_of_identity(incidental), _of_value(essential), shown, digested=digested)
+
+
+def _of_value(value: Any) -> str:
+    return _digest(_encoded(value), ARGUMENTS_BYTES)
 
 
 def of_request(verb: str, arguments: Any, description: str) -> Fingerprint:
@@ -332,7 +370,9 @@ def of_inputs(inputs: Mapping[str, Any]) -> Fingerprint:
     names = sorted(encoded)
     whole = b",".join([b"%s=%s" % (name.encode(errors="replace"), encoded[name]) for name in names])
     parts = [f"{name[:10]}:{_digest(encoded[name], INPUT_BYTES)}" for name in names[:INPUTS_LIMIT]]
-    return Fingerprint("-", _digest(whole, ARGUMENTS_BYTES), _shown(" ".join(parts).encode()))
+    again = Digested(dict(inputs), lambda values: of_inputs(values).arguments)
+    shown, digested = _shown(" ".join(parts).encode()), (("arguments", again),)
+    return Fingerprint("-", _digest(whole, ARGUMENTS_BYTES), shown, digested=digested)
 
 
 def differing_inputs(one: Fingerprint, other: Fingerprint) -> list[str]:

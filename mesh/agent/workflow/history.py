@@ -15,6 +15,7 @@ from typing import NamedTuple
 from mesh.agent.masking.redaction import redactor
 from mesh.agent.outcome import WorkflowChanged
 from mesh.agent.records.fingerprints import SENSITIVE_VALUE, UNKNOWN, Fingerprint, differing_inputs
+from mesh.agent.records.new_fields import NewFields
 from mesh.agent.records.step_records import (
     ACQUIRE,
     ASK,
@@ -31,6 +32,7 @@ from mesh.agent.records.step_records import (
     TASK_END,
 )
 from mesh.agent.workflow.step_positions import UNDO, is_added, is_in_lane, tasks_above
+from mesh.agent.workflow.unused_answers import UnusedAnswers
 from mesh.local.errors import Refused
 from mesh.local.messages import NIL, KeptStep
 
@@ -83,6 +85,7 @@ class History:
         warnings: the differences that were tolerated.
         on_warning: called with each new one, from any thread.
         has_fresh_calls: whether it has calls that every attempt makes anew.
+        answers: what people have answered, until the code gets it.
     """
 
     def __init__(self, task: str, *, is_strict: bool, is_redriven: bool) -> None:
@@ -91,6 +94,8 @@ class History:
         self.warnings: list[str] = []
         self.on_warning: Callable[[str], None] = lambda _: None
         self.is_strict = is_strict
+        self.answers = UnusedAnswers(self.steps, self.warn)
+        self._new_fields = NewFields()
         self._task = task
         self._keeps_order = not is_redriven
         self._unread: OrderedDict[str, None] = OrderedDict()
@@ -113,6 +118,7 @@ class History:
     def load(self, steps: list[KeptStep]) -> None:
         """Take what earlier attempts recorded: the ended steps in order, then the open ones."""
         self.take(steps)
+        self.answers.load(steps)
         for step in steps:
             self.steps[step.place] = step
             place = step.place
@@ -201,6 +207,8 @@ class History:
         Raises:
             Refused: that stands for another step of this run.
         """
+        if request.fingerprint.digested:  # It would keep the step's arguments in memory.
+            request = request._replace(fingerprint=request.fingerprint._replace(digested=()))
         before = self._labelled.setdefault(request.place, request)
         is_key = request.place.startswith("=")
         differs = before.fingerprint.differs_beyond_sample(request.fingerprint)
@@ -259,7 +267,8 @@ class History:
             WorkflowChanged: the record was made for something else.
         """
         recorded = _request_of(step)
-        asked, had = request.fingerprint, recorded.fingerprint
+        had = recorded.fingerprint
+        asked = request.fingerprint.without_new_fields(had, self._new_fields)
         is_known = bool(asked.arguments and had.arguments)
         # A question's first words are masked by what its process knows to be sensitive.
         is_named_alike = recorded.label == request.label or (is_known and request.kind == ASK)
@@ -325,12 +334,13 @@ class History:
         return bool(self._unread)
 
     def check_all_read(self) -> None:
-        """The handler has returned: what it did not ask for is a difference.
+        """Report the records and the answers that a handler which has returned did not ask for.
 
         Raises:
             WorkflowChanged: it is strict, or after a redrive it has passed by work, which may have
                 been done because of the failure.
         """
+        self.answers.check()
         unread = [self.steps[each] for each in self._unread if self.steps[each].label != TASK_END]
         if not self._keeps_order and any(
             step.fingerprint and step.kind in (NOTE, CALL, MEMORY) and not step.is_withdrawn

@@ -42,6 +42,8 @@ def doctor(at: DirOption = None, as_json: JsonOption = False) -> None:
 
         The check `settings` names those that are in force although a host's file does not have
         them, changes that wait for a restart, and a retention without a unit or with a capital M.
+        The check `framework` names an installed agent framework whose release was not tested.
+
         The check `retention` warns if the retentions of the peers that can lead differ.
 
         The check `disk-latency` names a peer on any host whose disk is slow, and `blocked-worker`

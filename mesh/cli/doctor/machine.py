@@ -9,6 +9,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator
+from itertools import chain
 from pathlib import Path
 
 from mesh.cli.doctor.finding import MIB, Finding, Level
@@ -81,6 +82,7 @@ def _sqlite() -> Finding:
 
 def _libraries() -> Iterator[Finding]:
     from mesh.runtime.installed import requirements
+    from mesh.tested_releases import FRAMEWORKS, untested_in
 
     wanted = requirements()
     for each in wanted:
@@ -91,6 +93,8 @@ def _libraries() -> Iterator[Finding]:
             )  # fmt: skip
     if wanted and all(each.is_met for each in wanted):
         yield Finding("dependency", "all", "ok", f"{len(wanted)} packages, all new enough")
+    for found in chain.from_iterable(map(untested_in, FRAMEWORKS)):
+        yield Finding("framework", found.name, "warning", found.found, found.reason, found.remedy)
 
 
 def _libzmq() -> Finding:

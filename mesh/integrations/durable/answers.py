@@ -41,6 +41,7 @@ class Answers:
         received: the requests of this attempt by place, for a node that runs a second time.
         latest: the place of each lane's latest request.
         running: the lanes of the model requests and tool calls that are running now.
+        approved: the names of the tool calls that people have approved.
     """
 
     def __init__(self) -> None:
@@ -49,6 +50,7 @@ class Answers:
         self.received: dict[str, KeptStep] = {}
         self.latest: dict[Branch, str] = {}
         self.running: set[Branch] = set()
+        self.approved: set[str] = set()
         self._pending: dict[Branch, list[_Pending]] = {}
 
     def add(self, lane: Branch, id: str, *, is_of_person: bool = False) -> None:

@@ -19,7 +19,7 @@ from mesh.agent.records.step_records import NOTE, Noted
 from mesh.agent.workflow.step_positions import Branch
 from mesh.agent.workflow.step_runner import StepRunner
 from mesh.agent.workflow.stream_checks import CHECKED
-from mesh.integrations.durable import units
+from mesh.integrations.durable import skipped_tools, units
 from mesh.integrations.durable.answers import ANSWERS, Answers, current_answers
 from mesh.integrations.durable.contexts.watching import current_watch
 from mesh.integrations.durable.failures import PLACE, causes_of, error_of, marked, noted_error
@@ -102,6 +102,8 @@ async def durable_run(
             ANSWERS.reset(reset)
         if caught is not None:
             raise caught
+        step_runner.history.answers.check(lane.place)
+        skipped_tools.restore(lane)
         await step_runner.end_in_order(lane)
 
 

@@ -67,6 +67,11 @@ def in_run() -> bool:
     return LANE.get() is not None and in_workflow()
 
 
+def in_unit() -> bool:
+    """Returns whether the calling code is inside a unit of work, which a replay may skip."""
+    return bool(_WITHIN.get())
+
+
 def refusal(kind: str, message: str) -> Refused:
     """Returns the error for what a replay could get wrong, which a strict run cannot catch."""
     error, step_runner = Refused(kind, message), step_runner_of(current_context())
@@ -181,15 +186,6 @@ def turning_errors_into_text(*, is_own: bool) -> AbstractContextManager[None]:
     counts as a fallback. Otherwise the tool's requests wait for their provider.
     """
     return called_by((None,) if is_own else ())
-
-
-def warn_of_skipped_tool(name: str, error: BaseException) -> None:
-    """Gives the run a warning if a provider's outage is behind an error that became text."""
-    if (step_runner := step_runner_of(current_context())) and (outage := outage_of(error)):
-        step_runner.history.warn(
-            f"the run went on without {name}, because the provider {outage.provider} was "
-            "unavailable"
-        )
 
 
 def warn_of_changed_type(name: str) -> None:
@@ -316,6 +312,7 @@ async def _ended(
         try:
             with running(own), watch.unit(place, label):
                 noted = noted_plain(await body())
+            step_runner.history.answers.check(own.place)
         except Exception as error:
             if not keeps_errors or isinstance(error, Cancelled | WorkflowChanged):
                 raise

@@ -9,6 +9,7 @@ from pydantic import TypeAdapter, ValidationError
 
 from mesh.agent import Context
 from mesh.agent.records.question_records import TEXT_LIMIT
+from mesh.integrations.durable import units
 from mesh.integrations.durable.descriptions import described
 
 UNTYPED = {
@@ -38,7 +39,7 @@ class Refusal(StrEnum):
 
     @classmethod
     def _missing_(cls, value: object) -> Self | None:
-        if not _is_refusal(value):
+        if not is_refusal(value):
             return None
         member = str.__new__(cls, value)
         member._name_ = member._value_ = str(value)
@@ -88,7 +89,7 @@ class Expected:
                 text = "; ".join(f"{at}: {why}" if at else why for at, why in faults)
                 raise InvalidAnswer(text) from error
         if not self._allowed:
-            return Refusal(answer) if self.schema is None and _is_refusal(answer) else answer
+            return Refusal(answer) if self.schema is None and is_refusal(answer) else answer
         if not jsonschema_rs.is_valid(_schema_of_decisions(self._allowed), answer):
             raise InvalidAnswer("it does not give an allowed decision for each tool call")
         if isinstance(answer, str):
@@ -96,8 +97,11 @@ class Expected:
         return answer
 
 
-async def ask(ctx: Context, interrupt: Interrupt[Any], remark: str, who: str) -> Any:
-    """Asks people for the answer to an interrupt. A remark follows the question's text."""
+async def ask(ctx: Context, interrupt: Interrupt[Any], remark: str, who: str) -> tuple[str, Any]:
+    """Asks people about an interrupt, and returns the question's place and their answer.
+
+    A remark follows the question's text.
+    """
     about = described(interrupt.value)
     text = about.get("question") if isinstance(about, dict) else about
     if not (isinstance(text, str) and 0 < len(text) <= TEXT_LIMIT):
@@ -109,10 +113,12 @@ async def ask(ctx: Context, interrupt: Interrupt[Any], remark: str, who: str) ->
     if remark:
         text = f"{text}\n{remark}"[:TEXT_LIMIT]
     schema = interrupt.response_schema if isinstance(interrupt.response_schema, dict) else UNTYPED
-    return await ctx.ask(text, schema=schema, about=about, who=who)
+    place = units.workflow()[1].counting.following
+    return place, await ctx.ask(text, schema=schema, about=about, who=who)
 
 
-def _is_refusal(answer: object) -> bool:
+def is_refusal(answer: object) -> bool:
+    """Returns whether an answer is a text such as "no"."""
     return isinstance(answer, str) and answer.strip().rstrip(".!").lower() in REFUSALS
 
 

@@ -192,7 +192,7 @@ class Run:
         return own
 
     async def _run_legs(self, lane: Branch, log: Log) -> Any:
-        ctx, _ = units.workflow()
+        ctx, step_runner = units.workflow()
         thread_id = log.thread.id if log.thread else ctx.idempotency_key
         own: RunnableConfig = {"configurable": {"thread_id": thread_id, RUN: thread_id}}
         config = merge_configs(self._config, own)
@@ -200,20 +200,26 @@ class Run:
         if self._config and (limit := self._config.get("recursion_limit")):
             config["recursion_limit"] = limit
         given = Input(log, self._input, config)
-        interrupts = Interrupts(Nodes(lane, thread_id))
+        interrupts = Interrupts(Nodes(lane, thread_id), step_runner.history)
+        places: list[str] = []
 
         async def leg(number: int) -> str:
             if self._matching is None:
                 await given.open_thread()
                 self._matching = Subgraphs(log, thread_id), TaskCalls(log, thread_id)
-                for each in log.answers:
-                    interrupts.add_from_caller(*each)
+                for at, each in enumerate(log.answers):
+                    interrupts.add_from_caller(*each, is_new=at >= log.earlier_answers)
+                is_resumed = any(map(step_runner.history.answers.was_followed, places))
+                if is_resumed or (log.answers and given.is_taken):
+                    interrupts.given.doubt()
             if self._chunks is not None:
                 await self._chunks.begin_leg(
                     number, log.finished, log.returned, has_begun=given.is_taken
                 )
             interrupts.nodes = Nodes(lane, thread_id)
-            return await self._leg(given, log, interrupts, *self._matching)
+            record = await self._leg(given, log, interrupts, *self._matching)
+            step_runner.history.answers.check(lane.place)
+            return record
 
         numbers = count()
         while True:
@@ -228,7 +234,9 @@ class Run:
             interrupts.take_notes(raised, notes)
             remarks, who = notes.get("remarks", {}), self._who or ""
             questions = (ask(ctx, each, remarks.get(id, ""), who) for id, each in raised.items())
-            for each, answer in zip(raised.values(), await ctx.gather(*questions), strict=True):
+            answered = await ctx.gather(*questions)
+            places = [place for place, _ in answered]
+            for each, (_, answer) in zip(raised.values(), answered, strict=True):
                 interrupts.add(each, answer)
 
     async def _leg(
@@ -258,6 +266,7 @@ class Run:
             interrupts.check_answerable(raised)
             if self._who is not None:
                 return serde.dump([None, raised, interrupts.notes_on(raised)])
+        interrupts.given.check_all()
         return serde.dump([output, {}])
 
     async def _output_of(self, input: Any, config: RunnableConfig) -> Any:

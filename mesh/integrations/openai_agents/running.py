@@ -38,13 +38,13 @@ from mesh.integrations.openai_agents.models import (
 )
 from mesh.integrations.openai_agents.sandboxes import watching_sandbox
 from mesh.integrations.openai_agents.session import MeshSession, continued
-from mesh.integrations.openai_agents.tools import call_tool, warning_of_outages
+from mesh.integrations.openai_agents.tools import call_tool, reporting_skipped_tools
 
 Result = TypeVar("Result", bound=RunResult | RunResultStreaming)
 
 patches.GET_MODEL.apply(lambda _: find_model)
 patches.INVOKE_TOOL.apply(lambda _: call_tool)
-patches.TOOL_FAILURE.apply(warning_of_outages)
+patches.TOOL_FAILURE.apply(reporting_skipped_tools)
 for _patch in patches.TURNS:
     _patch.apply(steered)
 for _patch in patches.GUARDRAILS:

@@ -12,8 +12,8 @@ from pydantic_core import to_jsonable_python
 
 from mesh.agent.context.observing import observed_run, tool_result
 from mesh.agent.workflow.annotations import as_agent
-from mesh.integrations.durable import units
-from mesh.integrations.durable.approvals import ToolCall, check_not_refused
+from mesh.integrations.durable import approvals, skipped_tools, units
+from mesh.integrations.durable.approvals import ToolCall
 from mesh.integrations.durable.callbacks.lost_changes import watching_variables
 from mesh.integrations.durable.callbacks.recording import is_recording
 from mesh.integrations.durable.result_types import built, declared_types, survives
@@ -42,7 +42,10 @@ async def call_tool(
 
     async def call() -> Any:
         if run := CONVERSATION.get():
-            check_not_refused(run.lane, ToolCall(agent, tool, id, arguments))
+            approvals.check_not_refused(run.lane, asked := ToolCall(agent, tool, id, arguments))
+            if approvals.was_approved(run.lane, asked):
+                given = approvals.arguments_of(asked)
+                approvals.check_arguments(tool, given, function_tool.params_json_schema)
         with ExitStack() as stack:
             if (text_for := failure_function_of(function_tool, context)) is not None:
                 is_own = text_for is not default_tool_error_function
@@ -113,13 +116,13 @@ async def call_tool(
     return Invoked(value if text is None else _printing(value, text), is_error)
 
 
-def warning_of_outages(text_for: Any) -> Any:
+def reporting_skipped_tools(text_for: Any) -> Any:
     """Wraps what turns a tool's error into text for the model, which hides it from the run."""
 
     async def handle(*, function_tool: FunctionTool, error: BaseException, **how: Any) -> Any:
         text = await text_for(function_tool=function_tool, error=error, **how)
-        if text is not None and units.in_run():
-            units.warn_of_skipped_tool(f"the tool {function_tool.name}", error)
+        if text is not None:
+            skipped_tools.report(f"the tool {function_tool.name}", error)
         return text
 
     return handle

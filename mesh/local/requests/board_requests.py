@@ -266,10 +266,18 @@ def source_of(*names: str) -> bytes:
     return blake2b(msgspec.msgpack.encode(names), digest_size=SOURCE_BYTES).digest()
 
 
+class Edit(dict[str, Any]):
+    """An edit that carries a value, with the object that this plain value was made from."""
+
+    __slots__ = ("given",)
+    given: Any
+
+
 def _edit(key: str, action: str, value: Any = msgspec.UNSET, **more: Any) -> dict[str, Any]:
     edit = {"key": key, "action": action} | {name: each for name, each in more.items() if each}
     if value is not msgspec.UNSET:
-        edit["value"] = made_plain(value, SHARED)
+        edit = Edit(edit, value=made_plain(value, SHARED))
+        edit.given = value
     return edit
 
 

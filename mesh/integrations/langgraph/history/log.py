@@ -63,6 +63,7 @@ class Log:
         finished: the owners of chunks that will not run again.
         own_writes: the tasks that this run, and not one that it resumes, has finished.
         answers: the interrupts that `Command(resume=…)` has answered, each with its answer.
+        earlier_answers: how many of them were given to earlier runs on the thread.
         has_checkpoint: this run, and not one that it resumes, has made a checkpoint of `thread`.
         has_writes: the same for writes.
         latest: the newest checkpoint by thread and namespace. Ids do not tell: they follow the
@@ -98,6 +99,7 @@ class Log:
         self.finished: set[str] = set()
         self.own_writes: set[str] = set()
         self.answers: list[tuple[Interrupt[Any], Any]] = []
+        self.earlier_answers = 0
         self.has_checkpoint = self.has_writes = False
         self.latest: dict[str, dict[str, str]] = {}
         self.first_steps: dict[tuple[str, str], int] = {}
@@ -316,6 +318,7 @@ class Log:
     def _apply_to_thread(self, change: Any) -> None:
         match change:
             case ["begin", answers]:
+                self.earlier_answers = len(self.answers)
                 self.answers += answers
                 self.own_writes.clear()
                 self.node_names.recorded.clear()

@@ -8,16 +8,19 @@ never enter a checkpoint as LangGraph's resume values, so one that does not fit 
 
 import hashlib
 import json
+from collections.abc import Mapping
 from contextvars import ContextVar
+from functools import partial
 from itertools import count
 from typing import Any
 
 from langgraph.errors import GraphInterrupt
 from langgraph.types import Interrupt
 
-from mesh.agent import Refused, current_context
+from mesh.agent import Refused, WorkflowChanged, current_context
 from mesh.agent.context.steps import step_runner_of
 from mesh.agent.failures.error_text import shortened
+from mesh.agent.workflow.history import History
 from mesh.agent.workflow.model_requests import UNRECORDED, repeated_request
 from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import current_answers
@@ -29,6 +32,7 @@ from mesh.integrations.langgraph.history.current_node import (
     name_of_node,
     position,
 )
+from mesh.integrations.langgraph.nodes.given_answers import CALLER, GivenAnswers
 from mesh.integrations.langgraph.questions import Expected, InvalidAnswer
 from mesh.patching import Function
 
@@ -45,20 +49,19 @@ class Interrupts:
 
     Attributes:
         nodes: The nodes of the current leg, which is the part of the run up to the next interrupts.
+        given: The answers, and which of them have been used.
         separate: The ids of the interrupts of separate graphs that the run's nodes have invoked.
     """
 
-    def __init__(self, nodes: Nodes) -> None:
-        self.nodes = nodes
+    def __init__(self, nodes: Nodes, history: History) -> None:
+        self.nodes, self._history = nodes, history
+        self.given = GivenAnswers(history)
         self.separate: set[str] = set()
-        self._answered: dict[str, tuple[Interrupt[Any], Any]] = {}
-        self._askers: dict[str, str] = {}
-        """Which node or tool call raised an interrupt, by the interrupt's id."""
+        self._answered, self._askers = self.given.answered, self.given.askers
         self._legs: dict[str, int] = {}
         """Which leg an interrupt has ended, by its id."""
         self._leg_numbers = count()
         self._remarks: dict[str, str] = {}
-        self._used: set[str] = set()
         self._from_caller: set[str] = set()
 
     def check_answerable(self, raised: dict[str, Interrupt[Any]]) -> None:
@@ -79,11 +82,8 @@ class Interrupts:
 
     def notes_on(self, raised: dict[str, Interrupt[Any]]) -> dict[str, Any]:
         """Returns the bookkeeping that is recorded with the interrupts that ended a leg."""
-        return {
-            "askers": {id: self._askers[id] for id in raised if id in self._askers},
-            "remarks": {id: self._remarks[id] for id in raised if id in self._remarks},
-            "used": sorted(self._used),
-        }
+        remarks = {id: self._remarks[id] for id in raised if id in self._remarks}
+        return self.given.notes_on(raised) | {"remarks": remarks}
 
     def take_notes(self, raised: dict[str, Interrupt[Any]], notes: dict[str, Any]) -> None:
         """Restores the bookkeeping that `notes_on` returned, in this attempt or an earlier one.
@@ -91,10 +91,7 @@ class Interrupts:
         Raises:
             Refused: a node keeps asking something else than what was answered.
         """
-        self._askers.update(notes.get("askers", {}))
-        for id in notes.get("used", ()):
-            self._askers.pop(id, None)
-        self._used.clear()
+        self.given.take_notes(notes)
         self._legs.update(dict.fromkeys(raised, next(self._leg_numbers)))
         for id, asker in notes.get("askers", {}).items():
             unused = [each for each in self._answered if self._askers.get(each) == asker]
@@ -114,10 +111,46 @@ class Interrupts:
         """Stores a person's answer to an interrupt."""
         self._answered[interrupt.id] = (interrupt, answer)
 
-    def add_from_caller(self, interrupt: Interrupt[Any], answer: Any) -> None:
-        """Stores an answer of ``Command(resume=…)``. Only the caller can replace it."""
+    def add_from_caller(self, interrupt: Interrupt[Any], answer: Any, *, is_new: bool) -> None:
+        """Stores an answer of ``Command(resume=…)``. Only the caller can replace it.
+
+        One that is not new was given to an earlier run on the thread, which has checked its use.
+        """
         self.add(interrupt, answer)
         self._from_caller.add(interrupt.id)
+        if is_new:
+            self._askers[interrupt.id] = CALLER
+
+    def check_used(self, node: str, call: str = "") -> None:
+        """Reports the answers that a node, or one tool call in it, has ended without."""
+        if self._answered:
+            self.given.check(_id(f"{node}/{call}"), partial(self._has_raised, node, call))
+
+    def _has_raised(self, node: str, call: str, id: str) -> bool:
+        """Returns whether a node or a tool call has itself asked what this interrupt asks."""
+        name = json.dumps([node, call, fingerprint(self._answered[id][0].value)])
+        return _id(f"{name}/1/0") in self._answered
+
+    def was_asked_about(self, call: Mapping[str, Any]) -> bool:
+        """Returns whether people have answered the current tool call, or approved it before."""
+        return self._asker() in self.given.served or self.given.newest_decision(call)[1]
+
+    def objection_to(self, call: Mapping[str, Any]) -> WorkflowChanged | None:
+        """Returns the error that stops a strict run before the current tool call, if it is refused.
+
+        A tool that has asked by itself has to be called, because it may be about to ask again.
+        """
+        id = self.given.unused_refusal_of(call) if self._history.is_strict else None
+        if id is None or self._askers[id] == self._asker() or self._has_raised(*position(), id):
+            return None
+        return WorkflowChanged(
+            f"people refused a call of {call['name']}, and the graph was about to make it, because "
+            f"its code no longer asks for {self.given.quoted(id)}. The call was not made. A "
+            "redrive would stop here again, so start a new run if the work is still wanted"
+        )
+
+    def _asker(self) -> str:
+        return _id("/".join(self.nodes.lasting_position()))
 
     def answer_to(self, value: Any, response_schema: Any) -> Any:
         """Implements LangGraph's `interrupt` in a durable run: returns the interrupt's answer.
@@ -136,11 +169,11 @@ class Interrupts:
         for id in ids:
             if id not in self._answered:
                 self._check_requests(node)
-                self._askers[id] = _id("/".join(self.nodes.lasting_position()))
+                self._askers[id] = self._asker()
                 if remark:
                     self._remarks[id] = remark
                 raise GraphInterrupt([Interrupt(value, id, response_schema=expected.schema)])
-            self._used.add(id)
+            self.given.use(id, self._asker())
             try:
                 if id in answers.rejected:
                     raise InvalidAnswer(answers.rejected[id])

@@ -5,7 +5,7 @@ from contextlib import contextmanager, nullcontext
 from typing import Any
 
 from langgraph.constants import START
-from langgraph.errors import GraphBubbleUp
+from langgraph.errors import GraphBubbleUp, ParentCommand
 
 from mesh.agent.context.observing import Observation
 from mesh.agent.workflow.annotations import within
@@ -50,6 +50,11 @@ def _as_unit(task: Any) -> Iterator[Any]:
     name = settings["checkpoint_ns"]
     context = getattr(settings.get(patches.CONFIG_KEY_RUNTIME), "context", None)
     run = INTERRUPTS.get()
+
+    def check_answers() -> None:
+        if run is not None:
+            run.check_used(name)
+
     with (
         following_edges(log, run.nodes, task) if run else nullcontext(task) as to_run,
         watching_variables(f"the node {task.name}", *patches.functions_of(*patches.node_of(task))),
@@ -59,7 +64,12 @@ def _as_unit(task: Any) -> Iterator[Any]:
         log.watch.guarding(name, context),
         _shown(task.name, name),
     ):
-        yield to_run
+        try:
+            yield to_run
+        except ParentCommand:
+            check_answers()
+            raise
+        check_answers()
 
 
 @contextmanager

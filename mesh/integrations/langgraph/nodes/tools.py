@@ -14,12 +14,13 @@ from inspect import isfunction
 from typing import Any
 
 from langchain_core.messages import ToolMessage
+from langchain_core.tools import BaseTool
 from langgraph.errors import GraphBubbleUp, GraphInterrupt
 from langgraph.prebuilt import ToolNode
 
 from mesh.agent import Refused
 from mesh.agent.context.observing import Observation, observed_tool, tool_result
-from mesh.integrations.durable import units
+from mesh.integrations.durable import approvals, skipped_tools, units
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.callbacks.functions import is_of_framework
 from mesh.integrations.durable.callbacks.lost_changes import watching_variables
@@ -28,11 +29,10 @@ from mesh.integrations.langgraph import patches
 from mesh.integrations.langgraph.history.current_node import (
     LASTING_CALL,
     TOOL_CALL,
-    Nodes,
     position,
 )
-from mesh.integrations.langgraph.history.log import Log, current_log
-from mesh.integrations.langgraph.nodes.interrupts import running_interrupts
+from mesh.integrations.langgraph.history.log import LOG, Log, current_log
+from mesh.integrations.langgraph.nodes.interrupts import Interrupts, running_interrupts
 
 Method = Callable[..., Any]
 
@@ -42,14 +42,15 @@ def wrap_tool_node() -> None:
     patches.TOOL_RUN.apply(_run_one)
     patches.TOOL_ARUN.apply(_arun_one)
     patches.TOOL_OUTPUTS.apply(_combine_tool_outputs)
-    patches.TOOL_FAILURE.apply(_warning_of_outages)
+    patches.TOOL_FAILURE.apply(_reporting_skipped_tools)
 
 
 class _Call:
     """One call of a tool in a durable run."""
 
-    def __init__(self, nodes: Nodes, log: Log, call: dict[str, Any]) -> None:
-        self._nodes, self._log = nodes, log
+    def __init__(self, interrupts: Interrupts, log: Log, call: dict[str, Any]) -> None:
+        nodes = interrupts.nodes
+        self._interrupts, self._nodes, self._log = interrupts, nodes, log
         self._label, self._call = call["name"], call
         self._node, outer = position()
         name = fingerprint([outer, call["id"], call["name"], call["args"]])
@@ -66,8 +67,11 @@ class _Call:
         reset_lasting = LASTING_CALL.set(self._nodes.lasting_position()[1])
         id, lane = self._call["id"], self._nodes.new_lane(self._node, self.id).place
         seen = observed_tool(self._label, id, self._call["args"], lane, signals=(GraphBubbleUp,))
-        functions = patches.functions_of(node.tools_by_name.get(self._label))
+        functions = patches.functions_of(tool := node.tools_by_name.get(self._label))
         try:
+            if (objection := self._interrupts.objection_to(self._call)) is not None:
+                _on_workflows_loop(lambda: units.workflow()[1].fail(objection))
+                raise objection
             with (
                 watching_variables(f"the tool {self._label}", *functions),
                 units.unfinished(f"the tool {self._label}"),
@@ -75,6 +79,9 @@ class _Call:
                 seen as observation,
             ):
                 yield partial(_show_output, observation, id)
+            if tool is not None and self._interrupts.was_asked_about(self._call):
+                approvals.check_arguments(self._label, self._call["args"], _schema_of(tool))
+            self._interrupts.check_used(self._node, self.id)
         except Exception as error:
             current_answers().blame(self._nodes.lane(), error)
             raise
@@ -88,6 +95,15 @@ class _Call:
             with suppress(Refused, TypeError):
                 check = partial(self._log.left_over.check, self._node, self.id)
                 await self._log.append("tool", self.id, output, check=check)
+
+
+def _schema_of(tool: BaseTool) -> dict[str, Any]:
+    schema = tool.args_schema if isinstance(tool.args_schema, dict) else {}
+    fields = getattr(tool.args_schema, "model_fields", {})
+    takes_any = not (schema or fields) or "kwargs" in fields
+    is_open = takes_any or getattr(tool.args_schema, "model_config", {}).get("extra") == "allow"
+    names = [*fields, *(each.alias for each in fields.values())]
+    return {"properties": names, "additionalProperties": is_open} | schema
 
 
 def _show_output(observation: Observation, id: str, output: Any) -> None:
@@ -112,7 +128,7 @@ def _run_one(original: Method) -> Method:
     def run(node: ToolNode, call: Any, input_type: Any, tool_runtime: Any) -> Any:
         if (interrupts := running_interrupts()) is None:
             return original(node, call, input_type, tool_runtime)
-        own = _Call(interrupts.nodes, log := current_log(), call)
+        own = _Call(interrupts, log := current_log(), call)
         if own.id in log.outputs:
             return log.output_of(own.id)
         try:
@@ -132,7 +148,7 @@ def _arun_one(original: Method) -> Method:
     async def run(node: ToolNode, call: Any, input_type: Any, tool_runtime: Any) -> Any:
         if (interrupts := running_interrupts()) is None:
             return await original(node, call, input_type, tool_runtime)
-        own = _Call(interrupts.nodes, log := current_log(), call)
+        own = _Call(interrupts, log := current_log(), call)
         if own.id in log.outputs:
             return log.output_of(own.id)
         try:
@@ -158,12 +174,22 @@ def _combine_tool_outputs(original: Method) -> Method:
     return combine
 
 
-def _warning_of_outages(original: Method) -> Method:
+def _reporting_skipped_tools(original: Method) -> Method:
     """Wraps what turns a tool's error into text for the model, which hides it from the run."""
 
     def text_for(error: Exception, **how: Any) -> Any:
         text = original(error, **how)
-        units.warn_of_skipped_tool("a tool", error)
+        skipped_tools.report("a tool", error, _on_workflows_loop)
         return text
 
     return text_for
+
+
+def _on_workflows_loop(function: Callable[[], None]) -> None:
+    async def call() -> None:
+        function()
+
+    if units.in_workflow():
+        function()
+    elif (log := LOG.get()) is not None:
+        log.start(call())

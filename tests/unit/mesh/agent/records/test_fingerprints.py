@@ -53,7 +53,8 @@ def test_a_function_has_the_fingerprint_of_its_partial(
     function: Callable[..., Any], args: list[Any], flag: bool
 ) -> None:
     short = of_function(function, args, {}, handler, flag, is_strict=not flag)
-    assert short == of_function(partial(function), args, {}, handler, flag, is_strict=not flag)
+    long = of_function(partial(function), args, {}, handler, flag, is_strict=not flag)
+    assert short._replace(digested=()) == long._replace(digested=())
 
 
 def replayed(asked, text):

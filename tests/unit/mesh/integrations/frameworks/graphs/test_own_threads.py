@@ -12,6 +12,7 @@ from langgraph.graph import START, StateGraph
 from langgraph.types import Command, interrupt
 
 from mesh.agent import Refused
+from mesh.agent.workflow.history import History
 from mesh.integrations.langgraph import MeshSaver
 from tests.support.frameworks.graphs import (
     State,
@@ -81,7 +82,9 @@ def test_a_node_may_pass_on_the_question_of_a_separate_graph(shares_the_id):
     assert make_strict(workflow_of(beside(node))).finish(upper) == {"said": ["A"]}
 
 
-def test_a_loss_does_not_make_the_questions_of_tool_calls_changing_ones():
+def test_a_loss_does_not_make_the_questions_of_tool_calls_changing_ones(monkeypatch):
+    warnings = []
+    monkeypatch.setattr(History, "warn", lambda _, text: warnings.append(text))
     builder = StateGraph(State).add_node("x", lambda _: {"said": [interrupt("x")]})
     builder.add_node("y", lambda _: {"said": [interrupt("y")]})
     inner = builder.add_edge(START, "x").add_edge("x", "y").compile()
@@ -96,6 +99,7 @@ def test_a_loss_does_not_make_the_questions_of_tool_calls_changing_ones():
     for count in range(len(workflow.ended) - 1, 10, -7):
         workflow.cut(count)
         assert workflow.finish(upper) == expected
+    assert warnings == []
 
 
 @pytest.mark.parametrize("checkpointer", [None, True])

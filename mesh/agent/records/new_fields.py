@@ -1,0 +1,163 @@
+"""Lets a step match its record although a type in its arguments has gained optional fields.
+
+A record has only a digest, which covers the fields that the type had then. So where two digests
+differ, a replay leaves out fields that have their default value, until the recorded digest comes
+out. This needs nothing stored, so it works for the histories of every release.
+"""
+
+import copy
+import dataclasses
+import json
+from collections.abc import Callable, Iterator, Set
+from contextlib import suppress
+from itertools import chain, combinations
+from typing import Any
+
+import msgspec
+
+from mesh.local.ipc.value_encoding import SHARED, made_plain
+from mesh.local.requests.board_requests import Edit
+
+Field = tuple[object, str]
+"""A class or a schema's title, and the name of one of its fields."""
+TRIES_LIMIT = 4096
+"""How many sets of fields are left out for one digest."""
+WORK_LIMIT = 2_000_000
+"""How many values an attempt looks at in such tries. After that, only known sets are tried."""
+DEPTH_LIMIT = 32
+_EMPTY = (list, dict, set, frozenset, tuple)
+"""The default factories that are sure to give the same value each time."""
+
+
+class Schema(bytes):
+    """The encoded JSON Schema of a type, among the values of a digest."""
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Digested:
+    """The values that a digest was made of, and how. It takes no part in comparisons."""
+
+    values: Any = dataclasses.field(compare=False, repr=False)
+    digest: Callable[[Any], str] = dataclasses.field(compare=False, repr=False)
+
+
+class NewFields:
+    """Searches for the fields that types have gained since the steps of one run were recorded."""
+
+    def __init__(self) -> None:
+        self._known: list[frozenset[Field]] = []
+        self._work = 0
+
+    def explain(self, digested: Digested, recorded: str) -> bool:
+        """Return whether some values give a recorded digest once new fields are left out."""
+        with suppress(Exception):  # Whatever the code of the values' author does.
+            walk = _Walk(frozenset())
+            walk.copy_of(digested.values)
+            optional = [field for field, is_default in walk.fields.items() if is_default]
+            known = [each for each in self._known if each.issubset(optional)]
+            for number, fields in enumerate(chain(known, _sets_of(optional)), -len(known)):
+                if number >= 0:
+                    self._work += walk.count
+                    if number >= TRIES_LIMIT or self._work > WORK_LIMIT:
+                        break
+                if digested.digest(_Walk(fields).copy_of(digested.values)) == recorded:
+                    self._known += [fields] * (number >= 0)
+                    return True
+        return False
+
+
+def _sets_of(fields: list[Field]) -> Iterator[frozenset[Field]]:
+    """Yield the likely sets first: neighbouring fields, and then any others, the fewest first."""
+    sizes = range(1, len(fields) + 1)
+    for size in sizes:
+        for start in reversed(range(len(fields) - size + 1)):
+            yield frozenset(fields[start : start + size])
+    for size in sizes[1:]:
+        yield from map(frozenset, combinations(fields, size))
+
+
+class _Walk:
+    """Copies a value without some fields, and lists the optional fields that it meets.
+
+    Attributes:
+        fields: whether each optional field had its default value wherever it came up.
+        count: how many values it has looked at.
+    """
+
+    def __init__(self, omitted: Set[Field]) -> None:
+        self._omitted = omitted
+        self.fields: dict[Field, bool] = {}
+        self.count = 0
+
+    def copy_of(self, value: Any, depth: int = 0) -> Any:
+        self.count += 1
+        if depth > DEPTH_LIMIT:
+            raise RecursionError
+        if isinstance(value, Schema):
+            schema = self._schema(json.loads(value))
+            return Schema(json.dumps(schema, separators=(",", ":")).encode())
+        if isinstance(value, Edit):
+            return value | {"value": made_plain(self.copy_of(value.given, depth + 1), SHARED)}
+        if isinstance(value, dict):
+            return {key: self.copy_of(each, depth + 1) for key, each in value.items()}
+        if isinstance(value, list | tuple):
+            return [self.copy_of(each, depth + 1) for each in value]
+        defaults = _defaults_of(type(value))
+        return value if defaults is None else self._record(value, defaults, depth)
+
+    def _record(self, record: Any, defaults: dict[str, Any], depth: int) -> Any:
+        result = copy.copy(record)
+        is_struct = isinstance(record, msgspec.Struct)
+        assign = msgspec.structs.force_setattr if is_struct else object.__setattr__
+        for name, default in defaults.items():
+            field: Field = (type(record), name)
+            value = getattr(record, name)
+            if default is not msgspec.NODEFAULT:
+                is_default = type(value) is type(default) and bool(value == default)
+                self.fields[field] = self.fields.get(field, True) and is_default
+            if field not in self._omitted:
+                assign(result, name, self.copy_of(value, depth + 1))
+            elif hasattr(type(record), "model_fields"):
+                del vars(result)[name]
+            else:
+                assign(result, name, msgspec.UNSET)  # The encoder leaves such a field out.
+        return result
+
+    def _schema(self, schema: Any) -> Any:
+        self.count += 1
+        if isinstance(schema, list):
+            return list(map(self._schema, schema))
+        if not isinstance(schema, dict):
+            return schema
+        result = {key: self._schema(each) for key, each in schema.items()}
+        if result.get("type") == "object" and isinstance(result.get("properties"), dict):
+            for name in tuple(result["properties"]):
+                if name not in result.get("required", ()):
+                    self.fields[field := (str(result.get("title")), name)] = True
+                    if field in self._omitted:
+                        del result["properties"][name]
+        return result
+
+
+def _defaults_of(kind: Any) -> dict[str, Any] | None:
+    """Return the default or `NODEFAULT` for each field of a record's class, or None for others."""
+    fields: Any
+    if hasattr(kind, "model_fields"):
+        return {
+            name: msgspec.NODEFAULT if each.is_required() else _default_of(each)
+            for name, each in kind.model_fields.items()
+        }
+    if issubclass(kind, msgspec.Struct):
+        fields = msgspec.structs.fields(kind)
+    elif dataclasses.is_dataclass(kind):
+        fields = dataclasses.fields(kind)
+    else:
+        return None
+    return {each.name: _default_of(each) for each in fields}
+
+
+def _default_of(field: Any) -> Any:
+    factory = field.default_factory
+    if factory not in (None, dataclasses.MISSING, msgspec.NODEFAULT):
+        return factory() if factory in _EMPTY else msgspec.NODEFAULT
+    return msgspec.NODEFAULT if field.default is dataclasses.MISSING else field.default

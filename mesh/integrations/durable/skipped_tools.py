@@ -1,0 +1,62 @@
+"""Reports the tools that a run went on without, because a framework turned their errors into text.
+
+The model is told of such an error, and usually answers anyway. An outage behind it gives the run a
+warning. A spent budget also marks the task's result incomplete.
+"""
+
+from collections.abc import Callable
+from functools import partial
+
+from mesh.agent import StepFailed, current_context
+from mesh.agent.context.steps import step_runner_of
+from mesh.agent.failures.error_text import shortened, text_of
+from mesh.agent.failures.outages import outage_of
+from mesh.agent.masking.redaction import redactor
+from mesh.agent.workflow.history import WARNING_LIMIT
+from mesh.agent.workflow.step_positions import Branch
+from mesh.integrations.durable import changed_agents, units
+from mesh.integrations.durable.contexts.changes import keep_later
+from mesh.integrations.durable.failures import causes_of
+from mesh.local.errors import BudgetExceeded, Refused, TaskFailed
+from mesh.local.ipc.codec import encode_value
+from mesh.local.ipc.value_encoding import decode_value
+
+SPENT = "spent budget"
+"""The label of the step that records what a result lacks, because a replay skips the tool."""
+OnLoop = Callable[[Callable[[], None]], object]
+
+
+def report(name: str, error: BaseException, on_loop: OnLoop = lambda call: call()) -> None:
+    """Reports a tool whose error became text. `on_loop` calls a function on the workflow's loop."""
+    ctx = current_context()
+    step_runner = step_runner_of(ctx)
+    if outage := outage_of(error):
+        reason = f"the provider {outage.provider} was unavailable"
+    elif spent := next(filter(_is_spent_budget, causes_of(error)), None):
+        reason = shortened(redactor.clean(f"the budget was spent: {text_of(spent)}"), WARNING_LIMIT)
+        _mark_missing(gap := f"{name}: {reason}")
+        if step_runner is not None and units.in_unit():
+            place = f"{step_runner.branch.next_lane(SPENT).place}0"
+            if place not in step_runner.history.steps:
+                on_loop(partial(keep_later, step_runner, place, SPENT, encode_value(gap), ""))
+    else:
+        return
+    if step_runner is not None:
+        step_runner.history.warn(f"the run went on without {name}, because {reason}")
+
+
+def restore(run: Branch) -> None:
+    """Marks the result incomplete if an earlier attempt of a run went on without a tool."""
+    for step in changed_agents.steps_in(run):
+        if step.label == SPENT:
+            _mark_missing(decode_value(step.value))
+
+
+def _mark_missing(gap: str) -> None:
+    if (ctx := current_context()) is not None and gap not in ctx.missing:
+        ctx.missing.append(gap)
+
+
+def _is_spent_budget(error: BaseException) -> bool:
+    is_ours = isinstance(error, Refused | StepFailed | TaskFailed)
+    return is_ours and getattr(error, "kind", "") == BudgetExceeded.__name__

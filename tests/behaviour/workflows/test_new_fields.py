@@ -1,0 +1,89 @@
+"""A type gains an optional field while a strict run waits."""
+
+import dataclasses
+
+import msgspec
+import pydantic
+import pytest
+
+from mesh import Agent, Context
+from mesh.testing import LocalMesh
+
+BEFORE = {"note": (str | None, None), "currency": (str, "EUR")}
+AFTER = {"gift": (bool, False), **BEFORE, "tags": (list[str], []), "region": (str, "north")}
+
+
+def model(name, fields):
+    return pydantic.create_model(name, cents=(int, ...), **fields)
+
+
+def with_defaults(fields, field):
+    def declared(default):
+        return field(default_factory=list) if default == [] else field(default=default)
+
+    return [("cents", int), *((name, kind, declared(it)) for name, (kind, it) in fields.items())]
+
+
+def dataclass(name, fields):
+    return dataclasses.make_dataclass(name, with_defaults(fields, dataclasses.field), frozen=True)
+
+
+def struct(name, fields):
+    return msgspec.defstruct(name, with_defaults(fields, msgspec.field), rename="camel")
+
+
+def reserve(order) -> None:
+    pass
+
+
+USES = {
+    "step": lambda ctx, order: ctx.step(reserve, order),
+    "nested": lambda ctx, order: ctx.step(reserve, order={"all": [order, order]}),
+    "large": lambda ctx, order: ctx.step(reserve, [order] * 2001),
+    "unrepeatable": lambda ctx, order: ctx.options(repeatable=False).step(reserve, order),
+    "call": lambda ctx, order: ctx.call("note", order=order),
+    "open call": lambda ctx, order: ctx.submit("slow", order=order),
+    "put": lambda ctx, order: ctx.board.put("order", order),
+    "subject": lambda ctx, order: ctx.ask("Sure?", about=order, timeout=1, default=None),
+    "answer": lambda ctx, order: ctx.ask("Which?", type=type(order), timeout=1, default=None),
+    "memory": lambda ctx, order: ctx.memory.set("order", order),
+}
+
+
+def outcome_of(kind, use, **changed):
+    agent, deployed = Agent("shop"), [(kind("Order", BEFORE), {})]
+
+    @agent.skill
+    def note(order: dict) -> None:
+        pass
+
+    @agent.skill
+    async def slow(ctx: Context, order: dict) -> None:
+        await ctx.sleep(200)
+
+    @agent.actor("orders", key="id").handler(strict=True)
+    async def sell(ctx: Context, id: str) -> None:
+        order_type, values = deployed[-1]
+        order = order_type(**{"cents": 500} | values)
+        await USES[use](ctx, order)
+        await ctx.step(lambda: reserve(order))
+        await ctx.sleep(100)
+
+    with LocalMesh(peers=1, agents=agent, seed=1) as mesh:
+        task = mesh.client.submit("sell", id="7")
+        mesh.run(30)
+        deployed.append((kind("Order", AFTER), changed))
+        return task.outcome(600)
+
+
+@pytest.mark.parametrize("use", USES)
+@pytest.mark.parametrize("kind", [model, dataclass, struct])
+def test_new_fields_with_their_defaults_are_no_difference(kind, use):
+    outcome = outcome_of(kind, use)
+    assert (outcome.state, outcome.warnings) == ("done", ())
+
+
+@pytest.mark.parametrize("changed", [{"gift": True}, {"cents": 501}, {"currency": "USD"}])
+@pytest.mark.parametrize("use", ["step", "call", "put", "memory"])
+def test_another_value_still_stops_the_run(use, changed):
+    assert outcome_of(model, use, **changed).error.kind == "WorkflowChanged"
