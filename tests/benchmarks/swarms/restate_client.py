@@ -26,7 +26,8 @@ async def steps(session: aiohttp.ClientSession, number: int, count: int) -> list
 
 
 async def add(session: aiohttp.ClientSession, name: str) -> int:
-    async with session.post(f"/Counter/{name}/add") as answer:
+    # Restate refuses a content type if the handler takes no input.
+    async with session.post(f"/Counter/{name}/add", skip_auto_headers=["Content-Type"]) as answer:
         return await answer.json()
 
 
