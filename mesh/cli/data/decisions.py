@@ -126,7 +126,7 @@ def decide(
         "reason"}], "dissent", "missing", "rule", "tolerates", "honest_majority", "compared",
         "look_alikes": [{"answers", "difference"}], "ballot", "certificate": path, "error"}`.
         `choice` is the winner as it was spelled, and `outcome` is its normalised form, which is
-        also what the command prints without --json. From mesh version 12 on, it also has
+        also what the command prints without --json. The object also has
         `"independent"`, `"sources": {peer: [party]}`, and `"relies_on": [party]` for the parties
         that could have decided alone. `warning` is added if one of those is a restricted principal,
         or if a restored mesh has decided with fewer electors than it had before.

@@ -33,6 +33,7 @@ UNFINISHED = [
     r"pytest\.mark\.sk" r"ip\b",
     r"pragma: no" r" cover",
 ]
+OLDER_RELEASES = [r"mesh version \d", r"\b(before|release) 0\.\d\.\d"]
 
 
 def found(patterns: list[str], only: str = "") -> list[str]:
@@ -57,6 +58,15 @@ def test_no_path_of_one_machine_is_named() -> None:
 
 def test_nothing_is_left_unfinished() -> None:
     assert found(UNFINISHED, only=".py") == []
+
+
+def test_only_the_upgrade_page_tells_users_of_older_releases() -> None:
+    index = dict(texts())["docs/README.md"]
+    pages = {f"docs/{page}" for page in re.findall(r"^- \[.+?\]\((.+?)\)", index, re.MULTILINE)}
+    pages -= {"docs/operate/upgrade.md", "docs/contribute/README.md"}
+    assert "docs/guarantees.md" in pages
+    lines = found([f"(?i){pattern}" for pattern in OLDER_RELEASES], only=".md")
+    assert [line for line in lines if line.partition(":")[0] in pages] == []
 
 
 def test_no_file_carries_a_conflict_or_stray_carriage_returns() -> None:
