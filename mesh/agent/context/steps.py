@@ -187,7 +187,7 @@ class Steps(Shared):
         return read(decode_value(step.value))
 
     def _output_of(self, step_runner: StepRunner, function: Callable[..., Any]) -> Output:
-        """Returns how a step's value travels, with a writer that reports a change of its type."""
+        """Returns how a step's value is encoded, with a writer that reports a changed type."""
         output, shape, unresolved, is_lenient = returned_by(function, step_runner.mesh_version)
         if step_runner.scheduler.root.place.startswith(UNDO):  # Nobody reads it.
             return output._replace(write=PLAIN.write) if is_lenient else output

@@ -27,7 +27,7 @@ _SCALARS = frozenset((str, int, float, bool, type(None)))
 
 
 class StepResult(NamedTuple):
-    """How the value of a step travels.
+    """How the value of a step is encoded and decoded.
 
     Attributes:
         shape: That of its declared type, or None if that leaves no part open.
@@ -43,7 +43,7 @@ class StepResult(NamedTuple):
 
 
 def returned_by(function: Callable[..., Any], mesh_version: int = RESOLVED_SINCE) -> StepResult:
-    """Returns how the value of any callable travels in a run that began in this mesh version.
+    """Returns how a callable's value is encoded in a run that began in this mesh version.
 
     Raises:
         TypeError: A function declares a type that cannot travel.

@@ -871,7 +871,7 @@ class StepRunner:
             self.history.warn(said)
 
     def needs_withdrawal(self, what: str) -> None:
-        """Refuse what only a custodian can do that withdraws steps."""
+        """Refuse an operation that needs a leader which can withdraw steps, if there is none."""
         if self.job.workflow is None:
             raise Refused(
                 "NoSteps",

@@ -242,7 +242,7 @@ class WorkflowRun:
         self._undos.clear()
 
     def _announce(self) -> None:
-        """Tell the custodian that there may be undo steps, and listen for when they are due."""
+        """Tell the leader that there may be undo steps, and listen for when they are due."""
         step_runner = self._step_runner
         if step_runner.may_be_undone:
             return

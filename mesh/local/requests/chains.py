@@ -222,7 +222,7 @@ def _number(name: str, given: int, least: int) -> int:
 
 
 def wait_ms_of(timeout: Duration | None) -> int | None:
-    """Returns a timeout as it travels, where None means no limit."""
+    """Converts a timeout to the milliseconds that are sent. None means no limit."""
     return None if timeout is None else milliseconds(seconds_left("timeout", timeout))
 
 

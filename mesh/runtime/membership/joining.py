@@ -72,7 +72,7 @@ async def join(
     wall_ns: Callable[[], int] = time.time_ns,
     hosting_limit: HostingLimit = (),
 ) -> Joined:
-    """Asks the token's door for a credential.
+    """Asks the handshake port that the token names for a credential.
 
     Args:
         token: from `mesh invite`.

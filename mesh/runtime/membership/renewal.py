@@ -91,7 +91,7 @@ class Renewal:
         give_up_replicas: Callable[[], Awaitable[None]],
         look_every_s: float = LOOK_EVERY_S,
     ) -> None:
-        """Takes who it is for, who may sign, and how doors are asked.
+        """Takes the peer, the issuers that may sign, and a way to ask handshake ports.
 
         Args:
             membership: holds the credential.

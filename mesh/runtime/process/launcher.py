@@ -300,7 +300,7 @@ def prepare_stores(folder: MeshFolder) -> None:
 
 
 def _reserve_doors(folder: MeshFolder, names: Sequence[str]) -> None:
-    """Gives new peers a port that is free now, so that all know each other's doors at once.
+    """Gives each new peer a free handshake port, so that all know each other's at once.
 
     One that is taken by the time its peer binds it costs that peer a new port,
     which gossip spreads.

@@ -222,7 +222,7 @@ async def why_unreachable(address: Address) -> DialFailed:
 
 
 class Dialler:
-    """Opens connections to peers by way of their doors.
+    """Opens connections to peers by way of their handshake ports.
 
     Attributes:
         credential: what it shows at doors, as it is now.
@@ -239,7 +239,7 @@ class Dialler:
         hear: Callable[[bytes], None],
         introduced: handshake.Introduced = lambda curve: b"",
     ) -> None:
-        """Takes where peers are, and what is shown and checked at doors.
+        """Takes where peers are, and what is shown and checked in handshakes.
 
         Args:
             sockets: where sockets are made.
@@ -351,7 +351,7 @@ class Dialler:
         raise DialFailed(Failure.UNREACHABLE, f"no answer within {DIAL_TIMEOUT_S:g} s")
 
     async def refuse_if_gone(self, peer: bytes) -> None:
-        """Returns at once where somebody may still listen at a peer's door.
+        """Returns at once if somebody may still listen at a peer's handshake port.
 
         Raises:
             DialFailed: refused, or its address is not known any more.

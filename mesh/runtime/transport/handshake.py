@@ -149,7 +149,7 @@ def encode_renew(credential: bytes) -> bytes:
 
 
 def decode_answer(data: bytes) -> Answer:
-    """Reads a door's answer.
+    """Decodes a handshake port's answer.
 
     Raises:
         msgspec.MsgspecError: it is none.
@@ -158,7 +158,7 @@ def decode_answer(data: bytes) -> Answer:
 
 
 class HandshakeCounters(msgspec.Struct):
-    """What came to the door since the start."""
+    """What has arrived at the handshake port since the start."""
 
     accepted: int = 0
     turned_away: int = 0

@@ -132,7 +132,7 @@ class Transport:
         advertised_host: str | None = None,
         advertised_ports: tuple[int, int] = (ANY_PORT, ANY_PORT),
     ) -> str:
-        """Listens on two ports; returns the address of the door as others reach it.
+        """Listens on two ports, and returns the handshake port's address for other peers.
 
         Args:
             host: the address to listen on; ``0.0.0.0`` for all of this machine's.
@@ -194,7 +194,7 @@ class Transport:
         self._admitted.renewed(peer, shown.curve, ends_ns, credential)
 
     def hang_up(self) -> None:
-        """Closes all links of this peer's; the next messages come to the doors again."""
+        """Closes all links of this peer, so that the next messages need new handshakes."""
         for peer in self.links.up():
             self.links.hang_up(peer)
 

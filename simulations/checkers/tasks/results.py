@@ -16,7 +16,7 @@ from simulations.world.world import Violation, World
 
 
 class ResultsAreRight:
-    """What a custodian tells as a task's result is what its handler computes.
+    """The result that a leader reports for a task is what its handler computes.
 
     Where a handler of the task gave a wrong answer, that one may be told instead: an
     ordinary task trusts the one worker that ran it. What children give shows in the
