@@ -29,6 +29,8 @@ QUOTES_PER_PEER_LIMIT, EARLY_QUOTES_LIMIT = 2 * AGENTS_LIMIT, 64
 During a rollout, remote workers run an agent with old and with new code, which makes two groups.
 """
 REASON_LIMIT = 200
+TIMED_OUT = "its quote handler did not answer in"
+"""How the reason of a silent quote begins if its handler was too slow."""
 BYTE_NS = 1_000
 """The time that is allowed for sending each byte of inputs in invitations."""
 QUOTED = "quote:"

@@ -22,6 +22,8 @@ INTRODUCED: dict[str, int] = {
     "joins.erase": 12,
     "joins.find": 12,
     "protocols.tasks.chain_messages.ChainGap": 12,
+    "protocols.tasks.placement.agent_records.ShareWithFailures": 12,
+    "protocols.tasks.placement.quote_failures.QuoteFailures": 12,
     "protocols.tasks.reactions.joins.JoinList": 12,
     "protocols.tasks.reactions.key_state.Part": 12,
     "protocols.tasks.reactions.key_state.Wait": 12,

@@ -63,6 +63,7 @@ from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.parts import Parts
 from protocols.tasks.phases import Phases
 from protocols.tasks.placement.agent_records import RecordView
+from protocols.tasks.placement.quote_failures import QuoteFailures
 from protocols.tasks.reactions.requests import LookAtEntry
 from protocols.tasks.records import HostedRecorded, LabelsRecorded, PausesRecorded, SpecRecorded
 from protocols.tasks.requests.leader_requests import LeaderRequests
@@ -387,6 +388,10 @@ class Tasks:
     def records(self, skill: str, after: str, limit: int, now: Now) -> tuple[list[RecordView], str]:
         """Return a page of the agents' records at a skill or at all, and the next `after` or ""."""
         return self._leader.records.views(skill, after, limit, now)
+
+    def quote_failures(self, key: tuple[str, str, str], now: Now) -> QuoteFailures | None:
+        """Return the recent failures of the quotes for a skill, its version and an agent."""
+        return self._leader.records.quote_failures(key, now)
 
     def output_schema(self, skill: str, version: str) -> bytes:
         """Return the JSON Schema of a skill's results as text, or ``{}`` if it is unknown."""

@@ -63,7 +63,8 @@ def doctor(at: DirOption = None, as_json: JsonOption = False) -> None:
         can miss some in a longer queue. It is left out while a partition has no leader.
 
         The checks `reactions` and `topics` name stalled reactions and subscriptions, clashing
-        declarations, and reactions with entries whose latest state has failed.
+        declarations, and reactions with entries whose latest state has failed. The check `quotes`
+        names the agents whose quote handlers keep failing.
 
         --json prints lines of `{"check", "subject", "level": "ok" or "warning" or "problem",
         "found", "why", "remedy"}`.
@@ -102,6 +103,7 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
     from mesh.cli.doctor import partitions as partition_checks
     from mesh.cli.doctor import pause as pause_checks
     from mesh.cli.doctor import peers as peer_checks
+    from mesh.cli.doctor import quotes as quote_checks
     from mesh.cli.doctor import reactions as reaction_checks
     from mesh.cli.doctor import settings as setting_checks
     from mesh.cli.doctor import skills as skill_checks
@@ -166,6 +168,7 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
         yield from workflow_checks.look(sockets)
         yield from skill_checks.look(sockets, rows, answering)
         yield from reaction_checks.look(sockets, rows)
+        yield from quote_checks.look(sockets)
     if answering:
         yield from vote_checks.look(folder, sockets, answering[0].status)
     yield from target_checks.look(path)

@@ -17,6 +17,7 @@ from mesh.cli.terminal.output import (
     say,
 )
 from mesh.cli.terminal.target import connect
+from mesh.local.notices.failing_quotes import of_agent
 from mesh.quantities import usd_text
 
 COLUMNS = ["agent", "skill", "hosts", "wins", "success", "feedback", "quoted", "spent"]
@@ -51,8 +52,10 @@ def agents(
 
         --json prints lines of `{"agent", "skill", "version", "hosts", "sick", "labels", "wins",
         "successes", "failures", "refusals", "success", "scores", "feedback", "quoted_usd",
-        "spent_usd", "records"}`. `hosts` and `sick` list the names of peers, and `records` has the
-        rows of `client.records`, one for each category.
+        "spent_usd", "records", "failed_quotes": {"count", "time", "task", "error"}}`. `hosts` and
+        `sick` list the names of peers, and `records` has the rows of `client.records`, one for each
+        category. `failed_quotes` is null unless its quotes have failed recently, and describes the
+        latest failure.
 
         --map prints the web UI's map, and exits with status 4 if a partition did not answer. With
         --json that is one object, `{"nodes", "arrows", "since", "tasks", "is_cut_short", "gaps",
@@ -79,6 +82,8 @@ def agents(
     elif rows:
         print_table([_cells(row) for row in rows], COLUMNS)
         for row in rows:
+            for found in of_agent(row, least=1):
+                say(line_of(f"{row['agent']}: {found.found}; {found.remedy}"))
             if any(record["category"] == "…" for record in row["records"]):
                 say(
                     f"{row['agent']} names too many categories for {row['skill']}, so the further "

@@ -77,7 +77,8 @@ class MarketCalls(Requests):
             A dict for each ``agent``, ``skill`` and ``version``. ``hosts`` names its peers, and
             ``sick`` those at which it cannot work. It has its ``labels``, its `records` as
             ``records``, the sums of their totals, the share of ``success``, and the mean
-            ``feedback``. The last two are None while nothing is known.
+            ``feedback``. The last two are None while nothing is known. ``failed_quotes`` is None,
+            or has the ``count`` of recent ones, and the latest ``time``, ``task`` and ``error``.
         """
         return list(self._send("agents", {"skill": typed("skill", skill, str)}))
 

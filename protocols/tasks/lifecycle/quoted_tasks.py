@@ -190,6 +190,7 @@ class QuotedTasks(TimedPart):
         self._rng = rng
         self._version = context.version
         self._bidders = Bidders(context.catalogue, absent, records)
+        self._records = records
         self.skills = context.catalogue.quoted
         """The skills that have quotes. While there are none, the dispatcher skips this part."""
         self._had_skills = False
@@ -352,6 +353,8 @@ class QuotedTasks(TimedPart):
         is_waiting = self._waiting.get(task) is bidding
         if is_waiting:
             self._take_loads(bidding, opened)
+        given = [it for _, each in opened.answers if not isinstance(each, str) for it in each]
+        self._records.quoted(task.envelope.skill, task.envelope.version, task.id, given, now)
         for peer, quotes in opened.answers:
             kept = {quote.answer for quote in _quotes_in(bidding.answers.get(peer))}
             if not isinstance(quotes, str) or not ("bid" in kept or kept == {"abstained"}):

@@ -10,6 +10,7 @@ and scores are Lamport clocks, which travel in the shares. Shares of peers with 
 ignored.
 """
 
+from collections.abc import Iterable
 from hashlib import blake2b
 from typing import Annotated, NamedTuple
 from zlib import crc32
@@ -20,12 +21,19 @@ from mesh.limits import CATEGORY_LIMIT, RECORDS_PREFIX, UNDECODABLE
 from protocols.board_view import BoardView
 from protocols.identity import text_id
 from protocols.machine import MILLISECOND_NS, NEVER, SECOND_NS, Now
-from protocols.quotes import MARKET_FORMAT
+from protocols.quotes import MARKET_FORMAT, Quote
 from protocols.scores import MILLION
 from protocols.tasks.awards import Claim
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.events import ScoreCommitted, SharesChanged
 from protocols.tasks.parts import TimedPart
+from protocols.tasks.placement.quote_failures import (
+    QuoteFailures,
+    after_answer,
+    after_failure,
+    has_failed,
+    summed,
+)
 from protocols.tasks.placement.tallies import (
     SCORED,
     Clocks,
@@ -67,7 +75,14 @@ class Share(msgspec.Struct, array_like=True):
     tracks: Annotated[dict[_Category, Track], msgspec.Meta(max_length=CATEGORIES_LIMIT + 1)]
 
 
-_share = msgspec.msgpack.Decoder(Share)
+class ShareWithFailures(Share, array_like=True):
+    """A share as it is read. It is written in this form only while the agent's quotes fail."""
+
+    quote_failures: QuoteFailures | None = None
+
+
+QUOTE_FAILURES = "protocols.tasks.placement.agent_records.ShareWithFailures"
+_share = msgspec.msgpack.Decoder(ShareWithFailures)
 
 
 class RecordView(NamedTuple):
@@ -88,17 +103,27 @@ class Record:
         unread: The keys, or prefixes of keys, of the shares that have changed on the blackboard.
         loads: The count of times that all shares were to be read again, as of its last reading.
         sums: By category, what the other leaders' shares add up to.
+        quote_failures: Those that this leader has seen.
+        has_own_failures: Whether it has counted any since, so that its stored share is outdated.
     """
 
     def __init__(self, key: Key, clocks: Clocks) -> None:
         self.prefix = f"{_prefix_of(key[0])}{_digest(key[1:])}/"
         self.own = Share(*key, clocks, {})
-        self.others: dict[str, Share] = {}
+        self.others: dict[str, ShareWithFailures] = {}
+        self.quote_failures: QuoteFailures | None = None
+        self.has_own_failures = False
         self.unread: dict[str, None] = {}
         self.loads = -1
         self.sums: dict[str, Track] = {}
         self.readings: dict[tuple[Host | None, str], tuple[Moment, Reading]] = {}
         self.hosts: dict[tuple[Host, str], Track] = {}
+
+    def encoded(self) -> bytes:
+        """Return this leader's share as it is written to the blackboard."""
+        if self.quote_failures is None:
+            return encode(self.own)
+        return encode(ShareWithFailures(*msgspec.structs.astuple(self.own), self.quote_failures))
 
     def moment(self, now: Now) -> Moment:
         """Return the present as its tallies count it."""
@@ -176,6 +201,7 @@ class AgentRecords(TimedPart):
         self._clocks: dict[str, Clocks] = {}
         self._unwritten: dict[Record, None] = {}
         self._loads = 0
+        self._has_failed_quotes = False
         self._written_at = -NEVER
         self.revision = 0
         self.due = NEVER
@@ -209,12 +235,17 @@ class AgentRecords(TimedPart):
                 record.others[key] = share
             elif not record.own.tracks:
                 record.own.tracks = share.tracks
+                if not record.has_own_failures:
+                    record.quote_failures = share.quote_failures
+                    self._has_failed_quotes |= share.quote_failures is not None
         record.sums.clear()
         record.readings.clear()
 
-    def _shares(self, prefix: str, after: str, limit: int) -> list[tuple[str, Share | None]]:
+    def _shares(
+        self, prefix: str, after: str, limit: int
+    ) -> list[tuple[str, ShareWithFailures | None]]:
         """Read shares. A peer with a hosting limit is not trusted with the records of others."""
-        found: list[tuple[str, Share | None]] = []
+        found: list[tuple[str, ShareWithFailures | None]] = []
         for key, writer, value in self._board.marks(prefix, after, limit) if self._board else ():
             try:
                 share = None if writer in self._catalogue.limits else _share.decode(value)
@@ -284,6 +315,34 @@ class AgentRecords(TimedPart):
             track.refused(_hash(principal), record.moment(now))
         self._changed(record, now)
 
+    def quoted(
+        self, skill: str, version: str, task: str, quotes: Iterable[Quote], now: Now
+    ) -> None:
+        """Count the quotes of one lot. An agent has failed if it has at any of its hosts."""
+        failed: dict[str, Quote | None] = {}
+        for quote in quotes:
+            if quote.answer in ("bid", "abstained"):
+                if self._has_failed_quotes and quote.agent not in failed:
+                    failed[quote.agent] = None
+            elif has_failed(quote) and self.version.allows(QUOTE_FAILURES):
+                failed[quote.agent], self._has_failed_quotes = quote, True
+        for agent, failure in failed.items():
+            record = self.of(skill, version, agent)
+            series, wall_ms = record.quote_failures, now.wall_ns // MILLISECOND_NS
+            if failure is not None:
+                record.quote_failures = after_failure(series, task, failure, wall_ms)
+            elif series is not None:
+                record.quote_failures = after_answer(series)
+            if record.quote_failures != series:
+                record.has_own_failures = True
+                self._write_soon(record, WRITE_NS, now)
+
+    def quote_failures(self, key: Key, now: Now) -> QuoteFailures | None:
+        """Return what all leaders know of the recent failures of an agent's quotes."""
+        record = self.of(*key)
+        others = [share.quote_failures for share in record.others.values()]
+        return summed((record.quote_failures, *others), now.wall_ns // MILLISECOND_NS)
+
     def scored(self, event: ScoreCommitted, now: Now) -> None:
         """Count a score that is stored with its task, or its correction."""
         score, record = event.score, self.of(event.skill, event.version, event.score.agent)
@@ -326,7 +385,7 @@ class AgentRecords(TimedPart):
         size = 0
         while self._unwritten and len(shares) < BATCH and size < BATCH_BYTES:
             del self._unwritten[record := next(iter(self._unwritten))]
-            shares.append((record.prefix + self._me, encode(record.own)))
+            shares.append((record.prefix + self._me, record.encoded()))
             size += len(shares[-1][1])
         self._outbox.emit(SharesChanged(tuple(shares)))
         self._written_at = now.monotonic_ns

@@ -19,6 +19,7 @@ from protocols.quotes import (
     EARLY_QUOTES_LIMIT,
     MANY_QUOTES,
     QUOTES_PER_PEER_LIMIT,
+    TIMED_OUT,
     Load,
     Quote,
     QuoteRequest,
@@ -176,7 +177,7 @@ class Quoting(TimedPart):
         self._number += 1
         self._running[self._number] = answer
         answer.since_wall_ns, answer.is_stopped = request.since_wall_ns, False
-        reason = f"its quote handler did not answer in {timeout_ms / 1000:g} s"
+        reason = f"{TIMED_OUT} {timeout_ms / 1000:g} s"
         answer.quote = replace(answer.quote, reason=reason)
         heapq.heappush(self._timeouts, (now + timeout_ms * MILLISECOND_NS, self._number))
         self.due = self._timeouts[0][0]

@@ -15,6 +15,7 @@ them.
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import Annotated, Any
 
 import msgspec
@@ -212,7 +213,8 @@ class MarketService:
     async def _agents(self, arguments: Any, user: str) -> list[dict[str, Any]]:
         records, gossip = await self._records(arguments, user), self._core.gossip
         members = filter(None, (gossip.myself(), *gossip.members()))
-        return agent_rows(members, records, checked(arguments, _Records).skill)
+        failures = partial(self._core.tasks.quote_failures, now=self._now())
+        return agent_rows(members, records, checked(arguments, _Records).skill, failures)
 
     async def _scores(self, arguments: Any, user: str) -> dict[str, tuple[float, float]]:
         """Add up the scores of each author, which is a skill or else an agent."""

@@ -1,25 +1,35 @@
 """The rows of `mesh agents`: who hosts each agent, and what its records add up to."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 from protocols.gossip.members import MemberView
+from protocols.tasks.placement.quote_failures import QuoteFailures
 
 Row = dict[str, Any]
 TOTALS = ("wins", "successes", "failures", "refusals", "scores", "quoted_usd", "spent_usd")
 
 
-def agent_rows(members: Iterable[MemberView], records: Iterable[Row], skill: str) -> list[Row]:
+def agent_rows(
+    members: Iterable[MemberView],
+    records: Iterable[Row],
+    skill: str,
+    failures_of: Callable[[tuple[str, str, str]], QuoteFailures | None],
+) -> list[Row]:
     """Return a row for each agent and version of a skill that has a live host or a record.
 
     Args:
         members: This peer and the others.
         records: The answer to ``records``, which has a row for each category.
         skill: The only skill to list, or "" for all.
+        failures_of: Returns the failed quotes for a skill, its version and an agent.
     """
+    quoted: set[tuple[str, str]] = set()
     hosts: dict[tuple[str, str, str], list[Row]] = {}
     for member in members:
         for advert in member.skills if member.state in ("alive", "suspect") else ():
+            if advert.quote is not None:
+                quoted.add(advert.key)
             for agent in advert.agents if skill in ("", advert.name) else ():
                 host = {"peer": member.name, "labels": list(agent.labels), "sick": agent.is_sick}
                 hosts.setdefault((*advert.key, agent.name), []).append(host)
@@ -31,6 +41,11 @@ def agent_rows(members: Iterable[MemberView], records: Iterable[Row], skill: str
         {"agent": key[2], "skill": key[0], "version": key[1]}
         | _hosted(hosts.get(key, []))
         | _summed(categories.get(key, []))
+        | {
+            "failed_quotes": _failed(failures_of(key))
+            if key in hosts and key[:2] in quoted
+            else None
+        }
         for key in sorted(hosts.keys() | categories.keys())
     ]
 
@@ -42,6 +57,13 @@ def _hosted(hosts: list[Row]) -> Row:
         "sick": sorted(peers - {host["peer"] for host in hosts if not host["sick"]}),
         "labels": sorted({label for host in hosts for label in host["labels"]}),
     }
+
+
+def _failed(failures: QuoteFailures | None) -> Row | None:
+    if failures is None:
+        return None
+    time = failures.wall_ms / 1000
+    return {"count": failures.count, "time": time, "task": failures.task, "error": failures.error}
 
 
 def _summed(records: list[Row]) -> Row:

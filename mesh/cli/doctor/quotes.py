@@ -1,0 +1,27 @@
+"""The warnings of `mesh doctor` about agents whose quotes fail."""
+
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from mesh.cli.doctor.finding import Finding
+from mesh.local.notices.failing_quotes import CHECK, of_agent
+
+ASK_S = 10.0
+
+
+def look(sockets: Sequence[Path]) -> Iterator[Finding]:
+    """Ask the first of these peers, whose copy of the blackboard has the records of all agents."""
+    from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
+
+    try:
+        rows = ask(sockets[0], "agents", {"skill": ""}, ASK_S) if sockets else []
+    except QuestionRefused:
+        return  # It runs a release without agents' records.
+    except NoAnswer as error:
+        yield Finding(
+            CHECK, "mesh", "warning", f"not checked: {error}", "an agent's quotes may be failing",
+            "run `mesh agents`",
+        )  # fmt: skip
+        return
+    for row in rows:
+        yield from of_agent(row)
