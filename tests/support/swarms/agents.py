@@ -5,7 +5,7 @@ notes that led to it, and leaves one of its own, for which the handler looks in 
 """
 
 from mesh import Agent, Context, NoRetry
-from tests.support.swarms.judge import COUNTER, Diary, Jury, Look, Run, Version
+from tests.support.swarms.judge import COUNTER, UNSENT, Diary, Jury, Look, Run, Verdict, Version
 from tests.support.swarms.programs import DELETED, PEERS, Program, Reaction
 
 SLOW_S = 30
@@ -20,6 +20,10 @@ class Swarm:
     def by_peer(self):
         placed = [(self._helpers(), self._program.helpers_at), (self._voters(), None)]
         placed += [(self._reaction(n, it), it.host) for n, it in enumerate(self._program.reactions)]
+        if join := self._program.join:
+            placed.append((self._join(join), join.host))
+        if batch := self._program.batch:
+            placed.append((self._batch(batch), batch.host))
         return {peer: [it for it, host in placed if host in (None, peer)] for peer in PEERS}
 
     async def _look(self, ctx, notes):
@@ -111,7 +115,13 @@ class Swarm:
             for index, action in enumerate(reaction.actions):
                 note = f"notes/{ctx.task}/{index}"
                 await ctx.board.put(note, True)
-                notes = await self._act(ctx, action, version.edit, [*notes[-1:], note])
+                notes = [*notes[-1:], note]
+                if action == "contribute":
+                    diary.offered.setdefault(version, diary.clock())
+                    await ctx.contribute(name, {"version": version.name, "note": note})
+                    diary.contributed.setdefault((version, name), diary.clock())
+                else:
+                    notes = await self._act(ctx, action, version.edit, notes)
             if reaction.jury:
                 await self._count(ctx, reaction.jury, version.edit)
             if reaction.writes is not None:
@@ -122,6 +132,32 @@ class Swarm:
                     written = await ctx.board.put(key, new._asdict() | {"notes": notes})
                 if not getattr(written, "yielded", False):
                     diary.confirmed[new] = None
+
+        return agent
+
+    def _join(self, join):
+        agent, diary = Agent("judge"), self._diary
+
+        @agent.on("orders/", parts=join.parts, within=join.within, rate=join.rate)
+        async def conclude(ctx: Context, value: dict, parts: dict) -> None:
+            version = Version(value["name"], value["state"])
+            made_for = tuple((name, part["version"]) for name, part in parts.items())
+            verdict = Verdict(ctx.task, version, made_for, tuple(parts.missing), parts.is_complete)
+            diary.begin(ctx.task, version.edit)
+            diary.verdicts.setdefault(verdict, diary.clock())
+            await self._look(ctx, [part["note"] for part in parts.values()])
+            await self._spend(ctx, version.edit, is_workflow=True)
+
+        return agent
+
+    def _batch(self, batch):
+        agent = Agent("mailer")
+
+        @agent.on(UNSENT, above=batch.above, within=batch.within)
+        async def flush(ctx: Context, value: int) -> None:
+            count = self._diary.sent[ctx.task] = min(value, batch.most)
+            await ctx.sleep(batch.takes_s)
+            await ctx.board.increment(UNSENT, -count)
 
         return agent
 
@@ -144,6 +180,9 @@ class Swarm:
         elif action == "count":
             await ctx.board.increment(COUNTER)
             self._diary.counted.add(notes[-1])
+        elif action == "enqueue":
+            await ctx.board.increment(UNSENT)
+            self._diary.enqueued.add(notes[-1])
         elif action == "publish":
             await ctx.publish("news", inputs)
         elif action == "vote":

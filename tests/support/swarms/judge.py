@@ -5,10 +5,11 @@ reaction r1 has written over that.
 """
 
 from collections import Counter
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-COUNTER = "stats/count"
+COUNTER, UNSENT = "stats/count", "stats/unsent"
 
 
 class Version(NamedTuple):
@@ -68,12 +69,29 @@ class Jury(NamedTuple):
     counted: tuple[str, bool, int, int]
 
 
+class JoinRule(NamedTuple):
+    parts: tuple[str, ...] | int
+    within: float
+
+
+class Verdict(NamedTuple):
+    """What a run of the join was given: each part's name, with the version that it was made for."""
+
+    task: str
+    version: Version
+    parts: tuple[tuple[str, str], ...]
+    missing: tuple[str, ...]
+    is_complete: bool
+
+
 @dataclass
 class Diary:
     rules: list[Rule]
     is_calm: bool = True
     """There was no fault, so no attempt was given up."""
     had_kill: bool = False
+    join: JoinRule | None = None
+    clock: Callable[[], float] = float
 
     # Handlers.
     begun: dict[str, str] = field(default_factory=dict)
@@ -88,6 +106,12 @@ class Diary:
     voted: set[str] = field(default_factory=set)
     asked: Counter[str] = field(default_factory=Counter)
     spent: Counter[str] = field(default_factory=Counter)
+    offered: dict[Version, float] = field(default_factory=dict)
+    """When a specialist first began to contribute to each version."""
+    contributed: dict[tuple[Version, str], float] = field(default_factory=dict)
+    verdicts: dict[Verdict, float] = field(default_factory=dict)
+    enqueued: set[str] = field(default_factory=set)
+    sent: dict[str, int] = field(default_factory=dict)
 
     # Clients.
     orders: list[Order] = field(default_factory=list)
@@ -151,7 +175,9 @@ def a_complete_chain_has_skipped_nothing(diary):
 
 
 def an_addition_supersedes_nothing(diary):
-    yield from (f"in the chain of {it.edit}" for it in diary.reports if COUNTER in it.superseded)
+    for report in diary.reports:
+        if {COUNTER, UNSENT} & set(report.superseded):
+            yield f"in the chain of {report.edit}"
 
 
 def nothing_starts_after_the_report(diary):
@@ -225,12 +251,53 @@ def the_most_answers_win(diary):
 def a_report_lists_the_runs_with_gaps(diary):
     """A run whose budget is spent may fail after its tally, and an edit may share a later run."""
     with_gaps = {it.task: it.edit for it in diary.juries if "fails" in it.heard}
+    with_gaps |= {it.task: it.version.edit for it in diary.verdicts if not it.is_complete}
     limited = {order.version.edit for order in diary.orders if order.budget}
     for report in diary.reports:
         yield from (f"{it} is listed without a gap" for it in report.incomplete - with_gaps.keys())
         if report.is_complete and report.edit not in limited:
             owed = {task for task in report.begun if with_gaps.get(task) == report.edit}
             yield from (f"{it} is not listed as incomplete" for it in owed - report.incomplete)
+
+
+def no_verdict_mixes_versions(diary):
+    for verdict in diary.verdicts:
+        if {version for _, version in verdict.parts} != {verdict.version.name}:
+            yield f"{verdict.version} was judged on {verdict.parts}"
+
+
+def the_last_version_gets_one_verdict(diary):
+    """No version gets two, and the last one is owed its verdict once it has a part."""
+    counts = Counter(verdict.version for verdict in diary.verdicts)
+    yield from (f"{it} got {count}" for it, count in counts.items() if count > 1)
+    for order in diary.last_orders():
+        value = diary.board.get(order.key)
+        last = value and Version(value["name"], value["state"])
+        if not (order.budget or counts[last]) and any(it == last for it, _ in diary.contributed):
+            yield f"{last} got none"
+
+
+def a_join_waits_for_its_parts(diary):
+    """It runs without some only when its time is up, and only without those that came too late."""
+    for verdict, began in diary.verdicts.items():
+        wanted, names = diary.join.parts, {name for name, _ in verdict.parts}
+        is_named = isinstance(wanted, tuple)
+        missing = tuple(name for name in wanted if name not in names) if is_named else ()
+        is_complete = not missing if is_named else len(names) >= wanted
+        if (verdict.missing, verdict.is_complete) != (missing, is_complete):
+            yield f"{verdict} is wrong about what it lacks"
+        due = diary.offered[verdict.version] + diary.join.within
+        if not is_complete and began < due:
+            yield f"{verdict} began {due - began} s early"
+        for (version, name), time in () if is_complete else diary.contributed.items():
+            if version == verdict.version and name not in names and time < due:
+                yield f"{verdict} lacks {name}, which came in time"
+
+
+def each_item_is_sent_once(diary):
+    sent, left = list(diary.sent.values()), diary.board.get(UNSENT, 0)
+    if left or sum(sent) != len(diary.enqueued) or min(sent, default=1) < 1:
+        yield f"{len(diary.enqueued)} items were sent as {sent}, and {left} are left"
 
 
 def a_budget_holds(diary):
@@ -262,6 +329,10 @@ RULES = (
     bills_equal_spending,
     the_most_answers_win,
     a_report_lists_the_runs_with_gaps,
+    no_verdict_mixes_versions,
+    the_last_version_gets_one_verdict,
+    a_join_waits_for_its_parts,
+    each_item_is_sent_once,
     a_budget_holds,
     erasing_takes_exactly_the_owners_tasks,
 )

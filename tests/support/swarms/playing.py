@@ -3,7 +3,7 @@
 from mesh import Refused
 from mesh.testing import LocalMesh
 from tests.support.swarms.agents import SLOW_S, Swarm
-from tests.support.swarms.judge import Diary, Order, Report, Rule, Version, judge
+from tests.support.swarms.judge import Diary, JoinRule, Order, Report, Rule, Version, judge
 from tests.support.swarms.programs import BUSY, DELETED, OWNERS, PEERS, Edit, Fault, Program
 
 WAIT_S, REST_S = 5, 1500
@@ -20,8 +20,10 @@ def play(program: Program, *, edits_at_rest=False) -> Diary:
     """With `edits_at_rest`, no edit races with the work for an earlier one of its order."""
     rules = [Rule(f"r{n}", it.selects, it.keep_state) for n, it in enumerate(program.reactions)]
     diary = Diary(rules)
+    if program.join:
+        diary.join = JoinRule(program.join.parts, program.join.within)
     agents = Swarm(program, diary).by_peer()
-    may_fail = [rule.name for rule in rules] + ["part", "reader"]
+    may_fail = [rule.name for rule in rules] + ["part", "reader", "conclude"]
     options = {"dead_letters": may_fail} if program.money else {}  # a242b26d lacks it.
     with LocalMesh(agents=agents, seed=program.seed, **options) as mesh:
         day = _Day(mesh, program, diary)
@@ -48,7 +50,9 @@ class _Day:
             self._customers[owner] = mesh.connect(PEERS[0], token=token)
         self._chains = {}
         self._fault, self._fault_ends = None, 0
-        mesh.run_until(lambda: len(mesh.client.reactions()) > len(program.reactions))
+        diary.clock = lambda: mesh.now
+        declared = len(program.reactions) + bool(program.join) + bool(program.batch)
+        mesh.run_until(lambda: len(mesh.client.reactions()) > declared)
         self._delay()
 
     def _delay(self):

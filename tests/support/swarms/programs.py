@@ -13,7 +13,7 @@ PEERS = ("peer-1", "peer-2", "peer-3")
 """The customers use the first, and faults strike the others."""
 BUSY = "busy"
 """Stands for one of those that is running a handler."""
-LATER = frozenset({"keep_state", "money", "tally"})
+LATER = frozenset({"keep_state", "money", "tally", "joins"})
 """What a search can leave out, because older releases lack it."""
 
 
@@ -28,6 +28,25 @@ class Reaction(NamedTuple):
     host: str | None = None
     jury: tuple[str, ...] = ()
     """What each of its jurors does, whose answers it counts after its actions."""
+
+
+class Join(NamedTuple):
+    """Waits for the parts of the reactions with these names, or of so many."""
+
+    parts: tuple[str, ...] | int
+    within: float
+    rate: str | None = None
+    host: str | None = None
+
+
+class Batch(NamedTuple):
+    """Sends at most `most` of the items that reactions have enqueued, in `takes_s` seconds."""
+
+    above: int
+    within: float
+    most: int = 100
+    takes_s: float = 0
+    host: str | None = None
 
 
 class Edit(NamedTuple):
@@ -60,11 +79,14 @@ class Program(NamedTuple):
     erases: str | None = None
     seed: int = 0
     voters_call: bool = False
+    join: Join | None = None
+    batch: Batch | None = None
 
 
 _hosts = st.sampled_from((None, None, *PEERS))
 _jurors = st.sampled_from(("yes", "Yes.", " YES", "no", "No.", "abstains", "fails"))
 _juries = st.just(()) | st.lists(_jurors, max_size=4).map(lambda more: (*more, "no"))
+_waits = st.sampled_from((0.5, 5, 40))
 _pauses = st.sampled_from((0, 0, 0.02, 0.3, 2, 15))
 
 
@@ -82,6 +104,31 @@ def _reactions(draw, may_keep, may_tally):
         draw(_hosts),
         draw(_juries) if may_tally else (),
     )
+
+
+def _with_action(draw, reaction, action):
+    at = draw(st.integers(0, len(reaction.actions)))
+    return reaction._replace(actions=(*reaction.actions[:at], action, *reaction.actions[at:]))
+
+
+def _with_join(draw, program):
+    """Add a join, and make some reactions its specialists. Most of those leave the order alone."""
+    reactions, names = list(program.reactions), []
+    for n, reaction in enumerate(program.reactions):
+        if n == 0 or draw(st.sampled_from((True, True, False))):
+            writes = draw(st.sampled_from((None, None, reaction.writes)))
+            reactions[n] = _with_action(draw, reaction._replace(writes=writes), "contribute")
+            names.append(f"r{n}")
+    parts = draw(st.sampled_from((tuple(names), tuple(names), len(names), 1)))
+    join = Join(parts, draw(_waits), draw(st.sampled_from((None, "1/s"))), draw(_hosts))
+    return program._replace(reactions=tuple(reactions), join=join)
+
+
+def _with_batch(draw, program):
+    reactions = tuple(_with_action(draw, each, "enqueue") for each in program.reactions)
+    sizes = st.sampled_from((1, 3, 100))
+    batch = Batch(draw(sizes), draw(_waits), draw(sizes), draw(_pauses), draw(_hosts))
+    return program._replace(reactions=reactions, batch=batch)
 
 
 @st.composite
@@ -111,7 +158,7 @@ def programs(draw, *, has_faults, without=frozenset()):
     for fault in draw(st.lists(faults, min_size=1, max_size=3)) if has_faults else ():
         script.insert(draw(st.integers(0, len(script))), fault)
     reactions = _reactions("keep_state" not in without, "tally" not in without)
-    return Program(
+    program = Program(
         tuple(draw(st.lists(reactions, min_size=1, max_size=4))),
         tuple(script),
         draw(_hosts),
@@ -121,3 +168,6 @@ def programs(draw, *, has_faults, without=frozenset()):
         seed := draw(st.integers(0, 999)),
         voters_call=seed % 2 == 1,
     )
+    for add in () if "joins" in without else (_with_join, _with_batch):
+        program = add(draw, program) if draw(st.booleans()) else program
+    return program

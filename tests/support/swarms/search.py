@@ -35,6 +35,6 @@ def source_of(program):
     """Return a script that runs a program again."""
     return (
         "from tests.support.swarms.playing import check\n"
-        "from tests.support.swarms.programs import Edit, Fault, Program, Reaction\n\n"
+        "from tests.support.swarms.programs import Batch, Edit, Fault, Join, Program, Reaction\n\n"
         f"check({program})\n"
     )
