@@ -39,6 +39,10 @@ async def spend_on_event(ctx: Context) -> None:
 async def spend_later(ctx: Context) -> None:
     await ctx.board.put("costly/later", 1)
 
+@agent.on("inbox/", parts=["opinion"], within="1h")
+async def join(ctx: Context, key: str, parts: dict) -> None:
+    await ctx.board.put("joined/" + key, parts["opinion"])
+
 @support.handler
 async def spend_turn(ctx: Context, customer: str) -> None:
     await ctx.spend(usd=1)
@@ -107,6 +111,10 @@ async def partner_reacts(ctx: Context, key: str, value: dict) -> None:
     if "seen" not in value:
         await ctx.board.put(key, value | {"seen": True})
 
+@agent.on("inbox/", where={"seen": True})
+async def partner_contributes(ctx: Context) -> None:
+    await ctx.contribute("opinion", "fine")
+
 @agent.skill
 def partner_pays(card: Annotated[str, Sensitive]) -> None: ...
 
@@ -164,6 +172,7 @@ def test_what_is_granted_works(house):
     assert [house.board.get(f"out/{it}") for it in ("1", "count")] == ["a public salary", 1]
     house.board.put("inbox/1", {})
     until(lambda: house.board.get("inbox/1") == {"seen": True}, "the write-back")
+    until(lambda: house.board.get("joined/inbox/1") == "fine", "the join of its part")
 
 
 def test_a_result_cannot_refer_to_anothers_blob(house):

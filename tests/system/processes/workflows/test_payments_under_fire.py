@@ -5,9 +5,7 @@ one is redriven. The test repeats a request only until a peer acknowledges it. A
 of all transfers shows whether anything was lost or done twice.
 """
 
-import contextlib
 import random
-import signal
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -19,15 +17,22 @@ import pytest
 
 from mesh.client import Client, MeshError
 from tests.support.agents.workflows.payments import INSTALMENTS, lines_of
-from tests.support.namespaces.lan import Host, Lan, lan
-from tests.support.namespaces.lan_mesh import all_see_all, found
+from tests.support.namespaces.faults import (
+    PATIENCE_S,
+    cut_off,
+    killed,
+    name_of,
+    paused,
+    three_hosts,
+)
+from tests.support.namespaces.lan import Host, Lan
+from tests.support.namespaces.lan_mesh import all_see_all
 from tests.support.processes.keepers import KEPT, until_copying, until_kept
-from tests.support.processes.rig import AGENTS, RUNNING, until
+from tests.support.processes.rig import AGENTS, until
 
 PLANS = ("complete", "cancel", "fail", "redrive")
 SHORT_S, LONG_S = 1.0, 12.0
 """A short fault is over before the other peers elect a new leader; a long one is not."""
-PATIENCE_S = 180.0
 RETRY_S = 0.1
 TRANSFERS_PER_WAVE = 14
 """Four orders make at least so many."""
@@ -37,49 +42,9 @@ pytestmark = [pytest.mark.slow, pytest.mark.namespaces]
 
 @pytest.fixture
 def network(tmp_path: Path) -> Iterator[Lan]:
-    with lan(tmp_path / "lan") as made, contextlib.ExitStack() as ends:
-        for name in ("anna", "bert", "carl"):
-            host = made.add(name)
-            RUNNING.append(host.mesh)
-            ends.callback(RUNNING.remove, host.mesh)
-            ends.callback(host.mesh.down)
-            ends.callback(host.stop)
-        found(made, "--agents", str(AGENTS / "workflows/payments.py"), "--agents", KEPT)
-        until(lambda: all_see_all(made), "all to see all", PATIENCE_S)
+    agents = "--agents", str(AGENTS / "workflows/payments.py"), "--agents", KEPT
+    with three_hosts(tmp_path / "lan", *agents) as made:
         yield made
-
-
-def name_of(host: Host) -> str:
-    return host.mesh.path.name
-
-
-@contextlib.contextmanager
-def killed(host: Host) -> Iterator[None]:
-    host.kill()
-    try:
-        yield
-    finally:
-        host.serve()
-
-
-@contextlib.contextmanager
-def paused(host: Host) -> Iterator[None]:
-    """Only the peer stops. Its workers go on with the transfers that they have begun."""
-    host.mesh.signal(name_of(host), signal.SIGSTOP)
-    try:
-        yield
-    finally:
-        host.mesh.signal(name_of(host), signal.SIGCONT)
-
-
-@contextlib.contextmanager
-def cut_off(host: Host) -> Iterator[None]:
-    """Clients on the host still reach its peer, which must not acknowledge what it will lose."""
-    host.pull_cable()
-    try:
-        yield
-    finally:
-        host.plug_cable()
 
 
 class Customer:
