@@ -32,20 +32,20 @@ class Keyring(Protocol):
         """The id of the peer that signs."""
 
     def sign(self, domain: str, body: bytes) -> bytes:
-        """The signature of `body` under `domain`."""
+        """Returns the signature of `body` under `domain`."""
 
     def verify(self, domain: str, author: bytes, body: bytes, signature: bytes) -> bool:
-        """Whether `author` signed `body` under `domain`. Never raises."""
+        """Returns whether `author` signed `body` under `domain`. This never raises."""
 
 
 @lru_cache(maxsize=TEXTS_LIMIT)
 def text_id(peer: bytes) -> str:
-    """A peer id as people and scripts see it: lower-case base32 without padding."""
+    """Formats a peer id for people and scripts, as lower-case base32 without padding."""
     return base64.b32encode(peer).decode().rstrip("=").lower()
 
 
 def peer_of_text(text: str) -> bytes:
-    """The peer id behind a text id.
+    """Parses a text id into a peer id.
 
     Raises:
         ValueError: it is not one.
@@ -57,12 +57,12 @@ def peer_of_text(text: str) -> bytes:
 
 
 def short_id(peer: bytes) -> str:
-    """The first eight characters of a peer's text id; for eyes, never for equality."""
+    """Returns the first eight characters of a text id, for display and never for comparing."""
     return text_id(peer[:5])
 
 
 def signed_bytes(mesh: bytes, domain: str, body: bytes) -> bytes:
-    """What a signature covers: an unambiguous encoding of domain, mesh and body."""
+    """Returns the bytes to sign: an unambiguous encoding of domain, mesh and body."""
     prefix = f"stigmesh/{domain}".encode()
     return len(prefix).to_bytes(2, "big") + prefix + mesh + hashlib.sha256(body).digest()
 
@@ -88,14 +88,14 @@ class Ed25519Keyring:
         return self._peer
 
     def sign(self, domain: str, body: bytes) -> bytes:
-        """The Ed25519 signature of `body` under `domain`; known as good from then on."""
+        """Signs `body` under `domain` with Ed25519, and remembers the signature as valid."""
         covered = signed_bytes(self._mesh, domain, body)
         signature = self._key.sign(covered)
         self._memo.add(_memo_key(self._peer, signature, covered))
         return signature
 
     def verify(self, domain: str, author: bytes, body: bytes, signature: bytes) -> bool:
-        """Whether `author` signed `body` under `domain`; memoised."""
+        """Returns whether `author` signed `body` under `domain`, and caches the answer."""
         if len(author) != PEER_ID_BYTES or len(signature) != SIGNATURE_BYTES:
             return False
         covered = signed_bytes(self._mesh, domain, body)

@@ -207,7 +207,7 @@ def steps_payload(link: bytes, entries: object) -> bytes:
 
 
 def framed(index: int, payload: bytes) -> bytes:
-    """A block as it is written: length, checksum, payload. `index` counts within its segment."""
+    """Frame a block with its length and checksum. `index` counts within its segment."""
     return _head(len(payload), zlib.crc32(payload, index)) + payload
 
 
@@ -226,7 +226,7 @@ def _head(size: int, checksum: int) -> bytes:
 
 
 def read_blocks(data: memoryview) -> Iterator[Block]:
-    """The blocks of a segment. A last one that is not whole ends it: its writer was killed.
+    """Yield a segment's blocks, up to an incomplete one that a killed writer has left.
 
     Raises:
         RecordingDamaged: this is no recording, or a block of it is damaged.
@@ -273,12 +273,12 @@ class Chain:
         self.link = link
 
     def wrote(self, records: Iterable[StepRecord]) -> None:
-        """These records are durable."""
+        """Add records that have become durable to the hash chain."""
         for record in records:
             self._parts.append(record.data)
 
     def sent(self, outward: list[Outward]) -> None:
-        """All this left. Nobody may change it afterwards."""
+        """Add output that has left the peer to the hash chain. Nobody may change it afterwards."""
         self._parts.append(outward)
 
     def close(self) -> bytes:

@@ -235,7 +235,7 @@ def _written(value: Value) -> dict[str, Any]:
 
 
 def read_value(kind: type, given: Any) -> Value:
-    """The hook by which msgspec reads a `Value`, from a file or as the bytes that a peer sent.
+    """Decodes a `Value` for msgspec, from a file or from the bytes that a peer sent.
 
     Raises:
         ValueError: it is not a value, or is beyond the limits of values.

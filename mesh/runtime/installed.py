@@ -27,17 +27,17 @@ class Requirement(msgspec.Struct, frozen=True):
 
 @lru_cache(maxsize=1)
 def installed_version() -> str:
-    """The version of the distribution; "0" where it is not installed."""
+    """Return the version of the distribution; "0" where it is not installed."""
     return version_of(DISTRIBUTION) or "0"
 
 
 def libzmq() -> tuple[str, bool]:
-    """The version of libzmq, and whether it was built with CURVE."""
+    """Return the version of libzmq, and whether it was built with CURVE."""
     return zmq.zmq_version(), bool(zmq.has("curve"))
 
 
 def requirements() -> list[Requirement]:
-    """What the distribution asks for, extras aside; empty where it is not installed."""
+    """Return the distribution's requirements without extras, or none if it is not installed."""
     found = []
     for text in requirements_of(DISTRIBUTION):
         parts = match(r"([A-Za-z0-9_.-]+)\s*>=\s*([0-9.]+)\s*(;.*)?$", text)
@@ -47,6 +47,6 @@ def requirements() -> list[Requirement]:
 
 
 def python() -> tuple[str, bool, bool]:
-    """The interpreter's version, whether it will do, and whether its assertions are on."""
+    """Return Python's version, whether it is supported, and whether assertions are on."""
     number = ".".join(str(part) for part in sys.version_info[:3])
     return number, sys.version_info >= (3, 11), __debug__

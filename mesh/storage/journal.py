@@ -249,7 +249,7 @@ class Journal:
         self._journal_bytes += len(row)
 
     def read(self) -> Iterator[bytes]:
-        """The checkpoint's records, then the journal's, in order. Exhaust it before appending.
+        """Yield the checkpoint's records, then the journal's. Read them all before appending.
 
         Raises:
             StorageCorrupt: a row is damaged or missing; names file and row.
@@ -281,7 +281,7 @@ class Journal:
             rows.close()
 
     def should_checkpoint(self, *, is_busy: bool = False) -> bool:
-        """Whether the journal has outgrown its checkpoint, so that a new one pays.
+        """Return whether the journal has outgrown its checkpoint, so that a new one pays.
 
         `is_busy`: work would wait for it, so it is put off until there is twice as much.
         """

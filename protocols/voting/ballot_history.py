@@ -64,12 +64,12 @@ class BallotHistory:
         return ballot in self._past
 
     def certificate(self, ballot: bytes) -> bytes:
-        """The certificate of a ballot; empty where there is none, or it is not known."""
+        """Return a ballot's certificate, or empty bytes if there is none or it is unknown."""
         past = self._past.get(ballot)
         return b"" if past is None or past.is_erased else past.certificate
 
     def newest(self) -> dict[bytes, Question]:
-        """Of each opener the request with the highest number."""
+        """Return each opener's request with the highest number."""
         found: dict[bytes, Past] = {}
         for past in self._past.values():
             if past.opener not in found or found[past.opener].number < past.number:
@@ -77,13 +77,13 @@ class BallotHistory:
         return {opener: past.asked for opener, past in found.items()}
 
     def last_certificates(self) -> Iterator[tuple[Question, bytes]]:
-        """What was settled, the last first."""
+        """Yield the settled questions with their certificates, newest first."""
         for past in reversed(self._past.values()):
             if past.certificate:
                 yield past.asked, past.certificate
 
     def questions(self) -> Iterator[tuple[bytes, Question]]:
-        """The ballots that have not been erased."""
+        """Return the ballots that have not been erased."""
         return ((ballot, past.asked) for ballot, past in self._past.items() if not past.is_erased)
 
     def erase(self, ballots: Iterable[bytes]) -> None:
@@ -96,11 +96,11 @@ class BallotHistory:
                 self._bytes += self._past[ballot].size - past.size
 
     def is_old(self, opener: bytes, number: int) -> bool:
-        """Whether a request that is not known here may be one that was forgotten."""
+        """Return whether a request that is not known here may be one that was forgotten."""
         return number <= self._floors.get(opener, -1)
 
     def has_room_for(self, opener: bytes) -> bool:
-        """Whether an opener's ballots can be told from forgotten ones later."""
+        """Return whether an opener's ballots can be told from forgotten ones later."""
         return opener in self._floors or len(self._floors) < OPENERS_LIMIT
 
     def add(self, asked: Question, certificate: bytes) -> None:

@@ -38,25 +38,25 @@ _decoders = {tag_of(kind).encode(): msgspec.msgpack.Decoder(kind) for kind in KI
 
 
 def read(data: bytes) -> msgspec.Struct | None:
-    """A message about ballots or the log; None for others."""
+    """Decode a message about ballots or the log, or return None for any other."""
     decoder = _decoders.get(data[2 : 2 + (data[1] & 0x1F)])
     return None if decoder is None else decoder.decode(data)
 
 
 def electors(world: World, peer: SimulatedPeer) -> tuple[bytes, ...]:
-    """Who the electors are; nobody, where nobody votes."""
+    """Return the electors, of which a mesh without votes has none."""
     roll = open_bundle(world.bundle, world.root, peer.keyring) if world.bundle else None
     return () if roll is None else roll.electors
 
 
 def seat_of(world: World, peer: SimulatedPeer) -> int:
-    """The liar's index among the electors; -1 where it is none."""
+    """Return the liar's index among the electors, or -1 if it is none."""
     found = electors(world, peer)
     return found.index(peer.peer) if peer.peer in found else -1
 
 
 def sign_vote(peer: SimulatedPeer, instance: bytes, view: int, phase: str, digest: bytes) -> bytes:
-    """The liar's own signature under a vote."""
+    """Return the liar's own signature under a vote."""
     body = encode(Vote(EPOCH, instance, view, phase, digest))
     return peer.keyring.sign(VOTE_DOMAIN, body)
 
@@ -90,11 +90,11 @@ class VotingLiar(Adversary):
     def say(
         self, world: World, peer: SimulatedPeer, to: bytes, message: msgspec.Struct
     ) -> Iterable[msgspec.Struct]:
-        """What is said instead of a message."""
+        """Return the messages to send instead of this one."""
         return (message,)
 
     def hear(self, world: World, peer: SimulatedPeer, message: msgspec.Struct) -> None:
-        """A message reached it."""
+        """Observe a message that has reached the liar."""
 
 
 class Equivocator(VotingLiar):
@@ -112,7 +112,7 @@ class Equivocator(VotingLiar):
     def say(
         self, world: World, peer: SimulatedPeer, to: bytes, message: msgspec.Struct
     ) -> Iterable[msgspec.Struct]:
-        """Another proposal for every other elector, and votes for whatever they heard."""
+        """Send every second elector another proposal, and votes for whatever each has heard."""
         peers, me = electors(world, peer), seat_of(world, peer)
         if me < 0 or to not in peers:
             return (message,)
@@ -145,7 +145,7 @@ class Equivocator(VotingLiar):
         return (changed, *(LogVote(message.height, *vote) for vote in votes))
 
     def _set(self, peer: SimulatedPeer, me: int, message: Proposal) -> bytes:
-        """The same answers with an abstention of its own beside them, or without one of them."""
+        """Return the same answers with an own abstention added, or with one of them removed."""
         lot, answers = b"", decode_set(message.payload)
         if answers is None:
             lot, answers = message.payload[:LOT_BYTES], decode_set(message.payload[LOT_BYTES:])
@@ -177,7 +177,7 @@ class Turncoat(VotingLiar):
     def say(
         self, world: World, peer: SimulatedPeer, to: bytes, message: msgspec.Struct
     ) -> Iterable[msgspec.Struct]:
-        """Another answer of its own for half of them."""
+        """Send half of the electors a different answer."""
         if not isinstance(message, AnswerShown) or message.elector != seat_of(world, peer):
             return (message,)
         peers = electors(world, peer)
@@ -198,7 +198,7 @@ class Reticent(VotingLiar):
     def say(
         self, world: World, peer: SimulatedPeer, to: bytes, message: msgspec.Struct
     ) -> Iterable[msgspec.Struct]:
-        """One in five."""
+        """Send only one in five of the consensus messages."""
         if isinstance(message, SIMPLEX) and world.faults_rng.random() < 0.8:
             world.coverage["a liar withholds a mark"] += 1
             return ()
@@ -279,7 +279,7 @@ class Plagiarist(VotingLiar):
         world.coverage["a liar replays across ballots"] += 1
 
     def _as(self, one: msgspec.Struct, other: msgspec.Struct) -> msgspec.Struct:
-        """The first as if it were said where the second was."""
+        """Return the first message as if it had been sent in the place of the second."""
         values = msgspec.structs.asdict(one)
         others = msgspec.structs.asdict(other)
         named = {key: others[key] for key in ("ballot", "height", "epoch") if key in others}

@@ -295,7 +295,7 @@ async def _followed(
 
 
 def partial_answer_of(memory: Memory) -> PartialAnswer | None:
-    """For integrations that store an answer without calling `Memory.append` in each attempt."""
+    """Returns the partial answer, for integrations that store one without `Memory.append`."""
     return memory._steps.partial  # noqa: SLF001  # It is of this module.
 
 

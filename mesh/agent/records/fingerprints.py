@@ -118,7 +118,7 @@ class Fingerprint(NamedTuple):
 
     @classmethod
     def of_text(cls, text: str) -> "Fingerprint":
-        """The fingerprint that a record has."""
+        """Parse the fingerprint that a record has."""
         function, _, rest = text.removeprefix(SENSITIVE_VALUE).partition(" ")
         digests, _, description = rest.partition(" ")
         arguments, whole, portable, python, *_ = f"{digests}+++".split("+")
@@ -126,7 +126,7 @@ class Fingerprint(NamedTuple):
         return cls(function, arguments, description, whole, is_sensitive, portable, python)
 
     def matches(self, recorded: "Fingerprint") -> bool:
-        """Whether a record is of the same step, perhaps under another Python or release."""
+        """Return whether a record is of the same step, perhaps under another Python or release."""
         if recorded.arguments in (self.arguments, self.respelt or self.arguments) and (
             self.function == recorded.function or recorded.function in (self.aliases or ())
         ):
@@ -144,7 +144,7 @@ class Fingerprint(NamedTuple):
         return self._replace(**explained) if explained else self
 
     def differs_beyond_sample(self, other: "Fingerprint") -> bool:
-        """Whether both cover their large collections in full, and these differ."""
+        """Return whether both cover their large collections in full, and those differ."""
         return bool(self.whole and other.whole) and self.whole != other.whole
 
 
@@ -200,7 +200,7 @@ def of_function(
     is_strict: bool = False,
     has_portable: bool = True,
 ) -> Fingerprint:
-    """The fingerprint of a function that is a step of `handler`.
+    """Return the fingerprint of a function that is a step of `handler`.
 
     What a local function or a lambda takes from around it counts as well: immutable values and the
     handler's own records as arguments, and its other mutable variables as part of the function.
@@ -319,7 +319,7 @@ def _of_collections(large: list[Any]) -> str:
 def _of_scalars(
     function: FunctionType, args: Sequence[Any], handler: Callable[..., Any] | None
 ) -> Fingerprint:
-    """The same fingerprint for the usual step, which captures nothing and needs no sampling."""
+    """Compute the same fingerprint faster, for a step without captures or large values."""
     code = function.__code__
     pieces = [_encoded(each) for each in args]
     if _takes_sensitive(function):
@@ -335,7 +335,7 @@ def _of_scalars(
 
 
 def of_values(essential: Any, incidental: Any = None, description: str = "") -> Fingerprint:
-    """The fingerprint of what is no function: its arguments, and the rest of what defines it."""
+    """Return the fingerprint of a step that is no function, from its arguments and the rest."""
     shown = _shown(description.encode(errors="replace"))
     digested = (
         ("function", Digested(incidental, _of_identity)),
@@ -349,7 +349,7 @@ def _of_value(value: Any) -> str:
 
 
 def of_request(verb: str, arguments: Any, description: str) -> Fingerprint:
-    """The fingerprint of a request to the peer.
+    """Return the fingerprint of a request to the peer.
 
     Durations are whole milliseconds in all of them but a query, whose timeout is in seconds. A
     history may have that as ``2`` or as ``2.0``.
@@ -362,7 +362,7 @@ def of_request(verb: str, arguments: Any, description: str) -> Fingerprint:
 
 
 def of_inputs(inputs: Mapping[str, Any]) -> Fingerprint:
-    """The fingerprint of a call. Only the callee knows which inputs are sensitive, so it has none.
+    """Return a call's fingerprint without its inputs, which the callee may deem sensitive.
 
     Its description has a short digest of each input, for `differing_inputs`.
     """
@@ -376,7 +376,7 @@ def of_inputs(inputs: Mapping[str, Any]) -> Fingerprint:
 
 
 def differing_inputs(one: Fingerprint, other: Fingerprint) -> list[str]:
-    """The names of the inputs in which two calls differ, as far as that is known."""
+    """Return the names of the inputs in which two calls differ, as far as that is known."""
     parts = {*one.description.split()} ^ {*other.description.split()}
     return sorted({part.rpartition(":")[0] for part in parts})
 
@@ -398,7 +398,7 @@ def _shown(data: bytes) -> str:
 
 
 def _name_of(function: Any, handler: Callable[..., Any] | None = None) -> str:
-    """A function's name, with its module where that is not the handler's own."""
+    """Return a function's name, with its module where that is not the handler's own."""
     named = function if hasattr(function, "__qualname__") else type(function)
     name = str(named.__qualname__).rpartition("<locals>.")[2]
     module = _module_of(named)
@@ -423,7 +423,7 @@ def _is_standard(named: Any) -> bool:
 
 @lru_cache(CODES_REMEMBERED)
 def _is_shadowed(package: str) -> bool:
-    """Whether an agent's file has taken the name of a standard module, such as ``mailbox``."""
+    """Return whether an agent's file hides a standard module, such as ``mailbox``."""
     file = getattr(sys.modules.get(package), "__file__", None) or ""
     return file.endswith(".py") and not Path(file).is_relative_to(Path(inspect.__file__).parent)
 
@@ -440,7 +440,7 @@ def _module_of(named: Any) -> str:
 
 
 def _may_move(named: Any) -> bool:
-    """Whether another Python or release may have a function or a class in another module."""
+    """Return whether another Python or release may have a function or a class in another module."""
     package = _package_of(named)
     if package == "mesh":
         return not _recorded_module(named)
@@ -448,7 +448,7 @@ def _may_move(named: Any) -> bool:
 
 
 def _is_global(function: Any) -> TypeGuard[FunctionType]:
-    """Whether it is a named function without attributes that no other function has made."""
+    """Return whether a function is named, has no attributes, and is no other's closure."""
     return (
         type(function) is FunctionType
         and "<" not in function.__code__.co_qualname
@@ -460,7 +460,7 @@ def _is_global(function: Any) -> TypeGuard[FunctionType]:
 def _captured(
     function: FunctionType, handler: Callable[..., Any] | None
 ) -> tuple[dict[str, Any], dict[str, Any]]:
-    """The immutable and the mutable values that a function was made with by this attempt."""
+    """Return the immutable and the mutable values that a function captured in this attempt."""
     code = function.__code__
     scope = code.co_qualname.rpartition(".<locals>.")[0]
     outer = getattr(inspect.unwrap(handler), "__code__", None) if handler else None
@@ -489,13 +489,13 @@ def _captured(
 
 
 def _is_running(name: str) -> bool:
-    """Whether the function of this qualified name is among those that ask for the step."""
+    """Return whether a function of this qualified name is among the step's callers."""
     frames = islice(traceback.walk_stack(inspect.currentframe()), FRAMES_LIMIT)
     return any(frame.f_code.co_qualname == name for frame, _ in frames)
 
 
 def _is_shared(value: Any, handler: Callable[..., Any] | None) -> bool:
-    """Whether a value is a global variable of a handler, or one that it has captured."""
+    """Return whether a value is a global variable of a handler, or one that it has captured."""
     function = inspect.unwrap(handler) if handler else None
     if not isinstance(function, FunctionType):
         return False
@@ -549,7 +549,7 @@ def _is_large(value: Any) -> bool:
 
 
 def _sample(value: Any) -> Any:
-    """What stands for a collection that is too large to be encoded for every step."""
+    """Return a sample of a collection that is too large to encode for every step."""
     if not _is_large(value):
         return value
     every = len(value) // SAMPLE_SIZE
@@ -567,7 +567,7 @@ def _encoded(value: Any) -> bytes:
 
 
 def _stand_in(value: Any) -> Any:
-    """What stands for a value that JSON has no form for."""
+    """Return a substitute for a value that JSON cannot represent."""
     kind = type(value)
     if hasattr(kind, "model_fields"):
         fields = kind.model_fields
@@ -596,7 +596,7 @@ def _stand_in(value: Any) -> Any:
 
 
 def _attributes(value: Any) -> dict[str, Any]:
-    """The attributes of an ordinary object that holds nothing but immutable values."""
+    """Return the attributes of an ordinary object that holds nothing but immutable values."""
     found = _fields(value)
     if found and _is_standard(type(value)) and _leaves_out(is_unpredictable=_is_opaque(value)):
         if _is_opaque(value):
@@ -607,7 +607,7 @@ def _attributes(value: Any) -> dict[str, Any]:
 
 
 def _loose(values: Iterable[Any]) -> list[dict[str, Any]]:
-    """The attributes of the values that count by their type, and may be records all the same.
+    """Return the attributes of values that count only by their type, but may be records.
 
     Such an object may as well be a client with a counter, so a difference here is a warning.
     """
@@ -641,7 +641,7 @@ def _masked(value: Any) -> str:
 
 
 def _simplified(value: Any, above: tuple[int, ...]) -> Any:
-    """A value as lists and texts, piece by piece."""
+    """Convert a value to lists and texts, recursively."""
     if id(value) in above or len(above) > DEPTH_LIMIT:
         return "…"
     above = (*above, id(value))

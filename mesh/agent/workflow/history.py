@@ -147,27 +147,27 @@ class History:
         return [step.place for step in new]
 
     def was_begun(self, place: str) -> bool:
-        """Whether an earlier attempt began a step at a place, or below it."""
+        """Return whether an earlier attempt began a step at a place, or below it."""
         return place in self._begun
 
     def start_task(self, place: str) -> None:
-        """This attempt starts the task whose branch has this place."""
+        """Note that this attempt starts the task whose branch has this place."""
         self._unstarted_tasks.get(place.rpartition("+")[0], set()).discard(place)
 
     def has_started(self, task: str) -> bool:
-        """Whether this attempt has started a task that has records."""
+        """Return whether this attempt has started a task that has records."""
         return task not in self._unstarted_tasks.get(task.rpartition("+")[0], ())
 
     def position(self, place: str) -> int:
-        """The position of a step's end, where an open step comes after all others."""
+        """Return the position of a step's end, where an open step comes after all others."""
         return self.positions.get(place, len(self.positions))
 
     def has_task_after(self, place: str) -> bool:
-        """Whether an earlier attempt started a task after a step, and this one has not yet."""
+        """Return whether an earlier attempt, but not yet this one, started a task after a step."""
         return bool(self._unstarted_tasks.get(place))
 
     def next_unread(self, released: int) -> str:
-        """The place of the first record after a position that is yet to be asked for, or ""."""
+        """Return the place of the first unrequested record after a position, or ""."""
 
         def is_due(place: str) -> bool:
             return self.position(place) >= released and not self.steps[place].is_withdrawn
@@ -178,7 +178,7 @@ class History:
         return min(filter(None, firsts), key=self.position, default="")
 
     def next_step_of_a_task(self, released: int) -> str:
-        """The place of the first step after a position that a task has yet to ask for, or ""."""
+        """Return the first place after a position that a task has yet to ask for, or ""."""
         ends = self._steps_of_tasks
         while ends and (ends[0] not in self._unread or self.position(ends[0]) < released):
             ends.popleft()
@@ -202,7 +202,7 @@ class History:
     # Comparing.
 
     def label(self, request: Request) -> None:
-        """The code asks for a step by a name or a key, which may be used already.
+        """Note that the code asks for a step by a name or a key, which may already be in use.
 
         Raises:
             Refused: that stands for another step of this run.
@@ -222,7 +222,7 @@ class History:
         )
 
     def claim(self, request: Request, released: int = -1) -> KeptStep | None:
-        """The record for a step, open or ended; None where it has none.
+        """Return the record for a step, open or ended, or None if it has none.
 
         Args:
             request: what the code asks for.
@@ -256,7 +256,7 @@ class History:
         return not step.is_withdrawn and self.positions.get(step.place, position) < position
 
     def skip(self, places: Iterable[str]) -> None:
-        """These records are accounted for, though no step takes them."""
+        """Mark records as accounted for, although no step takes them."""
         for place in places:
             self._unread.pop(place, None)
 
@@ -312,14 +312,14 @@ class History:
             raise self._elsewhere(request, other)
 
     def _place_of(self, request: Request) -> str | None:
-        """Where a record stands that was made for the same thing; an unread one, if any."""
+        """Return the place of a record for the same request, preferring an unread one."""
         if self._places is None:
             steps = [*self.steps.values(), *map(self.steps.__getitem__, self._unread)]
             self._places = {_request_of(each).identity: each.place for each in steps}
         return self._places.get(request.identity)
 
     def unread(self) -> str:
-        """What is on record and was not asked for, as a difference; empty where there is none."""
+        """Describe the records that the code has not asked for, or return "" if there are none."""
         unread = [self.steps[place] for place in self._unread]
         unread = [step for step in unread if not (step.is_withdrawn or step.label == TASK_END)]
         if not unread:
@@ -351,7 +351,7 @@ class History:
             self.differs(difference)
 
     def open_calls(self) -> Iterator[str]:
-        """The places of the children that have not ended."""
+        """Return the places of the children that have not ended."""
         return (
             each.place for each in self.steps.values() if (each.kind, each.state) == (CALL, OPEN)
         )
@@ -380,7 +380,7 @@ class History:
         )
 
     def changed(self, difference: str) -> WorkflowChanged:
-        """The error for a difference, with what to do about it."""
+        """Return the error for a difference, with what to do about it."""
         return WorkflowChanged(
             f"{difference}. If the code has changed, restore the old code, give the new code "
             f"another version, and run `mesh redrive {self._task}`. Otherwise the handler depends "
@@ -407,7 +407,7 @@ def _contrast(first: Request, second: Request) -> str:
 
 
 def _detail(first: Request, second: Request) -> str:
-    """What tells the second request from the first, where their descriptions do not."""
+    """Describe how two requests differ, if their descriptions do not show it."""
     one, other = first.fingerprint, second.fingerprint
     if one[:2] == other[:2] and one.differs_beyond_sample(other):
         return " with other items in a large collection"

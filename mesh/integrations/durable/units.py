@@ -269,7 +269,7 @@ def kept_stream(
 async def _requested(
     label: str, identity: str, details: str, body: Body, amend: Amend | None = None
 ) -> tuple[KeptStep, Exception | None]:
-    """As `_ended`, for a model request, whose rejected answers are skipped."""
+    """Does what `_ended` does for a model request, and skips its rejected answers."""
     _, step_runner = workflow()
     branch, answers = step_runner.branch, current_answers()
 
@@ -298,7 +298,7 @@ def _recorded(own: Branch, label: str) -> KeptStep | None:
 async def _ended(
     own: Branch, label: str, body: Body, *, keeps_errors: bool, amend: Amend | None = None
 ) -> tuple[KeptStep, Exception | None]:
-    """The step that ends a unit, and the error if `body` raised one just now."""
+    """Returns the step that ends a unit, and the error if `body` raised one just now."""
     _, step_runner = workflow()
     place, watch = f"{own.place}0", current_watch()
     with step_runner.in_lane(lambda: own):

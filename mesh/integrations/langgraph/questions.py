@@ -123,7 +123,7 @@ def is_refusal(answer: object) -> bool:
 
 
 def _allowed_decisions(value: Any) -> list[list[str]]:
-    """For a request of LangChain's `HumanInTheLoopMiddleware`, what may be decided on each call."""
+    """Lists the allowed decisions on each call in a `HumanInTheLoopMiddleware` request."""
     match value:
         case {"action_requests": list(calls), "review_configs": list(reviews)}:
             allowed = [each.get("allowed_decisions") for each in reviews if isinstance(each, dict)]

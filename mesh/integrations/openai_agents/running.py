@@ -183,7 +183,7 @@ async def _run(
 
 
 def _is_tool(label: str) -> bool:
-    """Whether a step is a tool call, going by its label."""
+    """Returns whether a step is a tool call, going by its label."""
     is_function_tool = label not in (FAILURE, RETRY) and re.fullmatch(r"[\w-]+", label) is not None
     return is_function_tool or label.rpartition(".")[2] in ACTING
 

@@ -134,7 +134,7 @@ def _output_types(tool: FunctionTool, context: ToolContext[Any]) -> Iterator[tup
 
 
 def _added(after: Any, before: Any) -> Any:
-    """The difference between two dumps of a usage."""
+    """Return the difference between two dumps of a usage."""
     if isinstance(after, dict):
         return {name: _added(each, (before or {}).get(name)) for name, each in after.items()}
     if isinstance(after, list):

@@ -372,7 +372,7 @@ LOG: ContextVar[Log | None] = ContextVar("mesh_checkpoints", default=None)
 
 
 def is_on_loop() -> bool:
-    """Whether this thread runs a loop, and so may not wait."""
+    """Returns whether this thread runs a loop, and so may not wait."""
     try:
         asyncio.get_running_loop()
     except RuntimeError:

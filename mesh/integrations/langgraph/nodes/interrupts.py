@@ -216,7 +216,7 @@ INTERRUPTS: ContextVar[Interrupts | None] = ContextVar("mesh_interrupts", defaul
 
 
 def running_interrupts() -> Interrupts | None:
-    """The interrupts of the run, if the current node belongs to a durable graph."""
+    """Returns the interrupts of the run, if the current node belongs to a durable graph."""
     interrupts = INTERRUPTS.get()
     return interrupts if interrupts is not None and interrupts.nodes.is_current() else None
 

@@ -59,7 +59,7 @@ class _Call:
 
     @contextmanager
     def running(self, node: ToolNode) -> Iterator[Callable[[Any], None]]:
-        """The tool runs within this block, which gets the function that shows its output."""
+        """Run the tool within this block, and yield the function that shows its output."""
         current_answers().settle(self._nodes.lane())
         if not self._log.has_shared_lanes:
             self._nodes.open_lane(self._node, self.id)
