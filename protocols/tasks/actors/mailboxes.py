@@ -61,6 +61,7 @@ from protocols.tasks.state.task import (
     EXPIRED,
     FAILED,
     FINISHED,
+    INTERRUPTED,
     UNFINISHED,
     WAITING,
     Task,
@@ -176,7 +177,7 @@ class Mailboxes(Part):
             older = self._load(task_id, task, now)
             # Nobody would send the event of a delivery again.
             if older is not None and older.state in UNFINISHED and older.bounds.event is None:
-                self._attempts.stop(older, CANCELLED, "Interrupted", text, now)
+                self._attempts.stop(older, CANCELLED, INTERRUPTED, text, now)
         actor.interrupter = task.id
 
     def acquire(self, task: Task, now: Now) -> bool:

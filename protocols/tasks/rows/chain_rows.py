@@ -45,6 +45,7 @@ from protocols.tasks.state.task import (
     CANCELLED,
     DONE,
     FINISHED,
+    INTERRUPTED,
     SUPERSEDED,
     TOLD_TO_STOP,
     UNFINISHED,
@@ -375,7 +376,9 @@ class ChainRows:
 
     def note_child(self, child: Task) -> None:
         """List a child that has failed, whatever its caller makes of that, until it is redriven."""
-        has_failed = child.state in FINISHED and child.state not in (DONE, CANCELLED)
+        # A cancel is its caller's doing, unless a newer call has interrupted the turn.
+        is_unwanted = child.state == CANCELLED and child.error_kind != INTERRUPTED
+        has_failed = child.state in FINISHED and child.state != DONE and not is_unwanted
         for chain in chains_in(child.envelope.cause) if has_failed or child.redriven_wall else ():
             if self.get(chain) is not None:
                 row = _key(DETAILS, chain) + NOTICES + CHILD + child.id.encode()

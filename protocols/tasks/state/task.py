@@ -53,6 +53,8 @@ CANCELLED = "cancelled"
 EXPIRED = "expired"
 TOLD_TO_STOP = ("cancelled", "timeout")
 """The statuses of attempts whose handlers may still be running."""
+INTERRUPTED = "Interrupted"
+"""The kind of error of an actor's turn that a newer call has cancelled."""
 SUPERSEDED = "Superseded"
 """The error of a reaction's task that was cancelled because its entry had changed."""
 TAKER = b""

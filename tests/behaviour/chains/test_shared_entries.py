@@ -107,3 +107,24 @@ def test_a_failed_child_is_named_although_its_caller_has_gone_on():
         report = mesh.client.board.post({"claims/1": 1}).wait()
     assert (report.is_complete, report.failed) == (True, [])
     assert [each.name for each in report.failed_children] == ["price"]
+
+
+def test_a_submitted_turn_that_was_interrupted_is_named():
+    agent = Agent("chats")
+
+    @agent.actor("chat", key="name").handler(busy="interrupt")
+    async def reply(ctx: Context, name: str) -> None:
+        await ctx.sleep(10)
+
+    @agent.on("said/")
+    async def forward(ctx: Context) -> None:
+        await ctx.submit(reply, name="ada")
+
+    with LocalMesh(agents=agent, seed=1) as mesh:
+        first = mesh.client.board.post({"said/1": 1})
+        mesh.run(5)
+        second = mesh.client.board.post({"said/2": 1})
+        reports = first.wait(), second.wait()
+    assert [report.state for report in reports] == ["done", "done"]
+    named = [[(it.name, it.kind) for it in report.failed_children] for report in reports]
+    assert named == [[("reply", "Interrupted")], []]
