@@ -1,6 +1,6 @@
 """What peers ask and tell each other about posted chains. See docs/design/reactions.md."""
 
-from typing import Annotated, Final, Literal
+from typing import Annotated, Final, Literal, NamedTuple
 
 import msgspec
 
@@ -20,6 +20,7 @@ POSTED_LIMIT = 4096
 NOTICES_LIMIT = 1024
 """How many missed entries and failed children one partition lists, and how many incomplete runs."""
 INCOMPLETE_RUNS = "protocols.tasks.chain_messages.ChainLists:incomplete"
+FOLLOW_CALLS = "chains.follow-calls"
 RUNNING: Final = "running"
 DONE: Final = "done"
 FAILED: Final = "failed"
@@ -222,6 +223,27 @@ class AddWrites(msgspec.Struct, frozen=True, array_like=True, tag="chains.writes
     chain: Digest
     vector: Writes
     keys: Annotated[tuple[TargetName, ...], msgspec.Meta(max_length=POSTED_LIMIT)] = ()
+
+
+class FollowCalls(msgspec.Struct, frozen=True, array_like=True, tag=FOLLOW_CALLS):
+    """Clears the failures of some calls, and asks which others have shared a task's failure."""
+
+    chain: Digest
+    cleared: Annotated[tuple[NameField, ...], msgspec.Meta(max_length=FAILED_LIMIT)] = ()
+
+
+class FailedCall(NamedTuple):
+    """A stand-in, the task whose failure it has taken, and when it did so."""
+
+    stand_in: NameField
+    task: NameField
+    failed_wall_ns: CountField
+
+
+class FailedCalls(msgspec.Struct, frozen=True, array_like=True):
+    """The answer to `FollowCalls`, from among the failures that a report would list."""
+
+    calls: Annotated[tuple[FailedCall, ...], msgspec.Meta(max_length=FAILED_LIMIT)] = ()
 
 
 class ListChainTasks(msgspec.Struct, frozen=True, array_like=True, tag="chains.tasks"):

@@ -438,6 +438,8 @@ class TaskView(msgspec.Struct, frozen=True):
     """The person and the token that started its run, if a token did."""
     called_by: str = ""
     """For an actor's turn that a handler has called, the stand-in in that handler's run."""
+    read_by: str = ""
+    """The turn that has read this call by steering. Only a lookup has it."""
     inside: tuple[str, str] | None = None
     """`actor`, or for a principal's task that of the nearest turn above it."""
     unread: int = 0

@@ -41,6 +41,7 @@ from protocols.tasks.actors.cleaning import Cleaning
 from protocols.tasks.actors.memory import Memory
 from protocols.tasks.bounds import Address, Turn
 from protocols.tasks.causes import chains_in
+from protocols.tasks.chain_messages import FOLLOW_CALLS
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.lifecycle.addressing import chain_below
 from protocols.tasks.lifecycle.attempts import Attempts
@@ -450,7 +451,9 @@ class Mailboxes(Part):
         return not left
 
     def note_failed_with(self, turn: Task, call: Task, stand_ins: Sequence[str]) -> None:
-        """Note who shares a turn's failure, so that posted chains hear of a successful redrive."""
+        """Note who shares a turn's failure, until reports can look that up (`FOLLOW_CALLS`)."""
+        if self._store.version.allows(FOLLOW_CALLS):
+            return
         if turn.state != DONE and chains_in(turn.envelope.cause):
             more = [(each, call.id) for each in stand_ins if each != turn.turn.payer]
             known = tuple(dict.fromkeys((*turn.turn.failed_with, *more)))

@@ -31,6 +31,8 @@ from protocols.tasks.chain_messages import (
     ChainsWanted,
     ChainTasks,
     Copy,
+    FailedCalls,
+    FollowCalls,
     ForgetChain,
     ListChainTasks,
     ListOwnedChains,
@@ -255,6 +257,10 @@ class ChainAnswers:
             written = [("entry", key) for key in request.keys]
             led.chains.note_writes(request.chain, request.vector, written, POSTED_LIMIT)
         return ChainTasks()
+
+    def follow_calls(self, led: Partition, request: FollowCalls) -> FailedCalls:
+        """Answer a `FollowCalls`."""
+        return FailedCalls(self._open_work.failed_calls(led, request.chain, request.cleared))
 
     def list_tasks(self, led: Partition, request: ListChainTasks) -> ChainTasks:
         """Answer a `ListChainTasks`."""

@@ -23,9 +23,12 @@ so its peer tells the home partition of each write before it acknowledges it.
 
 A task that becomes a dead letter is listed as failed until it is redriven, and so is a child that
 fails after its caller has ended. An actor's turn is listed by the partition of its stand-in, until
-a redrive has completed it. The bill is the sum of the partitions' totals in the ledger. After a
-decision, each elector cancels its voter if that is still at work. Voters are left out of the count
-of tasks, because only the slower ones reach a partition.
+a redrive has completed it. A task tells only the caller that has started it of a redrive, so the
+peer that gives a report looks up the tasks that failed calls have joined.
+
+The bill is the sum of the partitions' totals in the ledger. After a decision, each elector cancels
+its voter if that is still at work. Voters are left out of the count of tasks, because only the
+slower ones reach a partition.
 
 An elector that is away cancels nothing, so a voter's task or call that waits for such a peer is
 closed. That is safe while the vote is open too, because the task that has asked for it is open.
@@ -41,7 +44,7 @@ from mesh.topic_format import BOARD_TOPIC
 from protocols.machine import Now
 from protocols.tasks.actors.channels import Channels
 from protocols.tasks.causes import chains_in
-from protocols.tasks.chain_messages import FAILED_LIMIT, HOLDS_LIMIT, ChainPending
+from protocols.tasks.chain_messages import FAILED_LIMIT, HOLDS_LIMIT, ChainPending, FailedCall
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.limits.scopes import scope_of, terms_now
 from protocols.tasks.messages import CALL, REST
@@ -123,9 +126,7 @@ class OpenWork:
         It waits for one that is open, and no longer lists one that has succeeded or was superseded.
         """
         for name, _ in led.chains.page(chain, FAILURES, FAILED_LIMIT):
-            task = self._store.tasks.get(name.decode())
-            if task is None and (peeked := peek(led, name.decode())):
-                task = peeked.task
+            task = self._stored(led, name.decode())
             if task is None or chain in chains_in(task.envelope.cause):
                 continue
             if task.state in UNFINISHED:
@@ -133,6 +134,25 @@ class OpenWork:
             if task.state == DONE or task.error_kind == SUPERSEDED:
                 self._partitions.change(led.number).chains.set_failure(chain, task.id, None)
         return []
+
+    def failed_calls(
+        self, led: Partition, chain: bytes, cleared: tuple[str, ...]
+    ) -> tuple[FailedCall, ...]:
+        """Clear some calls, and return the others that have failed with a turn of another run."""
+        calls = []
+        for name, _ in led.chains.page(chain, FAILURES, FAILED_LIMIT):
+            task = self._stored(led, name.decode())
+            if task is None or not _may_have_joined(task):
+                continue
+            if task.id in cleared:
+                self._partitions.change(led.number).chains.clear_failure(task)
+            else:
+                calls.append(FailedCall(task.id, task.envelope.stands_for, task.settled_wall))
+        return tuple(calls)
+
+    def _stored(self, led: Partition, task_id: str) -> Task | None:
+        task = self._store.tasks.get(task_id)
+        return peeked.task if task is None and (peeked := peek(led, task_id)) else task
 
     def _item(
         self, led: Partition, chain: bytes, kind: str, name: bytes, value: bytes, now: Now
@@ -222,6 +242,12 @@ class OpenWork:
                 pending = ChainPending("event", subscription.name, name, why[:TEXT_LIMIT])
                 item = Item(kind, pending, need)
         return item
+
+
+def _may_have_joined(task: Task) -> bool:
+    """Return whether a task is a stand-in that may have ended as another caller's turn has."""
+    turn = task.bounds.turn
+    return turn is not None and task.turn.has_turn and bool(task.key or turn.busy == "steer")
 
 
 def _pending(task: Task, why: str) -> ChainPending:

@@ -20,6 +20,7 @@ from protocols.tasks.actors import administration
 from protocols.tasks.actors.cleaning import Cleaning
 from protocols.tasks.chain_messages import (
     AddWrites,
+    FollowCalls,
     ForgetChain,
     ListChainTasks,
     ListOwnedChains,
@@ -108,6 +109,7 @@ Request = (
     | JoinRequest
     | PostChain
     | AddWrites
+    | FollowCalls
     | ListChainTasks
     | ListOwnedChains
     | ForgetChain
@@ -242,6 +244,8 @@ class PartitionHandlers:
                 return self._chains.post(partition, request, now)
             case AddWrites():
                 return self._chains.add_writes(partition, request)
+            case FollowCalls():
+                return self._chains.follow_calls(partition, request)
             case ListChainTasks():
                 return self._chains.list_tasks(partition, request)
             case ListOwnedChains():

@@ -134,6 +134,7 @@ class Queries:
             children=children,
             input=bytes(task.input) if has_input else b"",
             redrive_objection=own_objection(task, self._reader_of(task)),
+            read_by=task.turn.joined,
             requires=task.envelope.requires,
             bid_limits=task.envelope.bid_limits,
             worth=task.envelope.worth,

@@ -393,9 +393,10 @@ class ChainRows:
                 self._rows.changes[row] = encode(_gap_of(task))
 
     def clear_failure(self, stand_in: Task) -> None:
-        """Stop listing a stand-in as failed, because a redrive has completed its turn."""
+        """Stop listing a stand-in as failed, because a redrive has completed its task."""
         for chain in chains_in(stand_in.envelope.cause):
             self.set_failure(chain, stand_in.id, None)
+            self._rows.changes[detail_key(chain, NOTICES + CHILD + stand_in.id.encode())] = None
 
     def await_delivery(self, turn: Task, stand_in: str, ticket: int) -> None:
         """Keep a turn's chains open until a message to its stand-in has left the channel."""

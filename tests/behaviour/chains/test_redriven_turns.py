@@ -6,6 +6,8 @@ from mesh import Agent, Context
 from mesh.testing import LocalMesh
 from protocols.tasks.actors import mailboxes
 from protocols.tasks.actors.calls import CALLERS_LIMIT
+from protocols.tasks.chain_messages import FOLLOW_CALLS
+from protocols.versions import INTRODUCED, NEWEST_VERSION
 
 
 @pytest.fixture
@@ -124,8 +126,25 @@ def test_callers_go_on_after_the_turn_that_read_their_calls_has_succeeded(world,
     assert report.spent["usd"] == state["paid"]
 
 
-def test_steered_calls_beyond_the_limit_stay_failed_until_they_are_redriven(world, monkeypatch):
+def test_a_redrive_clears_the_calls_that_had_joined_a_turn_of_no_chain(world):
     mesh, state = world
+    state["takes_s"] = 20
+    task = mesh.client.options(key="ada").submit("bill", tenant="ada").id
+    chain = mesh.client.board.post({f"keyed/{number}": "ada" for number in range(5)})
+    assert [each.task for each in chain.wait().failed] == [task] * 5
+    mesh.client.redrive(task)
+    mesh.run(300)
+    assert len(chain.wait().failed) == 5
+    state["is_down"] = False
+    mesh.client.redrive(task)
+    mesh.run(30)
+    report = chain.status()
+    assert (report.state, report.failed, report.failed_children) == ("done", [], [])
+
+
+def test_an_older_mesh_leaves_steered_calls_beyond_the_limit_failed(world, monkeypatch):
+    mesh, state = world
+    monkeypatch.setitem(INTRODUCED, FOLLOW_CALLS, NEWEST_VERSION + 1)
     monkeypatch.setattr(mailboxes, "FAILED_WITH_LIMIT", 2)
     chain = mesh.client.board.post({f"steered/{number}": "ada" for number in range(5)})
     calls = [each.task for each in chain.wait().failed]

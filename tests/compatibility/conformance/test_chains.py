@@ -44,6 +44,8 @@ FROZEN = (
     (chains.ChainTasks(("t",)), [["t"]]),
     (chains.ListOwnedChains("o", ID), ["chains.owned", "o", ID]),
     (chains.OwnedChains((ID,), KEY), [[ID], KEY]),
+    (chains.FollowCalls(ID, ("s",)), ["chains.follow-calls", ID, ["s"]]),
+    (chains.FailedCalls((chains.FailedCall("s", "t", 7),)), [[["s", "t", 7]]]),
     (chains.ForgetChain(ID), ["chains.forget", ID]),
     (chains.AddWrites(ID, b"v", ("a/1",)), ["chains.writes", ID, b"v", ["a/1"]]),
 )

@@ -41,6 +41,7 @@ from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.data import legacy
 from mesh.runtime.local_server.data.board import BoardService
 from mesh.runtime.local_server.data.board_gate import BoardGate
+from mesh.runtime.local_server.data.joined_calls import JoinedCalls
 from mesh.runtime.local_server.data.registers import RegisterService
 from mesh.runtime.local_server.data.unselected_posts import why_unselected
 from mesh.runtime.local_server.leaders import LeaderClient
@@ -76,7 +77,7 @@ from protocols.tasks.chain_messages import (
     home_of,
 )
 from protocols.tasks.commands import AwaitChain, ListTasks
-from protocols.tasks.events import ChainReported, TasksListed
+from protocols.tasks.events import ChainReported, TaskLookedUp, TasksListed
 from protocols.tasks.messages import Selection
 from protocols.tasks.reactions.kept_states import EXPIRY
 from protocols.wire import NameField, encode
@@ -145,7 +146,7 @@ class _Seen(msgspec.Struct, forbid_unknown_fields=True):
 class ChainService:
     """Answers what clients and handlers ask about chains."""
 
-    hears = (ChainReported, TasksListed)
+    hears = (ChainReported, TasksListed, TaskLookedUp)
 
     def __init__(
         self,
@@ -167,6 +168,7 @@ class ChainService:
         self._waits = waits
         self._reports = PendingRequests[ChainView](driver, waits)
         self._lists = PendingRequests[TasksListed](driver, waits, FIRST_REQUEST)
+        self._joined = JoinedCalls(driver, leaders, waits)
 
     def verbs(self) -> dict[str, Callable[[Any], Any]]:
         """Return the verbs of this service."""
@@ -183,6 +185,8 @@ class ChainService:
             self._reports.answer(event.request, event.report)
         elif isinstance(event, TasksListed):
             self._lists.answer(event.request, event)
+        elif isinstance(event, TaskLookedUp):
+            self._joined.lookups.answer(event.request, event)
 
     async def post(self, arguments: Any) -> dict[str, Any]:
         """Answer ``chain.post``, once the entries and the chain's row are stored."""
@@ -267,6 +271,8 @@ class ChainService:
             view = await self._view(asked.chain, wait_ms, asked.owner, cancel_by)
             left_ms = max(0, (ends - self._waits.time()) * 1000)
             if view.state == "running" and left_ms >= 1:
+                continue
+            if view.state == "failed" and await self._joined.clear(view.chain):
                 continue
             is_here = await self._board.vectors.reach(view.vector)
             if not is_here and view.state == "done":
