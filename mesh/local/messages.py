@@ -554,6 +554,8 @@ class JobEnd(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """If it has a cause, what it wrote to, as ``("entry", key)`` and ``("topic", name)``."""
     more_written: tuple[tuple[str, str], ...] = ()
     """What `written` leaves out, because it is full or the attempt was stopped."""
+    written_parts: dict[str, tuple[int, ...]] = {}
+    """For those entries that it has not just written as a whole, see `mesh.written_parts`."""
     has_written: bool = False
     """A plain handler has failed after it asked for a write or an event."""
     subtracted: int = 0

@@ -1,12 +1,13 @@
 """The versions of single keys, by which reactions tell new states from old ones."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from hashlib import blake2b
 from heapq import nlargest
 
 import msgspec
 from msgspec.structs import replace
 
+from mesh.written_parts import REMOVED, WHOLE, part_of_field
 from protocols.blackboard.commands import Edit
 from protocols.blackboard.keys import COUNTER, LOG, MAP, PHEROMONE, REGISTER, WHOLE_VALUES, full_key
 from protocols.blackboard.log.ops import EARLIER_TURNS_LIMIT, Op, OrderedOp, cause_of
@@ -150,14 +151,29 @@ class KeyVersions:
         return not (version.digest or is_own_delete)
 
     def is_superseded(
-        self, key: str, is_own: Callable[[bytes], bool], since_ms: int, wall_ms: int
-    ) -> bool:
+        self, key: str, is_own: Callable[[bytes], bool], parts: Collection[int], since_ms: int,
+        wall_ms: int,
+    ) -> bool:  # fmt: skip
         """Return whether others have replaced or deleted what some work has written since a time.
 
-        `is_own` knows the causes of that work. An addition replaces nothing, although its op may
-        take the place of the work's own.
+        `is_own` knows the causes of that work, and `parts` are what it has written of the key. An
+        addition replaces nothing, although its op may take the place of the work's own.
         """
         version, ops = self._read(key, Extent(), wall_ms)
+        fields = {part & ~REMOVED for part in parts if part != WHOLE | REMOVED}
+        # Tombstones are soon collected, so only the parts tell whose removal has left a gap.
+        lasting = {it for it in fields if not (it | REMOVED in parts or WHOLE | REMOVED in parts)}
+        if parts and not ops:
+            return bool(lasting)
+        if fields and WHOLE not in fields and all(op.type == MAP for op in ops):
+            cells: dict[int, list[Op]] = {part: [] for part in fields}
+            for op in ops:
+                cells.get(part_of_field(op.field), []).append(op)
+            read_ms = wall_ms + self._clock.ahead_ms
+            return any(
+                not is_own(cause_of(last)) if (last := deciding(cell, read_ms)) else part in lasting
+                for part, cell in cells.items()
+            )
         if not version.merges:
             return not is_own(version.cause)
         for op in sorted(ops, key=lambda op: (op.stamp, op.dot), reverse=True):

@@ -5,6 +5,7 @@ from typing import Annotated, Final, Literal, NamedTuple
 import msgspec
 
 from mesh.limits import LISTED_WRITES_LIMIT
+from mesh.written_parts import PARTS_LIMIT
 from protocols.tasks.bounds import NOTHING, Amounts
 from protocols.wire import CountField, Message, NameField, TextField
 
@@ -37,6 +38,14 @@ TargetName = Annotated[str, msgspec.Meta(max_length=256)]
 Target = tuple[Literal["entry", "topic"], TargetName]
 MoreWritten = Annotated[tuple[Target, ...], msgspec.Meta(max_length=LISTED_WRITES_LIMIT + 1)]
 """What an attempt has written and does not list in `bounds.Written`."""
+WRITTEN_PARTS = "protocols.tasks.chain_messages.ChainLists:parts"
+Parts = Annotated[
+    tuple[Annotated[int, msgspec.Meta(ge=0, lt=2**34)], ...], msgspec.Meta(max_length=PARTS_LIMIT)
+]
+WrittenParts = Annotated[
+    tuple[tuple[TargetName, Parts], ...], msgspec.Meta(max_length=WRITTEN_LIMIT)
+]
+"""The keys that were not just written as a whole, with their parts (`mesh.written_parts`)."""
 
 
 def chain_id(key: bytes, drawn: bytes) -> bytes:
@@ -114,6 +123,7 @@ class ChainLists(msgspec.Struct, frozen=True, array_like=True):
     is_cut: bool = False
     notices: Annotated[tuple[ChainFailure, ...], msgspec.Meta(max_length=NOTICES_LIMIT)] = ()
     incomplete: Annotated[tuple[ChainGap, ...], msgspec.Meta(max_length=NOTICES_LIMIT)] = ()
+    parts: WrittenParts = ()
 
 
 class ChainMark(msgspec.Struct, frozen=True, array_like=True):
@@ -306,3 +316,4 @@ class ChainView(msgspec.Struct, frozen=True):
     notices: tuple[ChainFailure, ...] = ()
     has_ledger: bool = True
     incomplete: tuple[ChainGap, ...] = ()
+    parts: WrittenParts = ()

@@ -38,7 +38,7 @@ from protocols.tasks.bounds import (
     Written,
 )
 from protocols.tasks.chain_messages import KINDS as CHAIN_KINDS
-from protocols.tasks.chain_messages import MoreWritten
+from protocols.tasks.chain_messages import MoreWritten, WrittenParts
 from protocols.tasks.pause_table import PauseTable
 from protocols.tasks.rosters import ListWorkers, WorkersListed
 from protocols.trace_context import TRACESTATE_LIMIT
@@ -365,6 +365,8 @@ class Outcome(msgspec.Struct, frozen=True, array_like=True):
     """The parties that the attempt has relied on, if its job had sources."""
     extras: Extras | None = None
     """Its costs that no limit counts, and what it has used without a price."""
+    parts: WrittenParts = ()
+    """In a posted chain, what it has written of the entries in `written` and `more_written`."""
 
     @property
     def size(self) -> int:
@@ -377,6 +379,8 @@ class Outcome(msgspec.Struct, frozen=True, array_like=True):
             size += len(source)
         for _, name in (*self.written, *self.more_written):
             size += len(name)
+        for name, parts in self.parts:
+            size += len(name) + 9 * len(parts)
         if report is not None:
             texts = (*report.warnings, *report.causes, report.objection)
             size += len(report.parts) + len(report.deferred) + sum(map(len, texts))

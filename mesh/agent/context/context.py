@@ -254,6 +254,7 @@ class Context(Contributing):
         self._published = {}
         self._written_to = {}
         self._listed_writes = {}
+        self._written_parts = {}
         self._changes_asked = set()
         self._own_entry = OwnEntry.of(job)
         self._stale_reads = set()

@@ -23,6 +23,7 @@ from mesh.local.ipc.value_encoding import decode_value
 from mesh.local.messages import LocalJob, LocalMessage
 from mesh.local.requests.board_requests import BoardAsked
 from mesh.local.verbs import BOARD_READS, BOARD_WRITES, verbs_where
+from mesh.written_parts import note_edit
 
 if TYPE_CHECKING:
     from mesh.agent.jobs.children import Children
@@ -83,6 +84,8 @@ class Shared:
     """The first keys and topics that this task of a chain has written to."""
     _listed_writes: dict[tuple[str, str], None]
     """More of them, for the report of a posted chain. One too many shows a cut."""
+    _written_parts: dict[str, set[int]]
+    """What it has written of each of those entries (`mesh.written_parts`)."""
     _changes_asked: set[str]
     """The verbs by which it may have changed something, even without an answer."""
 
@@ -205,3 +208,7 @@ class Shared:
                 self._written_to[target] = None
             if len(self._listed_writes) <= LISTED_WRITES_LIMIT:
                 self._listed_writes[target] = None
+        for edit in asked.arguments["edits"] if targets and asked.verb in BOARD_WRITES else ():
+            if ("entry", edit["key"]) in self._listed_writes:
+                parts = self._written_parts.setdefault(edit["key"], set())
+                note_edit(parts, edit.get("action", "put"), edit.get("field", ""))

@@ -38,6 +38,7 @@ from mesh.local.errors import Refused, TaskFailed
 from mesh.local.ipc.value_encoding import encode_plain
 from mesh.local.messages import INCOMPLETE, JobEnd, LocalJob, WorkflowReport
 from mesh.local.options import Backoff, milliseconds
+from mesh.written_parts import WHOLE, joined_parts
 
 KIND_LIMIT = 128
 MILLIONTHS = 1_000_000
@@ -224,6 +225,9 @@ def metered(end: JobEnd, context: Context | None) -> JobEnd:
     listed, written = context._listed_writes, context._written_to  # noqa: SLF001
     if more := [it for it in listed if is_stopped or it not in written]:
         end = msgspec.structs.replace(end, more_written=tuple(more))
+    written_parts = context._written_parts  # noqa: SLF001
+    if parts := {key: joined_parts([it]) for key, it in written_parts.items() if it != {WHOLE}}:
+        end = msgspec.structs.replace(end, written_parts=parts)
     spent = context._meter.total()  # noqa: SLF001
     if context._has_read_principal:  # noqa: SLF001
         end = msgspec.structs.replace(end, is_personal=True)

@@ -80,11 +80,13 @@ class ChainReport(msgspec.Struct, frozen=True, kw_only=True):
         spent: What they and the voters have spent, by the units of a budget.
         written: The keys that were posted, or that the chain's tasks have written.
         superseded: Those of the written keys that somebody else has replaced or deleted since.
-            An addition to a counter, a log or a set replaces nothing.
+            An addition to a counter, a log or a set replaces nothing, and of a map only the
+            fields count that the chain has written.
         failed: The dead letters.
         pending: What keeps the chain from being at rest.
-        is_cut: Whether any of these lists is incomplete, because it would be too long, or
-            because it leaves out a key that the caller's token may not see.
+        is_cut: Whether any of these lists is incomplete, because it would be too long, because
+            it leaves out a key that the caller's token may not see, or because this peer lacks
+            some of the chain's writes and so cannot tell what is superseded.
         is_cancelling: Whether it has been cancelled, and some of its tasks have yet to end.
     """
 

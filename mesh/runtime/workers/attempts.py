@@ -38,7 +38,7 @@ from protocols.machine import SECOND_NS
 from protocols.quotes import agent_of
 from protocols.tasks.bounds import Written
 from protocols.tasks.causes import own_entry_in, owner_in
-from protocols.tasks.chain_messages import MoreWritten
+from protocols.tasks.chain_messages import MoreWritten, WrittenParts
 from protocols.tasks.commands import (
     JobParked,
     JobProgress,
@@ -255,6 +255,7 @@ def outcome_of(job: RunningJob, end: JobEnd) -> Outcome:
         _report_of(end),
         written=_listed(end.written, Written) if end.written else (),
         more_written=_listed(end.more_written, MoreWritten) if end.more_written else (),
+        parts=_listed(tuple(end.written_parts.items()), WrittenParts) if end.written_parts else (),
         has_written=end.has_written,
         unbilled=end.unbilled,
         extras=end.extras,
@@ -263,7 +264,7 @@ def outcome_of(job: RunningJob, end: JobEnd) -> Outcome:
     )
 
 
-def _listed(targets: tuple[tuple[str, str], ...], kind: Any) -> Any:
+def _listed(targets: tuple[tuple[str, Any], ...], kind: Any) -> Any:
     """Return what a handler says it has written to, unless the wire would refuse that."""
     try:
         return msgspec.convert(targets, kind)

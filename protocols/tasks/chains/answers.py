@@ -56,6 +56,7 @@ from protocols.tasks.rows.chain_rows import (
     TASKS,
     WRITTEN,
     Tally,
+    parts_in,
 )
 from protocols.tasks.rows.partition import Partition
 
@@ -63,6 +64,8 @@ CLAIM_MS = 5000
 """How long a post keeps a repetition waiting, before that may write the entries itself."""
 ROWS_PER_ANSWER = 2048
 """An answer ends with the query that has read this many rows. The waiter asks for the rest."""
+PARTS_BYTES = 512 * 1024
+"""How much of the parts of entries an answer has. Further entries count as written as a whole."""
 TASKS_PER_PAGE = 1024
 CHAINS_PER_PAGE = 512
 BARRIERS_LIMIT = 4096
@@ -93,7 +96,7 @@ class ChainAnswers:
         self._board = board
         self._outbox = context.outbox
         self._version = context.version
-        self._rows_left = self._written_left = 0
+        self._rows_left = self._written_left = self._parts_left = 0
         self._barriers: dict[tuple[bytes, int, int, bytes], dict[Share, int]] = {}
         """What the busy shares had noted when this copy first included a chain's writes. Later
         changes do not hold up that chain, so it can come to rest while others never do."""
@@ -110,9 +113,9 @@ class ChainAnswers:
             shares = self._reactions.still_looking()
             for number in numbers:
                 self._partitions.confirm(number)
-        self._rows_left, readings = ROWS_PER_ANSWER, []
+        self._rows_left, self._parts_left, readings = ROWS_PER_ANSWER, PARTS_BYTES, []
         for query in message.queries:
-            if self._rows_left <= 0:
+            if self._rows_left <= 0 or self._parts_left < PARTS_BYTES // 2:
                 break
             self._written_left = WRITTEN_LIMIT
             found = [self._read(link, by_number[it], query, shares or {}, now) for it in numbers]
@@ -191,6 +194,11 @@ class ChainAnswers:
         incomplete = led.chains.page(chain, INCOMPLETE, NOTICES_LIMIT + 1)
         has_more |= max(len(notices), len(incomplete)) > NOTICES_LIMIT
         self._rows_left -= len(rows) + len(failures) + len(notices) + len(incomplete)
+        parts = []
+        for name, value in rows:
+            if value and len(name) + len(value) <= self._parts_left:
+                self._parts_left -= len(name) + len(value)
+                parts.append((_target(name)[1], parts_in(value)))
         return ChainLists(
             tuple([_target(name) for name, _ in rows]),
             tuple([_failure.decode(value) for _, value in failures]),
@@ -198,6 +206,7 @@ class ChainAnswers:
             tally.is_cut or has_more or tally.failed > FAILED_LIMIT,
             tuple([_failure.decode(value) for _, value in notices[:NOTICES_LIMIT]]),
             tuple([_gap.decode(value) for _, value in incomplete[:NOTICES_LIMIT]]),
+            tuple(parts),
         )
 
     # Requests to one partition.

@@ -21,6 +21,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
+from mesh.written_parts import joined_parts
 from protocols.board_vectors import joined
 from protocols.tasks import chain_messages as states
 from protocols.tasks.bounds import total
@@ -30,6 +31,7 @@ from protocols.tasks.chain_messages import (
     ChainPending,
     ChainReading,
     ChainView,
+    WrittenParts,
 )
 from protocols.tasks.reactions.reactions import AWAY_NS, LOST_NS
 
@@ -152,6 +154,7 @@ class Snapshot:
             cancelled_by="" if self.mark is None else self.mark.by,
             notices=tuple([notice for each in lists for notice in each.notices]),
             incomplete=tuple([run for each in lists for run in each.incomplete]),
+            parts=_joined_parts(lists),
         )  # fmt: skip
         if not is_at_rest:
             return view
@@ -159,3 +162,14 @@ class Snapshot:
             return replace(view, state=states.CANCELLED)
         has_failed = failed or any(each.failed for each in found)
         return replace(view, state=states.FAILED if has_failed else states.DONE)
+
+
+def _joined_parts(lists: list[ChainLists]) -> WrittenParts:
+    """Join what the partitions say of the parts of each entry."""
+    found: dict[str, list[tuple[int, ...]]] = {key: [] for it in lists for key, _ in it.parts}
+    for each in lists if found else ():
+        own = dict(each.parts)
+        for kind, key in each.written:
+            if kind == "entry" and key in found:
+                found[key].append(own.get(key, ()))
+    return tuple([(key, joined_parts(parts)) for key, parts in found.items()])

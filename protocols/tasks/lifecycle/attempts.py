@@ -503,7 +503,7 @@ class Attempts:
                 self._rename(task, attempt, outcome.agent)
             if outcome.writes:
                 written = (*outcome.written, *outcome.more_written)
-                self._partitions.note_writes(task, outcome.writes, written)
+                self._partitions.note_writes(task, outcome.writes, written, outcome.parts)
             has_stopped = outcome.status != LOST and outcome.error_kind != NOT_STOPPED
             if attempt.token and has_stopped:
                 attempt.is_over = True

@@ -6,7 +6,7 @@
     C/rID fTASK   a `ChainFailure`
     C/rID nNAME   a `ChainFailure` that does not fail the chain: a missed entry, or a child's
     C/rID iTASK   a `ChainGap` for a hop that is done, but whose result is incomplete
-    C/rID wKNAME  an entry or a topic that was written
+    C/rID wKNAME  an entry or a topic that was written, with the entry's parts unless it is whole
     C/rID vNAME   the last report of a voter that has cost nothing
     C/kKEY        at the home partition, the id of a key's chain
     C/mID         the `ChainMark` of a cancelled chain that was not posted
@@ -25,6 +25,7 @@ import msgspec
 
 from mesh.extra_costs import Unpriced
 from mesh.topic_format import parts_in_words
+from mesh.written_parts import joined_parts
 from protocols.board_vectors import joined
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.bounds import NOTHING, Amounts
@@ -35,6 +36,7 @@ from protocols.tasks.chain_messages import (
     ChainHead,
     ChainMark,
     ChainStirred,
+    WrittenParts,
 )
 from protocols.tasks.rows.index import number_key
 from protocols.tasks.rows.rows import PartitionRows
@@ -105,6 +107,7 @@ class _Noted(NamedTuple):
 
 
 _tally = msgspec.msgpack.Decoder(Tally)
+_parts = msgspec.msgpack.Decoder(tuple[int, ...])
 _mark = msgspec.msgpack.Decoder(ChainMark)
 
 
@@ -284,8 +287,9 @@ class ChainRows:
     # Writes.
 
     def note_writes(
-        self, chain: bytes, vector: bytes, written: Sequence[tuple[str, str]], most: int
-    ) -> None:
+        self, chain: bytes, vector: bytes, written: Sequence[tuple[str, str]], most: int,
+        parts: WrittenParts = (),
+    ) -> None:  # fmt: skip
         """Add to a chain's known writes, and list at most so many keys and topics in its report."""
         before = (self.get(chain) or Tally()).vector
         if (after := joined(before, vector)) != before:
@@ -295,7 +299,11 @@ class ChainRows:
         rows = [table + f"{kind[0]}{name}".encode() for kind, name in written if kind != "yielded"]
         if rows:
             fitting = [row for row in rows[:most] if len(row) <= ROW_KEY_BYTES]
-            self._rows.changes.update(dict.fromkeys(fitting, b""))
+            by_row = {table + f"e{key}".encode(): each for key, each in parts}
+            for row in fitting:
+                stored, new = self._rows.get(row), by_row.get(row, ())
+                joint = joined_parts([new] if stored is None else [new, parts_in(stored)])
+                self._rows.changes[row] = encode(joint) if joint else b""
             self.change(chain).is_cut |= len(fitting) < len(rows)
 
     @staticmethod
@@ -409,6 +417,11 @@ class ChainRows:
         if step := (failure is not None) - (self._rows.get(row) is not None):
             self.change(chain).failed += step
             self._rows.changes[row] = None if failure is None else encode(failure)
+
+
+def parts_in(value: bytes) -> tuple[int, ...]:
+    """Return the parts in the row of a written entry."""
+    return _parts.decode(value) if value else ()
 
 
 def is_first_of_run(task: Task) -> bool:

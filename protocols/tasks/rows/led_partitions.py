@@ -9,7 +9,7 @@ from protocols.machine import Now
 from protocols.signals import DamageMet
 from protocols.tasks.bounds import KEPT_STATES, LEDGER
 from protocols.tasks.causes import chains_in
-from protocols.tasks.chain_messages import INCOMPLETE_RUNS
+from protocols.tasks.chain_messages import INCOMPLETE_RUNS, WrittenParts
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import ANY_PARTITION, NOT_HERE, PENDING, UNKNOWN
 from protocols.tasks.parts import Part, WorkLists
@@ -216,13 +216,14 @@ class LedPartitions(Part):
         return self._leaders.copies(task.partition) if is_committed else 1
 
     def note_writes(
-        self, task: Task, vector: bytes, written: Sequence[tuple[str, str]] = ()
-    ) -> None:
+        self, task: Task, vector: bytes, written: Sequence[tuple[str, str]] = (),
+        parts: WrittenParts = (),
+    ) -> None:  # fmt: skip
         """Add what an attempt may have written to the known writes of its task's posted chains."""
         if task.partition in self.by_number:
             rows = self.change(task.partition).chains
             for chain in chains_in(task.envelope.cause):
-                rows.note_writes(chain, vector, written, LISTED_WRITES_LIMIT)
+                rows.note_writes(chain, vector, written, LISTED_WRITES_LIMIT, parts)
 
     def write(self) -> list[Task]:
         """Write the rows of the tasks that have changed. Return those that may be idle now."""

@@ -39,6 +39,7 @@ from protocols.sources import of_peers
 from protocols.tasks import commands
 from protocols.tasks.bounds import EXTRAS, LEDGER
 from protocols.tasks.causes import awaited_by, chains_in
+from protocols.tasks.chain_messages import WRITTEN_PARTS
 from protocols.tasks.events import (
     AttemptsRan,
     JobBrought,
@@ -679,8 +680,10 @@ class Worker(Part):
                 outcome = msgspec.structs.replace(outcome, seen=seen)
             if job.job is not None and job.job.cause and self._board and chains_in(job.job.cause):
                 outcome = msgspec.structs.replace(outcome, writes=self._board.own_writes())
-            elif outcome.more_written:
-                outcome = msgspec.structs.replace(outcome, more_written=())
+            elif outcome.more_written or outcome.parts:
+                outcome = msgspec.structs.replace(outcome, more_written=(), parts=())
+            if outcome.parts and not self._version.allows(WRITTEN_PARTS):
+                outcome = msgspec.structs.replace(outcome, parts=())
             if (outcome.unbilled or outcome.is_personal) and not self._version.allows(LEDGER):
                 outcome = msgspec.structs.replace(outcome, unbilled=None, is_personal=False)
             if outcome.extras is not None and not self._version.allows(EXTRAS):

@@ -7,6 +7,9 @@ from mesh.testing import LocalMesh
 from protocols.tasks.reactions import overflow, share
 from tests.support.local_mesh.watchers import settled, watching
 
+COLLECTED_S = 120
+"""How long it takes until a tombstone is gone at every peer."""
+
 
 def states(chains):
     return {chain.status().state for chain in chains}
@@ -69,6 +72,34 @@ def test_additions_supersede_nothing_but_replacements_and_deletes_do():
         board.set("stats/by-claim", "claims/0", 2)
         board.delete("stats/count")
         assert chains[0].wait().superseded == ["stats/by-claim", "stats/count"]
+        assert chains[1].wait().superseded == ["stats/count"]
+        board.unset("stats/by-claim", "claims/2")
+        mesh.run(COLLECTED_S)
+        is_listed = ["stats/by-claim" in chain.wait().superseded for chain in chains]
+        assert is_listed == [True, False, True, False, False]
+
+
+def test_what_a_chain_has_removed_itself_is_not_superseded():
+    agent = Agent("jobs")
+
+    @agent.on("jobs/")
+    async def work(ctx: Context, key: str) -> None:
+        await ctx.board.set("marks/busy", key, True)
+        await ctx.board.delete("results/1")
+        await ctx.board.put("results/1", 1)
+        await ctx.board.unset("marks/busy", key)
+        await ctx.board.delete(key)
+
+    with LocalMesh(agents=agent, seed=1) as mesh:
+        board = mesh.client.board
+        chain = board.post({"jobs/1": 1})
+        assert chain.wait().is_complete
+        mesh.run(COLLECTED_S)
+        assert chain.wait().is_complete
+        board.delete("results/1")
+        mesh.run(COLLECTED_S)
+        board.set("marks/busy", "jobs/1", False)
+        assert chain.wait().superseded == ["marks/busy", "results/1"]
 
 
 def test_a_chain_is_complete_exactly_if_no_reaction_has_missed_its_entry():

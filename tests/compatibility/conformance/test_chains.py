@@ -25,7 +25,7 @@ PLAIN_READING = [
     1, 2, "held", "fetching", b"v", 3, 4, 5, [0, 0, 0, 0], PLAIN_HEAD, ["me", False], True,
     [
         [["entry", "a/1"], ["topic", "t"]], [["t", "s", "a/1", "Oops"]],
-        [["entry", "r", "a/1", "why", "t"]], True, [], [],
+        [["entry", "r", "a/1", "why", "t"]], True, [], [], [],
     ],
 ]  # fmt: skip
 FROZEN = (

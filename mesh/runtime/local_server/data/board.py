@@ -528,10 +528,14 @@ class BoardService:
         self._board.rehearse(WriteBoard(0, edits, cause=wanted.cause), wall_ms)
         return tuple(dict.fromkeys(full_key(edit.key) for edit in edits))
 
-    def is_superseded(self, key: str, chain: bytes, posted_ms: int) -> bool:
+    def is_superseded(self, key: str, chain: bytes, parts: tuple[int, ...], posted_ms: int) -> bool:
         """Returns whether somebody else has replaced or deleted what a chain wrote to a key."""
         return self._board.key_versions.is_superseded(
-            self._spelled(key), lambda cause: chain in chains_in(cause), posted_ms, self._wall_ms()
+            self._spelled(key),
+            lambda cause: chain in chains_in(cause),
+            parts,
+            posted_ms,
+            self._wall_ms(),
         )
 
     def _submit(self, command: WriteBoard) -> None:

@@ -52,6 +52,7 @@ from mesh.runtime.local_server.vector_waits import WAIT_S
 from mesh.runtime.local_server.waits import Waits
 from mesh.selection import rule_of
 from mesh.topic_format import EXPIRED_ADVICE, missed_advice
+from mesh.written_parts import joined_parts
 from protocols.blackboard.keys import full_key
 from protocols.blackboard.log.ops import Turn
 from protocols.blackboard.writes.local_writes import EDITS_LIMIT
@@ -379,10 +380,13 @@ class ChainService:
 
     async def _report(self, chain: str, view: ChainView, is_here: bool) -> ChainReport:
         assert view.state != "unknown", "`_view` has refused it"
-        written = sorted({full_prefix(key) for kind, key in view.written if kind == ENTRY})
-        superseded = []
+        known, parts = dict(view.parts), dict[str, list[tuple[int, ...]]]()
+        for kind, key in view.written:
+            if kind == ENTRY:
+                parts.setdefault(full_prefix(key), []).append(known.get(key, ()))
+        written, superseded = sorted(parts), []
         for number, key in enumerate(written if is_here else (), 1):
-            if self._board.is_superseded(key, view.chain, view.posted_ms):
+            if self._board.is_superseded(key, view.chain, joined_parts(parts[key]), view.posted_ms):
                 superseded.append(key)
             if not number % TURN_KEYS:
                 await self._waits.sleep(0)
@@ -390,7 +394,7 @@ class ChainService:
         return ChainReport(
             chain=chain, state=view.state, tasks=view.tasks, spent=by_unit(spent),
             written=written, superseded=superseded, failed=list(map(_failed, view.failed)),
-            pending=list(map(_pending, view.pending)), is_cut=view.is_cut,
+            pending=list(map(_pending, view.pending)), is_cut=view.is_cut or not is_here,
             is_cancelling=view.is_cancelling,
             _missed=[_missed(each) for each in view.notices if not each.task] or msgspec.UNSET,
             _children=[_failed(each) for each in view.notices if each.task] or msgspec.UNSET,
