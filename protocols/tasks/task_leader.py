@@ -318,9 +318,9 @@ class TaskLeader:
             context, gate.lingering, self.channels, reasons, self.reactions, self.topics,
             self.deliveries,
         )  # fmt: skip
-        chain_cancels = ChainCancels(context, self.stopping, self.deliveries)
+        self.chain_cancels = ChainCancels(context, self.stopping, self.deliveries)
         self.chains = ChainAnswers(
-            context, self.cleaning, self.reactions, self.open_work, chain_cancels, board
+            context, self.cleaning, self.reactions, self.open_work, self.chain_cancels, board
         )
         self.predecessors = Predecessors(gate, watches)
         offers = Offers(context, pools, reasons)
@@ -356,7 +356,7 @@ class TaskLeader:
             self.redrives, forks, self.indexer, self.mailboxes, self.cleaning, self.versions,
             self.topics, *feeders, self.retention, self.token_expiry, exclusion,
             self.stopping, promotion, self.interrupted, self.consequences, self.gatekeeper,
-            gate.space, self.pause_replication, chain_cancels,
+            gate.space, self.pause_replication, self.chain_cancels,
             self.settlements, self.watchers, replies, self.questions, partitions, self.backlog,
             self.dispatcher, self.claims, self.channels, permits, store.adoptions, outbox,
             self.shared, self.strays, self.reports, self.kept_calls, self.predecessors,

@@ -1,7 +1,8 @@
 """Stops the tasks of cancelled chains, in portions. The gate stops those that come later.
 
 Waves carry a cancellation to each partition as a *mark*. It is complete when two waves find the
-mark everywhere, and no open task or running handler.
+mark everywhere, and no open task or running handler. With the mark, the chain's home partition
+stores that it has to complete the cancellation, so that does not depend on the peer that began it.
 
 A chain that was not posted has no counts, and is unknown unless one of its tasks is stored. Its
 mark stops the tasks in memory, which are searched in portions, and all others at the gate.
@@ -14,9 +15,10 @@ or of an ancestor cancels no chain, because a redrive could not resume it.
 """
 
 from collections import deque
+from collections.abc import Callable
 
 from protocols.machine import Now
-from protocols.tasks.chain_messages import ChainMark
+from protocols.tasks.chain_messages import ChainMark, home_of
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.lifecycle.stopping import Stopping
 from protocols.tasks.parameters import NEVER
@@ -32,9 +34,13 @@ TASKS_PER_STEP, SEARCHED_PER_STEP = 64, 1024
 class ChainCancels(TimedPart):
     """Nothing of it is stored. After a failover, the next wave brings the mark again."""
 
+    complete: Callable[[bytes, int, Now], None]
+    """An upcall: has a partition complete the cancellation of a chain."""
+
     def __init__(self, context: LeaderContext, stopping: Stopping, deliveries: Deliveries) -> None:
         self._store = context.store
         self._partitions = context.partitions
+        self._leaders = context.leaders
         self._stopping = stopping
         self._deliveries = deliveries
         self._sweeps: dict[tuple[int, bytes], bytes] = {}
@@ -61,6 +67,8 @@ class ChainCancels(TimedPart):
         if tally is None or tally.mark is None:
             self._partitions.change(led.number).chains.set_mark(chain, mark)
             self._must_search |= not mark.is_posted  # Its paged-out tasks end at the gate.
+            if home_of(chain, self._leaders.count) == led.number:
+                self.complete(chain, led.number, now)
         if tally is not None and TASK in tally.open:
             self._sweeps.setdefault((led.number, chain), b"")
         if self._sweeps or self.is_searching:

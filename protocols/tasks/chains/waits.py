@@ -5,7 +5,7 @@ means "not yet", and the waiter joins a later wave. That is at once if the chain
 or its busy partitions have all announced an end, and otherwise after a growing pause.
 
 No wait is stored. A client asks again at another peer, and a new leader finds the open steps, and
-the rows of the chains whose posters were stopped.
+the rows of the chains that it has to cancel.
 
 A wave asks each leader once, for up to 64 waiters. With many waiters, waves that are not full keep
 a distance of up to 250 ms. A partition that does not answer within two seconds means "not yet". A
@@ -95,7 +95,8 @@ class _Waiter:
         tell: Takes the report.
         is_unattended: It goes on with a cancellation after its time is up.
         step: The task and the place of the step that waits, if a step does.
-        partition: That of the chain's poster, if the chain is cancelled because it was stopped.
+        partition: The one that has to cancel the chain: its home, or that of its stopped poster.
+        is_recorded: The chain's home has stored its mark, so the cancellation cannot be lost.
         busy: The partitions that had open work in the last wave, and have announced no end since.
         stirred: Those that have announced one since the present wave began.
         due: When it joins a wave, or `NEVER` while it is in one.
@@ -112,7 +113,7 @@ class _Waiter:
         self.cancel_by: str | None = None
         self.may_be_unposted = False
         self.mark: ChainMark | None = None
-        self.is_unattended = False
+        self.is_unattended = self.is_recorded = False
         self.last: Snapshot | None = None
         self.busy: set[int] = set()
         self.stirred: set[int] = set()
@@ -194,10 +195,15 @@ class ChainWaits(TimedPart):
     def cancel_posts(self, task: Task, steps: Steps, now: Now) -> None:
         """Cancel the chains that stop with a task. That is committed with the task's own end."""
         for chain in chains_to_cancel(task, steps, self._store):
-            partition = task.partition if task.partition in self._partitions.by_number else None
-            if partition is not None:
-                self._partitions.change(partition).chains.add_orphan(chain)
-            self._cancel_orphan(chain, partition, now)
+            if task.partition in self._partitions.by_number:
+                self.complete_cancel(chain, task.partition, now)
+            else:
+                self._cancel_orphan(chain, None, now)
+
+    def complete_cancel(self, chain: bytes, partition: int, now: Now) -> None:
+        """Have this and any later leader of a partition cancel a chain, until that is complete."""
+        self._partitions.change(partition).chains.add_orphan(chain)
+        self._cancel_orphan(chain, partition, now)
 
     def leadership_started(self, partition: int, now: Now) -> None:
         """Go on with the cancellations that an earlier leader has not completed."""
@@ -209,6 +215,8 @@ class ChainWaits(TimedPart):
         if partition is None or all(each.partition != partition for each in others):
             waiter = _Waiter(chain)
             waiter.cancel_by, waiter.partition = POSTER, partition
+            if partition is not None:
+                waiter.mark = self._partitions.by_number[partition].chains.unposted.get(chain)
             self._add(waiter, now)
 
     def look_up(self, chain: bytes, tell: Callable[[ChainView, Now], None], now: Now) -> None:
@@ -380,7 +388,8 @@ class ChainWaits(TimedPart):
     def _judge(
         self, waiter: _Waiter, before: Snapshot | None, found: Snapshot, is_late: bool, now: Now
     ) -> None:
-        mono = now.monotonic_ns
+        mono, home = now.monotonic_ns, home_of(waiter.chain, self._leaders.count or 1)
+        waiter.is_recorded |= any(it.mark for it in found.readings if it.partition == home)
         if self._is_unknown(waiter, found):
             if found.is_confirmed and waiter.cancel_by is not None and waiter.may_be_unposted:
                 waiter.mark = ChainMark(waiter.cancel_by, is_posted=False)
@@ -444,7 +453,7 @@ class ChainWaits(TimedPart):
         if found.head is None and waiter.owner is not None:  # It may be somebody else's.
             found = Snapshot((), found.missing, False, self._leaders.count or 1, 0)
         report = found.report(waiter.chain, is_at_rest, reasons)
-        is_cancelling = waiter.mark is not None and not is_at_rest
+        is_cancelling = waiter.mark is not None and waiter.is_recorded and not is_at_rest
         return msgspec.structs.replace(report, is_cancelling=is_cancelling)
 
     def _tell(self, waiter: _Waiter, report: ChainView, now: Now) -> None:

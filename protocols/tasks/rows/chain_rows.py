@@ -10,7 +10,7 @@
     C/rID vNAME   the last report of a voter that has cost nothing
     C/kKEY        at the home partition, the id of a key's chain
     C/mID         the `ChainMark` of a cancelled chain that was not posted
-    C/sID         a chain whose poster was stopped here, until its cancellation is complete
+    C/sID         a chain that this partition has to cancel, until that is complete
     C/xTIME ID    when to ask whether the chain can be forgotten
 
 Tasks and keys are closed when they end. The other kinds are closed by the next wave that finds them
@@ -116,7 +116,7 @@ class ChainRows:
 
     Attributes:
         unposted: The marks of the cancelled chains that were not posted.
-        orphans: The chains that this partition has to cancel, because their posters were stopped.
+        orphans: The chains that this partition has to cancel, as their home or their poster's.
     """
 
     def __init__(self, number: int, rows: PartitionRows, outbox: CommitOutbox) -> None:

@@ -84,20 +84,28 @@ def test_counts_marks_and_a_suspended_waiter_outlive_the_failover_of_every_parti
         assert (run.result()[1], board.get("log/1")) == ("done", None)
 
 
-def test_a_cancel_outlives_the_peer_that_began_it(monkeypatch):
+@pytest.mark.parametrize("reaches_home", [True, False])
+def test_a_cancel_outlives_the_peer_that_began_it(monkeypatch, reaches_home):
     with TokenMesh(agents=agent) as mesh:
         chain = mesh.client.board.post({f"hop/{n}": ["undo"] for n in range(6)})
         chain.wait(2)
+        mark = cancels.ChainCancels.mark
+
+        def mark_some(self, led, marked, *rest):
+            if (led.number == home_of(marked, self._leaders.count)) == reaches_home:
+                mark(self, led, marked, *rest)
+
         with monkeypatch.context() as patch:
-            mark = cancels.ChainCancels.mark
-            patch.setattr(
-                cancels.ChainCancels, "mark",
-                lambda self, led, *rest: led.number or mark(self, led, *rest),
-            )  # fmt: skip
-            assert mesh.connect("peer-3").chain(chain.id).cancel(1).is_cancelling
+            patch.setattr(cancels.ChainCancels, "mark", mark_some)
+            report = mesh.connect("peer-3").chain(chain.id).cancel(1)
+            assert (report.state, report.is_cancelling) == ("running", reaches_home)
             mesh.kill("peer-3")
-        assert chain.wait().state == "cancelled"
+        if reaches_home:
+            mesh.run(60)  # Nobody asks for the chain, which would spread the mark.
+        else:
+            chain.wait()
         assert all(began[f"undone/{n}"] for n in range(6))
+        assert chain.status().state == "cancelled"
 
 
 def test_a_partition_that_does_not_answer_means_not_yet():
