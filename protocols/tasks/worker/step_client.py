@@ -584,7 +584,8 @@ class StepClient(Part):
 
 def _hear(held: HeldJob, steps: tuple[StepTold, ...]) -> None:
     """Change a running job's cause as its leader has, for the last message that it has received."""
-    last = next((it for it in reversed(steps) if (it.kind, it.state) == (RECEIVE, DONE)), None)
+    heard = (it for it in reversed(steps) if it.heard or (it.kind, it.state) == (RECEIVE, DONE))
+    last = next(heard, None)
     if last is not None and (job := held.job) is not None:
         held.job = msgspec.structs.replace(job, cause=after_message(job.cause, last.heard))
 

@@ -130,10 +130,13 @@ class OpenSteps(Part):
         steps = task.steps = steps_of(task)
         wall, before = now.wall_ns, steps.size
         letters = mailbox.closing_portion(steps)
+        heard = next((letter.heard for letter in reversed(letters) if letter.heard), b"")
         kept = StepSnapshot(
             step.place, CLOSE, step.label, DONE, mailbox.closing_value(letters), begun_wall_ns=wall,
-            ended_wall_ns=wall, fingerprint=step.fingerprint,
+            ended_wall_ns=wall, fingerprint=step.fingerprint, heard=heard,
         )  # fmt: skip
+        if heard:
+            self._set_cause(task, after_message(task.envelope.cause, heard), now)
         if steps.status.mailbox_closed_at is None:
             self._outcomes.update(task, now, mailbox_closed_at=step.place)
         self._outcomes.depend(task, joined(*[letter.vector for letter in letters]), now)

@@ -144,3 +144,33 @@ def test_work_inherits_what_the_table_says(way):
             found["cancel"] = not seen.has_ended
     inherited = {name: not isinstance(cell, str) and cell for name, cell in wanted.items()}
     assert dict.fromkeys(COLUMNS, False) | found == inherited
+
+
+@pytest.mark.parametrize("suspends", [False, True])
+def test_a_workflow_continues_the_chain_of_a_message_from_its_closed_mailbox(suspends):
+    agent, last = Agent("mail"), []
+
+    @agent.on("first/")
+    async def send(ctx: Context, value: str) -> None:
+        await ctx.send(value, "go")
+
+    @agent.workflow
+    async def collect(ctx: Context) -> None:
+        await ctx.sleep(10)
+        assert len(await ctx.close_mailbox()) == 2
+        if suspends:
+            await ctx.sleep(600)
+        await ctx.board.put("last/1", 1)
+
+    @agent.on("last/")
+    def follow(ctx: Context) -> None:
+        last.append(ctx.task)
+
+    with LocalMesh(agents=agent, peers=1) as mesh:
+        run = mesh.client.submit(collect)
+        chain = mesh.client.board.post({"first/1": run.id})
+        chain.wait()
+        mesh.client.send(run.id, "from no chain")
+        mesh.run_until(lambda: last, timeout=700)
+        cause = mesh.client.task(last[0])["cause"]
+        assert (cause["chain"], cause["hop"]) == (chain.id, 2)
