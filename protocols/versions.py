@@ -307,6 +307,7 @@ INTRODUCED: dict[str, int] = {
     "protocols.tasks.bounds.Account:is_personal": 11,
     "protocols.tasks.bounds.Account:has_gap": 12,
     "protocols.tasks.chain_messages.ChainLists:incomplete": 12,
+    "refunds after outages": 12,
     "protocols.tasks.chain_messages.ChainLists:parts": 12,
     "protocols.tasks.messages.Outcome:parts": 12,
     "chains.follow-calls": 12,

@@ -568,6 +568,10 @@ class Bounds(msgspec.Struct, frozen=True, array_like=True):
 UNBOUND = Bounds()
 
 
+REFUNDS = "refunds after outages"
+"""The entry in `protocols/versions.py`."""
+
+
 class Tab(msgspec.Struct, frozen=True, array_like=True):
     """What one attempt has spent and reserved.
 

@@ -177,7 +177,7 @@ class Attempts:
     """An upcall too."""
     allowance: Callable[[Task], Amounts | None]
     """An upcall to the budgets: how much a task's current attempt may spend."""
-    charge_late: Callable[[Task, Attempt, Amounts, Amounts], None]
+    charge_late: Callable[[Task, Attempt, Amounts, Amounts, bool], None]
     """An upcall to the budgets, with all that an attempt has spent that is no longer current."""
     bill_extras: Callable[[Task, int, Extras | None, Now], None]
     """An upcall to the ledger, with the number of an attempt and the totals of its extras."""
@@ -509,7 +509,9 @@ class Attempts:
                 attempt.is_over = True
                 self._exclusion.heard_end(task, attempt.number, outcome.seen)
             if outcome.spent is not None and attempt is not task.current:
-                self.charge_late(task, attempt, outcome.spent, outcome.unbilled or NOTHING)
+                is_final = outcome.status not in GIVEN_UP
+                unbilled = outcome.unbilled or NOTHING
+                self.charge_late(task, attempt, outcome.spent, unbilled, is_final)
             if outcome.extras is not None:
                 self.bill_extras(task, attempt.number, outcome.extras, now)
             if outcome.is_personal:
@@ -983,7 +985,7 @@ class Attempts:
         attempt, pool = task.attempt(job.attempt), pool_of(task)
         fits = job.skill == pool.skill and {*pool.requires} <= {*job.labels}
         if fits and attempt is not None and attempt is not task.current:
-            self.charge_late(task, attempt, message.spent, NOTHING)
+            self.charge_late(task, attempt, message.spent, NOTHING, False)
 
     def _move(self, task: Task, attempt: Attempt, peer: bytes, now: int) -> None:
         if attempt.is_parked:

@@ -13,10 +13,9 @@ This needs no timer, and no state but the task's history, so a new leader can do
 plain tasks only: see `may_outlast`.
 
 The task's account remembers what the lost attempt was charged, because its next report is a total.
-That includes its open reservations, which pay for later spending once they are closed. If the
-attempt is not adopted again, its outcome is still charged, as far as it exceeds that amount. The
-account remembers only the last such attempt. Whatever was reserved for the next attempt is given
-back.
+That includes its open reservations, whose unused part is refunded once they are closed. If the
+attempt is not adopted again, its outcome is still settled against that amount. The account
+remembers only the last such attempt. Whatever was reserved for the next attempt is given back.
 
 A task that names its peer waits five minutes for it, instead of 30 seconds, if it may be running
 there. An attempt that is adopted again does not count as a loss.

@@ -94,7 +94,7 @@ class Change(msgspec.Struct, frozen=True, omit_defaults=True):
     spent: Signed = NOTHING
     released: Amounts = NOTHING
     undo_spent: Signed = NOTHING
-    booked: Amounts = NOTHING
+    booked: Signed = NOTHING
     raised: Amount = 0
     refusal: Asking | None = None
     demands: Annotated[tuple[tuple[Demand, Amount], ...], msgspec.Meta(max_length=DRAWS_LIMIT)] = ()

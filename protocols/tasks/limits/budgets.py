@@ -31,7 +31,7 @@ Invariants:
     within-budget: an amount is reserved only if it fits in addition to everything that is already
         spent and reserved.
     tabs-close: only the current attempt, or the next one, holds reservations. If the end of an
-        attempt was never reported, what it had reserved counts as spent.
+        attempt was never reported, what it had reserved counts as spent, until its totals arrive.
 """
 
 import math
@@ -52,6 +52,7 @@ from protocols.tasks.bounds import (
     HOLDS_LIMIT,
     LEDGER,
     NOTHING,
+    REFUNDS,
     SECONDS,
     UNLIMITED,
     VOTE_ACCOUNTS,
@@ -88,10 +89,11 @@ from protocols.tasks.parameters import NEVER, REQUESTS_LIMIT
 from protocols.tasks.placement.gate import Gate, Request
 from protocols.tasks.placement.quote_holds import QuoteHold
 from protocols.tasks.routing.registers import Registers
-from protocols.tasks.state.bills import is_voting
+from protocols.tasks.state.bills import is_voting, payer_of
 from protocols.tasks.state.chain_growth import HeadStarts
 from protocols.tasks.state.contributions import (
     BY_AGENT,
+    cost_in,
     with_quotes,
 )
 from protocols.tasks.state.exemptions import with_exemptions
@@ -262,7 +264,13 @@ class Budgets:
             spender = self._spenders.setdefault(task, _Spender())
             spender.open = frozenset(report.open)
             holds = {number: most for number, most in tab.holds.items() if number in spender.open}
-            spent = tuple(map(max, tab.spent, total([report.spent, *prepaid.values()])))
+            spent = total([report.spent, *prepaid.values()])
+            lost = _lost_tab(task, tab.attempt)
+            if lost is not None and report.number >= lost.reported and self._can_refund(task):
+                # The skill's own reservation stays charged until the attempt ends.
+                tab = self._refund(task, tab, tuple(map(max, spent, lost.floor)))
+                self._gate.note(task, tab=tab)
+            spent = tuple(map(max, tab.spent, spent))
             # Spending is unreserved if it settles no reservation and exceeds the skill's own.
             covered = tuple(map(max, tab.spent, tab.floor))
             is_unreserved = holds == tab.holds and minus(spent, covered) != NOTHING
@@ -301,12 +309,8 @@ class Budgets:
         return tuple(least) if tuple(least) != UNLIMITED and self._version.allows(LEDGER) else None
 
     def _prepaid(self, task: Task, tab: Tab, report: Report) -> dict[int, Amounts]:
-        """Return the reservations that were charged when the attempt was lost, and are still open.
-
-        What was charged for the others pays for the attempt's further spending.
-        """
-        lost = task.account.lost_tab
-        if lost is None or lost.attempt != tab.attempt:
+        """Return the reservations that were charged when the attempt was lost, and are open."""
+        if (lost := _lost_tab(task, tab.attempt)) is None:
             return {}
         holds = {
             number: most
@@ -316,6 +320,23 @@ class Budgets:
         if holds != lost.holds:
             self._gate.note(task, lost_tab=replace(lost, holds=holds))
         return holds
+
+    def _can_refund(self, task: Task) -> bool:
+        """Return whether limits can count less. The totals that a run reports must only grow."""
+        return self._version.allows(REFUNDS) and not any(map(payer_of, self._ledger.payers(task)))
+
+    def _refund(self, task: Task, tab: Tab, spent: Amounts) -> Tab:
+        """Give back what a lost attempt was charged beyond `spent`, and return its tab then."""
+        less = cost_in(minus(tab.spent, spent))
+        if less == NOTHING or not self._version.allows(REFUNDS):
+            return tab
+        self._gate.touch(task)
+        self._ledger.attribute(task, tab.attempt, tuple(map(neg, less)))
+        if self._can_refund(task):
+            self._charge(task, tuple(map(neg, less)))
+        else:
+            self._ledger.enter(task, tuple(map(neg, less)), less)
+        return replace(tab, spent=minus(tab.spent, less))
 
     def _share(self, request: Request, now: Now) -> None:
         """Tell a task's peer which budgets its voters and its posted chains draw from."""
@@ -880,9 +901,10 @@ class Budgets:
         has_not_run = not task.envelope.stands_for and (last is None or last.number < tab.attempt)
         if last is not None and last.status == REFUSED and last.is_over:
             has_not_run = True
-        lost = task.account.lost_tab
-        if lost is not None and lost.attempt != tab.attempt:
-            lost = None
+        lost = _lost_tab(task, tab.attempt)
+        if said is not None and lost is not None:
+            tab = self._refund(task, tab, said)
+            self._gate.note(task, tab=tab)
         if said is None:
             said = tab.spent if has_not_run else plus(tab.spent, tab.held)
             if not has_not_run and self._may_go_on(task):
@@ -890,6 +912,10 @@ class Budgets:
                 paid = Tab(
                     tab.attempt, spent=said, holds=holds, voted=tab.voted, unbilled=tab.unbilled
                 )
+                if self._version.allows(REFUNDS):
+                    floor = tab.floor if lost is None else lost.floor
+                    reported = max(tab.reported, 0 if lost is None else lost.reported)
+                    paid = replace(paid, floor=floor, reported=reported)
                 self._gate.note(task, lost_tab=paid)
         elif lost is not None or (last and last.status in GIVEN_UP and self._may_go_on(task)):
             paid = Tab(tab.attempt, spent=tuple(map(max, tab.spent, said)), unbilled=unbilled)
@@ -905,10 +931,13 @@ class Budgets:
             return True
         return may_outlast(task) and self._version.allows(READOPTION)
 
-    def ended_late(self, task: Task, attempt: Attempt, spent: Amounts, unbilled: Amounts) -> None:
+    def ended_late(
+        self, task: Task, attempt: Attempt, spent: Amounts, unbilled: Amounts, is_final: bool
+    ) -> None:
         """Take the totals of an attempt that was given up or stopped. This may be repeated.
 
-        Further spending is charged. An estimate replaces its reservation on the bill.
+        Further spending is charged. An estimate replaces its reservation on the bill. If the
+        handler has ended by itself, the totals are final, and its other reservations are refunded.
         """
         lost, tab = task.account.lost_tab, task.account.tab
         is_stopped = attempt.status == CANCELLED and self._version.allows(LEDGER)
@@ -918,6 +947,10 @@ class Budgets:
         is_closed = tab is None or tab.attempt != attempt.number
         if lost is None or lost.attempt != attempt.number or not is_closed:
             return
+        if is_final and attempt.status == LOST:
+            lost = self._refund(task, lost, spent)
+            if task.account.lost_tab is not None:
+                self._gate.note(task, lost_tab=lost)
         if (more := minus(spent, lost.spent)) != NOTHING and self._may_go_on(task):
             lost = replace(lost, spent=plus(lost.spent, more), holds={})
             self._gate.note(task, lost_tab=lost)
@@ -942,7 +975,7 @@ class Budgets:
                 self.settle_quotes(task, [], tab.quote_holds)
             self._put(task, Tab(tab.attempt, spent=tab.spent))
         if lost is not None and lost.attempt == number:
-            self._gate.note(task, tab=replace(lost, holds={}))
+            self._gate.note(task, tab=replace(lost, holds={}, floor=NOTHING, reported=0))
         elif tab is not None:
             self._gate.note(task, tab=None)
 
@@ -1093,6 +1126,12 @@ def _tab_of(task: Task) -> Tab:
     if task.account.tab is not None:
         return task.account.tab
     return Tab(task.attempts + 1 if task.current is None else task.current.number)
+
+
+def _lost_tab(task: Task, number: int) -> Tab | None:
+    """Return what an attempt was charged when it was given up, if it was."""
+    lost = task.account.lost_tab
+    return lost if lost is not None and lost.attempt == number else None
 
 
 def _is_open(task: Task, tab: Tab) -> bool:

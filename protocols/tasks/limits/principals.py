@@ -15,6 +15,7 @@ from protocols.tasks.bounds import (
     CHAIN_ACCOUNTS,
     LEDGER,
     NOTHING,
+    REFUNDS,
     Amounts,
     Budget,
     Shortage,
@@ -116,11 +117,12 @@ class Principal(Register):
                 equal.setdefault(demand, []).append(draw)
         settled = self.settlements
         self._asked, self._settled = list(equal.values()), len(settled)
+        booked = _net([each.spent for each in settled if each.is_booked])
         return Change(
             spent=_net([each.spent for each in settled]),
             released=plus(*[each.released for each in settled]),
             undo_spent=_net([each.spent for each in settled if each.is_undo]),
-            booked=plus(*[each.spent for each in settled if each.is_booked]),
+            booked=booked if self._version.allows(REFUNDS) else plus(booked),
             raised=self.raised,
             refusal=self.refusal,
             renews=self.renews,
@@ -189,7 +191,8 @@ class Principal(Register):
             empty = each._replace(spent=NOTHING, released=NOTHING)
             before = merged.get(empty, empty)
             merged[empty] = each._replace(
-                spent=plus(each.spent, before.spent), released=plus(each.released, before.released)
+                spent=_net([each.spent, before.spent]),
+                released=plus(each.released, before.released),
             )
         self.settlements[self._settled :] = merged.values()
         for draw in islice(self.draws, DRAWS_LIMIT):
@@ -197,5 +200,5 @@ class Principal(Register):
 
 
 def _net(amounts: list[Amounts]) -> Amounts:
-    """Return a sum that is negative if it refunds more seconds than it charges."""
+    """Return a sum that is negative if it refunds more than it charges."""
     return tuple([min(AMOUNT_LIMIT, sum(each)) for each in zip(NOTHING, *amounts, strict=True)])

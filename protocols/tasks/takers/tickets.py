@@ -216,7 +216,7 @@ class Tickets:
             attempt.spent = report.spent
             self._gate.touched[task] = None
         elif report.spent is not None:
-            self._budgets.ended_late(task, attempt, report.spent, NOTHING)
+            self._budgets.ended_late(task, attempt, report.spent, NOTHING, False)
 
 
 def _sources_of(link: bytes, attempt: Attempt) -> Sources:

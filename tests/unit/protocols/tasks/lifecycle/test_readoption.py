@@ -187,7 +187,34 @@ def test_a_reservation_stays_charged_for_as_long_as_it_is_open_after_an_outage()
     report(made, task, 2, 65, still_open=(1,))
     assert billed(made, task) == 75
     report(made, task, 3, 72)
-    assert billed(made, task) == 75
+    assert billed(made, task) == 72
+
+
+@pytest.mark.parametrize("failover", [False, True])
+def test_a_refund_makes_room_for_the_next_reservation(failover):
+    made, task = running(terms=BUDGET)
+    report(made, task, 1, 0, 80)
+    cut_off(made)
+    if failover:
+        made.lead("b")
+    heal(made)
+    report(made, task, 2, 10, 80)
+    account = made.leader().tasks._store.tasks[task].account  # noqa: SLF001
+    assert (account.used[0], account.held[0]) == (10, 80)
+
+
+@pytest.mark.parametrize(("status", "bill"), [("ok", 25), ("failed", 25), ("cancelled", 80)])
+def test_a_reservation_is_refunded_if_its_attempt_has_ended_by_itself(status, bill):
+    made, task = running(terms=BUDGET)
+    report(made, task, 1, 20, 60)
+    cut_off(made)
+    end(made["w"], status, spent=only(0, 25))
+    heal(made)
+    made.run(20 * SECOND_NS)
+    assert billed(made, task) == bill
+    again = Outcome(task, 1, status, SEVEN, 1, spent=only(0, 25))
+    made.leader().receive(made["w"], Results(99, (again,)))
+    assert billed(made, task) == bill
 
 
 @pytest.mark.parametrize("status", ["ok", "cancelled"])
