@@ -581,6 +581,7 @@ class Tab(msgspec.Struct, frozen=True, array_like=True):
         holds: its reservations, by number. Those of the quotes for it have negative numbers.
         voted: what its voters have spent, according to `limits/legacy.py`.
         unbilled: the part of `spent` that only limits count.
+        missed_ms: how long it has counted as lost, as far as that is not charged yet.
     """
 
     attempt: CountField
@@ -590,6 +591,7 @@ class Tab(msgspec.Struct, frozen=True, array_like=True):
     holds: dict[int, Amounts] = {}
     voted: Amounts = NOTHING
     unbilled: Amounts = NOTHING
+    missed_ms: Amount = 0
 
     @property
     def held(self) -> Amounts:

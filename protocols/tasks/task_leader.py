@@ -341,6 +341,7 @@ class TaskLeader:
         self.actor_calls.budgets = self.quoted.budgets = self.budgets
         readoption.reopen_tab = self.budgets.reopen
         self.attempts.allowance = self.budgets.allowance
+        self.attempts.settle_outage = self.budgets.settle_outage
         self.attempts.charge_late = self.budgets.ended_late
         self.attempts.bill_extras = self.actor_calls.bill_extras = self._extras.take
         self.unloading.forget_idle = self.pager.forget

@@ -181,6 +181,8 @@ class Attempts:
     """An upcall to the budgets, with all that an attempt has spent that is no longer current."""
     bill_extras: Callable[[Task, int, Extras | None, Now], None]
     """An upcall to the ledger, with the number of an attempt and the totals of its extras."""
+    settle_outage: Callable[[Task, Attempt, int, Now], None]
+    """An upcall to the budgets, with how long an attempt has run that may have been given up."""
 
     def __init__(
         self,
@@ -514,6 +516,9 @@ class Attempts:
                 self.charge_late(task, attempt, outcome.spent, unbilled, is_final)
             if outcome.extras is not None:
                 self.bill_extras(task, attempt.number, outcome.extras, now)
+            may_have_been_lost = attempt.is_restored or attempt.status == LOST
+            if may_have_been_lost and outcome.elapsed_us and task.bounds.budgets:
+                self.settle_outage(task, attempt, outcome.elapsed_us, now)
             if outcome.is_personal:
                 self._gate.note_personal(task)
             if task.state in FINISHED:

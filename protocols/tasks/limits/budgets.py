@@ -128,6 +128,8 @@ TICK_LEAST_NS, TICK_MOST_NS = 10 * MILLISECOND_NS, SECOND_NS
 """The range of intervals at which a budget of seconds is charged. The less is left, the shorter."""
 UNCHARGED_MS = 1000
 """Less time than this is not worth a commit while its attempt runs, unless a budget limits it."""
+RETURNED_NS = 3 * SECOND_NS
+"""An attempt that has ended during an outage sends its outcome within this time of its return."""
 YES = msgspec.Raw(encode("yes"))
 REJOINING_NS = 5 * SECOND_NS
 """A redrive resumes a turn before its caller, whose budget it may raise within this time."""
@@ -214,6 +216,8 @@ class Budgets:
         """How many milliseconds each current attempt has been charged so far."""
         self._uncharged_ms: dict[Task, int] = {}
         """The milliseconds that are left for a later commit of each current attempt."""
+        self._returned: dict[Task, int] = {}
+        """When an attempt was first heard of again, if its outage is not charged yet."""
         self._holders: dict[Task, None] = {}
         """The tasks that hold reservations."""
         self._look_at = self._tick_at = self._renew_at = NEVER
@@ -876,10 +880,12 @@ class Budgets:
             self._changed[task.id] = None
         if task.current is None:
             self._spenders.pop(task, None)
+            self._returned.pop(task, None)
         if task.account.tab is not None:
             self._note_holder(task, now)  # It may have reserved under an earlier leader.
         if task.state == LEFT:
             self._running.pop(task, None)
+            self._returned.pop(task, None)
             self._metered_ms.pop(task, None)
             self._uncharged_ms.pop(task, None)
             return
@@ -892,8 +898,6 @@ class Budgets:
         said, unbilled = None, NOTHING
         if last is not None and last is not task.current:
             said, unbilled, last.spent = last.spent, last.unbilled, None
-            if last.missed_ns and task.state == DONE:
-                self._meter_outage(task, last, now)
         tab = task.account.tab
         if said is None and (tab is None or _is_open(task, tab)):
             return
@@ -915,7 +919,7 @@ class Budgets:
                 if self._version.allows(REFUNDS):
                     floor = tab.floor if lost is None else lost.floor
                     reported = max(tab.reported, 0 if lost is None else lost.reported)
-                    paid = replace(paid, floor=floor, reported=reported)
+                    paid = replace(paid, floor=floor, reported=reported, missed_ms=tab.missed_ms)
                 self._gate.note(task, lost_tab=paid)
         elif lost is not None or (last and last.status in GIVEN_UP and self._may_go_on(task)):
             paid = Tab(tab.attempt, spent=tuple(map(max, tab.spent, said)), unbilled=unbilled)
@@ -966,18 +970,21 @@ class Budgets:
     def reopen(self, task: Task) -> None:
         """Go on with the tab of a lost attempt, and give back what is reserved for the next."""
         self._gate.touch(task)
-        assert task.current is not None, "tabs-close: no attempt goes on"
-        number, lost = task.current.number, task.account.lost_tab
-        if (tab := task.account.tab) is not None:
-            if tab.attempt == number:
-                return  # It has not been closed yet.
+        attempt = task.current
+        assert attempt is not None, "tabs-close: no attempt goes on"
+        number, lost = attempt.number, _lost_tab(task, attempt.number)
+        if (tab := task.account.tab) is not None and tab.attempt != number:
             if tab.quote_holds:
                 self.settle_quotes(task, [], tab.quote_holds)
             self._put(task, Tab(tab.attempt, spent=tab.spent))
-        if lost is not None and lost.attempt == number:
-            self._gate.note(task, tab=replace(lost, holds={}, floor=NOTHING, reported=0))
-        elif tab is not None:
-            self._gate.note(task, tab=None)
+            tab = None
+        if tab is None and lost is not None:
+            tab = replace(lost, holds={}, floor=NOTHING, reported=0)
+        if tab is not None and self._version.allows(REFUNDS):  # A new leader needs the outage too.
+            missed_ms, attempt.missed_ns = attempt.missed_ns // MILLISECOND_NS, 0
+            tab = replace(tab, missed_ms=tab.missed_ms + missed_ms)
+        if tab != task.account.tab:
+            self._gate.note(task, tab=tab)
 
     # Seconds.
 
@@ -1000,18 +1007,43 @@ class Budgets:
             if _is_timed(task):
                 self._tick_at = min(self._tick_at, now + TICK_LEAST_NS)
 
-    def _meter_outage(self, task: Task, attempt: Attempt, now: Now) -> None:
-        """Charge what a result has taken while its attempt counted as lost, and was not metered."""
-        missed_ms, attempt.missed_ns = attempt.missed_ns // MILLISECOND_NS, 0
-        metered_ms = (now.wall_ns - attempt.started_wall) // MILLISECOND_NS - missed_ms
-        more_ms = min(missed_ms, task.elapsed_us // 1000 - metered_ms)
-        if more_ms > 0 and task.bounds.budgets:
-            self._charge(task, only(SECONDS, more_ms))
+    def settle_outage(self, task: Task, attempt: Attempt, elapsed_us: int, now: Now) -> None:
+        """Charge the time that an ended attempt has run while it counted as lost."""
+        if attempt is task.current:
+            missed_ms, ended_wall = _missed_ms(task, attempt), now.wall_ns
+        elif attempt.status == LOST and may_outlast(task):
+            lost = _lost_tab(task, attempt.number)
+            missed_ms, ended_wall = 0 if lost is None else lost.missed_ms, attempt.ended_wall
+        else:
+            return
+        metered_ms = (ended_wall - attempt.started_wall) // MILLISECOND_NS - missed_ms
+        more_ms = max(0, elapsed_us // 1000 - metered_ms)
+        if attempt is not task.current:
+            self.ended_late(task, attempt, only(SECONDS, more_ms), NOTHING, False)
+        elif missed_ms:
+            self._charge_outage(task, attempt, min(missed_ms, more_ms))
+
+    def _follow_outage(self, task: Task, attempt: Attempt) -> None:
+        """Charge an attempt's outage once it is known to have run throughout that."""
+        is_back = attempt.is_heard and (missed_ms := _missed_ms(task, attempt))
+        if is_back and attempt.seen - self._returned.setdefault(task, attempt.seen) >= RETURNED_NS:
+            self._charge_outage(task, attempt, missed_ms)
+
+    def _charge_outage(self, task: Task, attempt: Attempt, ran_ms: int) -> None:
+        attempt.missed_ns = 0
+        self._returned.pop(task, None)
+        if (tab := task.account.tab) is not None:
+            self._gate.note(task, tab=replace(tab, missed_ms=0))
+        self._gate.touch(task)
+        self._metered_ms[task] = self._metered_ms.get(task, 0) + ran_ms
+        self._charge(task, only(SECONDS, ran_ms))
 
     def _tick(self, now: Now) -> None:
         """Stop the attempts whose seconds are used up, unless people may allow more."""
         timed = [task for task in self._running if _is_timed(task) and task.current is not None]
         for task in timed:
+            assert task.current is not None, "only running attempts are timed"
+            self._follow_outage(task, task.current)
             self._meter(task, now.monotonic_ns)
         pause = TICK_MOST_NS
         for task in timed:
@@ -1132,6 +1164,12 @@ def _lost_tab(task: Task, number: int) -> Tab | None:
     """Return what an attempt was charged when it was given up, if it was."""
     lost = task.account.lost_tab
     return lost if lost is not None and lost.attempt == number else None
+
+
+def _missed_ms(task: Task, attempt: Attempt) -> int:
+    """Return how long the current attempt has counted as lost without being charged for it."""
+    tab = task.account.tab
+    return attempt.missed_ns // MILLISECOND_NS + (0 if tab is None else tab.missed_ms)
 
 
 def _is_open(task: Task, tab: Tab) -> bool:

@@ -173,8 +173,8 @@ def test_an_outage_adds_nothing_to_the_bill(reserved, failover):
 BUDGET = Terms(budget=(100, *(10**9,) * (len(NOTHING) - 1)))
 
 
-def billed(made, task):
-    return made.leader().tasks._store.tasks[task].account.spent[0]  # noqa: SLF001
+def billed(made, task, unit=0):
+    return made.leader().tasks._store.tasks[task].account.spent[unit]  # noqa: SLF001
 
 
 def test_a_reservation_stays_charged_for_as_long_as_it_is_open_after_an_outage():
@@ -236,14 +236,42 @@ def test_what_is_spent_in_an_outage_is_charged_to_a_task_that_was_cancelled(has_
 
 @pytest.mark.parametrize("ran_s", [10, 38])
 def test_a_result_is_charged_the_seconds_that_it_took_during_the_outage(ran_s):
-    made, task = running(terms=Terms(budget=(10**9,) * len(NOTHING)))
+    made, task = running(terms=limited_to(ran_s + 10))
     cut_off(made)
     (key,) = made["w"].running
     made["w"].end(key, Outcome(*key[1:], "ok", SEVEN, ran_s * 10**6))
     heal(made)
     assert made.result(task) == ("done", 7)
-    account = made.leader().tasks._store.tasks[task].account  # noqa: SLF001
-    assert account.spent[SECONDS] == pytest.approx(ran_s * 1000, abs=1500)
+    assert billed(made, task, SECONDS) == pytest.approx(ran_s * 1000, abs=1500)
+
+
+def limited_to(seconds):
+    return Terms(budget=tuple(seconds * 1000 if it == SECONDS else 10**9 for it in range(4)))
+
+
+def test_an_attempt_that_has_failed_during_an_outage_is_charged_its_seconds_once():
+    made, task = running(terms=limited_to(1000))
+    made["w"].command(HostSkills(()))  # So no retry begins.
+    cut_off(made)
+    (key,) = made["w"].running
+    failure = Outcome(*key[1:], "failed", NIL, 30 * 10**6)
+    made["w"].end(key, failure)
+    heal(made)
+    made.run(10 * SECOND_NS)
+    made.leader().receive(made["w"], Results(99, (failure,)))
+    assert billed(made, task, SECONDS) == pytest.approx(30_000, abs=1500)
+
+
+@pytest.mark.parametrize("failover", [False, True])
+def test_a_budget_of_seconds_stops_an_attempt_soon_after_its_outage(failover):
+    made, task = running(terms=limited_to(36))
+    cut_off(made)
+    made.heal()
+    made.run(2 * SECOND_NS)
+    if failover:
+        made.lead("b")
+    made.run(10 * SECOND_NS)
+    assert made.view(task).error_kind == "BudgetExceeded"
 
 
 def bring(made, name, task):
