@@ -308,6 +308,7 @@ INTRODUCED: dict[str, int] = {
     "protocols.tasks.bounds.Account:has_gap": 12,
     "protocols.tasks.chain_messages.ChainLists:incomplete": 12,
     "refunds after outages": 12,
+    "tasks.spent-late-ack": 12,
     "protocols.tasks.bounds.Tab:missed_ms": 12,
     "protocols.tasks.chain_messages.ChainLists:parts": 12,
     "protocols.tasks.messages.Outcome:parts": 12,

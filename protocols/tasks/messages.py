@@ -279,7 +279,7 @@ READOPTION = "lost attempts are adopted again"
 MOVING = "Moving"
 """The error kind of a lost attempt whose remote worker is taking it to another peer."""
 MOVES = "tasks.move-jobs"
-LATE_COSTS = "tasks.spent-late"
+LATE_COSTS, LATE_COSTS_ACK = "tasks.spent-late", "tasks.spent-late-ack"
 RAISED = ("failed", "rejected", SPENT)
 """The statuses of an attempt whose handler raised an error."""
 DISOWNED = "Superseded attempt"
@@ -499,6 +499,12 @@ class SpentLate(Message, frozen=True, array_like=True, tag=LATE_COSTS):
 
     job: MovingJob
     spent: Amounts
+
+
+class SpentLateAck(Message, frozen=True, array_like=True, tag=LATE_COSTS_ACK):
+    """An attempt's leader has stored the totals of a `SpentLate`, or will never accept them."""
+
+    key: JobKey
 
 
 class Progress(Message, frozen=True, array_like=True, tag="tasks.progress"):
@@ -1724,7 +1730,7 @@ KINDS = (
     GivenTaken, TasksWanted, TasksTold, RedriveWanted, RedriveTold,
     EndsWanted, EndsTold, LeaderRequest, LeaderAnswer, PausesTold, PausesStored, PriorityWanted,
     CacheWanted, CacheTold, PartsWanted, PartsTold, ExportWanted, MoveWanted, RunAnswer,
-    MoveJobs, JobMoved, SpentLate, SpendingReport, SpendingAck, FeedbackWanted,
+    MoveJobs, JobMoved, SpentLate, SpentLateAck, SpendingReport, SpendingAck, FeedbackWanted,
     Adopt, Redirect, SubmitBatch, SubmitAnswer, ImportChunk, ImportProgress, PermitsWanted,
     ClaimKeys, ClaimsAnswer, VerifyClaims, ClaimsUnused, SwapWanted, SwapAnswer, DetailsWanted,
     ForkWanted, EraseWanted, TasksErased, ChannelBatch, ChannelAck, *CHAIN_KINDS,

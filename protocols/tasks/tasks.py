@@ -83,6 +83,7 @@ from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.task_leader import TaskLeader
 from protocols.tasks.worker.board_claims import BoardClaims
 from protocols.tasks.worker.jobs import HeldJob, Occupancy
+from protocols.tasks.worker.late_costs import LateCosts
 from protocols.tasks.worker.quoting import Quoting
 from protocols.tasks.worker.step_client import STOPPED, StepClient
 from protocols.tasks.worker.streams import Streams
@@ -179,6 +180,7 @@ class Tasks:
             me, catalogue, self._worker, store, leader.partitions, outbox, watches
         )
         self._board_claims = BoardClaims(me, parameters, catalogue, self._worker, outbox, rng)
+        self._late_costs = LateCosts(catalogue, outbox, store.version)
         self._chain_waits = ChainWaits(clients, leader.open_steps)
         leader.open_steps.await_chain = self._chain_waits.await_step
         leader.consequences.cancel_chains = self._chain_waits.cancel_posts
@@ -189,7 +191,7 @@ class Tasks:
             catalogue, self._worker, self._failover, *leader.parts, self._board_claims,
             self._step_client, self._cache, self._streams, leaders, watches, self._lookups,
             self._requests, self._surveys, self._submissions, self._imports, self._quoting,
-            chain_expiry, self._chain_waits,
+            chain_expiry, self._chain_waits, self._late_costs,
         )  # fmt: skip
         self._phases = Phases(
             interrupted=leader.interrupted, pager=leader.pager, timers=leader.timers,
@@ -674,9 +676,10 @@ class Tasks:
             self._worker.bring(command, self._catalogue.everybody())
 
     def _on_refused_job(self, command: commands.RefusedJobEnded, now: Now) -> None:
-        if self._store.version.allows(messages.LATE_COSTS):
-            for peer in self._catalogue.everybody():
-                self._outbox.send(peer, messages.SpentLate(command.job, command.spent))
+        self._late_costs.report(messages.SpentLate(command.job, command.spent), now.monotonic_ns)
+
+    def _on_late_costs_ack(self, link: bytes, message: messages.SpentLateAck, now: Now) -> None:
+        self._late_costs.acknowledged(link, message.key)
 
     def _on_moved(self, link: bytes, message: messages.JobMoved, now: Now) -> None:
         if link not in self._catalogue.limits:
@@ -959,6 +962,7 @@ class Tasks:
     _MESSAGES: ClassVar[dict[type[msgspec.Struct], Callable[["Tasks", bytes, Any, Now], None]]] = {
         messages.Assign: _on_assign,
         messages.JobMoved: _on_moved,
+        messages.SpentLateAck: _on_late_costs_ack,
         messages.QuoteReserved: lambda self, link, told, now: self._quoting.reserved(link, told),
         messages.ResultsAck: lambda self, link, message, now: self._worker.acknowledged(
             link, message

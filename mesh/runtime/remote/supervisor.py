@@ -23,7 +23,7 @@ An outage, in which no peer is in reach, goes through these steps:
 5. It reports its true health, and passes on the held messages.
 
 An attempt that was stopped during the outage is brought together with its end, so it counts as
-refused. When a refused attempt ends, the peer tells all members once what it has spent
+refused. When a refused attempt ends, the peer tells all members what it has spent
 (`SpentLate`), and its leader charges what is not paid yet. A plain attempt that was refused and
 does not stop makes the process retire, so that the others can finish.
 """

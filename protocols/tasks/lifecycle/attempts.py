@@ -56,6 +56,7 @@ from protocols.tasks.messages import (
     BATCH_LIMIT,
     COMPENSATED,
     DISOWNED,
+    LATE_COSTS_ACK,
     MOVES,
     MOVING,
     NIL,
@@ -81,6 +82,7 @@ from protocols.tasks.messages import (
     Results,
     ResultsAck,
     SpentLate,
+    SpentLateAck,
     WorkflowProgress,
 )
 from protocols.tasks.parameters import (
@@ -989,8 +991,12 @@ class Attempts:
             return
         attempt, pool = task.attempt(job.attempt), pool_of(task)
         fits = job.skill == pool.skill and {*pool.requires} <= {*job.labels}
-        if fits and attempt is not None and attempt is not task.current:
+        if attempt is not None and attempt is task.current:
+            return  # The report comes again, and is taken once the attempt has been given up.
+        if fits and attempt is not None:
             self.charge_late(task, attempt, message.spent, NOTHING, False)
+        if self._store.version.allows(LATE_COSTS_ACK):
+            self._outbox.send_about(task, link, SpentLateAck(JobKey(job.task, job.attempt)))
 
     def _move(self, task: Task, attempt: Attempt, peer: bytes, now: int) -> None:
         if attempt.is_parked:

@@ -55,6 +55,10 @@ FROZEN = [
         "93af7461736b732e6a6f622d6d6f76656492a17402c0",
     ),
     (
+        messages.SpentLateAck(messages.JobKey("t", 2)),
+        "92b47461736b732e7370656e742d6c6174652d61636b92a17402",
+    ),
+    (
         messages.SpentLate(messages.MovingJob("t", 2, "s", "1", ("l",)), (1, 2, 3, 4)),
         "93b07461736b732e7370656e742d6c61746595a17402a173a13191a16c9401020304",
     ),

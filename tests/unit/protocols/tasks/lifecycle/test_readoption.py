@@ -7,7 +7,16 @@ from protocols.errors import Refused
 from protocols.machine import SECOND_NS
 from protocols.tasks.bounds import NOTHING, SECONDS, Report, Terms, only
 from protocols.tasks.commands import BringJobs, HostSkills, JobsDelayed, RefusedJobEnded
-from protocols.tasks.messages import NIL, SPEND, MovingJob, Outcome, Results, Step, StepsWanted
+from protocols.tasks.messages import (
+    NIL,
+    SPEND,
+    MovingJob,
+    Outcome,
+    Results,
+    SpentLate,
+    Step,
+    StepsWanted,
+)
 from protocols.tasks.skill_specs import SlotGroup
 from tests.support.tasks.founded_mesh import founded
 from tests.support.tasks.handlers import workflow
@@ -320,6 +329,23 @@ def test_what_a_remote_workers_refused_attempt_has_spent_is_charged_once(has_bud
         made["c"].command(RefusedJobEnded(MovingJob(task, 1, name, "1", ()), only(0, spent)))
         made.run(SECOND_NS)
         assert billed(made, task) == 80
+
+
+@pytest.mark.parametrize("failover", [False, True])
+def test_a_refused_attempt_is_charged_although_its_leader_was_out_of_reach(failover):
+    made, task = running(terms=BUDGET)
+    lose_worker(made)
+    made.isolate("c", True)
+    made["c"].command(RefusedJobEnded(MovingJob(task, 1, "echo", "1", ()), only(0, 80)))
+    if failover:
+        made.lead("b")
+    made.run(20 * SECOND_NS)
+    made.heal()
+    made.run(40 * SECOND_NS)
+    assert billed(made, task) == 80
+    made.sent.clear()
+    made.run(40 * SECOND_NS)
+    assert not any(isinstance(message, SpentLate) for _, _, message in made.sent)
 
 
 def test_a_leader_waits_for_an_attempt_whose_workers_line_is_slow():

@@ -1,0 +1,67 @@
+"""Tells the leaders what a remote worker's refused attempt has spent, until one has stored that.
+
+The worker does not know the attempt's leader, so all members are told. Repeating a report charges
+nothing twice, because it has the attempt's totals. Reports are kept in memory only.
+"""
+
+import msgspec
+
+from protocols.machine import SECOND_NS, Now
+from protocols.tasks.messages import LATE_COSTS, LATE_COSTS_ACK, JobKey, SpentLate
+from protocols.tasks.outbox import TaskOutbox
+from protocols.tasks.parameters import NEVER, REQUESTS_LIMIT
+from protocols.tasks.parts import TimedPart
+from protocols.tasks.skills.catalogue import Catalogue
+from protocols.versions import ActiveVersion
+
+FIRST_NS, MOST_NS = SECOND_NS, 30 * SECOND_NS
+"""The first and the longest pause between two reports."""
+KEPT_NS = 3600 * SECOND_NS
+"""After this long, the attempt's task is taken to be gone."""
+
+
+class _Owed(msgspec.Struct):
+    report: SpentLate
+    since: int
+    due: int
+
+
+class LateCosts(TimedPart):
+    """The unacknowledged reports of one peer. Beyond `REQUESTS_LIMIT`, one is sent only once."""
+
+    def __init__(self, catalogue: Catalogue, outbox: TaskOutbox, version: ActiveVersion) -> None:
+        self._catalogue = catalogue
+        self._outbox = outbox
+        self._version = version
+        self._owed: dict[JobKey, _Owed] = {}
+        self.due = NEVER
+
+    def report(self, report: SpentLate, now: int) -> None:
+        """Begin to report an attempt's totals."""
+        if self._version.allows(LATE_COSTS):
+            self._send(report)
+        if self._version.allows(LATE_COSTS_ACK) and len(self._owed) < REQUESTS_LIMIT:
+            key = JobKey(report.job.task, report.job.attempt)
+            self._owed[key] = _Owed(report, now, now + FIRST_NS)
+            self.due = min(self.due, now + FIRST_NS)
+
+    def acknowledged(self, link: bytes, key: JobKey) -> None:
+        """Stop reporting, unless the answer is from a peer that can lead nothing."""
+        if link not in self._catalogue.limits:
+            self._owed.pop(key, None)
+
+    def wake(self, now: Now) -> None:
+        """Repeat the reports that are due."""
+        mono = now.monotonic_ns
+        if self.due > mono:
+            return
+        self._owed = {key: it for key, it in self._owed.items() if mono - it.since < KEPT_NS}
+        for owed in self._owed.values():
+            if owed.due <= mono:
+                owed.due = mono + min(mono - owed.since, MOST_NS)
+                self._send(owed.report)
+        self.due = min([owed.due for owed in self._owed.values()], default=NEVER)
+
+    def _send(self, report: SpentLate) -> None:
+        for peer in self._catalogue.everybody():
+            self._outbox.send(peer, report)
