@@ -387,6 +387,10 @@ class Turn(msgspec.Struct, frozen=True, array_like=True):
     expire_ms: Duration = 0
 
 
+SHARED_WITH_TURNS = "protocols.tasks.bounds.TurnState:shared"
+"""The entry in `protocols/versions.py`."""
+
+
 class TurnState(msgspec.Struct, frozen=True, omit_defaults=True):
     """How far a turn, or the stand-in of one, has got (`actors/`).
 
@@ -413,6 +417,9 @@ class TurnState(msgspec.Struct, frozen=True, omit_defaults=True):
         failed_with: In a posted chain, the other stand-ins that have failed with it, each with the
             task that it stands for. They have joined it by its key or by steering.
         has_turn: A stand-in of a posted chain has failed as its turn has, so that turn exists.
+        shared: The registers of its caller's budgets, from which its voters and posted chains draw.
+            It is None until they are known, and empty if there are none.
+        settled: The tokens and dollars of `granted` that such a turn has reported as spent.
     """
 
     has_arrived: bool = False
@@ -439,6 +446,8 @@ class TurnState(msgspec.Struct, frozen=True, omit_defaults=True):
     owes_report: bool = False
     failed_with: tuple[tuple[str, str], ...] = ()
     has_turn: bool = False
+    shared: "tuple[Budget, ...] | None" = None
+    settled: Amounts = NOTHING
 
 
 NO_TURN = TurnState()
@@ -830,6 +839,11 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
     def uncounted(self) -> Amounts:
         """By how much extras make its bill larger than what its budget counts."""
         return NOTHING if self.extras is None else minus(self.extras.run.spent, self.unbilled)
+
+    @property
+    def used_directly(self) -> Amounts:
+        """The part of that which no voter or posted chain has drawn from a register."""
+        return minus(plus(self.spent, self.unbilled), self.voted)
 
 
 UNUSED = Account()

@@ -4,8 +4,8 @@ A child lives in its caller's partition, and a turn in its actor's. So the calle
 a child that never runs, and ends as the turn does. The two exchange these messages over the durable
 channels between their partitions, so both can be paged out while they wait.
 
-    stand-in -> turn    Start, Check, Cancel, Awaited, Granted, Denied, Charged
-    turn -> stand-in    Reserve, Charge, Ended, EndedAlone
+    stand-in -> turn    Start, Check, Cancel, Awaited, Granted, Denied, Charged, Shared
+    turn -> stand-in    Reserve, Charge, Share, Release, Drawn, Ended, EndedAlone
 
 `Reserve` and its answers are needed only if the caller's run has a budget. A turn that goes on
 after its stand-in has ended, for example after a redrive, sends `Charge` instead. In a posted
@@ -26,6 +26,10 @@ The messages mean the following:
 - `Charge`, `Charged`: The same for a turn that outlives its stand-in. What it reserves counts as
   spent at once. If the caller is itself paid for through another turn, this is refused, and needs
   `mesh redrive --raise-budget`.
+- `Share`, `Shared`: The turn has voters or posts a chain, and these are the registers of the run's
+  budgets, from which those draw. From then on, the totals of the other messages leave them out.
+- `Release`: Such a turn has settled a reservation, which would otherwise keep its voters waiting.
+- `Drawn`: What its voters and chains have spent. That is for the run's bill, and precedes its end.
 - `Ended`: The outcome, the version that gave it, and what the turn has spent. If a stand-in ends
   without this message, what it had reserved counts as spent.
 - `EndedAlone`: A turn of a posted chain was redriven without its caller, and has ended again. The
@@ -48,7 +52,17 @@ from protocols.machine import SECOND_NS, Now
 from protocols.sources import handed_by
 from protocols.tasks.actors.channels import Channels
 from protocols.tasks.actors.mailboxes import AGAIN_NS, Mailboxes
-from protocols.tasks.bounds import NOTHING, Address, Amounts, Bounds, Budget
+from protocols.tasks.bounds import (
+    CALLS,
+    NOTHING,
+    Address,
+    Amounts,
+    Bounds,
+    Budget,
+    minus,
+    only,
+    plus,
+)
 from protocols.tasks.causes import chains_in
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.events import Settled
@@ -66,6 +80,7 @@ from protocols.tasks.placement.versions import Versions
 from protocols.tasks.routing.result_watches import LOST_TRACK, failure
 from protocols.tasks.rows.tables import UNREADABLE
 from protocols.tasks.rows.tombstones import ERASED_KEY
+from protocols.tasks.state.contributions import cost_in
 from protocols.tasks.state.exemptions import with_exemptions
 from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.task import DONE, FAILED, FINISHED, UNFINISHED, WAITING, Task
@@ -152,6 +167,31 @@ class Charged(_About, frozen=True, tag="charged"):
     refusal: TextField
 
 
+class Share(_About, frozen=True, tag="share"):
+    """The turn needs the registers of its caller's budgets. It asks until it is answered."""
+
+
+class Shared(_About, frozen=True, tag="shared"):
+    """These are the registers."""
+
+    budgets: tuple[Budget, ...]
+
+
+class Release(_About, frozen=True, tag="release"):
+    """The turn needs only this much in all, and has spent a part of that."""
+
+    total: Amounts
+    spent: Amounts
+    unbilled: Amounts
+
+
+class Drawn(_About, frozen=True, tag="drawn"):
+    """The turn's voters and its posted chains have drawn this much in all from the registers."""
+
+    by_voters: Amounts
+    by_chains: Amounts
+
+
 class Ended(_About, frozen=True, tag="ended"):
     """The turn has ended on this version, and this caller is charged with `spent` in all."""
 
@@ -173,7 +213,7 @@ class EndedAlone(_About, frozen=True, tag="ended-alone"):
 
 _decoder = msgspec.msgpack.Decoder(
     Start | Check | Cancel | Awaited | Granted | Denied | Charged
-    | Reserve | Charge | Ended | EndedAlone
+    | Reserve | Charge | Ended | EndedAlone | Share | Shared | Release | Drawn
 )  # fmt: skip
 
 
@@ -197,6 +237,15 @@ class CallBudgets(Protocol):
 
     def settle_call(self, stand_in: Task, total: Amounts, unbilled: Amounts) -> None:
         """Charge a stand-in with what its turn has spent in all, and free the rest."""
+
+    def registers_for(self, stand_in: Task, now: Now) -> tuple[Budget, ...] | None:
+        """Share the budgets of a stand-in's run. Return None if that has to be asked again."""
+
+    def release(self, stand_in: Task, total: Amounts, spent: Amounts, unbilled: Amounts) -> None:
+        """Charge a stand-in with what its turn has spent, and free what exceeds its total."""
+
+    def enter_drawn(self, stand_in: Task, by_voters: Amounts, by_chains: Amounts) -> None:
+        """Bill a stand-in's run with the totals that its registers have counted already."""
 
 
 class ActorCalls:
@@ -289,6 +338,21 @@ class ActorCalls:
             kind = Reserve if turn.turn.payer in turn.turn.callers else Charge
             self._post(turn.partition, kind(turn.turn.payer, turn.id, wanted))
 
+    def ask_for_registers(self, turn: Task) -> None:
+        """Ask the caller that pays for a turn to share its budgets."""
+        self._post(turn.partition, Share(turn.turn.payer, turn.id))
+
+    def give_back(self, turn: Task) -> None:
+        """Tell a turn's payer which granted tokens and dollars are spent, or no longer needed."""
+        state, has = turn.turn, turn.account
+        total = tuple(map(min, state.granted, self.budgets.used_by(turn)))
+        is_answered = state.wanted == state.granted and state.payer in state.callers
+        spent = cost_in(has.used_directly)
+        if is_answered and (cost_in(total), spent) != (cost_in(state.granted), state.settled):
+            self._gate.note_turn(turn, wanted=total, granted=total, settled=spent)
+            release = Release(state.payer, turn.id, total, has.used_directly, has.unbilled)
+            self._post(turn.partition, release)
+
     def deny(self, stand_in: Task, why: str) -> None:
         """Tell a turn that what it has asked for cannot be reserved."""
         denied = Denied(stand_in.envelope.stands_for, stand_in.id, stand_in.turn.wanted, why)
@@ -315,6 +379,9 @@ class ActorCalls:
         # What its descendants have reserved will never be settled with the caller.
         used, payer = self.budgets.used_by(turn), turn.turn.payer
         unbilled, extras = turn.account.unbilled, turn.account.extras and turn.account.extras.run
+        if turn.turn.shared and (has := turn.account).voted != NOTHING:
+            by_voters = minus(has.voted, plus(has.posted, only(CALLS, has.voted[CALLS])))
+            self._post(turn.partition, Drawn(payer, turn.id, by_voters, has.posted))
         if turn.turn.owes_report and payer not in left:
             alone = EndedAlone(payer, turn.id, used, turn.state == DONE, unbilled, extras)
             self._report_alone(turn, alone)
@@ -380,6 +447,12 @@ class ActorCalls:
             self._charge(partition, task, message)
         elif isinstance(message, EndedAlone):
             return self._ended_alone(task, message, now)
+        elif isinstance(message, Share | Release | Drawn):
+            return self._tell_run(partition, task, message, now)
+        elif isinstance(message, Shared):
+            if task and task.turn.payer == message.sender and task.turn.shared is None:
+                self._gate.note_turn(task, shared=message.budgets)
+                self._gate.touch(task)
         elif task is not None and task.state in UNFINISHED:
             if isinstance(message, Charged):
                 self._charged(task, message)
@@ -453,6 +526,29 @@ class ActorCalls:
         self.bill_extras(stand_in, 0, message.extras, now)
         if message.is_done:
             self._partitions.change(partition).chains.clear_failure(stand_in)
+        return True
+
+    def _tell_run(
+        self, partition: int, stand_in: Task | None, message: Share | Release | Drawn, now: Now
+    ) -> bool:
+        """Apply a message about a run's registers. Return False if it cannot be loaded yet."""
+        if stand_in is None or stand_in.envelope.stands_for != message.sender:
+            if isinstance(message, Share):
+                self._post(partition, Shared(message.sender, message.task, ()))
+            return True
+        caller = stand_in.envelope.parent
+        if not self._partitions.page_in_ancestors(caller, partition, now, can_wait=True):
+            return False
+        if isinstance(message, Share):
+            if (budgets := self.budgets.registers_for(stand_in, now)) is not None:
+                self._post(partition, Shared(message.sender, message.task, budgets))
+        elif isinstance(message, Drawn):
+            self.budgets.enter_drawn(stand_in, message.by_voters, message.by_chains)
+        elif stand_in.state in UNFINISHED and stand_in.turn.wanted == stand_in.turn.granted:
+            total = tuple(map(min, message.total, stand_in.turn.granted))
+            self._gate.note_turn(stand_in, wanted=total, granted=total)
+            self.budgets.release(stand_in, total, message.spent, message.unbilled)
+        self._gate.write()
         return True
 
     def _charged(self, turn: Task, message: Charged) -> None:

@@ -12,7 +12,8 @@ Undo steps may go beyond each budget by its *allowance* (`Budget.allowance`). Al
 one budget share it, and what they spend is charged like anything else.
 
 An actor's turn is in another partition than its caller. Its stand-in reserves for it there, as if
-the turn were an attempt of the stand-in (`actors/calls.py`).
+the turn were an attempt of the stand-in (`actors/calls.py`). Its voters and posted chains draw from
+the caller's register themselves.
 
 A reservation belongs to its attempt, so a workflow is not suspended while it holds one.
 
@@ -54,6 +55,7 @@ from protocols.tasks.bounds import (
     NOTHING,
     REFUNDS,
     SECONDS,
+    SHARED_WITH_TURNS,
     UNLIMITED,
     VOTE_ACCOUNTS,
     Account,
@@ -210,6 +212,8 @@ class Budgets:
         self._answered: list[Draw] = []
         self._head_starts = HeadStarts()
         self._spenders: dict[Task, _Spender] = {}
+        self._sharing: dict[Task, dict[object, Request]] = {}
+        """By turn, the votes and posts that wait for the registers of its caller."""
         self._running: dict[Task, int] = {}
         """The attempts that hold a slot, and the time up to which they have been charged."""
         self._metered_ms: dict[Task, int] = {}
@@ -307,7 +311,7 @@ class Budgets:
                 limit, used = budget, Balance() if found is None else found.balance
             else:
                 payer = self._store.tasks.get(budget.payer, task)
-                limit, used = _with_ceiling(budget, payer), self._shared.balance(payer)
+                limit, used = _with_ceiling(budget, payer), self._used_of(budget, payer)
             for unit, others in enumerate(minus(_counted(limit, used), own)[:CALLS]):
                 least[unit] = max(0, min(least[unit], limit.limit(unit, used.raised) - others))
         return tuple(least) if tuple(least) != UNLIMITED and self._version.allows(LEDGER) else None
@@ -344,22 +348,64 @@ class Budgets:
 
     def _share(self, request: Request, now: Now) -> None:
         """Tell a task's peer which budgets its voters and its posted chains draw from."""
-        task, budgets = request.task, list[tuple[Budget, Task]]()
+        task, budgets = request.task, self._with_payers(request.task)
+        if isinstance(budgets, Budget):
+            request.refuse(EXCEEDED, _forgotten(budgets))
+        elif not self._version.allows(LEDGER):
+            limited = [(_with_ceiling(each, payer), payer) for each, payer in budgets]
+            request.answer(legacy.terms_for_voters(task, limited))
+        elif (shared := self._registers_of(budgets, now)) is not None:
+            request.answer(VoterTerms(budgets=shared, asker=task.bounds.asker or task.id))
+        else:  # The peer asks again until it is answered. An answer to a turn need not wait for it.
+            for turn in (payer for each, payer in budgets if self._must_ask(each, payer)):
+                self._sharing.setdefault(turn, {})[request.key] = request
+
+    def _with_payers(self, task: Task) -> list[tuple[Budget, Task]] | Budget:
+        """Return a task's budgets, each with its payer, or else one whose payer is gone."""
+        budgets = []
         for budget in self._budgets_of(task):
             payer = task if budget.principal else self._store.tasks.get(budget.payer or task.id)
             if payer is None:
-                request.refuse(EXCEEDED, _forgotten(budget))
-                return
-            budgets.append((_with_ceiling(budget, payer), payer))
-        if not self._version.allows(LEDGER):
-            request.answer(legacy.terms_for_voters(task, budgets))
-        # A register needs a partition. The peer asks again until it is answered.
-        elif all(each.principal or self._local.replicate(payer) for each, payer in budgets):
-            shared = [
-                replace(each, payer="") if each.principal else self._shared.share(each, payer, now)
-                for each, payer in budgets
-            ]
-            request.answer(VoterTerms(budgets=tuple(shared), asker=task.bounds.asker or task.id))
+                return budget
+            budgets.append((budget, payer))
+        return budgets
+
+    def _must_ask(self, budget: Budget, payer: Task) -> bool:
+        """Return whether a turn has yet to learn the registers of its caller's budgets."""
+        is_new = budget.is_callers and payer.turn.shared is None and not payer.account.has_register
+        return is_new and bool(payer.turn.payer) and self._version.allows(SHARED_WITH_TURNS)
+
+    def _registers_of(
+        self, budgets: list[tuple[Budget, Task]], now: Now
+    ) -> tuple[Budget, ...] | None:
+        """Return budgets as other partitions draw from them, or None if it is too early."""
+        for budget, payer in budgets:
+            if self._must_ask(budget, payer):
+                self._actor_calls.ask_for_registers(payer)
+                return None
+        # A register needs a partition.
+        if not all(each.principal or self._local.replicate(payer) for each, payer in budgets):
+            return None
+        shared: list[Budget] = []
+        for budget, payer in budgets:
+            if budget.principal:
+                shared.append(replace(budget, payer=""))
+            elif budget.is_callers and payer.turn.shared and not _is_raised_alone(payer):
+                shared += [replace(it, is_undoing=budget.is_undoing) for it in payer.turn.shared]
+                # Chains report to the last run that they draw from, which has to be the turn.
+                own = [each for each, of in budgets if of is payer and not each.principal]
+                if own == [budget]:
+                    shared.append(self._shared.share(Budget(UNLIMITED, False), payer, now))
+            else:
+                shared.append(self._shared.share(_with_ceiling(budget, payer), payer, now))
+        return tuple(shared)
+
+    def _used_of(self, budget: Budget, payer: Task) -> Balance:
+        """Return what counts against a run's budget. A turn's voters may count at its caller's."""
+        has = payer.account
+        if budget.is_callers and payer.turn.shared:
+            return Balance(has.used_directly, has.held, has.raised, undo_spent=has.undo_spent)
+        return self._shared.balance(payer)
 
     def register_changed(self, key: str) -> None:
         """Try again what waits for a run's budget, if this is its register."""
@@ -615,7 +661,7 @@ class Budgets:
     ) -> str | None:
         """Do what `_check` does, for the budgets of a turn's caller."""
         # The turn's seconds grow while it waits, so no grant would ever catch up with them.
-        has = self._shared.balance(turn)
+        has = self._used_of(budget, turn)
         used_ms = has.spent[SECONDS]
         want.used_ms = min(want.used_ms, used_ms)
         total = minus(plus(has.spent, has.held, need), only(SECONDS, used_ms - want.used_ms))
@@ -647,11 +693,12 @@ class Budgets:
 
     def used_by(self, task: Task) -> Amounts:
         """Return what a task and its descendants have spent or reserved."""
-        return plus(task.account.used, task.account.held)
+        has = task.account
+        return plus(has.used_directly if task.turn.shared else has.used, has.held)
 
     def covers(self, stand_in: Task, total: Amounts, now: Now) -> bool:
         """Return whether a turn's total is reserved. If not, the stand-in is touched later."""
-        floor = minus(total, stand_in.account.used)
+        floor = minus(total, stand_in.account.used_directly)
         if minus(floor, _tab_of(stand_in).floor) == NOTHING:
             return True
         self._reserve(stand_in, floor, now)
@@ -659,7 +706,7 @@ class Budgets:
 
     def charge(self, stand_in: Task, total: Amounts) -> str:
         """Charge an ended stand-in with all that its turn may use. Return why not, or ""."""
-        need = minus(total, stand_in.account.used)
+        need = minus(total, stand_in.account.used_directly)
         for budget in (each for each in stand_in.bounds.budgets if not each.principal):
             payer = self._store.tasks.get(budget.payer or stand_in.id)
             if payer is None or budget.is_callers:
@@ -675,7 +722,7 @@ class Budgets:
 
     def charge_spent(self, stand_in: Task, total: Amounts, unbilled: Amounts) -> None:
         """Charge an ended stand-in with all that its turn has spent, whether or not that fits."""
-        spent = minus(total, stand_in.account.used)
+        spent = minus(total, stand_in.account.used_directly)
         self._charge(stand_in, spent, unbilled=_part_of(spent, unbilled, stand_in.account.unbilled))
         self._gate.write()
 
@@ -686,14 +733,44 @@ class Budgets:
             if not budget.principal:
                 limits = tuple([budget.limit(unit, used.raised) for unit in range(len(least))])
                 least = tuple(map(min, least, minus(limits, _counted(budget, used))))
-        return plus(least, stand_in.account.used)
+        return plus(least, stand_in.account.used_directly)
 
     def settle_call(self, stand_in: Task, total: Amounts, unbilled: Amounts) -> None:
         """Charge a stand-in with what its turn has spent in all, and free the rest."""
         if total != NOTHING or stand_in.account.tab is not None:
-            spent = minus(total, stand_in.account.used)
+            spent = minus(total, stand_in.account.used_directly)
             unbilled = minus(unbilled, stand_in.account.unbilled)
             self._put(stand_in, Tab(_tab_of(stand_in).attempt, spent=spent, unbilled=unbilled))
+
+    def registers_for(self, stand_in: Task, now: Now) -> tuple[Budget, ...] | None:
+        """Share the budgets of a stand-in's run. Return None if that has to be asked again."""
+        if isinstance(budgets := self._with_payers(stand_in), Budget):
+            return ()
+        return self._registers_of([each for each in budgets if not each[0].principal], now)
+
+    def release(self, stand_in: Task, total: Amounts, spent: Amounts, unbilled: Amounts) -> None:
+        """Charge a stand-in with what its turn has spent, and free what exceeds its total."""
+        self.charge_spent(stand_in, spent, unbilled)
+        if (tab := stand_in.account.tab) is not None:
+            floor = map(min, tab.floor, minus(total, stand_in.account.used_directly))
+            self._put(stand_in, replace(tab, floor=tuple(floor)))
+
+    def enter_drawn(self, stand_in: Task, by_voters: Amounts, by_chains: Amounts) -> None:
+        """Bill a stand-in's run with the totals that its registers have counted already."""
+        has = stand_in.account
+        by_voters = minus(by_voters, minus(has.voted, has.posted))
+        self._ledger.enter_report(stand_in, by_voters, NOTHING, is_voter=True)
+        self._ledger.enter_report(stand_in, minus(by_chains, has.posted), NOTHING, is_voter=False)
+
+    def _look_at_turn(self, turn: Task, now: Now) -> None:
+        """Answer those who wait for a turn's registers, and release what it does not need."""
+        is_open = turn.state in UNFINISHED
+        if is_open and turn.turn.shared and turn.id not in self._waiting:
+            self._actor_calls.give_back(turn)
+        if turn.turn.shared is not None or not is_open:
+            for request in self._sharing.pop(turn, {}).values():
+                if request.is_live and turn.state != LEFT:
+                    self._share(request, now)
 
     # Quotes.
 
@@ -862,6 +939,8 @@ class Budgets:
                 self._shared.change(each, change, held)
             if each.id in self._waiting:
                 self._changed[each.id] = None
+            if each.account.turn.shared:
+                self._gate.touch(each)
 
     def _limited(self, budget: Budget, task: Task, amounts: Amounts) -> Amounts:
         """Return the part of a task's amounts that a budget's register counts."""
@@ -878,6 +957,8 @@ class Budgets:
         """Update an account after an attempt started, paused or ended, or people answered."""
         if task.id in self._waiting:
             self._changed[task.id] = None
+        if task.turn.payer:
+            self._look_at_turn(task, now)
         if task.current is None:
             self._spenders.pop(task, None)
             self._returned.pop(task, None)
@@ -1064,7 +1145,7 @@ class Budgets:
             if budget.principal:
                 yield budget, self._balance(budget.principal, self._spenders.get(task))
             elif (payer := self._store.tasks.get(budget.payer or task.id)) is not None:
-                yield _with_ceiling(budget, payer), self._shared.balance(payer)
+                yield _with_ceiling(budget, payer), self._used_of(budget, payer)
 
     def _stop(self, task: Task, budget: Budget, short: Shortage, now: Now) -> None:
         spent, advice = in_words(short.unit, short.spent), advice_for(budget, task)
@@ -1148,9 +1229,12 @@ def _fits_allowance(budget: Budget, turn: Account, need: Amounts) -> bool:
 def _with_ceiling(budget: Budget, payer: Task) -> Budget:
     """Return a budget, or what was left of it if it is in another partition."""
     ceiling = payer.turn.ceiling if budget.is_callers else None
-    if ceiling is None or (payer.account.raised and payer.turn.payer not in payer.turn.callers):
-        return budget
-    return replace(budget, limits=ceiling)
+    return budget if ceiling is None or _is_raised_alone(payer) else replace(budget, limits=ceiling)
+
+
+def _is_raised_alone(turn: Task) -> bool:
+    """Return whether a turn was redriven with a raised budget, and without its caller."""
+    return bool(turn.account.raised) and turn.turn.payer not in turn.turn.callers
 
 
 def _tab_of(task: Task) -> Tab:
