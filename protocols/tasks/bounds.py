@@ -391,6 +391,17 @@ SHARED_WITH_TURNS = "protocols.tasks.bounds.TurnState:shared"
 """The entry in `protocols/versions.py`."""
 
 
+class Draws(NamedTuple):
+    """What a turn's voters and posted chains have drawn from registers, which extras never do."""
+
+    by_voters: Amounts = NOTHING
+    by_chains: Amounts = NOTHING
+    unbilled: Amounts = NOTHING
+
+
+NO_DRAWS = Draws()
+
+
 class TurnState(msgspec.Struct, frozen=True, omit_defaults=True):
     """How far a turn, or the stand-in of one, has got (`actors/`).
 
@@ -420,6 +431,7 @@ class TurnState(msgspec.Struct, frozen=True, omit_defaults=True):
         shared: The registers of its caller's budgets, from which its voters and posted chains draw.
             It is None until they are known, and empty if there are none.
         settled: The tokens and dollars of `granted` that such a turn has reported as spent.
+        drawn: The totals of such a turn, or those that its stand-in has billed.
     """
 
     has_arrived: bool = False
@@ -448,6 +460,7 @@ class TurnState(msgspec.Struct, frozen=True, omit_defaults=True):
     has_turn: bool = False
     shared: "tuple[Budget, ...] | None" = None
     settled: Amounts = NOTHING
+    drawn: Draws = NO_DRAWS
 
 
 NO_TURN = TurnState()
@@ -842,8 +855,13 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def used_directly(self) -> Amounts:
-        """The part of that which no voter or posted chain has drawn from a register."""
-        return minus(plus(self.spent, self.unbilled), self.voted)
+        """What a turn or its stand-in has used, apart from the draws of voters and chains."""
+        return minus(plus(self.spent, self.unbilled), plus(*self.turn.drawn, self.extra.run.spent))
+
+    @property
+    def unbilled_directly(self) -> Amounts:
+        """The part of that which is on no bill."""
+        return minus(self.unbilled, self.turn.drawn.unbilled)
 
 
 UNUSED = Account()

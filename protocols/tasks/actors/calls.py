@@ -54,14 +54,15 @@ from protocols.tasks.actors.channels import Channels
 from protocols.tasks.actors.mailboxes import AGAIN_NS, Mailboxes
 from protocols.tasks.bounds import (
     CALLS,
+    NO_DRAWS,
     NOTHING,
     Address,
     Amounts,
     Bounds,
     Budget,
+    Draws,
     minus,
     only,
-    plus,
 )
 from protocols.tasks.causes import chains_in
 from protocols.tasks.context import LeaderContext
@@ -188,8 +189,7 @@ class Release(_About, frozen=True, tag="release"):
 class Drawn(_About, frozen=True, tag="drawn"):
     """The turn's voters and its posted chains have drawn this much in all from the registers."""
 
-    by_voters: Amounts
-    by_chains: Amounts
+    totals: Draws
 
 
 class Ended(_About, frozen=True, tag="ended"):
@@ -244,7 +244,7 @@ class CallBudgets(Protocol):
     def release(self, stand_in: Task, total: Amounts, spent: Amounts, unbilled: Amounts) -> None:
         """Charge a stand-in with what its turn has spent, and free what exceeds its total."""
 
-    def enter_drawn(self, stand_in: Task, by_voters: Amounts, by_chains: Amounts) -> None:
+    def enter_drawn(self, stand_in: Task, totals: Draws) -> None:
         """Bill a stand-in's run with the totals that its registers have counted already."""
 
 
@@ -350,7 +350,7 @@ class ActorCalls:
         spent = cost_in(has.used_directly)
         if is_answered and (cost_in(total), spent) != (cost_in(state.granted), state.settled):
             self._gate.note_turn(turn, wanted=total, granted=total, settled=spent)
-            release = Release(state.payer, turn.id, total, has.used_directly, has.unbilled)
+            release = Release(state.payer, turn.id, total, has.used_directly, has.unbilled_directly)
             self._post(turn.partition, release)
 
     def deny(self, stand_in: Task, why: str) -> None:
@@ -378,10 +378,11 @@ class ActorCalls:
         left = list(turn.turn.callers)
         # What its descendants have reserved will never be settled with the caller.
         used, payer = self.budgets.used_by(turn), turn.turn.payer
-        unbilled, extras = turn.account.unbilled, turn.account.extras and turn.account.extras.run
-        if turn.turn.shared and (has := turn.account).voted != NOTHING:
-            by_voters = minus(has.voted, plus(has.posted, only(CALLS, has.voted[CALLS])))
-            self._post(turn.partition, Drawn(payer, turn.id, by_voters, has.posted))
+        has = turn.account
+        unbilled, extras = has.unbilled_directly, has.extras and has.extras.run
+        if turn.turn.shared and (drawn := turn.turn.drawn) != NO_DRAWS:
+            by_voters = minus(drawn.by_voters, only(CALLS, drawn.by_voters[CALLS]))
+            self._post(turn.partition, Drawn(payer, turn.id, drawn._replace(by_voters=by_voters)))
         if turn.turn.owes_report and payer not in left:
             alone = EndedAlone(payer, turn.id, used, turn.state == DONE, unbilled, extras)
             self._report_alone(turn, alone)
@@ -543,7 +544,7 @@ class ActorCalls:
             if (budgets := self.budgets.registers_for(stand_in, now)) is not None:
                 self._post(partition, Shared(message.sender, message.task, budgets))
         elif isinstance(message, Drawn):
-            self.budgets.enter_drawn(stand_in, message.by_voters, message.by_chains)
+            self.budgets.enter_drawn(stand_in, message.totals)
         elif stand_in.state in UNFINISHED and stand_in.turn.wanted == stand_in.turn.granted:
             total = tuple(map(min, message.total, stand_in.turn.granted))
             self._gate.note_turn(stand_in, wanted=total, granted=total)

@@ -61,6 +61,7 @@ from protocols.tasks.bounds import (
     Account,
     Amounts,
     Budget,
+    Draws,
     Report,
     Shortage,
     Tab,
@@ -723,7 +724,8 @@ class Budgets:
     def charge_spent(self, stand_in: Task, total: Amounts, unbilled: Amounts) -> None:
         """Charge an ended stand-in with all that its turn has spent, whether or not that fits."""
         spent = minus(total, stand_in.account.used_directly)
-        self._charge(stand_in, spent, unbilled=_part_of(spent, unbilled, stand_in.account.unbilled))
+        unbilled = _part_of(spent, unbilled, stand_in.account.unbilled_directly)
+        self._charge(stand_in, spent, unbilled=unbilled)
         self._gate.write()
 
     def ceiling(self, stand_in: Task) -> Amounts:
@@ -739,7 +741,7 @@ class Budgets:
         """Charge a stand-in with what its turn has spent in all, and free the rest."""
         if total != NOTHING or stand_in.account.tab is not None:
             spent = minus(total, stand_in.account.used_directly)
-            unbilled = minus(unbilled, stand_in.account.unbilled)
+            unbilled = minus(unbilled, stand_in.account.unbilled_directly)
             self._put(stand_in, Tab(_tab_of(stand_in).attempt, spent=spent, unbilled=unbilled))
 
     def registers_for(self, stand_in: Task, now: Now) -> tuple[Budget, ...] | None:
@@ -755,12 +757,11 @@ class Budgets:
             floor = map(min, tab.floor, minus(total, stand_in.account.used_directly))
             self._put(stand_in, replace(tab, floor=tuple(floor)))
 
-    def enter_drawn(self, stand_in: Task, by_voters: Amounts, by_chains: Amounts) -> None:
+    def enter_drawn(self, stand_in: Task, totals: Draws) -> None:
         """Bill a stand-in's run with the totals that its registers have counted already."""
-        has = stand_in.account
-        by_voters = minus(by_voters, minus(has.voted, has.posted))
-        self._ledger.enter_report(stand_in, by_voters, NOTHING, is_voter=True)
-        self._ledger.enter_report(stand_in, minus(by_chains, has.posted), NOTHING, is_voter=False)
+        by_voters, by_chains, unbilled = map(minus, totals, stand_in.turn.drawn)
+        self._ledger.enter_report(stand_in, by_voters, unbilled, is_voter=True)
+        self._ledger.enter_report(stand_in, by_chains, NOTHING, is_voter=False)
 
     def _look_at_turn(self, turn: Task, now: Now) -> None:
         """Answer those who wait for a turn's registers, and release what it does not need."""

@@ -25,8 +25,10 @@ its reservations at once, and that difference is refunded on the bill when its w
 Extras (`extras.py`) are the opposite: they are in every sum, and limits subtract them.
 """
 
+from operator import neg
+
 from mesh.extra_costs import Extras
-from protocols.tasks.bounds import LEDGER, NOTHING, Amounts, plus
+from protocols.tasks.bounds import LEDGER, NOTHING, Amounts, Draws, minus, plus
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.state.bills import bills_of, owes_report
@@ -72,6 +74,12 @@ class Ledger:
             has = each.account
             posted = has.posted if is_voter else plus(has.posted, spent)
             self._gate.note(each, voted=plus(has.voted, spent), posted=posted)
+        self._add_draws(task, spent, unbilled, is_voter)
+
+    def add_reported_extras(self, task: Task, more: Extras, is_voter: bool) -> None:
+        """Add the extras of a report, whose cost `enter_report` has been given too."""
+        self.add_extras(task, more)
+        self._add_draws(task, tuple(map(neg, more.spent)), NOTHING, is_voter)
 
     def add_extras(self, task: Task, more: Extras) -> None:
         """Add to the extras of a task and of its payers. The caller enters their cost."""
@@ -96,6 +104,14 @@ class Ledger:
         is_billed = cost_in(task.account.own) != NOTHING or task.account.extra.own
         if is_billed and any(bills_of(task)):
             self._local.replicate_after_vote(task)
+
+    def _add_draws(self, task: Task, spent: Amounts, unbilled: Amounts, is_voter: bool) -> None:
+        """Keep a turn from telling its caller what the caller's registers have counted already."""
+        more = (spent, NOTHING, unbilled) if is_voter else (NOTHING, spent, unbilled)
+        for each in self.payers(task):
+            if each.turn.shared or each.envelope.stands_for:
+                sums = (minus(plus(*it), NOTHING) for it in zip(each.turn.drawn, more, strict=True))
+                self._gate.note_turn(each, drawn=Draws(*sums))
 
     def _add_up(self, task: Task, spent: Amounts, unbilled: Amounts) -> None:
         for each in self.payers(task):

@@ -209,7 +209,7 @@ class SpendingReports(Part):
         if report.bills is not None:
             self._partitions.change(number).bills.add(report.bills, NOTHING, more.unpriced)
         if (payer := self._store.tasks.get(report.payer)) is not None:
-            self._ledger.add_extras(payer, more)
+            self._ledger.add_reported_extras(payer, more, report.bills is not None)
             if report.bills is not None:
                 has = payer.account.extra
                 polled = with_counts(has.polled, more.unpriced)

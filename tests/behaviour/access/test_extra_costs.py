@@ -59,6 +59,18 @@ async def everything(ctx: Context, seconds: float = 0) -> None:
         ctx.spend(tokens=0)
 
 
+@talks.handler
+async def confer(ctx: Context, user: str) -> None:
+    await ctx.call(everything)
+
+
+@agent.workflow
+async def delegate(ctx: Context) -> None:
+    await ctx.call(confer, user="boss")
+    async with ctx.reserve(tokens=10):
+        ctx.spend(tokens=0)
+
+
 @pytest.fixture
 def mesh():
     watch_clients()
@@ -92,6 +104,14 @@ def test_they_are_on_every_bill_and_no_limit_counts_them(mesh, of_run, of_princi
     lines = mesh.client.tasks(limit=100)
     assert sum(it["ledger"]["tokens"] for it in lines) == TOKENS * len(sent)
     assert sum(it.get("own_unpriced", {}).get(UNKNOWN, 0) for it in lines) == sent.count(UNKNOWN)
+
+
+def test_those_of_a_turns_voters_and_chains_are_billed_to_its_caller_once(mesh):
+    run = mesh.client.options(budget=TINY).submit("delegate")
+    run.result()
+    mesh.run(5)
+    assert len(sent) == 16
+    assert_complete(mesh.client.task(run.id))
 
 
 @pytest.mark.parametrize("after", [3, 5, 7, 11])

@@ -75,6 +75,37 @@ def test_the_whole_budget_can_be_used_because_nothing_counts_twice(world, way, m
     assert mesh.client.task(run.id)["spent"]["usd"] == 10
 
 
+def test_the_reservations_of_a_turns_voters_count_once_if_their_usage_is_estimated():
+    agent = Agent("desks")
+
+    @agent.skill
+    async def guess(ctx: Context) -> bool:
+        async with (request := ctx.reserve(tokens=30)):
+            request.settle((10, 0, 0, 0), is_estimate=True)
+        await ctx.sleep(1)
+        return True
+
+    @agent.actor("desk", key="name").handler
+    async def serve(ctx: Context, name: str) -> None:
+        await ctx.decide(guess)
+        await ctx.sleep(5)
+
+    @agent.skill
+    async def run(ctx: Context, tokens: int) -> bool:
+        await ctx.call(serve, name="ada")
+        with suppress(BudgetExceeded):
+            async with ctx.reserve(tokens=tokens):
+                ctx.spend(tokens=0)
+                return True
+        return False
+
+    with LocalMesh(agents=agent, peers=3, seed=1) as mesh:
+        for tokens in (10, 11):
+            task = mesh.client.options(budget={"tokens": 100}).submit("run", tokens=tokens)
+            assert task.result() is (tokens == 10)
+            assert mesh.client.task(task.id)["spent"]["tokens"] == 30
+
+
 @pytest.mark.parametrize("moment", [10.05, 10.3, 13])
 def test_the_limit_holds_across_a_restart_of_all_peers(world, moment):
     mesh, paid = world
