@@ -551,11 +551,13 @@ class JobEnd(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """All that the attempt has spent, where its handler said anything of that."""
     workflow: WorkflowReport | None = None
     written: tuple[tuple[str, str], ...] = ()
-    """If it has a cause, what it wrote to, as ``("entry", key)`` and ``("topic", name)``."""
+    """What it wrote to, as ``("entry", key)`` and ``("topic", name)``."""
     more_written: tuple[tuple[str, str], ...] = ()
     """What `written` leaves out, because it is full or the attempt was stopped."""
     written_parts: dict[str, tuple[int, ...]] = {}
     """For those entries that it has not just written as a whole, see `mesh.written_parts`."""
+    messaged: tuple[str, ...] = ()
+    """The first tasks to which a workflow has sent a message."""
     has_written: bool = False
     """A plain handler has failed after it asked for a write or an event."""
     subtracted: int = 0

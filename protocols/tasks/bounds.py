@@ -243,6 +243,10 @@ class ActorTerms(msgspec.Struct, frozen=True):
 
 CauseField = Annotated[bytes, msgspec.Meta(max_length=CAUSE_BYTES)]
 """An encoded `causes.Cause`, or empty outside a chain."""
+Messaged = Annotated[tuple[NameField, ...], msgspec.Meta(max_length=WRITTEN_LIMIT)]
+"""The first tasks to which a workflow has sent a message."""
+MESSAGED = "protocols.tasks.bounds.Account:messaged"
+"""The entry in `protocols/versions.py`."""
 Written = Annotated[
     tuple[
         tuple[Literal["entry", "topic", "yielded"], Annotated[str, msgspec.Meta(max_length=256)]],
@@ -785,6 +789,7 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
         hold: The lease of its last taker (`takers/tickets.py`).
         after_done: One bit for each of its predecessors that is done, beginning with the lowest.
         extras: Its costs that no limit counts, and what has no price, if there are any.
+        messaged: The first tasks to which it has sent a message, which an erasure names.
     """
 
     spent_by: tuple[tuple[str, Amounts], ...] = ()
@@ -830,6 +835,7 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
     hold: Hold | None = None
     after_done: CountField = 0
     extras: ExtraAccount | None = None
+    messaged: Messaged = ()
 
     @property
     def extra(self) -> ExtraAccount:

@@ -455,6 +455,7 @@ class TaskView(msgspec.Struct, frozen=True):
     is_paused: bool = False
     cause: bytes = b""
     written: Written = ()
+    messaged: tuple[str, ...] = ()
     vector: bytes = b""
     feedback: tuple[Score, ...] = ()
     worth: Worth | None = None

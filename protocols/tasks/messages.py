@@ -21,7 +21,7 @@ from mesh.limits import (
     VALUE_LIMIT,
 )
 from mesh.sensitive_spans import SPANS_BYTES
-from mesh.topic_format import TopicEvent
+from mesh.topic_format import EventKey, TopicEvent
 from protocols.board_vectors import Lapse
 from protocols.signals import LabelsField, PriorityField, VectorField
 from protocols.sources import SourcesField
@@ -34,6 +34,7 @@ from protocols.tasks.bounds import (
     Budget,
     CauseField,
     Duration,
+    Messaged,
     TokenLimits,
     Written,
 )
@@ -367,6 +368,7 @@ class Outcome(msgspec.Struct, frozen=True, array_like=True):
     """Its costs that no limit counts, and what it has used without a price."""
     parts: WrittenParts = ()
     """In a posted chain, what it has written of the entries in `written` and `more_written`."""
+    messaged: Messaged = ()
 
     @property
     def size(self) -> int:
@@ -378,6 +380,8 @@ class Outcome(msgspec.Struct, frozen=True, array_like=True):
         for source in self.sources:
             size += len(source)
         for _, name in (*self.written, *self.more_written):
+            size += len(name)
+        for name in self.messaged:
             size += len(name)
         for name, parts in self.parts:
             size += len(name) + 9 * len(parts)
@@ -1026,6 +1030,8 @@ class Selection(msgspec.Struct, frozen=True, omit_defaults=True):
     """Only the runs that this owner has caused, and that have another principal or none."""
     others: Annotated[tuple[NameField, ...], msgspec.Meta(max_length=AFTER_LIMIT)] = ()
     """Further values of `run` or of `chain`. Only a peer's own erasures use this."""
+    entries: Annotated[tuple[EventKey, ...], msgspec.Meta(max_length=AFTER_LIMIT)] = ()
+    """Only the tasks of reactions to these keys. The same holds for this."""
 
 
 class TasksWanted(Message, frozen=True, array_like=True, tag="tasks.list"):

@@ -76,8 +76,7 @@ class Chains(Publishing):
 
         about = ", ".join(edit["key"] for edit in asked.arguments["edits"][:3])
         answer = await self._once(asked, send, about)
-        if self._job.cause:
-            self._note_answer(asked, answer)  # The attempt that ran the step may have crashed.
+        self._note_answer(asked, answer)  # The attempt that ran the step may have crashed.
         # Others may share a chain that has a key, so it does not stop with this task.
         if self._can_keep_steps and not asked.arguments.get("key"):
             await Chains._rest(self._without_label(), answer["chain"], True)

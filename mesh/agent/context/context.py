@@ -253,6 +253,7 @@ class Context(Contributing):
         self._sensitive = SENSITIVE.get()  # A handler may pass its context to any thread.
         self._published = {}
         self._written_to = {}
+        self._messaged = {}
         self._listed_writes = {}
         self._written_parts = {}
         self._changes_asked = set()

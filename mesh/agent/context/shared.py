@@ -81,7 +81,9 @@ class Shared:
     _awaited_writes: dict[bytes, None]
     """The vectors of the chains that an older run has waited for (`legacy.py`)."""
     _written_to: dict[tuple[str, str], None]
-    """The first keys and topics that this task of a chain has written to."""
+    """The first keys and topics that this attempt has written to."""
+    _messaged: dict[str, None]
+    """The first tasks to which it has sent a message."""
     _listed_writes: dict[tuple[str, str], None]
     """More of them, for the report of a posted chain. One too many shows a cut."""
     _written_parts: dict[str, set[int]]
@@ -145,10 +147,10 @@ class Shared:
             self._note_stale_read()
         if (turn := self._turn_for(asked)) is not None:
             asked = msgspec.structs.replace(asked, arguments={**asked.arguments, "turn": turn})
-        if not self._job.cause:
+        if not (self._job.cause or asked.verb in BOARD_WRITES):
             return await self._port.children.ask(asked, job=self._job.job)
         more = {} if self._own_entry is None else self._own_entry.arguments_for(asked)
-        if asked.verb in (*BOARD_WRITES, "publish"):
+        if self._job.cause and asked.verb in (*BOARD_WRITES, "publish"):
             more["cause"] = self._job.cause
 
         def read(answer: Any) -> Any:
@@ -206,7 +208,7 @@ class Shared:
         for target in targets:
             if len(self._written_to) < WRITTEN_LIMIT:
                 self._written_to[target] = None
-            if len(self._listed_writes) <= LISTED_WRITES_LIMIT:
+            if self._job.cause and len(self._listed_writes) <= LISTED_WRITES_LIMIT:
                 self._listed_writes[target] = None
         for edit in asked.arguments["edits"] if targets and asked.verb in BOARD_WRITES else ():
             if ("entry", edit["key"]) in self._listed_writes:

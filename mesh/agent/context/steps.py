@@ -82,7 +82,7 @@ from mesh.agent.workflow.step_positions import LANE, STEP, UNDO, Patience, Wait,
 from mesh.agent.workflow.step_runner import SHORT_SLEEP_S, StepRunner, without_effect
 from mesh.agent.workflow.undo_functions import UNDOING, check_undo
 from mesh.agent.workflow.workflow_run import Compensated, WorkflowRun
-from mesh.limits import CLOSING_BYTES
+from mesh.limits import CLOSING_BYTES, WRITTEN_LIMIT
 from mesh.local.api.async_blobs import AsyncBlobs
 from mesh.local.errors import Refused, may_have_arrived, with_unknown_outcome
 from mesh.local.ipc.codec import encode_value
@@ -422,6 +422,8 @@ class Steps(Shared):
                 BoardAsked("send", arguments, _as_it_is), job=self._job.job
             )
 
+        if len(self._messaged) < WRITTEN_LIMIT:  # It may arrive even if the step fails.
+            self._messaged[task] = None
         retry = transient_errors.OF_MESSAGES
         await self._recorded("send", [task, name, value], deliver, retry, f"{task}, {name}")
 
@@ -672,8 +674,7 @@ class Steps(Shared):
                 write,
                 lambda told: isinstance(asked, VoteAsked) and bool(lack_of(asked, told[1])),
             )
-        if self._job.cause:
-            self._note_answer(asked, answer)  # The attempt that ran the step may have crashed.
+        self._note_answer(asked, answer)  # The attempt that ran the step may have crashed.
         if self._step_runner.mesh_version < PART_EXPIRY_VERSION:
             drop_part_expiry(asked, answer)
         value = asked.read(answer)

@@ -228,6 +228,8 @@ def metered(end: JobEnd, context: Context | None) -> JobEnd:
     written_parts = context._written_parts  # noqa: SLF001
     if parts := {key: joined_parts([it]) for key, it in written_parts.items() if it != {WHOLE}}:
         end = msgspec.structs.replace(end, written_parts=parts)
+    if messaged := context._messaged:  # noqa: SLF001
+        end = msgspec.structs.replace(end, messaged=tuple(messaged))
     spent = context._meter.total()  # noqa: SLF001
     if context._has_read_principal:  # noqa: SLF001
         end = msgspec.structs.replace(end, is_personal=True)

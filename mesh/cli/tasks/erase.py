@@ -60,12 +60,12 @@ def erase(
         Workers remember recent results for a minute. So for a fork or a run with an idempotency
         key, the command waits until a minute after the run's end.
 
-        The command names the actors that the runs have called and the entries that they have
-        handled. For the work of a token or a chain, it also names the first 32 entries that each
-        task has written. It does not know what a client has written directly.
+        The command names the actors that the runs have called, the entries that they have
+        handled, and the first 32 entries that each task has written. It does not know what a
+        client has written directly.
 
         --json prints `{"task", "erased", "runs", "tasks", "kept", "caused", "unsearched", "key",
-        "keys", "wait_s", "is_kept_cut", "remains"}`.
+        "keys", "wait_s", "is_kept_cut", "remains", "recipients", "due", "is_recipients_cut"}`.
 
         `runs` lists the runs that are erased. `caused` lists up to 100 runs that they have caused
         and that stay, and `unsearched` says why there may be more, or is null.
@@ -77,6 +77,11 @@ def erase(
         `remains` lists the `entries` and `actors` that the runs are known to have used, the
         `topics` with events that have yet to be handled, and under `ballots_at` the peers that
         have not answered. With `is_kept_cut`, more children stay than `kept` lists.
+
+        `recipients` lists up to 100 other runs that may have their data, and that stay even with
+        --chain: the receivers of their messages, and the reactions that have handled their entries
+        since. `due` has the `key`, `reaction` and `why` of each such entry that still waits for a
+        reaction. With `is_recipients_cut`, these two lists may be incomplete.
     """
     from mesh.client import Client, Refused
 
@@ -140,6 +145,15 @@ def _lines(told: dict[str, Any]) -> Iterator[str]:
         yield f"{keep} task {task}, which it has caused"
     if told.get("is_kept_cut"):
         yield f"{keep} further shared tasks, which are too many to name"
+    for task in told.get("recipients", ()):
+        yield f"{keep} task {task}, which may have got its data in a message or an entry"
+    for each in told.get("due", ()):
+        yield (
+            f"the reaction {each['reaction']} has yet to handle the entry {each['key']}: delete "
+            "that entry if it must not"
+        )
+    if told.get("is_recipients_cut"):
+        yield "further runs may have got its data: the search for them was incomplete"
     for kind, names in told.get("remains", {}).items():
         yield from (f"{keep} {LEFT[kind].format(name)}" for name in names)
     if why := told.get("unsearched"):

@@ -310,6 +310,8 @@ class AsyncRunCalls(AsyncSharedStateCalls, AsyncTopicCalls):
             ``kept`` has the ids of the children that stay because other runs share them.
             ``caused`` has those of the runs that stay although an erased one has caused them.
             ``remains`` names the entries, actors, topics and ballots that it has to leave.
+            ``recipients`` has other runs that may have the data, and ``due`` the entries that a
+            reaction has yet to handle.
 
         Raises:
             Refused: ``NotEnded``, ``PartOfRun``, ``Busy``, ``TooLarge``, ``UnknownTask``,

@@ -49,8 +49,9 @@ async def erase(request: Request) -> Any:
     if not chain:
         raise forbidden("erase anything but a posted chain", "erase it on a peer's host")
     await request.ask("chain.wait", {"chain": chain, "owner": _owner(request)})
-    told = await request.pass_on() | {"remains": {}}  # It may name keys that the token cannot read.
-    return told if request.grant.all_runs else told | {"caused": [], "kept": []}
+    # These may name keys that the token cannot read.
+    told = await request.pass_on() | {"remains": {}, "due": []}
+    return told if request.grant.all_runs else told | {"caused": [], "kept": [], "recipients": []}
 
 
 async def wait(request: Request) -> Any:

@@ -15,7 +15,14 @@ from typing import Any
 import msgspec
 import trio
 
-from mesh.limits import DEFERRED_BYTES, DURATION_LIMIT_MS, VOTER_PRINCIPAL, NotAValue, check_value
+from mesh.limits import (
+    DEFERRED_BYTES,
+    DURATION_LIMIT_MS,
+    VOTER_PRINCIPAL,
+    WRITTEN_LIMIT,
+    NotAValue,
+    check_value,
+)
 from mesh.local.messages import (
     HISTORY_VERSION,
     NIL,
@@ -63,7 +70,7 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.state.task import LOST
 from protocols.trace_context import below, carried, run_span
-from protocols.wire import fitted
+from protocols.wire import NAME_LIMIT, fitted
 
 RUN_BYTES = 8 * 1024 * 1024
 """Bytes of inputs in one message to a worker, above which another one begins."""
@@ -256,12 +263,18 @@ def outcome_of(job: RunningJob, end: JobEnd) -> Outcome:
         written=_listed(end.written, Written) if end.written else (),
         more_written=_listed(end.more_written, MoreWritten) if end.more_written else (),
         parts=_listed(tuple(end.written_parts.items()), WrittenParts) if end.written_parts else (),
+        messaged=_task_ids(end.messaged) if end.messaged else (),
         has_written=end.has_written,
         unbilled=end.unbilled,
         extras=end.extras,
         is_personal=end.is_personal,
         subtracted=min(max(0, end.subtracted), 2**62) if end.subtracted else 0,
     )
+
+
+def _task_ids(named: tuple[str, ...]) -> tuple[str, ...]:
+    """Leave out the receivers that cannot exist, whose names the wire would refuse."""
+    return tuple([each for each in named if len(each) <= NAME_LIMIT][:WRITTEN_LIMIT])
 
 
 def _listed(targets: tuple[tuple[str, Any], ...], kind: Any) -> Any:

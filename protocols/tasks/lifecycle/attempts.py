@@ -523,6 +523,8 @@ class Attempts:
                 self.settle_outage(task, attempt, outcome.elapsed_us, now)
             if outcome.is_personal:
                 self._gate.note_personal(task)
+            if outcome.messaged:
+                self._note_messaged(task, outcome.messaged)
             if task.state in FINISHED:
                 self._take_last_report(task, attempt, outcome, now)
                 self._stopped(task, attempt if has_stopped else None)
@@ -534,6 +536,8 @@ class Attempts:
             if outcome.written and task.envelope.cause:
                 self._note_written(task, outcome.written, attempt.agent)
                 self._note_write_backs_below(task, outcome, now)
+            elif outcome.written:
+                self._note_written(task, outcome.written)
             if attempt is task.current:
                 if outcome.seen:
                     self.entries.note_seen(task, outcome.seen)
@@ -595,6 +599,12 @@ class Attempts:
             self._gate.note(task, by_agent=with_renamed(parts, attempt.agent, agent, spent))
             self._gate.touch(task)
         attempt.agent = agent
+
+    def _note_messaged(self, task: Task, more: tuple[str, ...]) -> None:
+        messaged = tuple(dict.fromkeys(task.account.messaged + more))[:WRITTEN_LIMIT]
+        if messaged != task.account.messaged:
+            self._gate.note(task, messaged=messaged)
+            self._gate.touch(task)
 
     def _note_written(self, task: Task, more: Written, agent: str = "") -> None:
         written = list(dict.fromkeys(task.account.written + more))

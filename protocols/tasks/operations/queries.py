@@ -226,6 +226,7 @@ def view_of(task: Task, me: bytes, partitions: LedPartitions, with_value: bool =
         cause=envelope.cause,
         vector=envelope.vector,
         written=task.account.written,
+        messaged=task.account.messaged,
         by_agent=task.account.by_agent,
         voted=task.account.voted,
         posted=task.account.posted,

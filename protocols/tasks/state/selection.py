@@ -62,6 +62,9 @@ def selected(tasks: list[Task], only: Selection) -> list[Task]:
         tasks = [task for task in tasks if actor_of(task) == actor]
     for tag in only.tags:
         tasks = [task for task in tasks if tag in task.envelope.tags]
+    if only.entries:
+        tasks = [task for task in tasks if task.bounds.event and task.bounds.event.change]
+        tasks = [task for task in tasks if dict(task.envelope.tags).get("key") in only.entries]
     if only.chain:
         chains = (only.chain, *only.others)
         has_any = re.compile("|".join(map(re.escape, chains))).search

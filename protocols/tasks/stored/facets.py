@@ -35,6 +35,8 @@ def facets_of(only: Selection) -> list[bytes]:
     """Return ranges that together list all tasks of a selection, or none; see `narrowest_facet`."""
     if only.chain and only.others:
         return [facet("chain", chain) for chain in dict.fromkeys((only.chain, *only.others))]
+    if only.entries:
+        return [facet("tag", "key", key) for key in dict.fromkeys(only.entries)]
     following = [facet("following", task) for task in dict.fromkeys(only.after)]
     return following or list(filter(None, [narrowest_facet(only)]))
 

@@ -37,7 +37,7 @@ from protocols.signals import (
 )
 from protocols.sources import of_peers
 from protocols.tasks import commands
-from protocols.tasks.bounds import EXTRAS, LEDGER
+from protocols.tasks.bounds import EXTRAS, LEDGER, MESSAGED
 from protocols.tasks.causes import awaited_by, chains_in
 from protocols.tasks.chain_messages import WRITTEN_PARTS
 from protocols.tasks.events import (
@@ -682,6 +682,8 @@ class Worker(Part):
                 outcome = msgspec.structs.replace(outcome, writes=self._board.own_writes())
             elif outcome.more_written or outcome.parts:
                 outcome = msgspec.structs.replace(outcome, more_written=(), parts=())
+            if outcome.messaged and not self._version.allows(MESSAGED):
+                outcome = msgspec.structs.replace(outcome, messaged=())
             if outcome.parts and not self._version.allows(WRITTEN_PARTS):
                 outcome = msgspec.structs.replace(outcome, parts=())
             if (outcome.unbilled or outcome.is_personal) and not self._version.allows(LEDGER):

@@ -196,7 +196,7 @@ def test_an_erasure_follows_into_voters_ballots_and_events(by):
         (before,) = client.topics()
         remains = erase()["remains"]
         assert remains["topics"] == remains["ballots_at"] == []
-        assert ("verdicts/last" in remains["entries"]) == (by in ("owner", "chain"))
+        assert "verdicts/last" in remains["entries"]
         mesh.kill("peer-2")
         mesh.restart("peer-2")
         mesh.run(15)
@@ -218,4 +218,4 @@ def test_many_runs_share_their_listings(mesh, monkeypatch):
         mesh.client.options(principal="ada").submit("intake", way="write", text=f"t{number}")
     mesh.run(10)
     assert len(mesh.client.erase(owner="ada", chain=True)["runs"]) == 150
-    assert len(listings) <= 9
+    assert len(listings) <= 10

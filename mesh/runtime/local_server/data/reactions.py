@@ -75,15 +75,8 @@ class ReactionService:
 
     async def due(self, arguments: Any) -> dict[str, Any]:
         """Return the reactions that have yet to begin a task for some keys, and why."""
-        keys, rows, missing = checked(arguments, _Due).keys, [], set[int]()
-        is_known = self._leaders.understand("reactions.due")
-        for start in range(0, len(keys) if is_known else 0, DUE_KEYS_LIMIT):
-            request = ListDue(tuple(keys[start : start + DUE_KEYS_LIMIT]))
-            lists, silent = await self._leaders.ask_each(request, DueList)
-            rows += [entry for each in lists.values() for entry in each.entries]
-            missing.update(silent)
-        due = [{"key": key, "reaction": name, "why": why} for key, name, why in sorted(rows)]
-        return {"due": due, "unavailable": sorted(missing)}
+        due, missing = await list_due(self._leaders, checked(arguments, _Due).keys)
+        return {"due": due, "unavailable": missing}
 
     async def remove(self, arguments: Any) -> dict[str, Any]:
         """Remove a reaction, and return it as it was."""
@@ -206,3 +199,17 @@ def _dropped(histories: list[ShareHistory], kind: DropKind) -> dict[str, Any]:
         kind: sum(each[0] for each in counts),
         f"last_{kind}": last and {"time": last[0] / 1000, "key": last[1]},
     }
+
+
+async def list_due(
+    leaders: LeaderClient, keys: list[str]
+) -> tuple[list[dict[str, str]], list[int]]:
+    """Return the reactions that have no task for some keys yet, and the silent partitions."""
+    rows, missing = [], set[int]()
+    for start in range(0, len(keys) if leaders.understand("reactions.due") else 0, DUE_KEYS_LIMIT):
+        request = ListDue(tuple(keys[start : start + DUE_KEYS_LIMIT]))
+        lists, silent = await leaders.ask_each(request, DueList)
+        rows += [entry for each in lists.values() for entry in each.entries]
+        missing.update(silent)
+    due = [{"key": key, "reaction": name, "why": why} for key, name, why in sorted(rows)]
+    return due, sorted(missing)

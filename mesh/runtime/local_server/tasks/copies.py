@@ -10,10 +10,11 @@ from collections.abc import Sequence
 
 from mesh.core.peer import PeerCore
 from mesh.runtime.driver import CommandSink
+from mesh.runtime.local_server.data.reactions import list_due
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.refusals import unavailable
 from mesh.runtime.local_server.waits import Waits
-from protocols.tasks.bounds import JOINS
+from protocols.tasks.bounds import JOINS, MESSAGED
 from protocols.tasks.events import TaskView
 from protocols.tasks.reactions.joins import ERASED_RUNS_LIMIT, EraseParts, PartsChanged
 from protocols.tasks.topics import erasure as events
@@ -41,6 +42,18 @@ class Copies:
     def are_reachable(self) -> bool:
         """Whether the mesh version has these requests."""
         return self._core.version.allows("topics.erase")
+
+    @property
+    def knows_recipients(self) -> bool:
+        """Whether the mesh version has what `recipients.py` needs."""
+        return self._core.version.allows(MESSAGED)
+
+    async def due_for(self, keys: list[str]) -> list[dict[str, str]]:
+        """Return those of some keys that wait for a reaction's task, with its name and why."""
+        due, missing = await list_due(self._leaders, keys)
+        if missing:
+            raise unavailable("the reactions", f"partition {missing[0]} did not answer")
+        return due
 
     async def erase_ballots(self, marks: Sequence[bytes]) -> list[bytes]:
         """Have the ballots with these marks erased, and return who has not confirmed that."""

@@ -20,6 +20,7 @@ from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.pending import PendingRequests
 from mesh.runtime.local_server.refusals import UNAVAILABLE
 from mesh.runtime.local_server.tasks.copies import Copies
+from mesh.runtime.local_server.tasks.recipients import recipients_of
 from mesh.runtime.local_server.tasks.related_runs import RelatedRuns, ballot_of
 from mesh.runtime.local_server.waits import Waits
 from protocols.errors import Refused
@@ -113,6 +114,8 @@ class ErasureService:
         wait_ms = max((part.wait_ms for part in parts.values()), default=0)
         views = [view for run in plans for view in await _erased_with(run, plans[run], related)]
         remains = _remains_of(views)
+        known = {*caused, *(view.task for view in views)}
+        recipients = await recipients_of(views, known, related, copies)
         if not asked.dry_run:
             if wait_ms:
                 raise Refused(
@@ -145,6 +148,7 @@ class ErasureService:
             "wait_s": wait_ms / 1000,
             "is_kept_cut": any(part.is_cut for part in parts.values()),
             "remains": remains,
+            **recipients,
         }
 
     async def _erase_copies(

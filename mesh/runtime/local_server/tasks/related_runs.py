@@ -10,6 +10,7 @@ through its stand-in. All runs are planned first, and those that were caused go 
 
 import re
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable
+from contextlib import aclosing
 
 from msgspec.structs import replace
 
@@ -63,6 +64,14 @@ class RelatedRuns:
         """Return the voters that these runs have asked."""
         tasks = [view.task for run in runs for view in await self.members(run)]
         return [view.task for view in await self._started_by(tasks) if ballot_of(view)]
+
+    async def reactions_to(self, keys: list[str], since_ns: int) -> AsyncGenerator[TaskView]:
+        """Yield the tasks of reactions to these keys that were accepted since a time."""
+        for batch in _batches(keys, AFTER_LIMIT):
+            only = Selection(entries=batch, since_ns=since_ns)
+            async with aclosing(self._each_root(only)) as views:
+                async for view in views:
+                    yield view
 
     async def load(self, runs: Iterable[str]) -> None:
         """List many runs together, so that `members` need not ask for each."""
@@ -120,12 +129,16 @@ class RelatedRuns:
                     self._hops.setdefault(cause.after, []).append(view.task)
 
     async def _roots(self, only: Selection) -> list[TaskView]:
-        only, found = replace(only, roots=True), list[TaskView]()
+        return [view async for view in self._each_root(only)]
+
+    async def _each_root(self, only: Selection) -> AsyncGenerator[TaskView]:
+        only = replace(only, roots=True)
         while True:
             views, paging = page_of(self._whole(await self._ask(PAGE, only)))
-            found += [replace(view, value=NIL, history=()) for view in views]
+            for view in views:
+                yield replace(view, value=NIL, history=())
             if paging["next"] is None:
-                return found
+                return
             only = replace(only, before=paging["next"])
 
     def _whole(self, listed: TasksListed) -> TasksListed:
