@@ -36,9 +36,9 @@ Invariants:
 from collections import deque
 from collections.abc import Hashable
 
+from mesh.core.bulk.line_window import Window
 from mesh.core.bulk.messages import PIECE_BYTES, Mark, Marked, Piece
 from protocols.lags import NOTICED_NS, RESUMES_NS
-from protocols.line_window import Window
 from protocols.machine import MILLISECOND_NS, NEVER, SECOND_NS, Instant
 from protocols.wire import BULK_LIMIT, MESSAGE_LIMIT, encode
 

@@ -4,9 +4,9 @@ from typing import Annotated
 
 import msgspec
 
+from mesh.core.bulk import line_window
 from mesh.runtime.remote.clock import now
 from mesh.runtime.transport.worker_frames import NAME_PATTERN, WORKER_MARK
-from protocols import line_window
 from protocols.machine import SECOND_NS
 from protocols.wire import Signed
 

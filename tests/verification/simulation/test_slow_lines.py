@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
+from mesh.core.bulk.line_window import MOST_BYTES, Window
 from protocols.lags import Lags
-from protocols.line_window import MOST_BYTES, Window
 from simulations.plan import draw
 from simulations.run import Run, run
 from simulations.scenario import SCENARIOS

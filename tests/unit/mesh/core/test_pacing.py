@@ -6,6 +6,7 @@ import random
 
 import pytest
 
+from mesh.core.bulk.line_window import LEAST_BYTES, MOST_BYTES, TARGET_NS
 from mesh.core.bulk.messages import KINDS, Mark, Piece
 from mesh.core.bulk.receiver import Receiver
 from mesh.core.bulk.sender import GIVE_UP_NS, QUEUE_BYTES, Sender
@@ -15,7 +16,6 @@ from protocols.blobs.messages import BlobChunk, Lacks
 from protocols.effects import Send
 from protocols.gossip.messages import Ping
 from protocols.lags import IN, LAG_LIMIT_NS, LASTS_NS, OUT, Lags
-from protocols.line_window import LEAST_BYTES, MOST_BYTES, TARGET_NS
 from protocols.machine import MILLISECOND_NS, NEVER, SECOND_NS
 from protocols.versions import ActiveVersion
 from protocols.wire import BULK_LIMIT, Codec, encode

@@ -1,8 +1,8 @@
 """The window of a worker's stream, between this release and an earlier one."""
 
+from mesh.core.bulk.line_window import LEAST_BYTES
 from mesh.runtime.remote import wire
 from mesh.runtime.remote.delays import LASTS_S, Delays
-from protocols.line_window import LEAST_BYTES
 
 
 def sent(window):

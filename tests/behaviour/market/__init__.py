@@ -1,0 +1,1 @@
+"""Quotes, standing prices, feedback and the records of agents."""
