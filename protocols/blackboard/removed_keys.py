@@ -1,10 +1,19 @@
-"""The keys that have lost their last op lately, for readers that have not heard of it yet."""
+"""The keys that have lost their last op lately, for readers that have not heard of it yet.
 
-from collections import OrderedDict
-from itertools import takewhile
+Every peer remembers every removal, so they are packed into one buffer, at a tenth of the memory
+that objects would take. A record is a key followed by `_TAIL`, and is read from its end.
+"""
+
+from struct import Struct
 from typing import NamedTuple
 
 REMOVED_LIMIT = 20_000
+"""The removals of at least so many keys are remembered."""
+SLACK_SHARE = 8
+"""The buffer is rewritten once it has one record in so many beyond that limit."""
+
+_TAIL = Struct("<QQI")
+"""A `Removal`, and the length of its key in bytes."""
 
 
 class Removal(NamedTuple):
@@ -22,18 +31,39 @@ class RemovedKeys:
     """
 
     def __init__(self) -> None:
-        self._removals: OrderedDict[str, Removal] = OrderedDict()
+        self._records = bytearray()
+        self._count = 0
         self.forgotten = Removal(0, 0)
 
     def add(self, key: str, removal: Removal) -> None:
         """Note the latest removal."""
-        self._removals[key] = removal
-        self._removals.move_to_end(key)
-        if len(self._removals) > REMOVED_LIMIT:
-            position, absent_from = self._removals.popitem(last=False)[1]
-            self.forgotten = Removal(position, max(absent_from, self.forgotten.absent_from))
+        self._append(key, removal)
+        if self._count > REMOVED_LIMIT + REMOVED_LIMIT // SLACK_SHARE:
+            self._make_room()
 
     def after(self, position: int) -> list[tuple[str, Removal]]:
-        """Return the removals after a position, the latest first."""
-        latest = reversed(self._removals.items())
-        return list(takewhile(lambda each: each[1].position > position, latest))
+        """Return each key's last removal if that is after a position, the latest first."""
+        found: dict[str, Removal] = {}
+        records, end = self._records, len(self._records)
+        while end:
+            tail = end - _TAIL.size
+            removed_at, absent_from, length = _TAIL.unpack_from(records, tail)
+            if removed_at <= position:
+                break
+            end = tail - length
+            found.setdefault(records[end:tail].decode(), Removal(removed_at, absent_from))
+        return list(found.items())
+
+    def _append(self, key: str, removal: Removal) -> None:
+        encoded = key.encode()
+        self._records += encoded + _TAIL.pack(*removal, len(encoded))
+        self._count += 1
+
+    def _make_room(self) -> None:
+        latest = self.after(-1)
+        if dropped := [removal for _, removal in latest[REMOVED_LIMIT:]]:
+            absent_from = max(each.absent_from for each in (self.forgotten, *dropped))
+            self.forgotten = Removal(dropped[0].position, absent_from)
+        self._records, self._count = bytearray(), 0
+        for key, removal in reversed(latest[:REMOVED_LIMIT]):
+            self._append(key, removal)
