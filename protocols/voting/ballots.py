@@ -498,6 +498,9 @@ class Ballots:
 
     def _forget(self, ballot: Ballot, certificate: bytes) -> None:
         del self._open[ballot.id]
+        if ballot.instance is not None:
+            ballot.instance.close()
+            ballot.instance = None
         self._history.add(ballot.asked, certificate)
 
     # What others say of ballots.
@@ -912,7 +915,7 @@ class Replies:
     def settled(self, ballot: Ballot, now: Now) -> None:
         """Holds back replies about a ballot that has just settled, since nobody is behind yet."""
         for elector in ballot.roll.electors:
-            self._note((elector, ballot.id, "decided"), now.monotonic_ns + SETTLING_NS)
+            self._note((elector, ballot.id, "decided"), SETTLING_NS, now)
 
     def forget(self, peer: bytes) -> None:
         """Forget what was said to a peer."""
@@ -923,15 +926,16 @@ class Replies:
         key = (to, ballot, what)
         if now.monotonic_ns < self._replied.get(key, 0):
             return False
-        self._note(key, now.monotonic_ns + RETRY_NS)
+        self._note(key, RETRY_NS, now)
         return True
 
-    def _note(self, key: tuple[bytes, bytes, str], until: Instant) -> None:
-        """Notes that a reply is not to be repeated before `until`."""
-        self._replied.pop(key, None)
-        self._replied[key] = until
-        if len(self._replied) > TOLD_LIMIT:
-            self._replied.popitem(last=False)
+    def _note(self, key: tuple[bytes, bytes, str], pause_ns: int, now: Now) -> None:
+        """Notes that a reply is not to be repeated for a while, and drops expired pauses."""
+        replied = self._replied
+        replied.pop(key, None)
+        replied[key] = now.monotonic_ns + pause_ns
+        while len(replied) > TOLD_LIMIT or next(iter(replied.values())) < now.monotonic_ns:
+            replied.popitem(last=False)
 
     def check(self) -> None:
         """Asserts the limit."""

@@ -151,6 +151,13 @@ class Instance:
             roll.order(self.name), keyring, application, self.is_down, leaders, self,
         )  # fmt: skip
 
+    def close(self) -> None:
+        """Let go of the Simplex instance, which refers back to this one and to its application.
+
+        Such a cycle would keep all its votes until the interpreter's rare full collection.
+        """
+        del self.simplex
+
     def is_down(self, elector: int) -> bool:
         """Whether an elector counts as dead here."""
         return self._is_down(self._roll.electors[elector])

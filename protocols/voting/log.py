@@ -343,6 +343,8 @@ class Log:
         return self.instance
 
     def _drop_instance(self) -> None:
+        if self.instance is not None:
+            self.instance.close()
         self.instance = self._final = None
         self._restored = []
 
