@@ -152,7 +152,7 @@ class Tasks:
         self._watches = watches = ResultWatches(parameters, catalogue, leaders, outbox)
         self._step_client = StepClient(boot, parameters, outbox, watches, version, board)
         self._worker = Worker(me, boot, parameters, outbox, self._step_client, copy, board, version)
-        self._quoting = Quoting(boot, self._worker, outbox, version)
+        self._quoting = Quoting(boot, parameters.runs_age_ns, self._worker, outbox, version)
         self._cache = Cache(me, boot, catalogue, outbox)
         self._leader = leader = TaskLeader(
             keyring, trust, boot, parameters, catalogue, leaders, watches, self._cache,

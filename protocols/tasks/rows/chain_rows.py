@@ -67,7 +67,7 @@ KEY: Final = "c"
 EVENT: Final = "d"
 ROW_KEY_BYTES = 512
 """Enough for the row of any valid key or topic. A longer one could make a commit invalid."""
-RECENT_LIMIT = 4096
+RECENT_LIMIT = 256
 """How many tallies stay in memory, because each wave reads its chains in every partition."""
 WATCHED_LIMIT = 65_536
 """Beyond this many chains, waiters are not told of ends, and rely on their timers."""

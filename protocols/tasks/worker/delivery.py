@@ -79,6 +79,9 @@ class Delivery:
         if custodian in self._outbox.forsaken:
             self._undeliverable += [(custodian, outcome) for outcome in outcomes]
             return
+        recent, oldest = self._recent, now.monotonic_ns - RECENT_NS
+        while recent and next(iter(recent.values()))[1] <= oldest:
+            recent.popitem(last=False)
         batch: list[Outcome] = []
         size = 0
         for outcome in outcomes:

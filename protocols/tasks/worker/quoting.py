@@ -2,6 +2,9 @@
 
 A bid or an abstention is kept, so a later lot for the same task costs the agent nothing, even if
 another leader opens it. Only the agent's load is read again. See docs/design/market.md#quotes.
+
+A bidder is not told when a task ends. So it forgets an answer that no lot has used for the mesh's
+retention, or for `KEPT_LEAST_NS` if that is longer, unless the agent has reported a cost for it.
 """
 
 import heapq
@@ -48,6 +51,7 @@ from protocols.wire import encode, fitted
 
 KEPT_LIMIT = 16_384
 """How many answers are kept. The one that was used longest ago is evicted."""
+KEPT_LEAST_NS = 600 * SECOND_NS
 RUNNING_LIMIT = 8192
 STOPPING_NS = 100 * MILLISECOND_NS
 """How long a handler that has timed out has to report what it has spent."""
@@ -62,6 +66,7 @@ class _Answer:
 
     quote: Quote
     since_wall_ns: int = -1
+    kept_until: int = 0
     is_stopped: bool = False
     reserved_at: bytes = b""
     """The leader that the running handler has last asked for a reservation."""
@@ -82,8 +87,14 @@ class Quoting(TimedPart):
     """The quotes of one peer's agents."""
 
     def __init__(
-        self, boot: int, worker: Worker, outbox: TaskOutbox, version: ActiveVersion
+        self,
+        boot: int,
+        retention_ns: int,
+        worker: Worker,
+        outbox: TaskOutbox,
+        version: ActiveVersion,
     ) -> None:
+        self._kept_ns = max(retention_ns, KEPT_LEAST_NS)
         self._version = version
         self._worker = worker
         self._outbox = outbox
@@ -145,7 +156,7 @@ class Quoting(TimedPart):
             answer = _Answer(Quote(bidder_id(group), fitted(agent_of(group)), "bid"))
             if terms is not None and group is not None:
                 inputs = named_inputs(request.inputs, terms.inputs)
-                answer = self._recall((key, request.task, request.principal, inputs), answer)
+                answer = self._recall((key, request.task, request.principal, inputs), answer, mono)
                 if answer.lots or self._must_ask(key, answer, request):
                     if not answer.lots:
                         budget = share_of(request.budget, len(groups))
@@ -157,11 +168,16 @@ class Quoting(TimedPart):
         if not lot.awaited:
             self._tell(lot, mono)
 
-    def _recall(self, about: tuple[object, ...], new: _Answer) -> _Answer:
+    def _recall(self, about: tuple[object, ...], new: _Answer, now: int) -> _Answer:
         digest = blake2b(encode(about), digest_size=16).digest()
         answer = self._kept[digest] = self._kept.pop(digest, new)
+        answer.kept_until = now + self._kept_ns
         if len(self._kept) > KEPT_LIMIT:
             self._kept.popitem(last=False)
+        while (oldest := next(iter(self._kept.values()))).kept_until < now:
+            digest, _ = self._kept.popitem(last=False)
+            if oldest.lots or oldest.quote.spent not in (None, NOTHING):
+                self._kept[digest], oldest.kept_until = oldest, answer.kept_until
         return answer
 
     def _must_ask(self, key: HostedKey, answer: _Answer, request: QuoteRequest) -> bool:

@@ -10,9 +10,11 @@ from mesh import Agent, Bid, Context, Refused, Sensitive, TaskFailed
 from mesh.core.commands import ShowSoftware
 from mesh.core.settings import CoreSettings
 from mesh.testing import LocalMesh
+from protocols.machine import SECOND_NS
 from protocols.tasks.lifecycle import quoted_tasks
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.placement import invitees
+from protocols.tasks.worker import quoting
 from protocols.versions import Software
 
 
@@ -537,3 +539,32 @@ def test_a_quote_handler_that_cannot_work_is_refused_where_it_is_declared():
     with pytest.raises(ValueError, match="already"):
         agent.quote("diagnose")(lambda: None)
     assert agent.skills["diagnose", "1"].declaration().input_schema == before.input_schema
+
+
+@pytest.mark.parametrize(("tokens", "times"), [(0, 2), (30, 1)])
+def test_after_the_retention_a_bidder_keeps_only_the_quotes_that_cost_something(
+    monkeypatch, tokens, times
+):
+    monkeypatch.setattr(quoting, "KEPT_LEAST_NS", SECOND_NS)
+    agent, asked = Agent("db"), Counter()
+
+    @agent.skill
+    async def diagnose(ctx: Context, is_slow: bool) -> None:
+        if is_slow and ctx.attempt == 1:
+            await ctx.sleep(10)
+            raise ConnectionError("it has to be quoted for again")
+
+    @agent.quote("diagnose")
+    def quote(ctx: Context):
+        asked[ctx.task] += 1
+        if tokens:
+            ctx.spend(tokens=tokens)
+        return Bid()
+
+    settings = CoreSettings(tasks=TaskParameters(runs_age_ns=SECOND_NS))
+    with mesh_of(agent, settings=settings) as mesh:
+        slow = mesh.client.submit(diagnose, is_slow=True)
+        mesh.run(5)
+        mesh.client.call(diagnose, is_slow=False)
+        slow.result()
+    assert asked[slow.id] == times
