@@ -23,6 +23,8 @@ PARTS = 6
 SAMPLE_S, TIMEOUT_S = 5, 120
 LEVEL_KB = 2
 """A figure has levelled off if a chain adds at most this, about a hundredth of what it stores."""
+OPTIONS = ["--retention", "1m", "--recording", "16"]
+"""With these, a slow run also fills what the peers keep."""
 FILES = {"journals": "journal.db", "other databases": ".db"}
 """Kinds of files, by what their paths contain."""
 OTHER_FILES = "logs, recordings and other files"
@@ -31,7 +33,7 @@ OTHER_FILES = "logs, recordings and other files"
 def run(minutes: int = 60, rate: float = 3) -> Iterator[Figure]:
     """Yield the means of all four peers together for each sixth of the run, and then a verdict."""
     parts, numbers = [], itertools.count()
-    with replicated_mesh(PEERS, [AGENTS], options=["--retention", "1m"]) as (folder, up):
+    with replicated_mesh(PEERS, [AGENTS], options=OPTIONS) as (folder, up):
         pids = [peer["pid"] for peer in up["peers"]]
         for part in range(1, PARTS + 1):
             samples, reached = asyncio.run(_part(folder, pids, numbers, minutes * 60 / PARTS, rate))

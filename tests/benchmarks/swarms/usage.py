@@ -27,7 +27,11 @@ def work_of(pids: Iterable[int]) -> tuple[float, int]:
 
 def memory_of(pids: Iterable[int]) -> int:
     """Return the bytes of memory, in which shared pages count once."""
-    return sum(each.memory_full_info().pss for each in families(pids))
+    size = 0
+    for each in families(pids):
+        with suppress(psutil.NoSuchProcess):  # A peer forks briefly to capture its state.
+            size += each.memory_full_info().pss
+    return size
 
 
 def database_bytes(folder: Path) -> int:
