@@ -1,0 +1,1 @@
+"""Checks that nothing in a peer keeps growing under steady work."""
