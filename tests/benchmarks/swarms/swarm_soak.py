@@ -17,7 +17,7 @@ from mesh import AsyncClient
 from tests.benchmarks.figures import Figure, replicated_mesh
 from tests.benchmarks.swarms.driver import AGENTS, IN_FLIGHT, PEERS
 from tests.benchmarks.swarms.load import expect, incident
-from tests.benchmarks.swarms.usage import memory_of
+from tests.benchmarks.swarms.usage import heap_of, memory_of
 
 PARTS = 6
 SAMPLE_S, TIMEOUT_S = 5, 120
@@ -79,4 +79,4 @@ def _sample(folder: Path, pids: list[int]) -> dict[str, int]:
         with suppress(FileNotFoundError):
             kind = next((kind for kind, text in FILES.items() if text in path), OTHER_FILES)
             sizes[kind] += file.stat().st_size
-    return {"memory": memory_of(pids), **sizes}
+    return {"memory": memory_of(pids), "memory without mapped files": heap_of(pids), **sizes}

@@ -34,6 +34,16 @@ def memory_of(pids: Iterable[int]) -> int:
     return size
 
 
+def heap_of(pids: Iterable[int]) -> int:
+    """Return the part of `memory_of` without mapped files, which vary with other processes."""
+    size = 0
+    for each in families(pids):
+        with suppress(FileNotFoundError, ProcessLookupError):
+            lines = Path(f"/proc/{each.pid}/smaps_rollup").read_text().splitlines()
+            size += sum(int(it.split()[1]) * 1024 for it in lines if it.startswith("Pss_Anon:"))
+    return size
+
+
 def database_bytes(folder: Path) -> int:
     """Return the size of the pages in use, including those that are still in a write-ahead log.
 
