@@ -40,7 +40,7 @@ import msgspec
 from mesh.agent.masking.credential_guessing import without_credentials
 from mesh.agent.masking.redaction import redactor
 from mesh.agent.records.lambdas import CODES_REMEMBERED, is_simple, names_of, tokens_of
-from mesh.agent.records.new_fields import Digested, NewFields
+from mesh.agent.records.new_fields import BRIEF, THOROUGH, Digested, NewFields
 from mesh.agent.signatures.annotations import Unresolved, annotations_of, hint_of
 from mesh.local.values.sensitive import KEY as SENSITIVE
 
@@ -134,12 +134,20 @@ class Fingerprint(NamedTuple):
         must_be_equal = self.python and self.python == recorded.python
         return bool(self.portable) and self.portable == recorded.portable and not must_be_equal
 
-    def without_new_fields(self, recorded: "Fingerprint", new: NewFields) -> "Fingerprint":
-        """Return this with each recorded digest that differs only because types have new fields."""
+    def without_new_fields(
+        self, recorded: "Fingerprint", new: NewFields, *, is_strict: bool, is_exact: bool
+    ) -> "Fingerprint":
+        """Return this with each recorded digest that differs only because types have new fields.
+
+        Any difference stops a strict run, and one in the arguments stops an exact step.
+        """
+        if not self.digested or (self.matches(recorded) and self.whole == recorded.whole):
+            return self
         explained: dict[str, Any] = {}
         for name, digested in self.digested:
             had = getattr(recorded, name)
-            if had and had != getattr(self, name) and new.explain(digested, had):
+            effort = THOROUGH if is_strict or (is_exact and name == "arguments") else BRIEF
+            if had and had != getattr(self, name) and new.explain(digested, had, effort):
                 explained[name] = had
         return self._replace(**explained) if explained else self
 

@@ -3,15 +3,19 @@
 A record has only a digest, which covers the fields that the type had then. So where two digests
 differ, a replay leaves out fields that have their default value, until the recorded digest comes
 out. This needs nothing stored, so it works for the histories of every release.
+
+Most differences have another cause, such as a timestamp, and then the search finds nothing. So it
+is thorough only where the run would otherwise stop, and brief where it would only get a warning.
 """
 
 import copy
 import dataclasses
 import json
+import sys
 from collections.abc import Callable, Iterator, Set
 from contextlib import suppress
 from itertools import chain, combinations
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -20,13 +24,26 @@ from mesh.local.requests.board_requests import Edit
 
 Field = tuple[object, str]
 """A class or a schema's title, and the name of one of its fields."""
-TRIES_LIMIT = 4096
-"""How many sets of fields are left out for one digest."""
-WORK_LIMIT = 2_000_000
-"""How many values an attempt looks at in such tries. After that, only known sets are tried."""
+VALUE_BYTES = 512
+"""A larger value counts as one for each so many bytes, because every try encodes it again."""
 DEPTH_LIMIT = 32
 _EMPTY = (list, dict, set, frozenset, tuple)
 """The default factories that are sure to give the same value each time."""
+
+
+class Effort(NamedTuple):
+    """The limits of a search.
+
+    Attributes:
+        tries: How many sets of fields are left out for one digest.
+        work: How many values an attempt looks at in them. After that, only known sets are tried.
+    """
+
+    tries: int
+    work: int
+
+
+THOROUGH, BRIEF = Effort(4096, 1_000_000), Effort(128, 5_000)
 
 
 class Schema(bytes):
@@ -46,9 +63,9 @@ class NewFields:
 
     def __init__(self) -> None:
         self._known: list[frozenset[Field]] = []
-        self._work = 0
+        self._work = dict.fromkeys((THOROUGH, BRIEF), 0)
 
-    def explain(self, digested: Digested, recorded: str) -> bool:
+    def explain(self, digested: Digested, recorded: str, effort: Effort) -> bool:
         """Return whether some values give a recorded digest once new fields are left out."""
         with suppress(Exception):  # Whatever the code of the values' author does.
             walk = _Walk(frozenset())
@@ -57,8 +74,8 @@ class NewFields:
             known = [each for each in self._known if each.issubset(optional)]
             for number, fields in enumerate(chain(known, _sets_of(optional)), -len(known)):
                 if number >= 0:
-                    self._work += walk.count
-                    if number >= TRIES_LIMIT or self._work > WORK_LIMIT:
+                    self._work[effort] += walk.count
+                    if number >= effort.tries or self._work[effort] > effort.work:
                         break
                 if digested.digest(_Walk(fields).copy_of(digested.values)) == recorded:
                     self._known += [fields] * (number >= 0)
@@ -102,8 +119,10 @@ class _Walk:
             return {key: self.copy_of(each, depth + 1) for key, each in value.items()}
         if isinstance(value, list | tuple):
             return [self.copy_of(each, depth + 1) for each in value]
-        defaults = _defaults_of(type(value))
-        return value if defaults is None else self._record(value, defaults, depth)
+        if (defaults := _defaults_of(type(value))) is not None:
+            return self._record(value, defaults, depth)
+        self.count += sys.getsizeof(value, 0) // VALUE_BYTES
+        return value
 
     def _record(self, record: Any, defaults: dict[str, Any], depth: int) -> Any:
         result = copy.copy(record)

@@ -268,7 +268,10 @@ class History:
         """
         recorded = _request_of(step)
         had = recorded.fingerprint
-        asked = request.fingerprint.without_new_fields(had, self._new_fields)
+        is_exact = request.is_exact or (step.kind == BEGIN and step.value == NIL)
+        asked = request.fingerprint.without_new_fields(
+            had, self._new_fields, is_strict=self.is_strict, is_exact=is_exact
+        )
         is_known = bool(asked.arguments and had.arguments)
         # A question's first words are masked by what its process knows to be sensitive.
         is_named_alike = recorded.label == request.label or (is_known and request.kind == ASK)
@@ -278,8 +281,7 @@ class History:
             if asked.differs_beyond_sample(had):
                 self.differs(_against(request, recorded, step))
             return
-        is_unrepeatable = step.kind == BEGIN and step.value == NIL
-        if asked.arguments != had.arguments and (request.is_exact or is_unrepeatable):
+        if asked.arguments != had.arguments and is_exact:
             raise self.changed(_against(request, recorded, step))
         other = self._place_of(request)
         if other is None and asked.aliases is None and asked.arguments == had.arguments:

@@ -1,12 +1,14 @@
 """A type gains an optional field while a strict run waits."""
 
 import dataclasses
+import itertools
 
 import msgspec
 import pydantic
 import pytest
 
 from mesh import Agent, Context
+from mesh.agent.records import fingerprints
 from mesh.testing import LocalMesh
 
 BEFORE = {"note": (str | None, None), "currency": (str, "EUR")}
@@ -50,7 +52,7 @@ USES = {
 }
 
 
-def outcome_of(kind, use, **changed):
+def outcome_of(kind, use, *, strict=True, **changed):
     agent, deployed = Agent("shop"), [(kind("Order", BEFORE), {})]
 
     @agent.skill
@@ -61,7 +63,7 @@ def outcome_of(kind, use, **changed):
     async def slow(ctx: Context, order: dict) -> None:
         await ctx.sleep(200)
 
-    @agent.actor("orders", key="id").handler(strict=True)
+    @agent.actor("orders", key="id").handler(strict=strict)
     async def sell(ctx: Context, id: str) -> None:
         order_type, values = deployed[-1]
         order = order_type(**{"cents": 500} | values)
@@ -87,3 +89,33 @@ def test_new_fields_with_their_defaults_are_no_difference(kind, use):
 @pytest.mark.parametrize("use", ["step", "call", "put", "memory"])
 def test_another_value_still_stops_the_run(use, changed):
     assert outcome_of(model, use, **changed).error.kind == "WorkflowChanged"
+
+
+@pytest.mark.parametrize("use", ["step", "call", "memory"])
+def test_a_run_that_is_not_strict_gets_no_warning_for_new_fields(use):
+    outcome = outcome_of(model, use, strict=False)
+    assert (outcome.state, outcome.warnings) == ("done", ())
+
+
+@pytest.mark.parametrize(("size", "most"), [(10, 500), (200_000, 50)])
+def test_a_difference_that_only_warns_is_not_searched_for_long(monkeypatch, size, most):
+    agent, clock, digests = Agent("shop"), itertools.count(), itertools.count()
+    order_type = model("Order", {f"note{n}": (str, "") for n in range(14)})
+    of_arguments = fingerprints._of_arguments  # noqa: SLF001
+
+    def counted(*values):
+        next(digests)
+        return of_arguments(*values)
+
+    monkeypatch.setattr(fingerprints, "_of_arguments", counted)
+
+    @agent.workflow
+    async def sell(ctx: Context) -> None:
+        for _ in range(10):
+            await ctx.step(reserve, [order_type(cents=1, note0="x" * size), next(clock)])
+        await ctx.sleep(100)
+
+    with LocalMesh(peers=1, agents=agent, seed=1) as mesh:
+        outcome = mesh.client.submit("sell").outcome(600)
+    assert (outcome.state, bool(outcome.warnings)) == ("done", True)
+    assert 0 < next(digests) < most
