@@ -55,21 +55,28 @@ class _TooLarge(Exception):
 class Capture:
     """The bytes of a state as it was when this object was made. One thread reads them."""
 
-    def __init__(self, serialise: Serialise, may_fork: bool = True) -> None:
-        """Capture a state. `serialise` may be called more than once, and must change nothing."""
+    def __init__(
+        self, serialise: Serialise, may_fork: bool = True, *, forks_small: bool = False
+    ) -> None:
+        """Capture a state. `serialise` may be called more than once, and must change nothing.
+
+        With `forks_small`, it is called in this process only where no fork can be made.
+        """
         self._ready = io.BytesIO()
         self._socket: socket.socket | None = None
         self._child = 0
         self._is_complete = False
         self._ending = threading.Lock()
-        if may_fork and sys.platform == "linux":
+        if not may_fork or sys.platform != "linux":
+            serialise(self._ready.write)
+        elif forks_small:
+            self._fork_or_write(serialise)
+        else:
             try:
                 serialise(self._write_if_small)
             except _TooLarge:
                 self._ready = io.BytesIO()
                 self._fork_or_write(serialise)
-        else:
-            serialise(self._ready.write)
         self._ready.seek(0)
 
     @property

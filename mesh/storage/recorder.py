@@ -9,7 +9,9 @@ that is slow, full or hanging ends the recording, and the peer goes on. Nothing 
 synced: what was written survives the process, and may not survive a power cut.
 
 A large image is made by a child process (`capture.py`), and the steps that come meanwhile wait for
-it. The default limit is stretched for an image that would otherwise be too large to record.
+it. So is a small one while the peer runs, because pickling an object makes the access to its
+attributes slower for good. The default limit is stretched for an image that would otherwise be too
+large to record.
 
 Invariants:
     recording-bounded: all segments of a peer together take at most the limit, and the
@@ -101,11 +103,13 @@ class Recorder:
     Attributes:
         failure: why nothing is written until the next segment; "" while all is well.
         steps_bytes: after how many bytes of steps the next segment is due.
+        forks_small: whether a small image is made by a child process too.
     """
 
     def __init__(self, folder: Path, limit: int, may_stretch: bool = False) -> None:
         """Takes the folder for the segments, made where missing, and the limit in bytes."""
         self.failure = ""
+        self.forks_small = False
         self.steps_bytes = sys.maxsize
         self._may_stretch = may_stretch
         self._folder = folder
@@ -133,7 +137,7 @@ class Recorder:
         if self.failure:
             return
         self.steps_bytes = sys.maxsize
-        segment = _Segment(name, opening, Capture(image))
+        segment = _Segment(name, opening, Capture(image, forks_small=self.forks_small))
         if not segment.capture.is_forked:
             self._attempt(self._read_image, segment)
         self._put(segment)

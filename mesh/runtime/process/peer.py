@@ -400,6 +400,7 @@ class PeerProcess:
         recorder = Recorder(
             self._place.recording, limit, may_stretch=self._entry.recording_mb == RECORDING_MB
         )
+        recorder.forks_small = True
         now = self._clock.now()
         opening = Opening(
             FORMAT,
@@ -420,6 +421,7 @@ class PeerProcess:
             yield core
             in_order = True
         finally:
+            recorder.forks_small = False  # The core takes no more steps, and a child may be slow.
             core.close(in_order)
             recorder.close()
 

@@ -45,6 +45,17 @@ def test_later_changes_are_not_in_a_capture(pieces, is_forked):
     assert (capture.is_forked, everything(capture)) == (is_forked, b"".join(pieces))
 
 
+def test_a_small_state_can_be_left_untouched_in_this_process():
+    touched = []
+
+    def serialise(write):
+        touched.append(True)
+        write(b"small")
+
+    assert everything(Capture(serialise, forks_small=True)) == b"small"
+    assert not touched
+
+
 def test_a_state_is_serialised_on_the_spot_if_the_fork_fails():
     with mock.patch.object(os, "fork", side_effect=OSError("out of memory")):
         capture = Capture(pieces_of(LARGE))
