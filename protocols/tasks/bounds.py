@@ -3,6 +3,7 @@
 import hashlib
 import re
 from collections.abc import Iterable
+from operator import add
 from typing import Annotated, Any, Literal, NamedTuple
 
 import msgspec
@@ -54,7 +55,13 @@ _sorted = msgspec.msgpack.Encoder(order="deterministic")
 
 def total(amounts: Iterable[Amounts]) -> Amounts:
     """Add up amounts unit by unit, keeping each sum between 0 and `AMOUNT_LIMIT`."""
-    sums = map(sum, zip(NOTHING, *amounts, strict=True))
+    sums = NOTHING
+    for each in amounts:
+        if each != NOTHING:
+            assert len(each) == len(NOTHING), "amounts have a number for each unit"
+            sums = tuple(map(add, sums, each))
+    if sums is NOTHING or (min(sums) >= 0 and max(sums) <= AMOUNT_LIMIT):
+        return (*sums,)  # A copy, because an encoder knows a field's default by its identity.
     return tuple([0 if each < 0 else min(AMOUNT_LIMIT, each) for each in sums])
 
 
@@ -65,7 +72,7 @@ def plus(*amounts: Amounts) -> Amounts:
 
 def minus(one: Amounts, other: Amounts) -> Amounts:
     """Return the difference in each unit, but at least 0."""
-    return tuple([max(0, a - b) for a, b in zip(one, other, strict=True)])
+    return tuple([a - b if a > b else 0 for a, b in zip(one, other, strict=True)])
 
 
 def only(unit: int, amount: int) -> Amounts:

@@ -164,14 +164,14 @@ def is_signed(
 
 def is_choice(request: Request, answer: SignedAnswer) -> bool:
     """Return whether an answer has one of the forms that a request allows."""
-    plain = answer.plain
+    plain, vote = answer.plain, answer.vote
     if plain != answer.choice and not (
         isinstance(request, Request3) and with_sources(plain, answer.sources) == answer.choice
     ):
         return False
-    if answer.vote != plain and not isinstance(request, Request2):
+    if vote != plain and not isinstance(request, Request2):
         return False
-    if answer.vote == NO_CHOICE:
+    if vote == NO_CHOICE:
         return answer.confidence == UNSTATED
     if request.folding in NUMBERS:
         return is_number(plain, request.folding)

@@ -106,6 +106,9 @@ MILLIONTHS = 1_000  # in a thousandth, in which confidences are signed
 
 Finalised = tuple["Ballot", bytes, Proof]
 """A ballot, the payload that its instance has settled, and the proof."""
+Finding = tuple[tuple[int, AnswerSet] | None, bool]
+"""The number of voters and the set that were last counted, and what came out. One set is judged
+many times while it is being settled."""
 
 
 class Ballot:
@@ -191,6 +194,8 @@ class Ballot:
         self._grace_ends: Instant | None = None
         """Set while the known answers make the outcome certain."""
         self._is_grace_over = False
+        self._certain: Finding = None, False
+        self._lost: Finding = None, False
         self.callers: list[int] = []
         self._resend: Instant = now.monotonic_ns + RETRY_NS
         self._pause = RETRY_NS
@@ -324,9 +329,11 @@ class Ballot:
 
     def hear(self, voter: int, answer: SignedAnswer, now: Now) -> str:
         """Takes an answer, and says what it was: new, known, contradicted or wrong."""
+        known = self.answered.get(voter, ())
+        if answer in known and voter in self.voters:
+            return KNOWN
         if voter not in self.voters or not is_choice(self.request, answer):
             return WRONG
-        known = self.answered.get(voter, ())
         if any(not answer.contradicts(other) for other in known) or len(known) == 2:
             return KNOWN
         epoch = self.request.epoch
@@ -678,13 +685,20 @@ class Ballot:
         """Returns whether the ballot may close early with a set."""
         if not (self._grace_ns and self.is_drawn) or len(answers) < self._least():
             return False
-        count, said = len(self.voters), choices_in(countable(self.request, self._electors, answers))
-        return is_certain(self._rule, count, self.liars, said, count - len(answers))
+        count = len(self.voters)
+        if self._certain[0] != (count, answers):
+            said = choices_in(countable(self.request, self._electors, answers))
+            found = is_certain(self._rule, count, self.liars, said, count - len(answers))
+            self._certain = (count, answers), found
+        return self._certain[1]
 
     def _is_lost(self, answers: AnswerSet) -> bool:
-        said = [answered.counted for answered in countable(self.request, self._electors, answers)]
-        said += [NO_CHOICE] * (len(answers) - len(said))
-        return is_lost(self._rule, len(self.voters), self.liars, said)
+        count = len(self.voters)
+        if self._lost[0] != (count, answers):
+            said = [each.counted for each in countable(self.request, self._electors, answers)]
+            said += [NO_CHOICE] * (len(answers) - len(said))
+            self._lost = (count, answers), is_lost(self._rule, count, self.liars, said)
+        return self._lost[1]
 
     def _leaves_out(self, answers: AnswerSet, until: Instant) -> bool:
         """Returns whether a set lacks what this elector knew long enough before an instant."""

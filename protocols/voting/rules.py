@@ -28,9 +28,9 @@ Checked by brute force over all worlds for n from 4 to 10: `tests/verification/p
 """
 
 import math
-from collections import Counter
 from collections.abc import Sequence
 from fractions import Fraction
+from operator import itemgetter
 
 import msgspec
 
@@ -146,8 +146,8 @@ def tally(
 
 
 def _counted(answers: Sequence[bytes]) -> tuple[tuple[bytes, int], ...]:
-    counter = Counter(answer for answer in answers if answer != NO_CHOICE)
-    return tuple(sorted(counter.items(), key=lambda item: (-item[1], item[0])))
+    counts = [(choice, answers.count(choice)) for choice in sorted(set(answers) - {NO_CHOICE})]
+    return tuple(sorted(counts, key=itemgetter(1), reverse=True))
 
 
 def _lead(counts: tuple[tuple[bytes, int], ...]) -> int:
