@@ -58,6 +58,11 @@ class Window:
         self._period = 0
         self._rate = self._earlier_rate = 0
 
+    @property
+    def is_near(self) -> bool:
+        """Whether the path is known to have no slow line in it."""
+        return self._least_ns <= NEAR_NS
+
     def size(self, now: Instant) -> int:
         """Return how many bytes may be unconfirmed."""
         return self._size if now // RATE_PERIOD_NS <= self._period + 1 else LEAST_BYTES
@@ -65,7 +70,7 @@ class Window:
     def step(self, now: Instant) -> int:
         """Return after how many bytes the receiver should confirm what it has."""
         step = self.size(now) // STEPS
-        return max(step, LEAST_BYTES // 2) if self._least_ns <= NEAR_NS else step
+        return max(step, LEAST_BYTES // 2) if self.is_near else step
 
     def room(self, now: Instant) -> int:
         """Return how many more bytes may be sent. It is negative if there are too many already."""
@@ -110,7 +115,7 @@ class Window:
             self._rate = self._earlier_rate = 0
         self._rate = max(self._rate, delivered * SECOND_NS // interval_ns)
         size = self._size_for(self._base_ns, delivered)
-        if self._least_ns > NEAR_NS:
+        if not self.is_near:
             size = min(size, max(SHARED_BYTES, self._size_for(self._least_ns, delivered)))
         self._size = min(MOST_BYTES, max(LEAST_BYTES, size))
 

@@ -145,10 +145,12 @@ class Sender:
     def take(self, now: Instant) -> list[Frame]:
         """Return what may leave now."""
         frames: list[Frame] = []
-        if self._must_ask or self.needs_mark(now):
+        # On a fast path, the mark behind the next message comes soon enough to serve for both.
+        is_due = self.needs_mark(now) and not (self.window.is_near and self._may_send(now))
+        if self._must_ask or is_due:
             frames.append((self._mark(now),))
         frame: list[bytes] = []
-        while self._has_more and self._losses < 2 and self.window.room(now) > 0:
+        while self._may_send(now):
             frame.append(self._next(now))
             self.window.add(len(frame[-1]), now)
             if self.needs_mark(now):
@@ -157,6 +159,9 @@ class Sender:
         if frame:
             frames.append((*frame, self._mark(now)))
         return frames
+
+    def _may_send(self, now: Instant) -> bool:
+        return self._has_more and self._losses < 2 and self.window.room(now) > 0
 
     @property
     def _has_more(self) -> bool:

@@ -261,3 +261,17 @@ def test_a_lag_covers_a_request_and_its_answer_and_ends_with_the_progress():
     assert lags.of(PEER, 11 * SECOND_NS + LASTS_NS) == 0
     lags.note(PEER, IN, 2**62, False, 20 * SECOND_NS)
     assert lags.of(PEER, 20 * SECOND_NS) == LAG_LIMIT_NS
+
+
+def test_a_fast_path_gets_one_mark_for_each_step_of_its_window():
+    line, marks = Line(rate=125_000_000, round_trip_ms=1), []
+    answer = line.receiver.answer
+    line.receiver.answer = lambda mark: marks.append(mark) or answer(mark)
+    sent = [message(1400, seed) for seed in range(1200)]
+    for pair in zip(sent[::2], sent[1::2], strict=True):
+        for data in pair:  # As in one step, after which `take` is called.
+            if line.sender.offer(0, data, line.now, may_repeat=False):
+                line.arrived.append(data)
+        line.offer(message(1, len(line.arrived)))
+        line.run(0.01)
+    assert 0 < len(marks) <= 1.2 * 1400 * len(sent) / (LEAST_BYTES // 2)
