@@ -40,7 +40,7 @@ from mesh.agent.process.inbox import Inbox
 from mesh.agent.process.loading import load_agents
 from mesh.agent.process.loop import LoopHost
 from mesh.agent.process.outbox import ObservedSender, Sender
-from mesh.agent.process.thread_handlers import ThreadRunner
+from mesh.agent.process.thread_handlers import SHORT_US, ThreadRunner
 from mesh.agent.records.step_records import ASK, AWAIT, CALL, RECEIVE, SLEEP
 from mesh.agent.vault import vault
 from mesh.local.messages import (
@@ -600,8 +600,11 @@ class Worker:
 
     def _coroutine_ended(self, end: JobEnd) -> None:
         self._outbox.add(end)
+        runner = self._runner_of[end.job]
         if len(self._runner_of) == 1:
             self._outbox.flush()  # There is no other job whose end could join it.
+        elif end.elapsed_us < SHORT_US and type(runner) is CoroutineRunner and runner.has_waiting:
+            self._outbox.linger()  # The loop takes a turn for each job of a slot.
         else:
             self._flush_soon()
         self._forget(end.job)
@@ -618,7 +621,7 @@ class Worker:
     def _flush_soon(self) -> None:
         if not self._flush_posted:
             self._flush_posted = True
-            self._loop.post(self._flush)
+            self._loop.post_in_turn(self._flush)
 
     def _flush(self) -> None:
         self._flush_posted = False

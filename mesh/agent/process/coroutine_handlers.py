@@ -83,6 +83,11 @@ class CoroutineRunner:
             self._waiting[job.job] = job
             self._queue.append(job.job)
 
+    @property
+    def has_waiting(self) -> bool:
+        """Whether any job has not begun."""
+        return bool(self._waiting)
+
     def waiting(self) -> list[int]:
         """Return the jobs that have not begun."""
         return list(self._waiting)

@@ -22,6 +22,9 @@ ENDS_LIMIT = 128
 """Ends in one message."""
 LINGER_SECONDS = 0.001
 """How long an end waits for others."""
+HELD_SECONDS = 0.005
+"""While messages are being held, the writer thread looks this often for one that was not flushed.
+Waking it for each would cost more than holding saves."""
 DRAIN_SECONDS = 2.0
 CHATTER_LIMIT = 4 * 1024 * 1024
 """Unsent bytes above which progress and log lines are dropped."""
@@ -38,6 +41,8 @@ class Sender:
         self._lock = threading.Lock()
         self._ends: list[JobEnd] = []
         self._held = bytearray()
+        self._has_held = self._is_watching = False
+        """Whether a message was held since the writer thread's last look, and before that look."""
         self._parts = PartBatches()
         self._backlog = bytearray()
         self._wanted = threading.Event()
@@ -65,11 +70,13 @@ class Sender:
                 self._send(self._parts_before(message) + data)
 
     def hold(self, message: LocalMessage) -> None:
-        """Send a message with the next one or with `flush`, or else after `LINGER_SECONDS`."""
+        """Send a message with the next one or with `flush`, or else within `HELD_SECONDS`."""
         data = pack(message)
         with self._lock:
             self._held += self._parts_before(message) + data
-        self.linger()  # The caller's thread may be blocked before it can flush.
+            self._has_held, is_watched = True, self._is_watching
+        if not is_watched:
+            self.linger()  # The caller's thread may be blocked before it can flush.
 
     def add(self, end: JobEnd) -> None:
         """Takes the end of a job; the caller sees to it that `flush` or `linger` follows."""
@@ -136,10 +143,14 @@ class Sender:
     def _write(self) -> None:
         while not self._is_closed:
             due_s = self._parts.due_s
-            if self._wanted.wait(None if due_s is None else due_s - time.monotonic()):
+            wait_s = None if due_s is None else due_s - time.monotonic()
+            if self._is_watching and (wait_s is None or wait_s > HELD_SECONDS):
+                wait_s = HELD_SECONDS
+            if self._wanted.wait(wait_s):
                 self._wanted.clear()
                 time.sleep(LINGER_SECONDS)
             with self._lock:
+                self._is_watching, self._has_held = self._has_held, False
                 self._held += self._parts.take_due(time.monotonic())
             self.flush()
             while self._backlog:

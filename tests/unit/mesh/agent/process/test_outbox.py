@@ -2,6 +2,7 @@
 
 import select
 import socket
+import time
 
 import pytest
 
@@ -40,8 +41,11 @@ def test_held_messages_leave_in_one_write_before_whatever_follows(sockets, monke
 
 
 def test_a_held_message_leaves_although_its_thread_never_flushes(sockets):
-    outbox.Sender(sockets[0]).hold(FIRST)
-    assert read_once(sockets[1]) == [FIRST]
+    sender = outbox.Sender(sockets[0])
+    for pause_s in (0, 0, 0, 4 * outbox.HELD_SECONDS, 0):  # The writer watches, and then stops.
+        time.sleep(pause_s)
+        sender.hold(FIRST)
+        assert read_once(sockets[1]) == [FIRST]
 
 
 def part(task, number=0):
