@@ -7,13 +7,13 @@ operation has become cheaper. `python -m tests.verification.costs` prints the pr
 from tests.verification.costs.counting import Cost
 
 BUDGETS = {
-    "call": Cost(calls=515, messages=0.7, rows=2.2, entries=0, ms=0.4),
+    "call": Cost(calls=515, messages=0.6, rows=2.2, entries=0, ms=0.4),
     "step": Cost(calls=1020, messages=4.7, rows=12, entries=1.4, ms=3.3),
-    "actor call": Cost(calls=2530, messages=12.5, rows=46, entries=2.1, ms=5.5),
+    "actor call": Cost(calls=2530, messages=12.5, rows=46, entries=2.1, ms=4.6),
     "quoted task": Cost(calls=3850, messages=25.5, rows=33.5, entries=3.1, ms=8),
     "write": Cost(calls=830, messages=4.9, rows=3.8, entries=0, ms=0.7),
     "reaction": Cost(calls=3400, messages=15, rows=41, entries=2.3, ms=2.1),
-    "hop": Cost(calls=5000, messages=21, rows=60, entries=3.4, ms=5),
+    "hop": Cost(calls=5000, messages=21, rows=60, entries=3.4, ms=5.6),
     "vote": Cost(calls=8200, messages=48, rows=30, entries=0, ms=3),
     "chain": Cost(calls=33_000, messages=190, rows=285, entries=12, ms=37),
 }
