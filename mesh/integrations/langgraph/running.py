@@ -200,7 +200,7 @@ class Run:
         if self._config and (limit := self._config.get("recursion_limit")):
             config["recursion_limit"] = limit
         given = Input(log, self._input, config)
-        interrupts = Interrupts(Nodes(lane, thread_id), step_runner.history)
+        interrupts = Interrupts(Nodes(lane, thread_id), step_runner, lane)
         places: list[str] = []
 
         async def leg(number: int) -> str:

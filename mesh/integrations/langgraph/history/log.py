@@ -404,3 +404,15 @@ def current_log() -> Log:
             "threads that outlive a call, compile it with `MeshSaver(agent.actor(…))`",
         )
     return log
+
+
+def on_workflows_loop(function: Callable[[], None]) -> None:
+    """Calls a function on the workflow's loop, before whatever this thread records next."""
+
+    async def call() -> None:
+        function()
+
+    if units.in_workflow():
+        function()
+    elif (log := LOG.get()) is not None:
+        log.start(call())

@@ -28,6 +28,14 @@ def is_allowed(call: Mapping[str, Any], asked: Any, answer: Any) -> bool | None:
     return not _refuses(answer) if any(map(is_the_call, _parts_of(asked))) else None
 
 
+def may_refuse_a_call(asked: Any, answer: Any) -> bool:
+    """Returns whether `is_allowed` could be false for some call."""
+    match answer:
+        case {"decisions": list(decisions)} if any(map(_refuses, decisions)):
+            return True
+    return _refuses(answer) and isinstance(described(asked), dict | list)
+
+
 def _refuses(answer: Any) -> bool:
     if isinstance(answer, dict):
         return is_refusal(answer.get("type"))

@@ -2,22 +2,32 @@
 
 A node runs again from its start once it has been answered, and may then no longer ask. Its end
 shows that. An answer whose node never runs again is found at the end of the graph.
+
+A replay skips the nodes that have ended, and so cannot see whether they got their answers. A strict
+run stops before a call whose refusal is unused, so it records each refusal that a node does get.
 """
 
 import json
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any
 
 from langgraph.types import Interrupt
 
-from mesh.agent.workflow.history import History
+from mesh.agent.workflow.step_positions import Branch
+from mesh.agent.workflow.step_runner import StepRunner
 from mesh.agent.workflow.unused_answers import Answer
+from mesh.integrations.durable.contexts.changes import keep_later
 from mesh.integrations.durable.descriptions import described
+from mesh.integrations.langgraph.history.log import on_workflows_loop
 from mesh.integrations.langgraph.nodes import decisions
+from mesh.local.messages import NIL
 from mesh.local.values.sensitive import is_marked
 
 CALLER = ""
 """Stands for the asker of an interrupt that ended an earlier run on the thread."""
+USED = "used refusal"
+"""The label of the step which records that a node has got a refusal."""
 
 
 class GivenAnswers:
@@ -29,19 +39,33 @@ class GivenAnswers:
         served: The nodes and tool calls that have been given an answer in this leg.
     """
 
-    def __init__(self, history: History) -> None:
-        self._history = history
+    def __init__(self, step_runner: StepRunner, lane: Branch) -> None:
+        self._step_runner, self._history, self._lane = step_runner, step_runner.history, lane
         self.answered: dict[str, tuple[Interrupt[Any], Any]] = {}
         self.askers: dict[str, str] = {}
         self.served: set[str] = set()
         self._used: set[str] = set()
         self._checked: set[str] = set()
         """The answers that were reported as unused, or that a lost attempt may have used."""
+        self._recorded: set[str] = set()
+        self._reported: set[str] = set()
 
     def use(self, id: str, asker: str) -> None:
         """Notes that a node or a tool call is given an answer."""
         self._used.add(id)
         self.served.add(asker)
+        interrupt, answer = self.answered[id]
+        is_new = self._history.is_strict and not self._has_record(id)
+        if is_new and decisions.may_refuse_a_call(interrupt.value, answer):
+            self._recorded.add(id)
+            place = self._place_of(id)
+            on_workflows_loop(partial(keep_later, self._step_runner, place, USED, NIL, ""))
+
+    def _place_of(self, id: str) -> str:
+        return f"{self._lane.next_lane(f'{USED} {id}').place}0"
+
+    def _has_record(self, id: str) -> bool:
+        return id in self._recorded or self._place_of(id) in self._history.steps
 
     def notes_on(self, raised: Mapping[str, Any]) -> dict[str, Any]:
         """Returns what is recorded with the interrupts that ended a leg."""
@@ -83,6 +107,7 @@ class GivenAnswers:
 
     def _report(self, ids: list[str]) -> None:
         self._checked.update(ids)
+        self._reported.update(ids)
         self._history.answers.report(list(map(self.quoted, ids)))
 
     def quoted(self, id: str) -> Answer:
@@ -101,7 +126,7 @@ class GivenAnswers:
 
     def unused_refusal_of(self, call: Mapping[str, Any]) -> str | None:
         """Returns the id of an answer that refuses a tool call, and that its node has passed by."""
-        unused = self._unused()
+        unused = [id for id in self._unused() if id in self._reported or not self._has_record(id)]
         passed_by = [id for id in unused if id in self._checked or self.askers[id] == CALLER]
         id, is_allowed = self.newest_decision(call) if passed_by else ("", False)
         return id if id in passed_by and not is_allowed else None

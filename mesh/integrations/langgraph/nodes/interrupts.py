@@ -20,8 +20,9 @@ from langgraph.types import Interrupt
 from mesh.agent import Refused, WorkflowChanged, current_context
 from mesh.agent.context.steps import step_runner_of
 from mesh.agent.failures.error_text import shortened
-from mesh.agent.workflow.history import History
 from mesh.agent.workflow.model_requests import UNRECORDED, repeated_request
+from mesh.agent.workflow.step_positions import Branch
+from mesh.agent.workflow.step_runner import StepRunner
 from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.descriptions import fingerprint
@@ -53,9 +54,9 @@ class Interrupts:
         separate: The ids of the interrupts of separate graphs that the run's nodes have invoked.
     """
 
-    def __init__(self, nodes: Nodes, history: History) -> None:
-        self.nodes, self._history = nodes, history
-        self.given = GivenAnswers(history)
+    def __init__(self, nodes: Nodes, step_runner: StepRunner, lane: Branch) -> None:
+        self.nodes, self._history = nodes, step_runner.history
+        self.given = GivenAnswers(step_runner, lane)
         self.separate: set[str] = set()
         self._answered, self._askers = self.given.answered, self.given.askers
         self._legs: dict[str, int] = {}

@@ -31,7 +31,7 @@ from mesh.integrations.langgraph.history.current_node import (
     TOOL_CALL,
     position,
 )
-from mesh.integrations.langgraph.history.log import LOG, Log, current_log
+from mesh.integrations.langgraph.history.log import Log, current_log, on_workflows_loop
 from mesh.integrations.langgraph.nodes.interrupts import Interrupts, running_interrupts
 
 Method = Callable[..., Any]
@@ -70,7 +70,7 @@ class _Call:
         functions = patches.functions_of(tool := node.tools_by_name.get(self._label))
         try:
             if (objection := self._interrupts.objection_to(self._call)) is not None:
-                _on_workflows_loop(lambda: units.workflow()[1].fail(objection))
+                on_workflows_loop(lambda: units.workflow()[1].fail(objection))
                 raise objection
             with (
                 watching_variables(f"the tool {self._label}", *functions),
@@ -179,17 +179,7 @@ def _reporting_skipped_tools(original: Method) -> Method:
 
     def text_for(error: Exception, **how: Any) -> Any:
         text = original(error, **how)
-        skipped_tools.report("a tool", error, _on_workflows_loop)
+        skipped_tools.report("a tool", error, on_workflows_loop)
         return text
 
     return text_for
-
-
-def _on_workflows_loop(function: Callable[[], None]) -> None:
-    async def call() -> None:
-        function()
-
-    if units.in_workflow():
-        function()
-    elif (log := LOG.get()) is not None:
-        log.start(call())

@@ -246,6 +246,43 @@ def test_a_node_that_asks_again_for_a_smaller_amount_uses_both_answers():
         assert (task.outcome(60).warnings, paid) == ((), [200])
 
 
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("has_changed", [False, True])
+def test_a_replay_knows_whether_a_node_that_has_ended_got_its_answer(has_changed, is_async):
+    shop, agent = Shop(), Agent("desk")
+
+    def review(state):
+        if shop.threshold < 300:
+            interrupt({"question": "Change it first?", "tool": "refund", "args": ARGUMENTS})
+
+    async def review_async(state):
+        review(state)
+
+    async def wait(state):
+        await current_context().sleep(600)
+
+    tools = ToolNode([StructuredTool.from_function(coroutine=shop.function(), name="refund")])
+    steps = chain(review_async if is_async else review, wait, tools, saver=MeshSaver())
+
+    @agent.workflow(strict=True)
+    async def claim(ctx: Context) -> None:
+        await run_graph(steps, {"messages": [AIMessage("", tool_calls=[CALL])]})
+
+    with LocalMesh(peers=1, agents=agent, seed=1) as mesh:
+        task = mesh.client.submit("claim")
+        (question,) = open_questions(mesh)
+        shop.threshold += 400 * has_changed
+        mesh.answer(question["id"], "no")
+        mesh.run(20)
+        mesh.kill(*mesh.peers)
+        mesh.restart(*mesh.peers)
+        outcome = task.outcome(3000)
+    if has_changed:
+        assert (outcome.error.kind, shop.paid) == ("WorkflowChanged", [])
+    else:
+        assert (outcome.state, outcome.warnings, shop.paid) == ("done", (), [300])
+
+
 def test_a_sensitive_answer_is_not_quoted():
     agent, asks = Agent("desk"), [True]
 
