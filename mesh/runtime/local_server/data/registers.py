@@ -101,8 +101,9 @@ class RegisterService:
         has, bill = balance_in(value), _bill(asked.principal, value, ledger)
         if any(has.spent) and any(minus(bill, has.spent)):
             warn_caller(
-                "`spent` is the whole bill, with work that had no budget too: for what "
-                "counts against the limit, which release 0.3 called `spent`, read `counted`"
+                "`spent` is the whole bill, with work that had no budget and with extras such as "
+                "embeddings: for what counts against the limit, which release 0.3 called `spent`, "
+                "read `counted`"
             )
         before = has.unpriced_baseline or {}
         unpriced -= Counter({name: before.get(_digest(name), 0) for name in unpriced})
