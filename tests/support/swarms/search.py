@@ -27,8 +27,18 @@ def search(is_failure, seed, count, *, has_faults, without=frozenset()):
     )  # fmt: skip
     drawn = programs(has_faults=has_faults, without=without)
     with suppress(NoSuchExample):
-        return find(drawn, is_failure, settings=limits, random=Random(seed))
+        found = find(drawn, is_failure, settings=limits, random=Random(seed))
+        return _with_fewest_reactions(found, is_failure)
     return None
+
+
+def _with_fewest_reactions(program, is_failure):
+    """Drop the reactions that a failure does not need. Hypothesis misses those before the last."""
+    for at in reversed(range(len(program.reactions))):
+        others = program.reactions[:at] + program.reactions[at + 1 :]
+        if others and is_failure(smaller := program._replace(reactions=others)):
+            program = smaller
+    return program
 
 
 def source_of(program):

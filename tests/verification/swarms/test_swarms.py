@@ -51,4 +51,4 @@ def test_the_judge_imports_only_the_standard_library():
     nodes = list(ast.walk(ast.parse(Path(judge.__file__).read_text())))
     modules = {each.module for each in nodes if isinstance(each, ast.ImportFrom)}
     modules |= {it.name for each in nodes if isinstance(each, ast.Import) for it in each.names}
-    assert modules <= sys.stdlib_module_names
+    assert {name.partition(".")[0] for name in modules} <= sys.stdlib_module_names

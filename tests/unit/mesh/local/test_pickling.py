@@ -16,7 +16,7 @@ import mesh
 import mesh.agent
 import mesh.client
 import mesh.local
-from mesh import Missing, Partial, Refused, Result, TaskFailed
+from mesh import Missing, Partial, Parts, Refused, Result, TaskFailed
 from mesh.agent import Bid, Offer, RetryAfter, StepFailed, Unanswered, UnreadMessage
 from mesh.client import Decision, Outcome, Vote
 from mesh.local.errors import BatchRefused, MeshError, PeerFull, TokenUnconfirmed
@@ -44,6 +44,7 @@ MADE: dict[type, Any] = {
         Result({"a": [1]}, 0.5),
         Missing(1, TASK_FAILED),
         Partial([None, 2], [Missing(0, REFUSED)]),
+        Parts({"risk": 0.1}, ["damage"]),
         Bid(1.5, 2.0, 0.5),
         Offer("search", "1", 2, 1),
         Options(deadline=5, requires=("gpu",), exclusive=""),

@@ -204,7 +204,7 @@ def read(message: dict[str, Any]) -> Any:
 def filled(kind: inspect.Type) -> Any:
     """Return a value with all its fields set. Its texts and values could be taken for base64."""
     match kind:
-        case inspect.StructType():
+        case inspect.StructType() | inspect.NamedTupleType():
             return kind.cls(**{each.name: filled(each.type) for each in kind.fields})
         case inspect.UnionType():
             return filled(kind.types[0])
