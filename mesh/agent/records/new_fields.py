@@ -24,6 +24,7 @@ from mesh.local.requests.board_requests import Edit
 
 Field = tuple[object, str]
 """A class or a schema's title, and the name of one of its fields."""
+_STRICT: Field = (None, "strict")
 VALUE_BYTES = 512
 """A larger value counts as one for each so many bytes, because every try encodes it again."""
 DEPTH_LIMIT = 32
@@ -115,6 +116,8 @@ class _Walk:
             return Schema(json.dumps(schema, separators=(",", ":")).encode())
         if isinstance(value, Edit):
             return value | {"value": made_plain(self.copy_of(value.given, depth + 1), SHARED)}
+        if isinstance(value, dict) and value.get("type") == "json_schema":
+            return self._response_format(value)
         if isinstance(value, dict):
             return {key: self.copy_of(each, depth + 1) for key, each in value.items()}
         if isinstance(value, list | tuple):
@@ -140,6 +143,14 @@ class _Walk:
                 del vars(result)[name]
             else:
                 assign(result, name, msgspec.UNSET)  # The encoder leaves such a field out.
+        return result
+
+    def _response_format(self, value: dict[str, Any]) -> Any:
+        """Copy the format of a model's answer, which its first optional field makes not strict."""
+        result = self._schema(value)
+        if (described := result.get("json_schema", {})).get("strict") is False:
+            self.fields[_STRICT] = True
+            described["strict"] = _STRICT in self._omitted
         return result
 
     def _schema(self, schema: Any) -> Any:

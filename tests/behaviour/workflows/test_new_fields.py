@@ -7,9 +7,9 @@ import msgspec
 import pydantic
 import pytest
 
-from mesh import Agent, Context
+from mesh import Agent, Context, Model
 from mesh.agent.records import fingerprints
-from mesh.testing import LocalMesh
+from mesh.testing import LocalMesh, ScriptedModel
 
 BEFORE = {"note": (str | None, None), "currency": (str, "EUR")}
 AFTER = {"gift": (bool, False), **BEFORE, "tags": (list[str], []), "region": (str, "north")}
@@ -83,6 +83,25 @@ def outcome_of(kind, use, *, strict=True, **changed):
 def test_new_fields_with_their_defaults_are_no_difference(kind, use):
     outcome = outcome_of(kind, use)
     assert (outcome.state, outcome.warnings) == ("done", ())
+
+
+@pytest.mark.parametrize("before", [{}, BEFORE])
+@pytest.mark.parametrize("kind", [model, dataclass, struct])
+def test_the_type_of_a_models_answer_may_gain_fields(kind, before):
+    agent, deployed = Agent("shop"), [kind("Order", before)]
+
+    @agent.workflow(strict=True)
+    async def read(ctx: Context) -> int:
+        order = await Model("any", url="http://127.0.0.1:9").ask("Read it.", type=deployed[-1])
+        await ctx.sleep(100)
+        return order.cents
+
+    with LocalMesh(peers=1, agents=agent, model=ScriptedModel(lambda _: {"cents": 5})) as mesh:
+        task = mesh.client.submit("read")
+        mesh.run(30)
+        deployed.append(kind("Order", AFTER))
+        outcome = task.outcome(600)
+    assert (outcome.value, outcome.warnings) == (5, ()), outcome.error
 
 
 @pytest.mark.parametrize("changed", [{"gift": True}, {"cents": 501}, {"currency": "USD"}])
