@@ -1,5 +1,7 @@
 """Bills the requests that no framework's model sends: embeddings, and compactions of conversations.
 
+It also counts the requests for images and audio, which have no price here.
+
 No framework has a hook for all of them, and LangChain drops their usage. So they are read from the
 HTTP responses that `mesh.agent.workflow.model_requests` sees anyway, whichever client sends them.
 They are extras (`mesh.extra_costs`): nothing is reserved for them, and no limit counts them.
@@ -17,6 +19,7 @@ from mesh.agent import Context
 from mesh.agent.context.observing import Observation
 from mesh.agent.jobs.running import running_context
 from mesh.agent.workflow.model_requests import body_of
+from mesh.extra_costs import Extras
 from mesh.limits import UNDECODABLE
 from mesh.models.billing import Billing, deployment_in
 from mesh.models.bounds import PromptSize, likely_tokens
@@ -28,6 +31,9 @@ _PATH = re.compile(
     r"|/models/([^/:]+):(?:embedContent|batchEmbedContents))\Z"
 )
 """The paths of OpenAI's API and its copies, of Ollama's and Cohere's, and of Gemini's."""
+_UNPRICED_PATH = re.compile(
+    r"/(images/(?:generations|edits|variations)|audio/(?:speech|transcriptions|translations))\Z"
+)
 
 
 class _Request(msgspec.Struct):
@@ -50,8 +56,11 @@ class _Response(msgspec.Struct):
 
 def biller_of(request: Any) -> Callable[[Any], None] | None:
     """Returns what bills a request's response, if a handler sends one of these requests."""
-    found = _PATH.search(request.url.path) if request.method == "POST" else None
-    if found is None or (ctx := running_context()) is None:
+    if request.method != "POST" or (ctx := running_context()) is None:
+        return None
+    if unpriced := _UNPRICED_PATH.search(request.url.path):
+        return partial(_count, ctx, unpriced[1])
+    if (found := _PATH.search(request.url.path)) is None:
         return None
     try:
         asked = msgspec.json.decode(body_of(request), type=_Request)
@@ -62,6 +71,11 @@ def biller_of(request: Any) -> Callable[[Any], None] | None:
     texts = asked.input or asked.texts or asked.content or asked.requests
     is_of_model = model and (texts or found[0].endswith("compact"))
     return partial(_bill, ctx, model, asked.model, texts) if is_of_model else None
+
+
+def _count(ctx: Context, name: str, response: Any) -> None:
+    if response.is_success:
+        ctx._bill_unreserved(Extras(unpriced=((name, 1),)))  # noqa: SLF001
 
 
 def _bill(ctx: Context, model: str, named: str, texts: Any, response: Any) -> None:

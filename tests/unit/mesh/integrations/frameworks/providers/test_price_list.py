@@ -242,6 +242,16 @@ def test_embeddings_are_billed_and_pass_a_budget_with_a_warning(run, embed, name
     assert ["passed the budget of 50,000 tokens" in each for each in ran[0].warnings] == [True]
 
 
+def test_requests_for_images_and_audio_are_counted_as_unpriced(run):
+    async def ask(http):
+        client = Case(0).client(http)
+        await client.images.generate(model="gpt-image-1", prompt="tides")
+        await client.audio.transcriptions.create(model="whisper-1", file=b"sound")
+
+    ran = run(lambda _: httpx2.Response(200, json={"text": "tides"}), ask, usd=1)
+    assert_billed(ran, 0, 0, {"images/generations": 1, "audio/transcriptions": 1})
+
+
 PHOTO = bytes(1_000_000)
 ENCODED = base64.b64encode(PHOTO).decode()
 DATA_URL = f"data:image/jpeg;base64,{ENCODED}"
