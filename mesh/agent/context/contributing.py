@@ -26,7 +26,8 @@ class Contributing(Reviewing):
 
         Each join on that entry which takes this name gets the part; see `Agent.on`. The first part
         of a name counts, so a retry does no harm. A part is dropped if the entry has changed since,
-        or if the join has run already. The run gets a warning if no join takes the name.
+        or if the join has run already. The run gets a warning if no join takes the name, or if a
+        join that names it has run already.
 
         In a workflow this is a step. During an outage it keeps waiting.
 
@@ -65,6 +66,11 @@ class Contributing(Reviewing):
             self._warn(
                 f"the part {name!r} was dropped, because no join on {change.key} takes it: list it "
                 "in the parts= of a reaction to that key"
+            )
+        elif told["is_late"]:
+            self._warn(
+                f"the part {name!r} came after its join on {change.key} had begun. If that ran "
+                "without the part, write the entry again, and consider a longer within="
             )
 
     def contribute_sync(self, name: str, value: Any) -> None:

@@ -167,8 +167,9 @@ VERBS = (
         "Add a part to the joins of the entry that a reaction's attempt was given.",
         arguments="name value",
         notes="The part's `name` and `value`. The entry and its version are those of the `job`.",
-        result='`{"joins"}`, the number of joins that take this name, once each has committed or '
-        "declined the part. Refused as `Forbidden` outside a reaction, or as `TooLarge` or "
+        result='`{"joins", "is_late"}`, once each join that takes this name has committed or '
+        "declined the part: their number, and whether one that names the part has begun already. "
+        "Refused as `Forbidden` outside a reaction, or as `TooLarge` or "
         "`NoSpace`. After `Unavailable`, `Busy` or `OutcomeUnknown`, send it again.",
         senders=Sender.ANY_WORKER,
         repeats=ALWAYS,

@@ -23,6 +23,7 @@ from protocols.tasks.context import LeaderContext
 from protocols.tasks.reactions.key_state import KeyState, Part, Wait
 from protocols.tasks.reactions.reactions import Reactions
 from protocols.tasks.reactions.share import Share, partition_of_key
+from protocols.tasks.reactions.waits import lacking
 from protocols.tasks.rows.partition import Partition
 from protocols.wire import CountField, NameField
 
@@ -77,7 +78,13 @@ class EraseParts(msgspec.Struct, frozen=True, array_like=True, tag="joins.erase"
 
 
 class PartsChanged(msgspec.Struct, frozen=True):
-    """The answer to `AddPart` and `EraseParts`."""
+    """The answer to `AddPart` and `EraseParts`.
+
+    Attributes:
+        is_late: The join names this part, and has had its task for this version already.
+    """
+
+    is_late: bool = False
 
 
 JoinRequest = FindJoins | AddPart | EraseParts
@@ -133,8 +140,11 @@ class JoinRequests:
         if version is None or not reactions.look_now(share, key, now):
             return None
         state = share.get(key)
-        if state is None or not state.is_due or version.digest.hex() != request.version:
-            return PartsChanged()  # The entry has changed, is not selected, or has had its task.
+        if state is None or version.digest.hex() != request.version:
+            return PartsChanged()  # The entry has changed, or is not selected.
+        if not state.is_due:
+            had_task = state.recent[-1:] == (version.digest,)
+            return PartsChanged(had_task and request.name in lacking(share.terms, state.wait)[0])
         wait = state.wait or Wait(now.latest_wall_ns // MILLISECOND_NS, version=version.digest)
         if all(part.name != request.name for part in wait.parts):
             self._store(share, state, wait, request)

@@ -46,6 +46,17 @@ def test_further_items_do_not_put_the_time_off():
         assert batches == [5]
 
 
+@pytest.mark.parametrize("peers", [1, 3])
+def test_full_batches_follow_each_other_without_waiting(peers):
+    agent, batches = mailer(most=10, takes=1)
+    with LocalMesh(peers=peers, agents=agent) as mesh:
+        mesh.client.board.increment(KEY, 45)
+        mesh.run(30)
+        assert batches == [10] * 4
+        mesh.run(60)
+        assert (batches[4:], mesh.client.board.get(KEY)) == ([5], 0)
+
+
 @pytest.mark.parametrize(("most", "expected"), [(10, [10, 10, 5]), (0, [0])])
 def test_what_a_handler_leaves_waits_again_unless_nothing_has_changed(most, expected):
     agent, batches = Agent("mailer"), []

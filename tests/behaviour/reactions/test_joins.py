@@ -204,6 +204,18 @@ def test_a_part_that_no_join_takes_is_reported():
         assert "no join on photos/1 takes it" in mesh.client.task(run["task"])["warnings"][0]
 
 
+@pytest.mark.parametrize(("parts", "warnings"), [(("damage", "risk"), 1), (1, 0)])
+def test_a_late_part_is_reported_if_its_join_names_it(parts, warnings):
+    agent, verdicts = desk(parts)
+    with LocalMesh(agents=agent) as mesh:
+        mesh.client.board.put("photos/1", {"photo": "a", "damage": 0, "risk": 100})
+        mesh.run(120)
+        (run,) = mesh.client.tasks(tags={"reaction": "risk"})
+        said = mesh.client.task(run["task"])["warnings"]
+        assert ["came after its join" in each for each in said] == [True] * warnings
+        assert [given for _, given, *_ in verdicts] == [{"damage": "a"}]
+
+
 def test_parts_that_are_too_large_or_outside_a_reaction_are_refused():
     agent, kinds = Agent("limits"), []
 

@@ -60,9 +60,10 @@ class JoinService:
             own, FindJoins(key, asked.name, specialist), JoinList, is_write=False
         )
         value, seen = encode(asked.value), session.passed_on()
+        is_late = False
         for origin, partition in found.joins:
             part = AddPart(
                 origin, key, change.version, change.needs, asked.name, value, job.task, seen
             )
-            await leaders.ask(partition, part, PartsChanged, is_write=True)
-        return {"joins": len(found.joins)}
+            is_late |= (await leaders.ask(partition, part, PartsChanged, is_write=True)).is_late
+        return {"joins": len(found.joins), "is_late": is_late}
