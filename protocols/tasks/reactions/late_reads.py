@@ -264,7 +264,10 @@ class LateReads:
         share = event and event.change and self._keys.share_of(task, event)
         if event and share and (state := share.get(event.key)) and state.level is not None:
             self._partitions.change(task.partition)
-            share.put(event.key, replace(state, level=state.level - amount))
+            level, above = state.level - amount, share.terms.above
+            if share.terms.within_ms and above is not None:
+                level = min(level, above)  # Any batch that was sent makes way for the next one.
+            share.put(event.key, replace(state, level=level))
 
     def _take(
         self, share: Share, task: Task, key: str, state: KeyState, version: KeyVersion, now: Now

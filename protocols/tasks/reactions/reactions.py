@@ -592,13 +592,6 @@ class Reactions(Feeder[Share]):
         self._retry_later(share, key, now.monotonic_ns)
         return False
 
-    def _is_full(self, share: Share, state: KeyState, version: KeyVersion) -> bool:
-        """Return whether a batch is still above its level after what its last task has taken."""
-        above, level = share.terms.above, version.level
-        if not share.terms.within_ms or above is None or level is None or state.is_running:
-            return False
-        return level > above and self._board.includes(state.seen)
-
     def _is_unsent(self, share: Share, key: str, state: KeyState, version: KeyVersion) -> bool:
         return is_unsent(state, version, share.where) and share.covers(
             self._board, key, state, version
@@ -685,9 +678,7 @@ class Reactions(Feeder[Share]):
             state.maker = Maker.LAST_TASK if is_own else Maker.OTHER
         state.set_due(state.is_due and share.covers(self._board, key, state, version))
         is_late = state.wait is not None and state.wait.is_over and not state.wait.version
-        if (is_late or self._is_full(share, state, version)) and self._is_unsent(
-            share, key, state, version
-        ):
+        if is_late and self._is_unsent(share, key, state, version):
             state.set_due(True)
         earlier = (state.cause,) if was_due else ()
         note_cause(state, version, Link(ENTRY, key, share.terms.name), was_due)

@@ -6,7 +6,7 @@ r"""What a key waits for before its task: the parts of a join, or the time of a 
 
 A join's task is created once its wait has all the parts, or is over. A join whose task has failed
 keeps its parts, so that its entry can be handled again. A batch whose wait is over is due, whatever
-its level. Its next wait begins when its task has ended. A batch that is still full is due too.
+its level. Its next wait begins when its task has ended. Any subtraction arms its level again.
 
 The `Wait` in a key's row is the whole state, so a new leader goes on where the last one stopped.
 These rows of the share follow it:
