@@ -1,7 +1,9 @@
 """How one attempt turns into its end: inputs in, the handler's value or error out."""
 
+import logging
 import time
 from collections.abc import Iterator
+from functools import cache
 from typing import Any, NamedTuple
 
 import msgspec
@@ -207,6 +209,14 @@ def _said(error: BaseException, name: str) -> Any:
     return BaseException.__dict__["__dict__"].__get__(error).get(name)
 
 
+@cache
+def _warn_of_quotes_extras() -> None:
+    logging.getLogger("mesh.agent").warning(
+        "a quote handler has used embeddings, a hosted tool or a model without a price, and no "
+        "bill includes that: report its cost with `ctx.spend`"
+    )
+
+
 def metered(end: JobEnd, context: Context | None) -> JobEnd:
     """Add a workflow's report and the spending to a job's end, and remove its secrets."""
     if context is not None:
@@ -237,6 +247,8 @@ def metered(end: JobEnd, context: Context | None) -> JobEnd:
         end = msgspec.structs.replace(end, spent=spent, unbilled=unbilled)
     if end.job >= 0 and (extras := context._meter.extras) is not None:  # noqa: SLF001
         end = msgspec.structs.replace(end, extras=extras)
+    elif context._meter.extras is not None and not any(spent or ()):  # noqa: SLF001
+        _warn_of_quotes_extras()
     if is_stopped:
         is_told = spent is not None and end.status == "cancelled"
         return msgspec.structs.replace(end, spent=spent) if is_told else end

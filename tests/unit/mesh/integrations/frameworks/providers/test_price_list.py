@@ -22,7 +22,7 @@ from pydantic_ai.providers.openai import OpenAIProvider
 
 import mesh.integrations.langgraph
 import mesh.integrations.openai_agents  # noqa: F401
-from mesh import Agent, Context
+from mesh import Agent, Bid, Context
 from mesh.integrations.durable.metering import set_price
 from mesh.integrations.pydantic_ai import MeshDurability
 from mesh.models import Model
@@ -250,6 +250,22 @@ def test_requests_for_images_and_audio_are_counted_as_unpriced(run):
 
     ran = run(lambda _: httpx2.Response(200, json={"text": "tides"}), ask, usd=1)
     assert_billed(ran, 0, 0, {"images/generations": 1, "audio/transcriptions": 1})
+
+
+def test_a_quote_handler_is_told_that_its_embeddings_are_not_billed(caplog):
+    body = {"data": [{"index": 0, "embedding": [1]}], "usage": {"prompt_tokens": 9}}
+    transport, agent = httpx2.MockTransport(lambda _: httpx2.Response(200, json=body)), Agent("a")
+    agent.skill(name="work")(lambda: 1)
+
+    @agent.quote("work")
+    async def quote() -> Bid:
+        async with httpx2.AsyncClient(transport=transport) as http:
+            await embed_with_openai("ours", http)
+        return Bid(cost=1)
+
+    with local_mesh(agent) as mesh:
+        assert mesh.client.call("work") == 1
+    assert "a quote handler has used embeddings" in caplog.text
 
 
 PHOTO = bytes(1_000_000)
