@@ -123,7 +123,8 @@ class Record:
         """Return this leader's share as it is written to the blackboard."""
         if self.quote_failures is None:
             return encode(self.own)
-        return encode(ShareWithFailures(*msgspec.structs.astuple(self.own), self.quote_failures))
+        fields = msgspec.structs.asdict(self.own)
+        return encode(ShareWithFailures(**fields, quote_failures=self.quote_failures))
 
     def moment(self, now: Now) -> Moment:
         """Return the present as its tallies count it."""
