@@ -92,6 +92,9 @@ class RemoteWrites:
                 unknown[header.writer] = None
             if not self._is_known(link, header.writer):
                 continue
+            if not (is_reconciled or is_trusted) and self._is_repeated(segment):
+                kept.append(header)
+                continue
             if not self._within_budget(link, now):
                 break
             if not is_signed(self._keyring, header, segment.signed):
@@ -171,6 +174,14 @@ class RemoteWrites:
         """Takes back evidence from the disk; it was verified before it was written."""
         one, _ = read_fork(record.one, record.other)
         self.forks[one.writer] = ForkShown(record.one, record.other)
+
+    def _is_repeated(self, segment: Segment) -> bool:
+        """Return whether a segment could add nothing, so that its signature need not be checked."""
+        header = segment.header
+        state = self._store.chains.states.get(header.chain)
+        if state is None or header.last > state.known.prefix or header.writer in self.forks:
+            return False
+        return state.find_fork(header, segment.signed) is None
 
     def _is_known(self, link: bytes, writer: bytes) -> bool:
         return writer in (link, self._keyring.peer) or writer in self._writers.known
