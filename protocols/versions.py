@@ -17,6 +17,7 @@ OLDEST_VERSION = 7
 NEWEST_VERSION = 12
 INTRODUCED: dict[str, int] = {
     "encrypted backups": 12,
+    "board.ask-batches": 12,
     "joins and batches": 12,
     "joins.add": 12,
     "joins.erase": 12,

@@ -113,6 +113,7 @@ def make_machines(
     board = Blackboard(
         keyring, credential, settings.board, four, trust, compile_schema, version, board_store,
         settings.disk_epoch, gossip.is_unaware, partitions.is_sole_voter, lags, gossip.is_neighbour,
+        partitions.is_leader,
     )  # fmt: skip
     clock = MajorityClock(keyring.peer, boot, partitions.timekeepers, gossip.alive, version)
     log_clock = LogClock(keyring.peer, gossip.clock_offset_ns, clock.date, partitions.timekeepers)

@@ -395,6 +395,7 @@ COMMANDS: dict[type[msgspec.Struct], str] = {
     board_commands.WriteBoard: BOARD,
     board_commands.RowsWritten: BOARD,
     board_commands.RoomMeasured: BOARD,
+    board_commands.CopyUsed: BOARD,
     AwaitVector: BOARD,
     CredentialRenewed: BOARD,
     voting_commands.AdoptElectorate: VOTING,

@@ -21,13 +21,14 @@ import msgspec
 
 from protocols.blackboard import records
 from protocols.blackboard.change_feed import Change, ChangeFeed, Prefix
-from protocols.blackboard.commands import RoomMeasured, RowsWritten, WriteBoard
+from protocols.blackboard.commands import CopyUsed, RoomMeasured, RowsWritten, WriteBoard
 from protocols.blackboard.events import EntriesChanged
 from protocols.blackboard.key_versions import KeyVersions
 from protocols.blackboard.log.partial_groups import Group, partial_group
 from protocols.blackboard.log.segments import Segment
 from protocols.blackboard.log.version_vectors import Chain, prefixes_of
 from protocols.blackboard.messages import (
+    AskBatches,
     AskDelta,
     AskDigest,
     AskHashes,
@@ -60,11 +61,13 @@ from protocols.blackboard.sync.freshness import RESUMED, Freshness
 from protocols.blackboard.sync.garbage_collection import GarbageCollector
 from protocols.blackboard.sync.repair import Repair
 from protocols.blackboard.sync.shared_clock import SharedClock
+from protocols.blackboard.values.attempts import REMOVING
 from protocols.blackboard.values.crdts import Entry
 from protocols.blackboard.values.policies import CompileSchema, Policies, Policy
 from protocols.blackboard.values.replica import Replica, Rights
 from protocols.blackboard.write_behind import WriteBehind
 from protocols.blackboard.writes.local_writes import LocalWrites
+from protocols.blackboard.writes.pushes import Pushes
 from protocols.blackboard.writes.quota import Quota
 from protocols.blackboard.writes.remote_writes import RemoteWrites
 from protocols.blackboard.writes.writers import Writers
@@ -110,13 +113,15 @@ class Blackboard:
         is_sole_voter: Callable[[], bool] = lambda: False,
         lags: Lags | None = None,
         is_neighbour: Callable[[bytes], bool] = lambda _: True,
+        is_leader: Callable[[], bool] = lambda: False,
     ) -> None:
         """Takes the peer's identity and credential chain, whom to trust, and how to check values.
 
         `compile_schema` makes a check of a JSON Schema: see `policies.CompileSchema`.
         Without a `disk`, the whole blackboard stays in memory and in the journal.
         `disk_epoch` changes whenever the journal may have lost writes, or is 0 if that is unknown.
-        `is_unaware` and `is_neighbour` are `Gossip`'s, and `is_sole_voter` is `Partitions`'.
+        `is_unaware` and `is_neighbour` are `Gossip`'s, and `is_sole_voter` and `is_leader` are
+        `Partitions`'.
         """
         lags = Lags() if lags is None else lags
         self._me = keyring.peer
@@ -160,9 +165,10 @@ class Blackboard:
         self.key_versions = KeyVersions(
             store, clock, anti_entropy, self.catch_up, version, self.freshness
         )
+        self.pushes = Pushes(rng, members, outbox, version, is_leader)
         self._local_writes = LocalWrites(
             keyring, parameters, rng, store, quota, policies, members, outbox, version, disk_epoch,
-            self.key_versions.must_yield,
+            self.key_versions.must_yield, self.pushes,
         )  # fmt: skip
         self._position = 0
         self.unread: list[tuple[msgspec.Struct, str]] = []
@@ -194,7 +200,12 @@ class Blackboard:
                 with self.replica.rows:
                     self._local_writes.write(command, self._clock.shared(now))
                 self._anti_entropy.compare_soon(now.monotonic_ns)
+                if any(edit.action in REMOVING for edit in command.edits):
+                    self.pushes.copy_used(now.monotonic_ns)  # It removes only what has arrived.
+            case CopyUsed():
+                self.pushes.copy_used(now.monotonic_ns)
             case AwaitVector():
+                self.pushes.awaited(self.catch_up.writers_of(command.vector), now.monotonic_ns)
                 self.catch_up.wait_for(command.vector, now.monotonic_ns)
             case RowsWritten():
                 if (portion := self._write_behind.written()) is not None:
@@ -204,6 +215,7 @@ class Blackboard:
             case CredentialRenewed():
                 self._writers.renewed(command.credential, now.wall_ns)
             case MemberUp():
+                self.pushes.end_batches(command.peer)  # It may have restarted unnoticed.
                 self._member_up(command.peer, now)
                 self.freshness.member_up(command.peer, now)
             case JoinBegun():
@@ -245,6 +257,7 @@ class Blackboard:
         self._members.pop(peer, None)
         self._clock.forget(peer)
         self._local_writes.member_down(peer)
+        self.pushes.member_down(peer)
         self._anti_entropy.member_down(peer)
         if has_left:
             self._collector.member_left(peer, now)
@@ -268,6 +281,9 @@ class Blackboard:
                 if message.is_ack_wanted:
                     self._remote_writes.acknowledge(link, kept)
                 self._anti_entropy.compare_soon(at)
+                self.pushes.received(len(kept), at)
+            case AskBatches():
+                self.pushes.take_request(link, message, at)
             case Stored():
                 self._local_writes.stored(message.generation, message.last)
             case BoardDigest():
@@ -326,6 +342,8 @@ class Blackboard:
         """Does what is due in each part."""
         self._clock.step(now)  # somebody may have set it
         self._local_writes.wake(now)
+        if self.pushes.due is not None and self.pushes.due <= now.monotonic_ns:
+            self.pushes.send_batch()
         self._anti_entropy.wake(now)
         if (due := self._collector.deadline()) is not None and due <= now.monotonic_ns:
             self._local_writes.correct_surplus(self._clock.shared(now))
@@ -339,6 +357,7 @@ class Blackboard:
         """The soonest deadline of all parts."""
         dues = (
             self._local_writes.deadline(),
+            self.pushes.due,
             self._anti_entropy.deadline(),
             self._collector.deadline(),
             self._repair.deadline(),
@@ -593,3 +612,4 @@ class Blackboard:
         self._collector.check()
         self._repair.check()
         self._local_writes.check()
+        self.pushes.check()

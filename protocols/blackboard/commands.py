@@ -103,3 +103,7 @@ class RoomMeasured(msgspec.Struct, frozen=True, gc=False):
     """The disk has room for this many bytes of live ops, including the present ones."""
 
     limit_bytes: int
+
+
+class CopyUsed(msgspec.Struct, frozen=True, gc=False):
+    """A client or a task reads this copy, so the members' writes should reach it at once."""

@@ -61,6 +61,12 @@ class Push(Message, frozen=True, array_like=True, tag="board.push"):
     """They are sent because their hashes were missed, whatever vectors say."""
 
 
+class AskBatches(Message, frozen=True, array_like=True, tag="board.ask-batches"):
+    """Asks a writer for what it holds, and says whether further batches are wanted (`pushes`)."""
+
+    is_wanted: bool
+
+
 class Stored(Message, frozen=True, array_like=True, tag="board.stored"):
     """The segment of yours that ends here is on my disk."""
 
@@ -224,4 +230,5 @@ class AskOps(Message, frozen=True, array_like=True, tag="board.want-hashes"):
 KINDS = (
     WritersShown, AskWriters, Push, Stored, AskOwn, Own, BoardDigest, AskDelta, Delta, ForkShown,
     FrontierShown, AskSketch, Sketch, AskHashes, Hashes, AskOps, AskDigest, DigestShown,
+    AskBatches,
 )  # fmt: skip

@@ -12,6 +12,8 @@ WRITES_WAITING_LIMIT = 4096
 DELTA_BYTES = 128 * 1024
 """Bytes of ops in one answer; whoever wants more asks again."""
 DELTA_PARTS_LIMIT = 4096
+PART_BYTES = 300
+"""About what a segment's part takes in a message, beside its ops."""
 OMISSIONS_LIMIT = 4096
 """Omitted spans that wait for the op that is said to supersede them."""
 SIGNATURES_PER_SECOND = 4096

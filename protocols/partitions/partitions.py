@@ -207,6 +207,10 @@ class Partitions:
         """Return whether this peer holds every partition, and no other peer has a replica."""
         return all(each.peers == {self._me} for each in self._holders())
 
+    def is_leader(self) -> bool:
+        """Return whether the latest route of any partition names this peer as its leader."""
+        return any(peer_of(route.leader) == self._me for route in self._routes.values())
+
     def is_sole_voter(self) -> bool:
         """Return whether this peer is the only voter of every partition."""
         routes = map(self.route, range(self.count))

@@ -24,6 +24,7 @@ from mesh.local.verbs import BOARD_READS, BOARD_WRITES, verbs_where
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.connection import Link
 from mesh.runtime.local_server.vector_waits import VectorWaits
+from protocols.blackboard.commands import CopyUsed
 from protocols.blackboard.events import BoardWritten
 from protocols.blackboard.log.ops import Attempt
 from protocols.blackboard.values.attempts import superseded
@@ -216,6 +217,8 @@ class Sessions:
         """Return what answers a request. The attempt is looked up now, because it may end soon."""
         if ask.verb not in VERBS:
             return answer
+        if ask.verb in BOARD_READS and not self._core.board.pushes.is_used:
+            self._driver.submit(CopyUsed())
         try:
             attempt = self._attempt_of(link, ask.job) if ask.job else None
         except Refused as refused:

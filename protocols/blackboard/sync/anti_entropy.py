@@ -40,6 +40,7 @@ from protocols.blackboard.parameters import (
     DELTA_PARTS_LIMIT,
     MEMBERS_LIMIT,
     OMISSIONS_LIMIT,
+    PART_BYTES,
     BoardParameters,
 )
 from protocols.blackboard.records import GivenUp
@@ -60,8 +61,6 @@ LEAST_BYTES_PER_SECOND = 256 * 1024
 """A member that sends at least this fast may send a whole blackboard in one session."""
 SLOW_PIECE_NS = 60 * SECOND_NS
 """How much longer a session may last if data from its member is moving, but late."""
-PART_BYTES = 300
-"""About what a part takes beside its ops."""
 
 
 class Turns:

@@ -127,6 +127,11 @@ class CatchUp:
         """Return whether this copy has all that a vector names. An invalid one names nothing."""
         return not (vector and any(self._lacking(vector)))
 
+    def writers_of(self, vector: bytes) -> Iterator[bytes]:
+        """Yield the writers of what this copy lacks of a vector."""
+        for reach, _ in self._lacking(vector):
+            yield reach.writer
+
     def _missing(self, vector: bytes) -> DotKey | None:
         """Return an op that is worth waiting for."""
         return next((dot for reach, dot in self._lacking(vector) if not reach.missed_ms), None)

@@ -39,12 +39,8 @@ from protocols.blackboard.log.segments import (
     header_hash,
     write_segment,
 )
-from protocols.blackboard.messages import AskOwn, Own, Push
-from protocols.blackboard.parameters import (
-    ACKS_WANTED,
-    WRITES_WAITING_LIMIT,
-    BoardParameters,
-)
+from protocols.blackboard.messages import AskOwn, Own
+from protocols.blackboard.parameters import WRITES_WAITING_LIMIT, BoardParameters
 from protocols.blackboard.store import Store
 from protocols.blackboard.values.policies import Policies
 from protocols.blackboard.values.receipts import (
@@ -58,6 +54,7 @@ from protocols.blackboard.values.resets import RESETS, SUMS
 from protocols.blackboard.values.turns import STEP_MARKS, TURNS, has_turn, mark_of, number_in
 from protocols.blackboard.values.write_backs import UNCLAIMED, WRITE_BACKS, YIELDED
 from protocols.blackboard.writes.edits import OpBuilder, make_ops
+from protocols.blackboard.writes.pushes import Pushes
 from protocols.blackboard.writes.quota import Quota
 from protocols.board_view import SeenVersion
 from protocols.errors import Refused
@@ -115,7 +112,9 @@ class LocalWrites:
         version: ActiveVersion,
         disk_epoch: int,
         must_yield: Callable[[tuple[Edit, ...], SeenVersion, int], bool],
+        pushes: Pushes,
     ) -> None:
+        self._pushes = pushes
         self._must_yield = must_yield
         self._disk_epoch = disk_epoch
         self._version = version
@@ -383,7 +382,7 @@ class LocalWrites:
                     builder.correct(surplus, holding)
             if len(builder.ops) >= CORRECTIONS_LIMIT:
                 break
-        self._publish(generation, builder.ops)
+        self._publish(generation, builder.ops, now)
 
     def rewrite(self, ops: list[Op], now: Now) -> None:
         """Restates the resets and discards the late puts that hold up garbage collection."""
@@ -400,14 +399,13 @@ class LocalWrites:
                 with suppress(Refused):  # Only a liar's op has a context that cannot be named.
                     (builder.restate if op.type in SUMS else builder.discard)(op)
                     size += len(builder.ops[-1][1])
-        self._publish(generation, builder.ops)
+        self._publish(generation, builder.ops, now)
 
-    def _publish(self, generation: int, ops: list[EncodedOp]) -> None:
+    def _publish(self, generation: int, ops: list[EncodedOp], now: Now) -> None:
         """Signs and pushes ops that no client waits for."""
         if ops:
             _, part = self._sign(generation, ops, sync=True)
-            for peer in self._members:
-                self._outbox.send(peer, Push((part,), is_ack_wanted=False))
+            self._pushes.push(part, now.monotonic_ns, is_ack_wanted=False)
 
     def _generation_at(self, wall_ms: int) -> int:
         """Returns the generation to write in, which is a new one if this peer has never written."""
@@ -442,10 +440,7 @@ class LocalWrites:
         self._waiting[header.generation, header.last] = waiting
         if not self._members:
             self._end_write(waiting, is_replicated=False)
-        alive = list(self._members)
-        start = self._rng.randrange(len(alive)) if alive else 0
-        for index, peer in enumerate(alive[start:] + alive[:start]):
-            self._outbox.send(peer, Push((part,), is_ack_wanted=index < ACKS_WANTED))
+        self._pushes.push(part, now.monotonic_ns, is_ack_wanted=True)
 
     def stored(self, generation: int, last: int) -> None:
         """Notes that a member has stored a segment of this peer, up to the number `last`."""

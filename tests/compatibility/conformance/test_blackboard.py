@@ -22,6 +22,7 @@ from protocols.blackboard.log.segments import (
 from protocols.blackboard.log.version_vectors import Reach
 from protocols.blackboard.messages import (
     KINDS,
+    AskBatches,
     AskDelta,
     AskDigest,
     AskHashes,
@@ -92,6 +93,7 @@ def messages() -> list[msgspec.Struct]:
         AskOps(10, b"s" * 16, b"h" * 16),
         AskDigest(11),
         DigestShown(11, BoardDigest((chain,), floor, b"l" * 16), True),
+        AskBatches(True),
     ]
 
 

@@ -1,4 +1,4 @@
-"""Three hosts with a peer each, and the faults that strike one of them for a while."""
+"""Hosts with a peer each, and the faults that strike one of them for a while."""
 
 import contextlib
 import signal
@@ -12,17 +12,23 @@ from tests.support.processes.rig import RUNNING, until
 PATIENCE_S = 180.0
 
 
+def three_hosts(path: Path, *options: str) -> contextlib.AbstractContextManager[Lan]:
+    return named_hosts(path, ("anna", "bert", "carl"), *options)
+
+
 @contextlib.contextmanager
-def three_hosts(path: Path, *options: str) -> Iterator[Lan]:
-    """Found a mesh on three hosts, whose peers get these options."""
+def named_hosts(
+    path: Path, names: tuple[str, ...], *options: str, founding: tuple[str, ...] = ()
+) -> Iterator[Lan]:
+    """Found a mesh on these hosts, whose peers get these options."""
     with lan(path) as made, contextlib.ExitStack() as ends:
-        for name in ("anna", "bert", "carl"):
+        for name in names:
             host = made.add(name)
             RUNNING.append(host.mesh)
             ends.callback(RUNNING.remove, host.mesh)
             ends.callback(host.mesh.down)
             ends.callback(host.stop)
-        found(made, *options)
+        found(made, *options, founding=founding)
         until(lambda: all_see_all(made), "all to see all", PATIENCE_S)
         yield made
 

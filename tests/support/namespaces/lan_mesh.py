@@ -5,10 +5,10 @@ from tests.support.namespaces.lan import Host, Lan
 HEAL_S = 60.0
 
 
-def found(network: Lan, *options: str) -> None:
-    """One host founds the mesh; the others join over the network."""
+def found(network: Lan, *options: str, founding: tuple[str, ...] = ()) -> None:
+    """One host founds the mesh, with options of its own, and the others join over the network."""
     anna, *others = network.hosts
-    anna.run("init", "--name", "anna", *options)
+    anna.run("init", "--name", "anna", *options, *founding)
     anna.serve()
     for host in others:
         token = anna.run("invite").row["token"]
@@ -28,4 +28,5 @@ def sees(host: Host, **states: str) -> bool:
 
 
 def all_see_all(network: Lan) -> bool:
-    return all(list(view(host).values()) == ["alive", "alive"] for host in network.hosts)
+    others = ["alive"] * (len(network.hosts) - 1)
+    return all(list(view(host).values()) == others for host in network.hosts)

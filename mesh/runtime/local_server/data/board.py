@@ -39,7 +39,7 @@ from mesh.where import (
     parse,
 )
 from protocols.blackboard.change_feed import POSITION_BYTES, Change, Prefix, key_in, with_key
-from protocols.blackboard.commands import Edit, Once, WriteBoard
+from protocols.blackboard.commands import CopyUsed, Edit, Once, WriteBoard
 from protocols.blackboard.events import BoardWritten, EntriesChanged
 from protocols.blackboard.key_versions import KeyVersions
 from protocols.blackboard.keys import DEFAULT_SPACE, LOG, MULTIVALUE, PHEROMONE, SET, full_key
@@ -50,6 +50,7 @@ from protocols.blackboard.values.replica import MESH_PREFIX, Replica
 from protocols.blackboard.values.write_backs import UNCLAIMED, YIELDED
 from protocols.blackboard.writes.edits import make_ops
 from protocols.blackboard.writes.local_writes import EDITS_LIMIT
+from protocols.blackboard.writes.pushes import Pushes
 from protocols.board_view import Extent, SeenVersion
 from protocols.errors import Malformed, Refused
 from protocols.identity import PEER_ID_BYTES
@@ -93,6 +94,10 @@ class Board(Protocol):
     @property
     def key_versions(self) -> KeyVersions:
         """The versions of single keys."""
+
+    @property
+    def pushes(self) -> Pushes:
+        """How the members' writes reach this copy."""
 
     def rehearse(self, command: WriteBoard, wall_ms: int) -> None:
         """Raises `Refused` if a write could not be made now."""
@@ -567,6 +572,8 @@ class BoardService:
         ends = self._waits.time() + wanted.wait_ms / 1000
         while True:
             changed = self._changed
+            if not self._board.pushes.is_used:  # One request may wait for a long time.
+                self._driver.submit(CopyUsed())
             try:
                 begun, found, cursor, is_reset = await self._changes(prefix, cursor, wanted.limit)
             except Malformed as error:
