@@ -17,7 +17,7 @@ from tests.durations import function_of
 AREA_S, BEHAVIOUR_AREA_S = 2.5, 8.0
 IMPORT_S = 0.25
 """About what it costs to collect a module with cold caches."""
-ALWAYS_FIRST = ("tests/system/docs/test_readme.py", "tests/verification/costs/")
+ALWAYS_FIRST = ("tests/system/docs/test_readme.py", "tests/verification/costs/test_budgets.py")
 NEVER_THIRD = ("tests/compatibility/", "tests/verification/tidy/")
 CASES_S = 1.5
 """The second tier runs as many cases of a test as fit into this time, and at least one."""

@@ -6,6 +6,11 @@ operation has become cheaper. `python -m tests.verification.costs` prints the pr
 
 from tests.verification.costs.counting import Cost
 
+USED_SHARE = 0.6
+"""A budget of which less is used would let a loss go unnoticed, or the count has broken."""
+BUSY_CHAIN_MESSAGES = 150
+"""For three hops on 32 peers that each post five chains a second; see `busy_mesh.py`."""
+
 BUDGETS = {
     "call": Cost(calls=515, messages=0.6, rows=2.2, entries=0, ms=0.4),
     "step": Cost(calls=1020, messages=4.7, rows=12, entries=1.4, ms=3.3),

@@ -2,11 +2,8 @@
 
 import pytest
 
-from tests.verification.costs.budgets import BUDGETS
+from tests.verification.costs.budgets import BUDGETS, USED_SHARE
 from tests.verification.costs.counting import OPERATIONS, Cost, measure
-
-USED_SHARE = 0.6
-"""A budget of which less is used would let a loss go unnoticed, or the count has broken."""
 
 
 @pytest.fixture(scope="module")
