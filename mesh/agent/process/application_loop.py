@@ -54,7 +54,8 @@ class ApplicationLoop(LoopHost):
         self._sentinel: _Sentinel | None = None
         self._thread = threading.get_ident()
         self._event_type = type(anyio.Event())
-        self._call_threadsafe, self._spawn = self._call_soon, self._start_task
+        self._call_threadsafe = self._call_in_turn = self._call_soon
+        self._spawn = self._start_task
         self._ready.set()
         self._cpu_clock: int | None = None
         with contextlib.suppress(AttributeError):  # macOS has none.

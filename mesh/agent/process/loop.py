@@ -40,7 +40,7 @@ class LoopHost:
         self._wanted = threading.Event()
         self._ready = threading.Event()
         self._call_threadsafe: Callable[..., object] = _not_running
-        self._call_soon: Callable[..., object] = _not_running
+        self._call_in_turn: Callable[..., object] = _not_running
         self._spawn: Callable[..., Callable[[], object]] = _not_running
         self._calls: deque[tuple[Callable[..., Any], tuple[Any, ...]]] = deque()
         self._poked = False
@@ -136,7 +136,7 @@ class LoopHost:
         else:
             self._calls.append((function, ()))
             self._poked = True
-            self._call_soon(self._poke)
+            self._call_in_turn(self._poke)
 
     def post_or_call(self, function: Callable[..., Any], *arguments: Any) -> None:
         """As `post`, but call at once if the order allows it. The function must not use anyio."""
@@ -181,7 +181,7 @@ class LoopHost:
             task.add_done_callback(tasks.discard)
             return task.cancel
 
-        self._call_threadsafe, self._call_soon = loop.call_soon_threadsafe, loop.call_soon
+        self._call_threadsafe, self._call_in_turn = loop.call_soon_threadsafe, loop.call_soon
         self._spawn = spawn
         serving = loop.create_task(self._serve_calls())
         if self._watched is not None:
@@ -216,7 +216,7 @@ class LoopHost:
                     await function(*arguments)
 
             self._call_threadsafe = trio.lowlevel.current_trio_token().run_sync_soon
-            self._call_soon = self._call_threadsafe
+            self._call_in_turn = self._call_threadsafe
             self._spawn = spawn
             await self._serve_calls()
 
