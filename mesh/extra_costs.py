@@ -6,7 +6,6 @@ and the protocols both use this module, which does no I/O.
 """
 
 from collections import Counter
-from collections.abc import Mapping
 from typing import Annotated, NamedTuple
 
 import msgspec
@@ -41,11 +40,6 @@ def with_counts(counts: Unpriced, more: Unpriced) -> Unpriced:
 def counts_since(counts: Unpriced, before: Unpriced) -> Unpriced:
     """Return by how much each name's number has grown."""
     return tuple((Counter(dict(counts)) - Counter(dict(before))).items())
-
-
-def unpriced_text(counts: Mapping[str, int]) -> str:
-    """Format a count of unpriced things, such as ``prod-chat (3), gpt-5 code interpreter (1)``."""
-    return ", ".join(f"{name} ({count:,})" for name, count in counts.items())
 
 
 class Extras(NamedTuple):

@@ -9,6 +9,11 @@ SIZE_UNITS = ("KiB", "MiB", "GiB", "TiB")
 TIME_UNITS = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 
 
+def unpriced_text(counts: Mapping[str, int]) -> str:
+    """Format a count of unpriced things, such as ``prod-chat (3), gpt-5 code interpreter (1)``."""
+    return ", ".join(f"{name} ({count:,})" for name, count in counts.items())
+
+
 def usd_text(usd: float) -> str:
     """Format dollars in cents, or to three digits if that is finer: ``$1,234.50``, ``$0.0052``."""
     exponent = int(f"{usd:.2e}".partition("e")[2] or 0)

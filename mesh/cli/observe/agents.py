@@ -17,7 +17,6 @@ from mesh.cli.terminal.output import (
     say,
 )
 from mesh.cli.terminal.target import connect
-from mesh.local.notices.failing_quotes import of_agent
 from mesh.quantities import usd_text
 
 COLUMNS = ["agent", "skill", "hosts", "wins", "success", "feedback", "quoted", "spent"]
@@ -80,6 +79,8 @@ def agents(
         for row in rows:
             print_json(row)
     elif rows:
+        from mesh.local.notices.failing_quotes import of_agent
+
         print_table([_cells(row) for row in rows], COLUMNS)
         for row in rows:
             for found in of_agent(row, least=1):

@@ -9,8 +9,7 @@ from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
-from mesh.extra_costs import unpriced_text
-from mesh.quantities import amounts_text
+from mesh.quantities import amounts_text, unpriced_text
 
 if TYPE_CHECKING:
     from mesh.telemetry.stories import TaskStory

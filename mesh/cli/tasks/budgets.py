@@ -8,7 +8,7 @@ import typer
 from mesh.cli.terminal.options import DirOption, JsonOption
 from mesh.cli.terminal.output import plain, print_json, print_table
 from mesh.cli.terminal.target import connect
-from mesh.quantities import usd_text
+from mesh.quantities import unpriced_text, usd_text
 
 BudgetOption = Annotated[
     list[str] | None,
@@ -74,7 +74,6 @@ def budget(
         bill, with or without a budget. `counted` is what is compared with a limit. If some
         models or hosted tools had no known price, `"unpriced"` has the number of uses of each.
     """
-    from mesh.extra_costs import unpriced_text
     from mesh.local.changed_meanings import ChangedMeaning
     from mesh.local.wording.traces import amounts_of
 
