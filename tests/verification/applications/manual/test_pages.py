@@ -542,7 +542,7 @@ def test_a_chatbot_of_langgraph(mesh, app):
 def test_an_interrupt_of_langgraph(mesh, app):
     handle = mesh.client.submit("letter", text="Dear Ada")
     answer(mesh, True)
-    assert handle.result() == {"text": "Dear Ada", "is_sent": True}
+    assert handle.result() == {"text": "Dear Ada", "is_approved": True}
 
 
 @example("build/frameworks.md", "# chatbot.py")
