@@ -14,7 +14,7 @@ FIRST_VERSION = 7
 """The first version from which upgrades can roll. This never changes."""
 OLDEST_VERSION = 7
 """The oldest version that this release can write."""
-NEWEST_VERSION = 12
+NEWEST_VERSION = 13
 INTRODUCED: dict[str, int] = {
     "encrypted backups": 12,
     "board.ask-batches": 12,
