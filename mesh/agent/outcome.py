@@ -11,6 +11,8 @@ from mesh.local.parsing.durations import Duration, checked_seconds
 T = TypeVar("T")
 ASKED_PAUSE = "__mesh_asked_pause__"
 """The attribute that carries a `RetryAfter` delay on a framework's own exception, in seconds."""
+LIMIT_PAUSE_S = 60.0
+"""The delay of a `UsageLimit` without a time, in a mesh that cannot pause agents yet."""
 
 
 class Explained(MeshError):
@@ -30,6 +32,22 @@ class RetryAfter(MeshError):
     def __init__(self, seconds: Duration, message: str = "") -> None:
         self.seconds = checked_seconds("seconds", seconds)
         super().__init__(message or f"to be tried again in {self.seconds:g} s")
+
+
+class UsageLimit(Explained, RetryAfter):
+    """The agent has reached a usage limit, and cannot work for now. Internal.
+
+    The attempt uses no retry, and does not count against the agent's record. The agent is paused
+    for this skill, and its tasks go to another agent or wait. The attempt is billed what its
+    handler has reported with `Context.spend`, even if that is zero.
+
+    Attributes:
+        retry_in_s: When the limit ends, or None if that is not known. The pauses then grow.
+    """
+
+    def __init__(self, message: str, retry_in_s: float | None = None) -> None:
+        self.retry_in_s = None if retry_in_s is None else max(0.001, retry_in_s)
+        super().__init__(self.retry_in_s or LIMIT_PAUSE_S, message)
 
 
 class StepFailed(MeshError):
