@@ -9,7 +9,9 @@ import sys
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from mesh.shared_names import BeforeImport
+from mesh.packages.extensions import PROVIDERS
+from mesh.packages.moved import MovedModules
+from mesh.packages.shared_names import BeforeImport
 
 if TYPE_CHECKING:
     from mesh.agent import Agent as Agent
@@ -115,8 +117,16 @@ _HOMES = {
 
 __all__ = list(_HOMES)
 
-sys.meta_path.insert(0, BeforeImport)
-del sys, BeforeImport
+PROVIDERS.update(
+    commands="mesh.commands.skills",
+    a2a="mesh.integrations.a2a.skills",
+    mcp="mesh.integrations.mcp.tools",
+    langgraph="mesh.integrations.langgraph",
+    openai_agents="mesh.integrations.openai_agents",
+    pydantic_ai="mesh.integrations.pydantic_ai",
+)
+sys.meta_path[:0] = [BeforeImport, MovedModules]
+del sys, BeforeImport, MovedModules, PROVIDERS
 
 
 def __getattr__(name: str) -> Any:

@@ -13,7 +13,7 @@ from typing import Annotated
 
 import msgspec
 
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 from protocols.errors import Malformed, MeshError
 from protocols.identity import Keyring
 from protocols.wire import NameField, PeerIdField, SignatureField, encode

@@ -15,7 +15,7 @@ from typing import Annotated, Literal, TypeVar
 
 import msgspec
 
-from mesh.limits import AMOUNT_LIMIT, UNDECODABLE, UNITS
+from mesh.definitions.limits import AMOUNT_LIMIT, UNDECODABLE, UNITS
 from protocols.scores import USD_PER_SECOND, usd_as_time
 from protocols.signals import AGENTS_LIMIT, CategoryField, Group, Labels, LabelsField, Seller
 from protocols.wire import CountField, NameField, encode

@@ -8,7 +8,12 @@ from typing import Annotated, Literal, Protocol
 
 import msgspec
 
-from mesh.limits import CATEGORY_LIMIT, QUOTE_INPUTS_LIMIT, QUOTE_NAME_LIMIT, QUOTE_TIMEOUT_LIMIT_MS
+from mesh.definitions.limits import (
+    CATEGORY_LIMIT,
+    QUOTE_INPUTS_LIMIT,
+    QUOTE_NAME_LIMIT,
+    QUOTE_TIMEOUT_LIMIT_MS,
+)
 from protocols.machine import SECOND_NS
 from protocols.scores import MILLION
 from protocols.wire import CountField, NameField

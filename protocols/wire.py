@@ -15,7 +15,7 @@ from typing import Annotated, Any, Generic, TypeVar
 
 import msgspec
 
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 from protocols.errors import Malformed
 from protocols.identity import Keyring
 

@@ -22,7 +22,7 @@ from mesh.agent.records.step_records import (
     failed,
 )
 from mesh.agent.signatures.signature import InvalidOutput, WriteOutput
-from mesh.limits import NO_RETRY
+from mesh.definitions.limits import NO_RETRY
 from mesh.local.errors import Refused, TaskFailed
 from mesh.local.options import Backoff, Options
 

@@ -10,7 +10,7 @@ from typing import Generic, TypeVar
 
 import msgspec
 
-from mesh import equal_answers
+from mesh.definitions import equal_answers
 from mesh.local.ipc import value_encoding
 
 T = TypeVar("T")

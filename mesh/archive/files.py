@@ -28,7 +28,7 @@ from mesh.archive.errors import ArchiveError, StoreUnavailable
 from mesh.archive.positions import Position
 from mesh.archive.rows import RowFile
 from mesh.archive.stores import store_at
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from protocols.tasks.rows.feeds import FIRST, LATER
 
 FORMAT = 1

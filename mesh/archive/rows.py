@@ -10,7 +10,7 @@ from typing import Any, BinaryIO
 import msgspec
 
 from mesh.archive.database import file_literal, literal
-from mesh.limits import UNITS
+from mesh.definitions.limits import UNITS
 from mesh.local.values.json_values import json_bytes
 from mesh.local.values.sensitive import MASK
 from mesh.runtime.local_server.views.step_masks import StepMasks

@@ -16,7 +16,7 @@ from mesh.backup.encryption import Identities, NoMatchingKey
 from mesh.backup.format import BackupDamaged, BackupError, Manifest, ManifestFile, Part
 from mesh.core.records import sort_records
 from mesh.core.routing import RECORD_KINDS
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 from protocols.identity import peer_of_text
 from protocols.machine import SECOND_NS
 from protocols.partitions.storage.store import Row

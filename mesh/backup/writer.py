@@ -12,7 +12,7 @@ from mesh.archive.stores import Store
 from mesh.backup import format as layout
 from mesh.backup.encryption import Recipients
 from mesh.backup.format import BackupError, Manifest, ManifestFile, Part
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 from protocols.machine import MILLISECOND_NS
 from protocols.partitions.storage.store import Row
 

@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from mesh.bootstrap.store import NotYet
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from protocols.errors import ConfigurationError
 
 SERVICE_ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")

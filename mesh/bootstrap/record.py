@@ -11,7 +11,7 @@ from typing import Annotated, Any, Generic, Literal, TypeVar
 import msgspec
 
 from mesh.bootstrap.store import NotYet, Store, Stored
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from mesh.local.ipc.discovery import SeedEntry
 from mesh.storage.folder import MeshFolder
 from protocols.credentials import SignedCredential, Succession

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any
 
-from mesh.limits import VOTER_PRINCIPAL, WRITTEN_LIMIT
+from mesh.definitions.limits import VOTER_PRINCIPAL, WRITTEN_LIMIT
 from mesh.local.errors import Refused
 from mesh.local.requests import trace_facts
 from mesh.local.requests.chain_trace import ChainTrace, Row, parents_of

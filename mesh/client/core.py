@@ -33,7 +33,7 @@ from typing import Any, NoReturn, Protocol
 import msgspec
 
 from mesh.client.outcome import PresumedExpired
-from mesh.limits import DRAWN_MARK, NUMBER_MARK, SOURCE_BYTES
+from mesh.definitions.limits import DRAWN_MARK, NUMBER_MARK, SOURCE_BYTES
 from mesh.local import changed_meanings
 from mesh.local.errors import RateLimited, Refused, Unauthorized, refusal_of, with_unknown_outcome
 from mesh.local.ipc.codec import ProtocolError, encode_value, pack, withdrawal

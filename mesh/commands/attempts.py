@@ -17,7 +17,7 @@ from mesh.commands.guard import GRACE_S, now
 from mesh.commands.guarded import Deadlines, Ending, Guard, Order
 from mesh.commands.output import BadOutput, Output, OutputTooLarge
 from mesh.commands.worktrees import Worktree, without_repository
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 
 LATER, DO_NOT_RETRY = os.EX_TEMPFAIL, os.EX_DATAERR
 OFFER = "MESH_OFFER"

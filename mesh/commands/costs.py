@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from mesh.commands.output import values_at
-from mesh.limits import AMOUNT_LIMIT, UNITS
+from mesh.definitions.limits import AMOUNT_LIMIT, UNITS
 from mesh.models.billing import Billing
 from mesh.models.tariffs import CACHE_READ, INPUT, OUTPUT, Tariff, given_tariff, list_tariff
 

@@ -9,9 +9,9 @@ from collections.abc import Callable
 from typing import Any, Literal
 
 from mesh.agent.outcome import Explained, NoRetry
-from mesh.limits import VALUE_LIMIT
+from mesh.definitions.limits import VALUE_LIMIT
+from mesh.definitions.quantities import size_text
 from mesh.local.parsing.texts import parse_json
-from mesh.quantities import size_text
 
 Format = Literal["text", "json", "jsonl"]
 FORMATS = ("text", "json", "jsonl")

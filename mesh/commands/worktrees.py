@@ -29,10 +29,10 @@ from typing import NamedTuple
 
 from mesh.commands import streams
 from mesh.commands.guarded import Order, located
+from mesh.definitions.quantities import size_text
 from mesh.local.blob_requests import BLOB_LIMIT
 from mesh.local.errors import MeshError
 from mesh.local.syncing import sync_file
-from mesh.quantities import size_text
 
 UNSAVED = "refs/mesh/unsaved/"
 REMOTE = "origin"

@@ -33,12 +33,13 @@ import msgspec
 
 from mesh.core.peer import PeerCore
 from mesh.core.schemas import compile_schema
+from mesh.definitions import topic_format
 from protocols.errors import MeshError
 
 DIGEST_BYTES = 16
 PICKLE_PROTOCOL = 5
-PACKAGES = ("protocols.", "mesh.core.", "mesh.topic_format", "mesh.selection", "mesh.where")
-"""The last three have the plain values of events, reactions and their filters."""
+PACKAGES = ("protocols.", "mesh.core.", "mesh.definitions.", topic_format.__name__)
+"""The last two have the plain values of events, reactions and their filters."""
 
 
 def _struct(kind: type[msgspec.Struct], fields: dict[str, object]) -> msgspec.Struct:

@@ -37,7 +37,7 @@ from mesh.core.commands import (
 from mesh.core.outward import Outward
 from mesh.core.records import StepRecord
 from mesh.core.routing import COMMANDS
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from protocols.errors import MeshError
 from protocols.partitions.storage.store import Row
 from protocols.wire import encode

@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 
 from mesh.core import offers, waiting_skills
-from mesh.limits import RECORDS_PREFIX
+from mesh.definitions.limits import RECORDS_PREFIX
 from protocols.auction import commands as auction_commands
 from protocols.auction.messages import KINDS as AUCTION_KINDS
 from protocols.auction.records import RECORDS as AUCTION_RECORDS

@@ -17,7 +17,7 @@ from graphlib import CycleError, TopologicalSorter
 from typing import Any
 from urllib.parse import unquote, urldefrag, urljoin
 
-from mesh.limits import DEPTH_LIMIT, SCHEMA_DEPTH_LIMIT, SCHEMA_STEPS_LIMIT
+from mesh.definitions.limits import DEPTH_LIMIT, SCHEMA_DEPTH_LIMIT, SCHEMA_STEPS_LIMIT
 
 TOO_MANY = 1 << 60
 """Stands for this number and all above."""

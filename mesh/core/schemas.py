@@ -15,7 +15,7 @@ from typing import Any, NoReturn
 import jsonschema_rs
 
 from mesh.core.schema_work import steps_of
-from mesh.limits import CHECK_STEPS_LIMIT, ITEMS_LIMIT, SCHEMA_STEPS_LIMIT, TooMuchWork
+from mesh.definitions.limits import CHECK_STEPS_LIMIT, ITEMS_LIMIT, SCHEMA_STEPS_LIMIT, TooMuchWork
 
 Check = Callable[[object], str | None]
 Formats = Mapping[str, Callable[[str], bool]]

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import msgspec
 
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 
 NOT_SOURCES = frozenset({
     "__pycache__", "site-packages", "dist-packages", "node_modules",

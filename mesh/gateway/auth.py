@@ -11,12 +11,12 @@ from starlette.requests import ClientDisconnect, HTTPConnection, Request
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from mesh.client.pool import PooledClient
+from mesh.definitions.quantities import size_text
 from mesh.gateway import limits
 from mesh.gateway.json_bodies import SMALL_BYTES, decode
 from mesh.gateway.problems import as_refusal, response_for
 from mesh.gateway.state import gateway_of
 from mesh.local.errors import MeshError, Refused, Unauthorized
-from mesh.quantities import size_text
 
 TOKEN_PARAMETER = "access_token"  # noqa: S105
 

@@ -18,10 +18,10 @@ from uvicorn.protocols.http.httptools_impl import (
     RequestResponseCycle,
 )
 
+from mesh.definitions.quantities import size_text
 from mesh.gateway import limits
 from mesh.gateway.problems import response_for
 from mesh.local.errors import Refused
-from mesh.quantities import size_text
 
 CHECK_S = 1.0
 SLICE_BYTES = 128 * 1024

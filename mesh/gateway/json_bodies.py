@@ -6,7 +6,7 @@ from typing import Any
 
 import msgspec
 
-from mesh.limits import DEPTH_LIMIT, NotAValue, check_value
+from mesh.definitions.limits import DEPTH_LIMIT, NotAValue, check_value
 from mesh.local.errors import Refused
 
 JSON_ITEMS_LIMIT = 200_000

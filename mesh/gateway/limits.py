@@ -1,6 +1,6 @@
 """The limits of one gateway, which docs/reference/limits.md lists for users."""
 
-from mesh.limits import VALUE_LIMIT
+from mesh.definitions.limits import VALUE_LIMIT
 
 MIB = 1024 * 1024
 

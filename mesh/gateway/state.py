@@ -11,9 +11,9 @@ import msgspec
 from starlette.requests import HTTPConnection
 
 from mesh.client.pool import ClientPool
+from mesh.definitions.quantities import size_text
 from mesh.gateway import limits
 from mesh.local.errors import RateLimited, Refused
-from mesh.quantities import size_text
 
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True):

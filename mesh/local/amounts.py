@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from datetime import timedelta
 from typing import Any, NamedTuple
 
-from mesh.limits import AMOUNT_LIMIT, DURATION_LIMIT_MS, UNITS
+from mesh.definitions.limits import AMOUNT_LIMIT, DURATION_LIMIT_MS, UNITS
 from mesh.local.parsing.durations import seconds_of
 
 REQUESTS = "requests"

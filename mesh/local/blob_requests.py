@@ -12,10 +12,10 @@ from typing import Any, BinaryIO
 
 import msgspec
 
+from mesh.definitions.quantities import size_text
 from mesh.local.errors import Refused
 from mesh.local.parsing.durations import Duration, seconds_of
 from mesh.local.requests.board_requests import BoardAsked
-from mesh.quantities import size_text
 
 
 class IdleTimeout(float):

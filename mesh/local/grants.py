@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from mesh.limits import AMOUNT_LIMIT, UNITS
+from mesh.definitions.limits import AMOUNT_LIMIT, UNITS
 from mesh.local.amounts import REQUESTS, budget_of, by_unit, rate_of
 
 ANY = "*"

@@ -13,10 +13,10 @@ from typing import Annotated
 
 import msgspec
 
-from mesh.extra_costs import Extras
-from mesh.limits import AMOUNT_LIMIT, LOCAL_MESSAGE_LIMIT, VALUE_LIMIT
+from mesh.definitions.extra_costs import Extras
+from mesh.definitions.limits import AMOUNT_LIMIT, LOCAL_MESSAGE_LIMIT, VALUE_LIMIT
+from mesh.definitions.topic_format import TopicEvent
 from mesh.local.grants import Grant
-from mesh.topic_format import TopicEvent
 
 PROTOCOL = 1
 """The version of this protocol; a peer and its clients must agree on it."""
@@ -506,7 +506,7 @@ class LocalJob(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     keyed_ms: int = 0
     """When it was accepted, since 1970, if it has a caller's idempotency key."""
     sensitive: bytes = b""
-    """The spans of its run's sensitive values in the input; see `mesh.sensitive_spans`."""
+    """The spans of its run's sensitive values in the input; see `sensitive_spans.py`."""
     agent: str = ""
     """The agent that is meant, if it has a quote handler for the skill."""
     cause: bytes = b""
@@ -555,7 +555,7 @@ class JobEnd(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     more_written: tuple[tuple[str, str], ...] = ()
     """What `written` leaves out, because it is full or the attempt was stopped."""
     written_parts: dict[str, tuple[int, ...]] = {}
-    """For those entries that it has not just written as a whole, see `mesh.written_parts`."""
+    """For those entries that it has not just written as a whole, see `written_parts.py`."""
     messaged: tuple[str, ...] = ()
     """The first tasks to which a workflow has sent a message."""
     has_written: bool = False

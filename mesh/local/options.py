@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, TypedDict, TypeVar, cast
 
 import msgspec
 
-from mesh.limits import AFTER_LIMIT, LATEST_MS, UNITS, Tags, fault_of_tags, merged_tags
+from mesh.definitions.limits import AFTER_LIMIT, LATEST_MS, UNITS, Tags, fault_of_tags, merged_tags
 from mesh.local.amounts import budget_of
 from mesh.local.messages import Terms
 from mesh.local.parsing.durations import (

@@ -14,11 +14,11 @@ from typing import Annotated, Any
 
 import msgspec
 
-from mesh.limits import VALUE_LIMIT, check_value
+from mesh.definitions.limits import VALUE_LIMIT, check_value
+from mesh.definitions.quantities import size_text
+from mesh.definitions.topic_format import TopicEvent
 from mesh.local.errors import MeshError
 from mesh.local.messages import NIL, Amounts, KeptStep
-from mesh.quantities import size_text
-from mesh.topic_format import TopicEvent
 
 FORMAT = "mesh-history"
 FORMAT_VERSION = 1

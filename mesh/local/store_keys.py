@@ -3,7 +3,7 @@
 import hashlib
 import json
 
-from mesh.limits import STORES_PREFIX
+from mesh.definitions.limits import STORES_PREFIX
 
 ACTOR_KEY = "items"
 WRITING_HANDLERS = (".write_items", ".index_items")

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from mesh.limits import REGISTER_PREFIXES
+from mesh.definitions.limits import REGISTER_PREFIXES
 from mesh.migration.copies import NOBODY
 from mesh.migration.old_journals import PeerState
 from mesh.migration.old_records import Reader

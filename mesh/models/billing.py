@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Any
 
-from mesh.limits import AMOUNT_LIMIT
+from mesh.definitions.limits import AMOUNT_LIMIT
 from mesh.models.bounds import likely_tokens
 from mesh.models.tariffs import CACHE_READ, CACHE_WRITE, INPUT, OUTPUT, Counts
 

@@ -11,7 +11,7 @@ import msgspec
 from mesh.agent import Context, RetryAfter
 from mesh.agent.context.observing import Observation
 from mesh.agent.failures.outages import WAIT_ALONE_S, blame_provider, mark, outage_at
-from mesh.limits import DECLINED
+from mesh.definitions.limits import DECLINED
 from mesh.local.options import Backoff
 from mesh.local.values.step_summaries import MODEL
 from mesh.models.answers import WHOLE, Answer

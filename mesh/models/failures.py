@@ -4,7 +4,7 @@ import re
 from typing import Any
 
 from mesh.agent.masking.redaction import redactor
-from mesh.retry_headers import RETRY_AFTER_MOST_S
+from mesh.http.retry_headers import RETRY_AFTER_MOST_S
 
 REASON_LIMIT = 500
 """How many characters of an endpoint's error are quoted."""

@@ -27,7 +27,7 @@ from typing import BinaryIO
 import msgspec
 
 from mesh.agent.vault import PREFIX as SECRET_PREFIX
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from mesh.models.errors import NoModel
 from mesh.models.weights import Tell
 

@@ -27,8 +27,8 @@ from mesh.agent.context.observing import Observation
 from mesh.agent.context.spending import Amounts, Reservation
 from mesh.agent.workflow.annotations import shown_name
 from mesh.agent.workflow.step_positions import STEP
-from mesh.extra_costs import NO_EXTRAS, UNPRICED_NAME_LIMIT, Extras
-from mesh.limits import AMOUNT_LIMIT, UNITS, USD
+from mesh.definitions.extra_costs import NO_EXTRAS, UNPRICED_NAME_LIMIT, Extras
+from mesh.definitions.limits import AMOUNT_LIMIT, UNITS, USD
 from mesh.local.amounts import amounts_of
 from mesh.models.billing import LISTED_TOOLS, Billing
 from mesh.models.bounds import PromptSize, answer_bound

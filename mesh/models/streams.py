@@ -6,8 +6,8 @@ connection, so the events are read here.
 
 from codecs import BOM_UTF8
 
+from mesh.definitions.quantities import size_text
 from mesh.models.failures import Failure
-from mesh.quantities import size_text
 
 DONE = "[DONE]"
 """The last event of a chat completion."""

@@ -6,8 +6,8 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
+from mesh.definitions.quantities import size_text
 from mesh.models.errors import NoModel
-from mesh.quantities import size_text
 
 Tell = Callable[[str], None]
 

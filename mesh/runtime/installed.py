@@ -7,7 +7,7 @@ from re import match
 import msgspec
 import zmq
 
-from mesh.tested_releases import numbers_of, requirements_of, version_of
+from mesh.packages.tested_releases import numbers_of, requirements_of, version_of
 
 DISTRIBUTION = "stigmesh"
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from mesh.storage.files import write_atomically
 from protocols.errors import ConfigurationError
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import msgspec
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from mesh.storage.files import make_private_folder, write_atomically
 from mesh.storage.folder import PEERS, MeshFolder
 from mesh.storage.founding import DEFAULT_FOUNDING, FoundingSettings, plan_founding

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import msgspec
 
+from mesh.definitions.quantities import size_text
 from mesh.local.syncing import sync_file
-from mesh.quantities import size_text
 from mesh.storage.files import make_private_folder
 from protocols.blobs import commands, jobs
 from protocols.blobs.naming import CHUNK_BYTES, SIZE_LIMIT, Index, chunk_hash, name_of

@@ -9,7 +9,7 @@ import contextlib
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from mesh.local.ipc.discovery import PeerEntry
 from mesh.storage.files import refusing_unwritable, remove_durably, write_atomically
 from mesh.storage.folder import MeshFolder

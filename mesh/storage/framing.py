@@ -9,7 +9,7 @@ import zlib
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 
 CHECKSUM_BYTES = 4
 

@@ -36,7 +36,7 @@ from typing import TypeVar
 import msgspec
 
 from mesh.core.recording import MAGIC, framed, framed_image
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 from mesh.storage.capture import Capture, Serialise
 from mesh.storage.files import PRIVATE_FILE, make_private_folder
 from protocols.errors import MeshError

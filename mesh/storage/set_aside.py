@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 
 from mesh.core.records import SetAside
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from mesh.storage.files import make_private_folder, write_atomically
 
 NAME_BYTES = 8

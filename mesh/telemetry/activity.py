@@ -5,7 +5,7 @@ from pathlib import Path
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from mesh.storage.event_reader import Cursor, EventReader
 from mesh.storage.folder import ACTIVITY_FILE
 from mesh.telemetry.reading import sources

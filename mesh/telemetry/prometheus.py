@@ -19,13 +19,13 @@ from prometheus_client.core import (
 )
 from prometheus_client.registry import Collector
 
+from mesh.definitions.topic_format import is_stuck
 from mesh.local.ipc.discovery import NoMesh, PeerEntry, read_mesh, running_pid
 from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
 from mesh.local.requests.partition_status import ask_partitions
 from mesh.runtime.process_table import of_tree, processes
 from mesh.telemetry import health_metrics, reading
 from mesh.telemetry.measures import BOUNDS_S, Gauge, Measures
-from mesh.topic_format import is_stuck
 
 GATHER_S = 1.0
 ASK_S = 1.0

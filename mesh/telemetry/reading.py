@@ -15,7 +15,7 @@ from typing import Any
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from mesh.local.ipc.discovery import NoMesh, read_mesh
 from mesh.telemetry.files import Follower, lines_of
 

@@ -11,11 +11,11 @@ from unicodedata import normalize
 
 import msgspec
 
-from mesh.limits import VOTER_PRINCIPAL, WRITTEN_LIMIT
+from mesh.definitions.limits import VOTER_PRINCIPAL, WRITTEN_LIMIT
+from mesh.definitions.quantities import usd_text
+from mesh.definitions.topic_format import waits_in_words
 from mesh.local.requests.board_requests import full_prefix
 from mesh.local.requests.chain_trace import spent_by_hop
-from mesh.quantities import usd_text
-from mesh.topic_format import waits_in_words
 
 Row = dict[str, Any]
 Kind = Literal["prefix", "agent", "topic"]

@@ -2,7 +2,7 @@
 
 from mesh.agent.replay.comparison import ReplayReport
 from mesh.local.run_history import BadHistory, RunHistory
-from mesh.shared_names import admit_projects_modules
+from mesh.packages.shared_names import admit_projects_modules
 from mesh.testing.explorer.decorator import explore
 from mesh.testing.liars import FalseVoter
 from mesh.testing.local_mesh import LocalMesh

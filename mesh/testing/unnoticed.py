@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from mesh.limits import VOTER_PRINCIPAL
+from mesh.definitions.limits import VOTER_PRINCIPAL
 from mesh.testing.long_waits import kept
 from mesh.testing.users_code import raising_line
 from protocols.tasks.events import TasksSettled, TaskView

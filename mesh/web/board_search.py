@@ -6,8 +6,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from mesh.definitions.where import parse, plain
 from mesh.web.wording import counted
-from mesh.where import parse, plain
 from protocols.blackboard.keys import is_key
 
 PAGE = 50

@@ -3,7 +3,7 @@
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, NamedTuple
 
-from mesh.limits import VOTER_PRINCIPAL
+from mesh.definitions.limits import VOTER_PRINCIPAL
 
 PAGE = 50
 FURTHER_PAGE = 200

@@ -18,9 +18,9 @@ from starlette.responses import HTMLResponse, PlainTextResponse, RedirectRespons
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from starlette.websockets import WebSocketClose
 
+from mesh.http.serving import brings, token_of
 from mesh.local.errors import MeshError, Unauthorized
 from mesh.local.grants import TOKEN_PREFIX
-from mesh.serving import brings, token_of
 from mesh.web.callers import Caller, Callers
 
 HEADERS = {

@@ -18,7 +18,7 @@ from collections.abc import Iterable
 from typing import Any
 from urllib.parse import urlencode
 
-from mesh.quantities import usd_text
+from mesh.definitions.quantities import usd_text
 from mesh.telemetry.swarm_map import OTHER_PREFIXES, Arrow, Node, SwarmMap
 from mesh.web.wording import amounts, counted, line
 

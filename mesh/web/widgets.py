@@ -10,7 +10,7 @@ from nicegui import ui
 from nicegui.elements.mixins.text_element import TextElement
 from nicegui.events import GenericEventArguments
 
-from mesh.limits import LATEST_MS
+from mesh.definitions.limits import LATEST_MS
 
 ASSETS = Path(__file__).parent / "assets"
 TONES = {

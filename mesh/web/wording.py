@@ -5,8 +5,8 @@ from typing import Any
 
 import msgspec
 
+from mesh.definitions.quantities import TIME_UNITS, usd_text
 from mesh.local.values.json_values import json_bytes
-from mesh.quantities import TIME_UNITS, usd_text
 
 LINE_LIMIT = 200
 TEXT_LIMIT = 50_000

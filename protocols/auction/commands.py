@@ -4,7 +4,7 @@ from typing import Protocol
 
 import msgspec
 
-from mesh.limits import CATEGORY_LIMIT
+from mesh.definitions.limits import CATEGORY_LIMIT
 from protocols.auction.parameters import ESTIMATE_UNKNOWN_US
 from protocols.scores import MILLION, USD_PER_SECOND, score_of, usd_as_time
 from protocols.signals import Labels

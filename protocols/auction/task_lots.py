@@ -28,7 +28,7 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
-from mesh.limits import QUOTE_TIMEOUT_LIMIT_MS
+from mesh.definitions.limits import QUOTE_TIMEOUT_LIMIT_MS
 from protocols.auction import messages
 from protocols.auction.clearing import NONCE_BYTES, commitment
 from protocols.auction.messages import NO_SKILL, TOO_MANY

@@ -7,7 +7,7 @@ from heapq import nlargest
 import msgspec
 from msgspec.structs import replace
 
-from mesh.written_parts import REMOVED, WHOLE, part_of_field
+from mesh.definitions.written_parts import REMOVED, WHOLE, part_of_field
 from protocols.blackboard.commands import Edit
 from protocols.blackboard.keys import COUNTER, LOG, MAP, PHEROMONE, REGISTER, WHOLE_VALUES, full_key
 from protocols.blackboard.log.ops import EARLIER_TURNS_LIMIT, Op, OrderedOp, cause_of

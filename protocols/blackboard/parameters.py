@@ -2,7 +2,7 @@
 
 import msgspec
 
-from mesh.limits import BOARD_QUOTA
+from mesh.definitions.limits import BOARD_QUOTA
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 
 MEMBERS_LIMIT = 4096

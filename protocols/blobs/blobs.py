@@ -24,7 +24,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 
 import msgspec
 
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 from protocols.blobs import commands, events, jobs
 from protocols.blobs.commands import ChunkRead
 from protocols.blobs.fetch import CHUNKS_WANTED, CLOSING, INDEX_WANTED, PLACE_WANTED, Fetch

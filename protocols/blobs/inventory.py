@@ -10,7 +10,7 @@ from typing import Protocol
 
 import msgspec
 
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 from protocols.blobs.naming import Index
 from protocols.blobs.parameters import BlobParameters
 from protocols.blobs.records import DroppedBlob, HeldBlob, ReleasedBlob, ShelvedBlob

@@ -43,7 +43,7 @@ from collections.abc import Iterable, Iterator
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from protocols.credentials import may_hold_replicas
 from protocols.effects import Effect
 from protocols.errors import StorageCorrupt

@@ -15,7 +15,7 @@ from typing import Annotated
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from protocols.gossip.members import Roster
 from protocols.gossip.messages import (
     LISTING_BYTES,

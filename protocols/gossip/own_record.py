@@ -7,7 +7,7 @@ record, and it continues above that.
 
 import msgspec
 
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 from protocols.errors import Refused
 from protocols.gossip.commands import Advertise
 from protocols.gossip.failure_detector import LocalHealth

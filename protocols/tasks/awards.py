@@ -5,8 +5,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from mesh.limits import CATEGORY_LIMIT
-from mesh.quantities import usd_text
+from mesh.definitions.limits import CATEGORY_LIMIT
+from mesh.definitions.quantities import usd_text
 from protocols.scores import MILLION
 from protocols.scores import score_of as score_of
 from protocols.signals import LotResult

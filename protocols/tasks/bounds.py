@@ -8,8 +8,8 @@ from typing import Annotated, Any, Literal, NamedTuple
 
 import msgspec
 
-from mesh.extra_costs import NO_EXTRAS, Extras, Unpriced
-from mesh.limits import (
+from mesh.definitions.extra_costs import NO_EXTRAS, Extras, Unpriced
+from mesh.definitions.limits import (
     AFTER_LIMIT,
     AMOUNT_LIMIT,
     CAUSE_BYTES,
@@ -24,9 +24,9 @@ from mesh.limits import (
     USUAL_LEASE_MS,
     WRITTEN_LIMIT,
 )
-from mesh.quantities import amounts_text
-from mesh.topic_format import PARTS_LIMIT, Name, TopicEvent
-from mesh.where import has_junction, has_size
+from mesh.definitions.quantities import amounts_text
+from mesh.definitions.topic_format import PARTS_LIMIT, Name, TopicEvent
+from mesh.definitions.where import has_junction, has_size
 from protocols.scores import MILLION
 from protocols.tasks.fingerprints import canonical_input
 from protocols.wire import CountField, NameField
@@ -43,7 +43,7 @@ CALLS, SECONDS = 2, 3
 
 Amount = Annotated[int, msgspec.Meta(ge=0, le=AMOUNT_LIMIT)]
 Amounts = Annotated[tuple[Amount, ...], msgspec.Meta(min_length=len(UNITS), max_length=len(UNITS))]
-"""A number for each of `mesh.limits.UNITS`. As a limit, `AMOUNT_LIMIT` means unlimited."""
+"""A number for each of `limits.UNITS`. As a limit, `AMOUNT_LIMIT` means unlimited."""
 Priority = Annotated[int, msgspec.Meta(ge=-DURATION_LIMIT_MS, le=DURATION_LIMIT_MS)]
 Duration = Annotated[int, msgspec.Meta(ge=0, le=DURATION_LIMIT_MS)]
 NOTHING: Amounts = (0,) * len(UNITS)

@@ -36,8 +36,8 @@ from zlib import crc32
 import msgspec
 from msgspec.structs import astuple, replace
 
-from mesh.limits import AMOUNT_LIMIT, CAUSE_BYTES, CHAIN_TASKS, HOPS_LIMIT
-from mesh.topic_format import SeenEntry
+from mesh.definitions.limits import AMOUNT_LIMIT, CAUSE_BYTES, CHAIN_TASKS, HOPS_LIMIT
+from mesh.definitions.topic_format import SeenEntry
 from protocols.board_vectors import dependencies_in, extended, joined, vector_with
 from protocols.errors import Refused
 from protocols.tasks.bounds import (

@@ -4,8 +4,8 @@ from typing import Annotated, Final, Literal, NamedTuple
 
 import msgspec
 
-from mesh.limits import LISTED_WRITES_LIMIT
-from mesh.written_parts import PARTS_LIMIT
+from mesh.definitions.limits import LISTED_WRITES_LIMIT
+from mesh.definitions.written_parts import PARTS_LIMIT
 from protocols.tasks.bounds import NOTHING, Amounts
 from protocols.wire import CountField, Message, NameField, TextField
 
@@ -45,7 +45,7 @@ Parts = Annotated[
 WrittenParts = Annotated[
     tuple[tuple[TargetName, Parts], ...], msgspec.Meta(max_length=WRITTEN_LIMIT)
 ]
-"""The keys that were not just written as a whole, with their parts (`mesh.written_parts`)."""
+"""The keys that were not just written as a whole, with their parts (`written_parts.py`)."""
 
 
 def chain_id(key: bytes, drawn: bytes) -> bytes:

@@ -2,9 +2,9 @@
 
 import msgspec
 
-from mesh.extra_costs import Unpriced
-from mesh.limits import Tags
-from mesh.topic_format import TopicEvent
+from mesh.definitions.extra_costs import Unpriced
+from mesh.definitions.limits import Tags
+from mesh.definitions.topic_format import TopicEvent
 from protocols.quotes import QuoteRequest
 from protocols.sources import SourcesField
 from protocols.tasks.bounds import (
@@ -449,7 +449,7 @@ class TaskView(msgspec.Struct, frozen=True):
     """Why its own history rules out a redrive. Lists leave it out."""
     undo_spent: Amounts = NOTHING
     sensitive: bytes = b""
-    """The spans of its run's sensitive values in the input; see `mesh.sensitive_spans`."""
+    """The spans of its run's sensitive values in the input; see `sensitive_spans.py`."""
     bid_limits: BidLimits | None = None
     priority: int = 0
     is_paused: bool = False

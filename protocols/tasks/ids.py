@@ -34,7 +34,7 @@ import hashlib
 import re
 from functools import lru_cache
 
-from mesh.limits import DRAWN_MARK, NUMBER_MARK
+from mesh.definitions.limits import DRAWN_MARK, NUMBER_MARK
 
 KEYS_REMEMBERED, REMEMBERED_LENGTH = 1024, 512
 """The id of a key is needed several times while its submission is on its way."""

@@ -9,8 +9,8 @@ from typing import Annotated
 
 import msgspec
 
-from mesh.extra_costs import Extras
-from mesh.limits import (
+from mesh.definitions.extra_costs import Extras
+from mesh.definitions.limits import (
     ANNOTATED_MESSAGES,
     DEFERRED_BYTES,
     PARTIAL_TEXT_BYTES,
@@ -20,8 +20,8 @@ from mesh.limits import (
     TAGS_LIMIT,
     VALUE_LIMIT,
 )
-from mesh.sensitive_spans import SPANS_BYTES
-from mesh.topic_format import EventKey, TopicEvent
+from mesh.definitions.sensitive_spans import SPANS_BYTES
+from mesh.definitions.topic_format import EventKey, TopicEvent
 from protocols.board_vectors import Lapse
 from protocols.signals import LabelsField, PriorityField, VectorField
 from protocols.sources import SourcesField

@@ -15,9 +15,9 @@ from typing import Annotated, Any, TypeVar
 
 import msgspec
 
-from mesh.limits import DURATION_LIMIT_MS, Tags, fault_of_tags
-from mesh.quantities import size_text
-from mesh.sensitive_spans import SPANS_BYTES
+from mesh.definitions.limits import DURATION_LIMIT_MS, Tags, fault_of_tags
+from mesh.definitions.quantities import size_text
+from mesh.definitions.sensitive_spans import SPANS_BYTES
 from protocols.quotes import MARKET_FORMAT
 from protocols.signals import VectorField
 from protocols.sources import SourcesField
@@ -212,7 +212,7 @@ class Envelope(msgspec.Struct, frozen=True, array_like=True):
     mesh_version: int = 0
     """The mesh version in which a workflow's history began, or 0 if that was before version 9."""
     sensitive: bytes = b""
-    """The spans of its run's sensitive values in the input; see `mesh.sensitive_spans`."""
+    """The spans of its run's sensitive values in the input; see `sensitive_spans.py`."""
     bid_limits: BidLimits | None = None
     queue_age_ms: int = 0
     """It expires if it has not started after waiting for this long."""

@@ -15,10 +15,16 @@ from typing import Annotated
 
 import msgspec
 
-from mesh.limits import DURATION_LIMIT_MS, VALUE_LIMIT, NotAValue, TooMuchWork, check_value
-from mesh.selection import ONLY_CALLS, REACTION_LISTS, SCHEMAS_REMEMBERED, selection_in
-from mesh.topic_format import SKILL_SUBSCRIPTIONS_LIMIT
-from mesh.where import parse
+from mesh.definitions.limits import (
+    DURATION_LIMIT_MS,
+    VALUE_LIMIT,
+    NotAValue,
+    TooMuchWork,
+    check_value,
+)
+from mesh.definitions.selection import ONLY_CALLS, REACTION_LISTS, SCHEMAS_REMEMBERED, selection_in
+from mesh.definitions.topic_format import SKILL_SUBSCRIPTIONS_LIMIT
+from mesh.definitions.where import parse
 from protocols.hosting import HostingLimit, allows_actor, allows_skill, allows_subscription
 from protocols.signals import Group, QuoteTerms
 from protocols.tasks.bounds import (

@@ -12,7 +12,7 @@ from typing import Any, ClassVar, get_args
 
 import msgspec
 
-from mesh.topic_format import BoardChange
+from mesh.definitions.topic_format import BoardChange
 from protocols.board_view import BoardOpened, BoardView, KeysChanged, KeyVersion
 from protocols.effects import Effect
 from protocols.errors import Refused

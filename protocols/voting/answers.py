@@ -27,7 +27,7 @@ from typing import Annotated
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from protocols.identity import Keyring
 from protocols.sources import SOURCES_BYTES, SOURCES_LIMIT, Sources, SourcesField, merged
 from protocols.voting.normalising import NUMBERS, is_number

@@ -24,7 +24,7 @@ from typing import Annotated
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from protocols.credentials import CHAIN_LIMIT, CredentialRefused, decode_chain
 from protocols.errors import Malformed
 from protocols.identity import Keyring

@@ -20,7 +20,7 @@ from typing import Annotated, TypeVar
 
 import msgspec
 
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 from protocols.errors import MeshError
 from protocols.identity import Keyring
 from protocols.voting import requests

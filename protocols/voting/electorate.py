@@ -21,7 +21,7 @@ from typing import Annotated
 
 import msgspec
 
-from mesh.limits import LATEST_MS, UNDECODABLE
+from mesh.definitions.limits import LATEST_MS, UNDECODABLE
 from protocols.credentials import SUCCESSIONS_LIMIT, Succession
 from protocols.identity import Keyring
 from protocols.quorum import quorum, tolerated

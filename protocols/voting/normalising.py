@@ -15,7 +15,7 @@ agree about every choice; at worst, two answers that one of them would fold are 
 Which one it was is in the request, and so in the certificate: none of them ever changes, and a new
 one has a name of its own. Whoever asks for ``text`` or ``number`` today gets the newest (`newest`).
 
-`mesh/equal_answers.py` has the rule of ``text-2``, which handlers apply too.
+`mesh/definitions/equal_answers.py` has the rule of ``text-2``, which handlers apply too.
 
 Who says nothing abstains: no answer, an empty text, one of blanks and punctuation, and what holds
 nothing else; unless it is one of the options. Nothing here looks inside an answer for its meaning:
@@ -30,9 +30,9 @@ from fractions import Fraction
 
 import msgspec
 
-from mesh.equal_answers import is_blank, same_text
-from mesh.limits import UNDECODABLE
-from mesh.quantities import size_text
+from mesh.definitions.equal_answers import is_blank, same_text
+from mesh.definitions.limits import UNDECODABLE
+from mesh.definitions.quantities import size_text
 from protocols.voting.rules import MICRO, MICRO_BYTES, micro_choice, number_choice, number_of
 from protocols.wire import encode
 

@@ -35,7 +35,7 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 from protocols.credentials import CHAIN_LIMIT
 from protocols.errors import Refused
 from protocols.identity import Keyring

@@ -6,7 +6,7 @@ from functools import partial
 import msgspec
 from msgspec.structs import replace
 
-from mesh.limits import AMOUNT_LIMIT
+from mesh.definitions.limits import AMOUNT_LIMIT
 from protocols.machine import SECOND_NS
 from protocols.tasks.bounds import Terms
 from protocols.tasks.commands import TaskSpec

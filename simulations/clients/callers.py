@@ -18,7 +18,7 @@ from typing import Literal
 
 import msgspec
 
-from mesh.limits import DRAWN_MARK, NUMBER_MARK
+from mesh.definitions.limits import DRAWN_MARK, NUMBER_MARK
 from protocols.machine import SECOND_NS
 from protocols.tasks.commands import AttachTasks, SubmitTasks, TaskSpec
 from protocols.tasks.events import (

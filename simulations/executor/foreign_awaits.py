@@ -29,7 +29,7 @@ from typing import Any, NoReturn, cast
 
 from mesh.agent.workflow.fallbacks import FRAMEWORK_PACKAGES
 from mesh.agent.workflow.step_positions import LANE, STEP
-from mesh.patching import Patch
+from mesh.packages.patching import Patch
 from simulations.executor.errors import ForeignAwait, foreign_await
 from simulations.executor.framework_threads import FrameworkThread, divert_anyio_threads
 from simulations.executor.virtual_tasks import CALLBACKS, Callbacks

@@ -18,7 +18,7 @@ from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
-from mesh.patching import Function, Library
+from mesh.packages.patching import Function, Library
 from simulations.executor.lockstep_threads import LockstepThread
 from simulations.executor.virtual_tasks import CALLBACKS, Callbacks
 

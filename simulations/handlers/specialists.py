@@ -5,7 +5,7 @@ from functools import partial
 from typing import Any
 
 from mesh.agent import Agent, Bid, Context
-from mesh.limits import AMOUNT_LIMIT
+from mesh.definitions.limits import AMOUNT_LIMIT
 from protocols.scores import MILLION
 from protocols.tasks.bounds import Terms
 from protocols.tasks.commands import TaskSpec

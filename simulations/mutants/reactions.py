@@ -6,7 +6,7 @@ from unittest.mock import patch
 
 from msgspec.structs import replace
 
-from mesh import selection
+from mesh.definitions import selection
 from protocols.blackboard.key_versions import KeyVersions
 from protocols.blackboard.values import turns
 from protocols.board_view import Extent, KeyVersion

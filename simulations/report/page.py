@@ -12,7 +12,7 @@ from statistics import median
 
 import msgspec
 
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 from simulations.report.charts import AXIS_HEIGHT, Axis, area, dot, scale, svg
 from simulations.report.story import BIN_S, PROTOCOLS, Story, TaskStory
 from simulations.report.timelines import (

@@ -5,7 +5,7 @@ An event is known by its topic and the index in its data.
 
 import msgspec
 
-from mesh.topic_format import TopicEvent
+from mesh.definitions.topic_format import TopicEvent
 
 ORDERS, RECEIPTS, TICKS = "orders", "receipts", "ticks"
 """Subscribers of orders publish receipts. Ticks are retained so briefly that some are missed."""

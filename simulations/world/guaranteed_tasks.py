@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from mesh.limits import DRAWN_MARK
+from mesh.definitions.limits import DRAWN_MARK
 from protocols.machine import SECOND_NS, Instant
 from protocols.partitions.events import LeadershipEnded, LeadershipStarted
 from protocols.tasks.commands import SubmitTasks, TaskSpec

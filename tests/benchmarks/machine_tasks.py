@@ -18,7 +18,7 @@ from typing import Any
 
 import msgspec
 
-from mesh.limits import DRAWN_MARK
+from mesh.definitions.limits import DRAWN_MARK
 from protocols.effects import Effect, Perform, Persist, Send
 from protocols.machine import SECOND_NS, Now
 from protocols.signals import SlotsGranted, SlotsWon

@@ -21,14 +21,14 @@ from mesh.agent.records.new_fields import Digested
 from mesh.agent.records.step_records import LABEL_LIMIT, MEMORY
 from mesh.agent.signatures.signature import is_sensitive_type, note_received
 from mesh.agent.workflow.history import Request
-from mesh.limits import VALUE_LIMIT, NotAValue, check_value
+from mesh.definitions.limits import VALUE_LIMIT, NotAValue, check_value
+from mesh.definitions.quantities import size_text
+from mesh.definitions.sensitive_spans import bytes_of, leaves_of, values_at
 from mesh.local.errors import Refused
 from mesh.local.ipc.value_encoding import decode_value
 from mesh.local.options import Options, typed
 from mesh.local.values.conversion import read_sent
 from mesh.local.values.sensitive import Marks, holds_any, is_marked
-from mesh.quantities import size_text
-from mesh.sensitive_spans import bytes_of, leaves_of, values_at
 
 NAME_BYTES = 256
 OPERATIONS_LIMIT = 1024

@@ -12,7 +12,7 @@ import msgspec
 
 from mesh.agent.masking.redaction import redactor
 from mesh.agent.signatures.signature import is_sensitive_type
-from mesh.limits import SENSITIVE_PREFIX, NotAValue, check_value
+from mesh.definitions.limits import SENSITIVE_PREFIX, NotAValue, check_value
 from mesh.local.errors import Refused
 from mesh.local.ipc.value_encoding import encode_plain
 from mesh.local.record_fields import keys_of

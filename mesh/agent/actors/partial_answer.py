@@ -7,9 +7,9 @@ text, and the leader appends it if the turn is cancelled (`protocols/tasks/actor
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from mesh.limits import PARTIAL_TEXT_BYTES
+from mesh.definitions.limits import PARTIAL_TEXT_BYTES
+from mesh.definitions.quantities import size_text
 from mesh.local.values.chat_messages import messages_of
-from mesh.quantities import size_text
 
 PARTIAL_SINCE = 9
 """The mesh version whose leaders keep partial answers."""

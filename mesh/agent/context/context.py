@@ -60,6 +60,7 @@ from mesh.agent.records.question_records import AskOptions
 from mesh.agent.records.step_records import DONE, NOTE, Noted
 from mesh.agent.workflow.history import Request
 from mesh.agent.workflow.step_positions import RACE, Race, Wait
+from mesh.definitions.topic_format import parts_in_words
 from mesh.local.deciding import (
     Choices,
     Decision,
@@ -90,7 +91,6 @@ from mesh.local.parsing.durations import Duration, optional_seconds
 from mesh.local.parsing.keywords import check_keywords
 from mesh.local.requests.board_requests import BoardAsked
 from mesh.local.requests.streams import PARTS, StreamReader
-from mesh.topic_format import parts_in_words
 
 if TYPE_CHECKING:
     from mesh.agent.jobs.children import Child

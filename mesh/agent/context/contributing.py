@@ -5,13 +5,13 @@ from typing import TYPE_CHECKING, Any
 from mesh.agent.context.reviewing import Reviewing
 from mesh.agent.failures.transient_errors import Retry
 from mesh.agent.masking.egress import refuse_secrets
+from mesh.definitions.quantities import size_text
+from mesh.definitions.topic_format import PARTS_BYTES
 from mesh.local.errors import Refused
 from mesh.local.ipc.value_encoding import decode_value, encode_inputs
 from mesh.local.options import typed
 from mesh.local.requests.board_requests import BoardAsked
 from mesh.local.requests.topics import PASSING, checked_name
-from mesh.quantities import size_text
-from mesh.topic_format import PARTS_BYTES
 
 
 class Contributing(Reviewing):

@@ -14,7 +14,7 @@ import msgspec
 
 from mesh.agent.combining import Answer, Count, DecidedBy, Tally
 from mesh.agent.outcome import Result
-from mesh.equal_answers import answer_key, is_blank
+from mesh.definitions.equal_answers import answer_key, is_blank
 from mesh.local.ipc.value_encoding import made_plain
 from mesh.local.values.conversion import GIVEN
 from mesh.local.values.plain import Style

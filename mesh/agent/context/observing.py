@@ -19,7 +19,7 @@ from mesh.agent.jobs.running import running_context
 from mesh.agent.masking.redaction import SensitiveValues, redactor
 from mesh.agent.workflow.annotations import SCOPE, Ended, shown_name, within
 from mesh.agent.workflow.step_positions import STEP
-from mesh.limits import AMOUNT_LIMIT
+from mesh.definitions.limits import AMOUNT_LIMIT
 from mesh.local.messages import Log
 from mesh.local.values.chat_messages import TOOL_CALL, Message, messages_of, notice
 from mesh.local.values.step_summaries import NODE, TOOL, Operation, lane_id

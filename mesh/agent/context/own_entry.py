@@ -7,10 +7,10 @@ import msgspec
 from msgspec.structs import replace
 
 from mesh.agent.context.hidden_fields import HiddenFields, ReadInput
-from mesh.limits import CAUSE_BYTES
+from mesh.definitions.limits import CAUSE_BYTES
+from mesh.definitions.topic_format import SeenEntry, TopicEvent
 from mesh.local.messages import LocalJob
 from mesh.local.requests.board_requests import BoardAsked, Unstated, full_prefix, source_of
-from mesh.topic_format import SeenEntry, TopicEvent
 
 REMOVALS = (["delete"], ["unset"])
 """The last actions of a request after which the entry may be absent."""

@@ -10,11 +10,11 @@ from mesh.agent.context.spending import Spending
 from mesh.agent.failures.transient_errors import PAUSES, Retry
 from mesh.agent.masking.egress import refuse_secrets
 from mesh.agent.workflow.step_positions import STEP
+from mesh.definitions.topic_format import BoardChange, TopicEvent
 from mesh.local.errors import Refused
 from mesh.local.ipc.value_encoding import canonical, decode_value
 from mesh.local.requests.board_requests import BoardAsked
 from mesh.local.requests.topics import PASSING, checked_name, event_of, receipts_of
-from mesh.topic_format import BoardChange, TopicEvent
 
 
 class Publishing(Spending):

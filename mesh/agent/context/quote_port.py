@@ -13,7 +13,7 @@ from mesh.agent.context.context import Port
 from mesh.agent.context.spending import LIMIT, SPEND
 from mesh.agent.jobs.children import Child, Children
 from mesh.agent.jobs.parking import Parking
-from mesh.limits import AMOUNT_LIMIT
+from mesh.definitions.limits import AMOUNT_LIMIT
 from mesh.local.errors import Refused
 from mesh.local.messages import (
     NIL,

@@ -9,7 +9,8 @@ from mesh.agent.context.legacy import await_reported_writes
 from mesh.agent.context.own_entry import OwnEntry, source_for
 from mesh.agent.outcome import Cancelled
 from mesh.agent.records.step_records import NOWHERE, WARN
-from mesh.limits import BUSY, LISTED_WRITES_LIMIT, WRITTEN_LIMIT
+from mesh.definitions.limits import BUSY, LISTED_WRITES_LIMIT, WRITTEN_LIMIT
+from mesh.definitions.written_parts import note_edit
 from mesh.local import changed_meanings
 from mesh.local.api.async_blobs import AsyncBlobs
 from mesh.local.api.async_board import AsyncBoard
@@ -23,7 +24,6 @@ from mesh.local.ipc.value_encoding import decode_value
 from mesh.local.messages import LocalJob, LocalMessage
 from mesh.local.requests.board_requests import BoardAsked
 from mesh.local.verbs import BOARD_READS, BOARD_WRITES, verbs_where
-from mesh.written_parts import note_edit
 
 if TYPE_CHECKING:
     from mesh.agent.jobs.children import Children
@@ -87,7 +87,7 @@ class Shared:
     _listed_writes: dict[tuple[str, str], None]
     """More of them, for the report of a posted chain. One too many shows a cut."""
     _written_parts: dict[str, set[int]]
-    """What it has written of each of those entries (`mesh.written_parts`)."""
+    """What it has written of each of those entries (`mesh.definitions.written_parts`)."""
     _changes_asked: set[str]
     """The verbs by which it may have changed something, even without an answer."""
 

@@ -27,8 +27,8 @@ from mesh.agent.records.step_records import (
 )
 from mesh.agent.workflow.history import Request
 from mesh.agent.workflow.step_positions import LANE, STEP, Wait
-from mesh.extra_costs import NO_EXTRAS, Extras
-from mesh.limits import AMOUNT_LIMIT, UNITS
+from mesh.definitions.extra_costs import NO_EXTRAS, Extras
+from mesh.definitions.limits import AMOUNT_LIMIT, UNITS
 from mesh.local.amounts import REQUESTS, amounts_of, by_unit, rate_of
 from mesh.local.errors import BudgetExceeded, Refused
 from mesh.local.ipc.codec import encode_value

@@ -82,7 +82,9 @@ from mesh.agent.workflow.step_positions import LANE, STEP, UNDO, Patience, Wait,
 from mesh.agent.workflow.step_runner import SHORT_SLEEP_S, StepRunner, without_effect
 from mesh.agent.workflow.undo_functions import UNDOING, check_undo
 from mesh.agent.workflow.workflow_run import Compensated, WorkflowRun
-from mesh.limits import CLOSING_BYTES, WRITTEN_LIMIT
+from mesh.definitions.limits import CLOSING_BYTES, WRITTEN_LIMIT
+from mesh.definitions.quantities import size_text
+from mesh.definitions.sensitive_spans import SPANS_SINCE
 from mesh.local.api.async_blobs import AsyncBlobs
 from mesh.local.errors import Refused, may_have_arrived, with_unknown_outcome
 from mesh.local.ipc.codec import encode_value
@@ -105,8 +107,6 @@ from mesh.local.requests.strong_requests import Grant
 from mesh.local.values.conversion import SENT, read_sent
 from mesh.local.values.sensitive import is_marked
 from mesh.local.verbs import BOARD_READS
-from mesh.quantities import size_text
-from mesh.sensitive_spans import SPANS_SINCE
 
 if TYPE_CHECKING:
     from mesh.agent.jobs.children import Event

@@ -23,10 +23,10 @@ from mesh.agent.signatures.annotations import wraps
 from mesh.agent.signatures.outputs import Output, WriteOutput
 from mesh.agent.workflow.step_positions import Wait
 from mesh.agent.workflow.stream_checks import Reading
+from mesh.definitions.quantities import size_text
 from mesh.local.ipc.codec import encode_value
 from mesh.local.ipc.value_encoding import decode_value
 from mesh.local.messages import INPUT_LIMIT, KeptStep
-from mesh.quantities import size_text
 
 T = TypeVar("T")
 P = ParamSpec("P")

@@ -14,11 +14,9 @@ import functools
 import inspect
 import json
 import logging
-import sys
 import typing
 from collections.abc import Callable
 from contextlib import suppress
-from importlib import import_module
 from typing import Any
 
 import msgspec
@@ -33,6 +31,7 @@ from mesh.local.ipc.value_encoding import made_plain
 from mesh.local.values.conversion import schema_of
 from mesh.local.values.pydantic_types import lifted
 from mesh.local.values.sensitive import is_marked
+from mesh.packages.extensions import extension, is_loaded
 
 COROUTINES = ("ainvoke", "akickoff", "kickoff_async", "arun", "run_async")
 PLAIN = ("invoke", "kickoff", "run")
@@ -42,7 +41,7 @@ WHOLE = frozenset({"input", "inputs", "data", "state"})
 TO_PLAIN = ("to_dict", "dict", "_asdict", "tolist")
 """Methods that make a framework's objects plain, after pydantic's ``model_dump``."""
 
-OPTED_IN = ("mesh.integrations.pydantic_ai", "mesh.integrations.langgraph")
+OPTED_IN = ("pydantic_ai", "langgraph")
 """Integrations of which a durable thing holds an object, so that they are imported already."""
 
 INPUT_TYPES_LIMIT = 16 * 1024
@@ -167,13 +166,12 @@ def description_of(thing: Any) -> str | None:
 
 def _durable_call(thing: Any) -> Callable[[Any], Any] | None:
     """The coroutine function by which an integration runs a thing in a workflow, if one does."""
-    # By name: integrations stand on agents, and are installed apart from them.
-    names = [name for name in OPTED_IN if name in sys.modules]
+    roles = [role for role in OPTED_IN if is_loaded(role)]
     is_of_sdk = any(kind.__module__ == "agents.agent" for kind in type(thing).__mro__)
     runs_itself = callable(thing) or any(hasattr(thing, name) for name in (*COROUTINES, *PLAIN))
     if is_of_sdk and not runs_itself:
-        names.append("mesh.integrations.openai_agents")
-    return next(filter(None, (import_module(name).durable_call(thing) for name in names)), None)
+        roles.append("openai_agents")
+    return next(filter(None, (extension(role).durable_call(thing) for role in roles)), None)
 
 
 def _workflow_of(call: Callable[[Any], Any], name: str, argument: str) -> Any:

@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
 from functools import cached_property
-from importlib import import_module
 from typing import Any, Literal, TypeVar, Unpack, overload
 
 from mesh.agent.actors.turn import ActorTerms
@@ -43,7 +42,10 @@ from mesh.agent.failures.outages import PROVIDER_WAIT_S
 from mesh.agent.failures.project_files import calling_file
 from mesh.agent.signatures.parts import Parts
 from mesh.agent.signatures.signature import InvalidInput, Signature, compile_signature
-from mesh.limits import CONCURRENCY_LIMIT, DEFAULT_HOPS, QUOTE_TIMEOUT_LIMIT_MS
+from mesh.definitions.limits import CONCURRENCY_LIMIT, DEFAULT_HOPS, QUOTE_TIMEOUT_LIMIT_MS
+from mesh.definitions.selection import ONLY_CALLS, Selection, selection_in
+from mesh.definitions.topic_format import SKILL_SUBSCRIPTIONS_LIMIT, BoardChange
+from mesh.definitions.where import Where, conditions_in, none_for_missing, parse, tests_for_none
 from mesh.local import changed_meanings
 from mesh.local.amounts import REQUESTS, amounts_of, rate_of
 from mesh.local.ipc.value_encoding import decode_value
@@ -71,9 +73,7 @@ from mesh.local.parsing.sizes import worker_limit
 from mesh.local.requests.topics import checked_name
 from mesh.local.requests.work import USUAL_LEASE, queue_terms
 from mesh.local.workers.checkpointer_skills import as_sent
-from mesh.selection import ONLY_CALLS, Selection, selection_in
-from mesh.topic_format import SKILL_SUBSCRIPTIONS_LIMIT, BoardChange
-from mesh.where import Where, conditions_in, none_for_missing, parse, tests_for_none
+from mesh.packages.extensions import extension
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -930,7 +930,7 @@ class Agent:
         Returns:
             The handler, which callers can pass instead of the skill's name.
         """
-        return import_module("mesh.commands.skills").add_command(self, name, words, **how)
+        return extension("commands").add_command(self, name, words, **how)
 
     def add_queue(
         self,
@@ -990,9 +990,7 @@ class Agent:
         Returns:
             The handlers, which callers can pass instead of the skills' names.
         """
-        # By name: integrations stand on agents, and are installed apart from them.
-        tools = import_module("mesh.integrations.mcp.tools")
-        return list(tools.add_tools(self, server, **how))
+        return list(extension("mcp").add_tools(self, server, **how))
 
     def add_a2a(self, url: str, /, **how: Any) -> list[Any]:
         """Registers each skill of a remote Agent2Agent (A2A) agent as a durable workflow.
@@ -1007,7 +1005,7 @@ class Agent:
         Returns:
             The handlers, which callers can pass instead of the skills' names.
         """
-        return list(import_module("mesh.integrations.a2a.skills").add_skills(self, url, **how))
+        return list(extension("a2a").add_skills(self, url, **how))
 
     @overload
     def bid(self, function: F, /) -> F: ...

@@ -10,7 +10,15 @@ import json
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from mesh.where import DEPTH_LIMIT, RANGES, SIZES, Condition, conditions_in, field_name, parse
+from mesh.definitions.where import (
+    DEPTH_LIMIT,
+    RANGES,
+    SIZES,
+    Condition,
+    conditions_in,
+    field_name,
+    parse,
+)
 
 Schema = dict[str, Any]
 

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
-from mesh.limits import AMOUNT_LIMIT, CATEGORY_LIMIT, UNITS
+from mesh.definitions.limits import AMOUNT_LIMIT, CATEGORY_LIMIT, UNITS
 from mesh.local.messages import SkillPrice
 from mesh.local.options import hold_seconds
 from mesh.local.parsing.durations import Duration, seconds_of

@@ -15,7 +15,7 @@ from mesh.agent.signatures.signature import (
     compile_signature,
     takes_context,
 )
-from mesh.limits import QUOTE_INPUTS_LIMIT, QUOTE_NAME_LIMIT
+from mesh.definitions.limits import QUOTE_INPUTS_LIMIT, QUOTE_NAME_LIMIT
 from mesh.local.messages import NIL
 
 QUOTE_TIMEOUT_S = 2.0

@@ -8,13 +8,13 @@ from typing import Any
 import msgspec
 
 from mesh.agent.signatures.signature import InvalidInput, Signature
+from mesh.definitions.selection import LATER_REACTIONS, WAITING_REACTIONS, common_prefix
+from mesh.definitions.topic_format import LABEL_LIMIT, PARTS_LIMIT
+from mesh.definitions.where import has_junction, has_size, parse, plain
 from mesh.local.options import milliseconds, typed
 from mesh.local.parsing.durations import Duration, seconds_left
 from mesh.local.requests.board_requests import full_prefix
 from mesh.local.requests.topics import checked_name
-from mesh.selection import LATER_REACTIONS, WAITING_REACTIONS, common_prefix
-from mesh.topic_format import LABEL_LIMIT, PARTS_LIMIT
-from mesh.where import has_junction, has_size, parse, plain
 
 
 def selection_of(

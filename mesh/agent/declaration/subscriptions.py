@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any
 
-from mesh.limits import HOPS_LIMIT
+from mesh.definitions.limits import HOPS_LIMIT
 from mesh.local.amounts import budget_of
 from mesh.local.options import Options, moment_of
 from mesh.local.requests.topics import checked_name

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from mesh.agent.failures.error_text import CHAIN_LIMIT, ERROR_TEXT_LIMIT, shortened
 from mesh.agent.masking.redaction import redactor
 from mesh.agent.outcome import NoRetry, RetryAfter
-from mesh.limits import NO_ANSWER_LINE, OUTAGE_LINE, PROVIDER_LIMIT, REFUSAL_LINE
+from mesh.definitions.limits import NO_ANSWER_LINE, OUTAGE_LINE, PROVIDER_LIMIT, REFUSAL_LINE
 
 PROVIDER_WAIT_S = 600.0
 """How long a workflow waits for a provider by default."""

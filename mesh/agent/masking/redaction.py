@@ -9,7 +9,7 @@ derives from it in another way, such as its hash or a half of it, is not.
 
 A replay collects the sensitive values again, so they do not depend on what else a worker has run.
 With each call and each `go_on`, a worker sends the *spans* at which they occur in the input or the
-state (`mesh/sensitive_spans.py`), and the leader stores these with the task. Sending the values
+state (`sensitive_spans.py`), and the leader stores these with the task. Sending the values
 would be unbounded, and would give them to workers that do not need them. Spans are stored from mesh
 version 9. A worker that gets none finds them itself, if it still remembers the values of the
 parent.
@@ -32,10 +32,8 @@ from weakref import WeakValueDictionary
 import msgspec
 
 from mesh.agent.masking.masks import Masks, encoded, masked, masked_bytes
-from mesh.limits import UNDECODABLE
-from mesh.local.messages import LocalJob
-from mesh.local.values.sensitive import Marks
-from mesh.sensitive_spans import (
+from mesh.definitions.limits import UNDECODABLE
+from mesh.definitions.sensitive_spans import (
     SPANS_BYTES,
     WHOLE,
     Span,
@@ -44,6 +42,8 @@ from mesh.sensitive_spans import (
     leaves_of,
     values_at,
 )
+from mesh.local.messages import LocalJob
+from mesh.local.values.sensitive import Marks
 
 VALUE_LEAST = 6
 """A shorter value may be in a result by chance, so it is no reason to refuse one."""

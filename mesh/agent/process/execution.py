@@ -36,11 +36,11 @@ from mesh.agent.outcome import (
 )  # fmt: skip
 from mesh.agent.signatures.signature import InvalidInput, InvalidOutput
 from mesh.agent.workflow.workflow_run import Compensated
+from mesh.definitions.written_parts import WHOLE, joined_parts
 from mesh.local.errors import Refused, TaskFailed
 from mesh.local.ipc.value_encoding import encode_plain
 from mesh.local.messages import INCOMPLETE, JobEnd, LocalJob, WorkflowReport
 from mesh.local.options import Backoff, milliseconds
-from mesh.written_parts import WHOLE, joined_parts
 
 KIND_LIMIT = 128
 MILLIONTHS = 1_000_000

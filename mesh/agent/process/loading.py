@@ -16,7 +16,7 @@ from mesh.local.workers.agent_files import (
     root_of,
     split_target,
 )
-from mesh.shared_names import admit_projects_modules
+from mesh.packages.shared_names import admit_projects_modules
 
 CARDS_FOLDER = "MESH_CARDS_FOLDER"
 """The variable by which a peer tells agent files where the cards of A2A agents are saved."""

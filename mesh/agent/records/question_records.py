@@ -7,6 +7,7 @@ from typing import Any, TypedDict
 import msgspec
 
 from mesh.agent.masking.redaction import redactor
+from mesh.definitions.quantities import size_text
 from mesh.local.errors import Refused
 from mesh.local.ipc.codec import encode_value
 from mesh.local.ipc.value_encoding import decode_value, encode_plain
@@ -14,7 +15,6 @@ from mesh.local.messages import NIL
 from mesh.local.options import timeout_ms, typed
 from mesh.local.parsing.durations import Duration
 from mesh.local.values.conversion import SENT, read_sent, schema_of
-from mesh.quantities import size_text
 
 TEXT_LIMIT = 4096
 OPTIONS_LIMIT = 64

@@ -14,7 +14,8 @@ from typing import Any, NamedTuple
 import msgspec
 
 from mesh.agent.masking.redaction import note_sensitive
-from mesh.limits import NotAValue, check_value
+from mesh.definitions.limits import NotAValue, check_value
+from mesh.definitions.quantities import size_text
 from mesh.local.errors import Refused
 from mesh.local.ipc.value_encoding import KEPT, SHARED, decode_value, encode_made
 from mesh.local.messages import INPUT_LIMIT
@@ -24,7 +25,6 @@ from mesh.local.values.differences import Changed, Comparison
 from mesh.local.values.plain import SECRET_MASK, HoldsSecret, Style, plain_of
 from mesh.local.values.repairs import holds_zones, without_zones
 from mesh.local.values.sensitive import INTERNAL, Marks, is_marked
-from mesh.quantities import size_text
 
 WriteOutput = Callable[[Any], msgspec.Raw]
 ReadOutput = Callable[[Any], Any]

@@ -19,7 +19,13 @@ from mesh.agent.masking.redaction import redactor
 from mesh.agent.records.fingerprints import SENSITIVE_ARGUMENTS
 from mesh.agent.records.step_records import Noted
 from mesh.agent.workflow.history import Request
-from mesh.limits import ANNOTATED_MESSAGES, SUMMARY_BYTES, VALUE_LIMIT, NotAValue, check_value
+from mesh.definitions.limits import (
+    ANNOTATED_MESSAGES,
+    SUMMARY_BYTES,
+    VALUE_LIMIT,
+    NotAValue,
+    check_value,
+)
 from mesh.local.values.step_summaries import AGENT, SCOPE_LIMIT, Operation, Scope, Summary, lane_id
 
 ANNOTATED_SINCE = 9

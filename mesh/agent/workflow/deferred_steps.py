@@ -15,7 +15,7 @@ steps.
 import msgspec
 
 from mesh.agent.workflow.history import Request
-from mesh.limits import DEFERRED_BYTES, DEFERRED_STEPS
+from mesh.definitions.limits import DEFERRED_BYTES, DEFERRED_STEPS
 
 STEP_BYTES = 2048
 """An upper bound on the size of a step without its body."""

@@ -20,7 +20,7 @@ from mesh.agent.functions import name_of_function
 from mesh.agent.records.step_records import ASK, CLOSE, RECEIVE, SLEEP
 from mesh.agent.workflow.history import History
 from mesh.agent.workflow.step_positions import UNDO, Branch, named
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from mesh.local.ipc.value_encoding import KEPT, decode_value, encode_plain
 
 NAMED_LIMIT = 3

@@ -23,7 +23,7 @@ from mesh.agent.failures.outages import OUTAGES_SINCE, give_up, outage_of
 from mesh.agent.records.step_records import NOWHERE, WARN
 from mesh.agent.workflow.fallbacks import callers, has_fallback
 from mesh.agent.workflow.step_runner import StepRunner
-from mesh.limits import HELD, HELD_WITH_FALLBACK
+from mesh.definitions.limits import HELD, HELD_WITH_FALLBACK
 from mesh.local.errors import Refused
 from mesh.local.ipc.codec import encode_value
 from mesh.local.ipc.value_encoding import decode_value

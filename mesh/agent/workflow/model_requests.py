@@ -13,7 +13,7 @@ from typing import Any, Literal
 from mesh.agent.jobs.running import running_context
 from mesh.agent.workflow.step_positions import STEP, Branch
 from mesh.local.errors import Refused
-from mesh.patching import Function, Library
+from mesh.packages.patching import Function, Library
 
 Api = Literal["chat", "responses", "anthropic", "gemini"]
 Observer = Callable[[Api, Any], None]

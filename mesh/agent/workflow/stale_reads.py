@@ -21,7 +21,7 @@ from mesh.agent.records.step_records import DONE, NOTE, Noted
 from mesh.agent.workflow.scheduler import Function
 from mesh.agent.workflow.step_positions import LANE, STEP, Wait
 from mesh.agent.workflow.step_runner import StepRunner
-from mesh.limits import STALE_LABEL, STALE_MARK
+from mesh.definitions.limits import STALE_LABEL, STALE_MARK
 from mesh.local.errors import Refused
 from mesh.local.ipc.codec import encode_value
 from mesh.local.ipc.value_encoding import decode_value

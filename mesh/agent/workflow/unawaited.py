@@ -12,7 +12,7 @@ from typing import Any
 
 from mesh.agent.jobs.running import running_context
 from mesh.agent.workflow.step_positions import STEP
-from mesh.patching import Function, Patch
+from mesh.packages.patching import Function, Patch
 
 _collector = {"phase": "stop"}
 """The garbage collector runs in whichever handler is active, and drops other runs' coroutines."""

@@ -27,7 +27,7 @@ from mesh.cli.terminal.output import (
     say,
     say_if_slow,
 )
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 
 if TYPE_CHECKING:
     from mesh.backup.encryption import Identities, Recipients

@@ -9,7 +9,7 @@ import typer
 from mesh.cli.terminal.local_peers import open_folder
 from mesh.cli.terminal.options import DirOption, JsonOption
 from mesh.cli.terminal.output import FAILED, fail, line_of, print_json, say
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 
 if TYPE_CHECKING:
     from mesh.runtime.process.journal_purge import Uncollected

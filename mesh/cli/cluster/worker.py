@@ -78,7 +78,7 @@ def worker(
     labels: LabelOption = None,
     connect: ConnectOption = None,
     drain_s: DrainOption = 25.0,
-    outage_s: OutageOption = 300.0,  # This is `mesh.limits.OUTAGE_S`, which the help must not load.
+    outage_s: OutageOption = 300.0,  # This is `limits.OUTAGE_S`, which the help must not load.
     secrets: SecretsFileOption = None,
     ready_file: Annotated[
         Path | None,

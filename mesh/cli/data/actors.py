@@ -22,7 +22,7 @@ from mesh.cli.terminal.output import (
     say,
 )
 from mesh.cli.terminal.target import connect
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 
 PAGE, LONG_PAGE = 100, 1000
 """How many actors are listed by default, and how many `--all` requests at a time."""

@@ -10,7 +10,7 @@ import typer
 from mesh.cli.terminal.options import DirOption, JsonOption, duration_option
 from mesh.cli.terminal.output import FAILED, USAGE, fail, print_json, print_table, say
 from mesh.cli.terminal.target import connect, is_remote
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 
 if TYPE_CHECKING:
     from mesh.client import Client

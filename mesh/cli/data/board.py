@@ -751,7 +751,7 @@ def search(
         --json prints lines of `{"key", "score", "type", "value"}`.
     """
     from mesh.client import Refused
-    from mesh.where import InvalidWhere
+    from mesh.definitions.where import InvalidWhere
 
     if wanted is None and text is None and where is None:
         fail("say what to search for: TEXT, --text or --where", USAGE)

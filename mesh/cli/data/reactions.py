@@ -7,7 +7,12 @@ import typer
 from mesh.cli.data.topics import client_of
 from mesh.cli.terminal.options import DirOption, JsonOption
 from mesh.cli.terminal.output import fail, fail_refused, line_of, print_json, print_table, say
-from mesh.topic_format import EXPIRED_ADVICE, YIELDED_ADVICE, missed_advice, waits_in_words
+from mesh.definitions.topic_format import (
+    EXPIRED_ADVICE,
+    YIELDED_ADVICE,
+    missed_advice,
+    waits_in_words,
+)
 
 COLUMNS = ["reaction", "prefix", "pending", "in_flight", "done", "failed"]
 

@@ -50,7 +50,7 @@ def replacements(
     stored: list[Row], declared: list[Row], gone: Collection[str]
 ) -> list[tuple[Row, Row]]:
     """Pair stored reactions that are `gone` with the new declarations that cover their keys."""
-    from mesh.selection import common_prefix
+    from mesh.definitions.selection import common_prefix
 
     by_name = {n: row for row in stored for n in (row["reaction"], *row.get("former_names", ()))}
     new, continued = [], set()
@@ -70,7 +70,7 @@ def replacements(
 
 def repeats(client: "Client", pairs: list[tuple[Row, Row]]) -> Iterator[tuple[str, str]]:
     """Yield the name of each new reaction that repeats any work, and a warning."""
-    from mesh.selection import unknown_rename
+    from mesh.definitions.selection import unknown_rename
 
     for old, terms in pairs:
         name, former = terms["name"], old["reaction"]
@@ -86,8 +86,8 @@ def repeats(client: "Client", pairs: list[tuple[Row, Row]]) -> Iterator[tuple[st
 
 
 def _count(client: "Client", old: Row, terms: Row) -> int:
-    from mesh.selection import common_prefix, rule_of
-    from mesh.where import matches
+    from mesh.definitions.selection import common_prefix, rule_of
+    from mesh.definitions.where import matches
 
     tasks: int = old["done"] + old["failed"] + old["in_flight"]
     entries = client.board.ls(common_prefix(old["prefix"], terms["prefix"]))

@@ -21,7 +21,7 @@ from mesh.cli.terminal.output import (
     say_if_slow,
 )
 from mesh.cli.terminal.target import connect
-from mesh.quantities import exact_duration, size_text
+from mesh.definitions.quantities import exact_duration, size_text
 
 if TYPE_CHECKING:
     from mesh.client import Client

@@ -10,8 +10,8 @@ from typing import Any
 
 from mesh.cli.doctor.finding import MIB, Finding
 from mesh.cli.terminal.hosting_limits import limit_words
+from mesh.definitions.quantities import size_text
 from mesh.local.ipc.discovery import RECORDING_MB
-from mesh.quantities import size_text
 
 DAY_S = 86_400
 LIFE_LITTLE_S = 30 * DAY_S

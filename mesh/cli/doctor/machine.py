@@ -13,7 +13,7 @@ from itertools import chain
 from pathlib import Path
 
 from mesh.cli.doctor.finding import MIB, Finding, Level
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 
 FREE_LEAST, FREE_LITTLE = 256 * MIB, 2048 * MIB
 FSYNC_SLOW_S, FSYNC_TOO_SLOW_S = 0.020, 0.5
@@ -81,8 +81,8 @@ def _sqlite() -> Finding:
 
 
 def _libraries() -> Iterator[Finding]:
+    from mesh.packages.tested_releases import FRAMEWORKS, untested_in
     from mesh.runtime.installed import requirements
-    from mesh.tested_releases import FRAMEWORKS, untested_in
 
     wanted = requirements()
     for each in wanted:

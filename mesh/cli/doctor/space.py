@@ -6,7 +6,7 @@ from typing import Any
 from mesh.cli.doctor.finding import Finding
 from mesh.cli.doctor.peers import Seen
 from mesh.cli.doctor.troubles import MAKE_ROOM
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 from protocols.signals import WITHDRAWN
 
 CHECK = "space"

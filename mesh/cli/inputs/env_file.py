@@ -7,7 +7,7 @@ from collections.abc import Callable
 from importlib.util import find_spec
 from pathlib import Path
 
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 
 FILE_LIMIT = 1024 * 1024
 

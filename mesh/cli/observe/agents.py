@@ -17,7 +17,7 @@ from mesh.cli.terminal.output import (
     say,
 )
 from mesh.cli.terminal.target import connect
-from mesh.quantities import usd_text
+from mesh.definitions.quantities import usd_text
 
 COLUMNS = ["agent", "skill", "hosts", "wins", "success", "feedback", "quoted", "spent"]
 HOSTS_NAMED = 3

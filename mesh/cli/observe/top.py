@@ -15,7 +15,7 @@ import typer
 
 from mesh.cli.terminal.options import DirOption, JsonOption, duration_option
 from mesh.cli.terminal.output import NO_PEER, fail, line_of, print_json
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 
 MEDIAN_OVER_S = 10.0
 ASK_S = 0.5

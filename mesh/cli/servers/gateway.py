@@ -79,9 +79,9 @@ def gateway(
 
     from mesh.gateway.server import Server
     from mesh.gateway.state import Gateway, Settings
+    from mesh.http.serving import host_of, is_loopback
     from mesh.local.hangups import outlast_hangups
     from mesh.local.ipc.discovery import find_folder
-    from mesh.serving import host_of, is_loopback
 
     settings = Settings(
         folder=find_folder(at),

@@ -28,7 +28,7 @@ def token_in(variable: str) -> str:
 
 def listening(host: str, port: int) -> socket.socket:
     """A socket that listens there; where there can be none the verb ends."""
-    from mesh.serving import listen
+    from mesh.http.serving import listen
 
     try:
         return listen(host, port)

@@ -189,8 +189,8 @@ def _over_http(host: str, port: int, no_token: bool, as_json: bool, folder: DirO
     import secrets
 
     from mesh.client.pool import ClientPool
+    from mesh.http.serving import is_loopback
     from mesh.integrations.mcp.http import serve_http
-    from mesh.serving import is_loopback
 
     given = "" if no_token else token_in(VARIABLE)
     drawn = "" if no_token or given else secrets.token_urlsafe()

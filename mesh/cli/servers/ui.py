@@ -72,7 +72,7 @@ def ui(
 
     import msgspec
 
-    from mesh.serving import is_loopback, serve
+    from mesh.http.serving import is_loopback, serve
 
     folder = open_folder(at, guess=True)
     given = token_in(VARIABLE)

@@ -10,7 +10,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
-from mesh.shared_names import admit_projects_modules
+from mesh.packages.shared_names import admit_projects_modules
 from mesh.testing.explorer.decorator import ExploredTest
 from mesh.testing.explorer.plans import Plan
 from mesh.testing.explorer.runs import Run

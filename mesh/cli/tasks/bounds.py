@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
-from mesh.quantities import amounts_text, unpriced_text
+from mesh.definitions.quantities import amounts_text, unpriced_text
 
 if TYPE_CHECKING:
     from mesh.telemetry.stories import TaskStory

@@ -8,7 +8,7 @@ import typer
 from mesh.cli.terminal.options import DirOption, JsonOption
 from mesh.cli.terminal.output import plain, print_json, print_table
 from mesh.cli.terminal.target import connect
-from mesh.quantities import unpriced_text, usd_text
+from mesh.definitions.quantities import unpriced_text, usd_text
 
 BudgetOption = Annotated[
     list[str] | None,

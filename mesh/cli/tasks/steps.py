@@ -9,7 +9,7 @@ from mesh.cli.tasks.tasks import TaskArgument
 from mesh.cli.terminal.options import DirOption, JsonOption
 from mesh.cli.terminal.output import fail_refused, json_text, line_of, print_json, say
 from mesh.cli.terminal.target import connect
-from mesh.quantities import usd_text
+from mesh.definitions.quantities import usd_text
 
 LINE_LIMIT = 200
 """How many characters of a value or an error are shown in the list of all steps."""

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from mesh.cli.tasks.bounds import bounds_lines, latency
 from mesh.cli.tasks.wait_chain import chain_line
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 from mesh.telemetry.step_titles import state_of, title_of
 
 if TYPE_CHECKING:

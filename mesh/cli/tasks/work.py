@@ -349,7 +349,7 @@ def _cost(spent: list[str] | None) -> dict[str, Any] | None:
 
 
 def _user() -> str:
-    from mesh.limits import TAKER_NAME_LIMIT
+    from mesh.definitions.limits import TAKER_NAME_LIMIT
 
     try:
         return re.sub(r"[^\w.@:+-]", "-", getpass.getuser())[:TAKER_NAME_LIMIT]

@@ -10,7 +10,7 @@ from mesh.cli.terminal.local_peers import LISTED_LIMIT, tasks_of_all
 from mesh.cli.terminal.options import DirOption, JsonOption
 from mesh.cli.terminal.output import fail_refused, print_json, print_table
 from mesh.cli.terminal.target import connect
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 
 KEYS = ("task", "skill", "version", "state", "waits_for", "steps", "custodian", "steps_bytes")
 

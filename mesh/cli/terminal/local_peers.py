@@ -281,7 +281,7 @@ def unfinished_tasks(
 
 def ids_under_key(rows: list[dict[str, Any]], key: str) -> list[str]:
     """Return the ids of the tasks that have this key, with or without a number after it."""
-    from mesh.limits import DRAWN_MARK
+    from mesh.definitions.limits import DRAWN_MARK
 
     def is_under_key(whole: str) -> bool:
         return key in (whole, whole.partition(DRAWN_MARK)[0].rpartition("/")[0])

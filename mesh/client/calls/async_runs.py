@@ -10,7 +10,7 @@ from mesh.client.async_moves import AsyncMove, Progress
 from mesh.client.calls.async_shared_state import AsyncSharedStateCalls
 from mesh.client.calls.async_topics import AsyncTopicCalls
 from mesh.client.core import OUTCOME_UNKNOWN
-from mesh.limits import DRAWN_MARK
+from mesh.definitions.limits import DRAWN_MARK
 from mesh.local.errors import Refused, with_unknown_outcome
 from mesh.local.options import SkillLike, skill_named, typed
 from mesh.local.requests import chain_trace

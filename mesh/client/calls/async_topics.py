@@ -5,7 +5,7 @@ from typing import Any
 
 from mesh.client.calls.async_requests import AsyncRequests
 from mesh.client.core import OUTCOME_UNKNOWN, Awaited, Question
-from mesh.limits import DRAWN_MARK
+from mesh.definitions.limits import DRAWN_MARK
 from mesh.local.errors import NoPeer, RateLimited, Refused
 from mesh.local.parsing.durations import Duration, retention_ms_of
 from mesh.local.parsing.sizes import bytes_of

@@ -11,7 +11,7 @@ from mesh.client.core import OUTCOME_UNKNOWN
 from mesh.client.generated.moves import Move, Progress
 from mesh.client.generated.shared_state import SharedStateCalls
 from mesh.client.generated.topics import TopicCalls
-from mesh.limits import DRAWN_MARK
+from mesh.definitions.limits import DRAWN_MARK
 from mesh.local.errors import Refused, with_unknown_outcome
 from mesh.local.options import SkillLike, skill_named, typed
 from mesh.local.requests import chain_trace

@@ -15,6 +15,7 @@ from typing import Any
 from a2a.types import Message, SendMessageRequest
 from a2a.utils.errors import InvalidParamsError, UnsupportedOperationError
 
+from mesh.definitions.limits import ACTOR_KEY_BYTES, RECEIPT_MESSAGE, TAG_VALUE_LIMIT
 from mesh.gateway import limits
 from mesh.gateway.a2a.parts import Content, Decode, content_of
 from mesh.gateway.a2a.skills import CONTEXT_ID, MESSAGE_ID, Skill, allows
@@ -27,7 +28,6 @@ from mesh.gateway.a2a.tasks import (
     Tasks,
     key_for,
 )
-from mesh.limits import ACTOR_KEY_BYTES, RECEIPT_MESSAGE, TAG_VALUE_LIMIT
 from mesh.local.errors import Forbidden, RateLimited, Refused
 from mesh.local.grants import Grant
 

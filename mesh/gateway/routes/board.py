@@ -8,12 +8,12 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import asdict
 from starlette.responses import Response
 
+from mesh.definitions.limits import UNDECODABLE
 from mesh.gateway import limits
 from mesh.gateway.auth import Authenticated, Caller
 from mesh.gateway.operations import KEY, Fields, Operation, checking_arguments, key_of
 from mesh.gateway.problems import json_response
 from mesh.gateway.waiting import CHECK_S
-from mesh.limits import UNDECODABLE
 from mesh.local.errors import Refused
 from mesh.local.requests.board_prefixes import portion_asked
 from mesh.local.requests.board_requests import (

@@ -5,10 +5,10 @@ from typing import Annotated, Any
 from msgspec import Meta, Struct, field
 from starlette.responses import Response
 
+from mesh.definitions.limits import LEASE_LEAST_MS, LEASE_MOST_MS, WORK_LISTED_LIMIT
 from mesh.gateway.auth import Caller
 from mesh.gateway.operations import KEY, Fields, Operation, checking_arguments, key_of
 from mesh.gateway.problems import json_response
-from mesh.limits import LEASE_LEAST_MS, LEASE_MOST_MS, WORK_LISTED_LIMIT
 from mesh.local.requests.work import WAIT_LIMIT_S, Work
 
 Lease = Annotated[

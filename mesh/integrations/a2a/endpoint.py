@@ -12,10 +12,10 @@ from a2a.utils import errors
 
 from mesh.agent.masking.redaction import VALUE_LEAST, redactor
 from mesh.agent.vault import NoSecret, with_secrets
+from mesh.definitions.quantities import size_text
+from mesh.http.retry_headers import seconds_to_wait
 from mesh.integrations.a2a.errors import Invalid, NoSuchTask, NotDelivered, OverLimit, RequestFailed
 from mesh.integrations.a2a.values import quoted
-from mesh.quantities import size_text
-from mesh.retry_headers import seconds_to_wait
 
 RESPONSE_LIMIT = 8 * 1024 * 1024
 CONNECT_S = 10.0

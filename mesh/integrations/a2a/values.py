@@ -12,8 +12,8 @@ from a2a.types import Message, Part, Task, TaskState
 from google.protobuf.json_format import MessageToDict, ParseDict
 
 from mesh.agent.masking.redaction import redactor
+from mesh.definitions.quantities import size_text
 from mesh.integrations.a2a.errors import OverLimit, RequestFailed
-from mesh.quantities import size_text
 
 ID_LIMIT = 1024
 QUOTED_LIMIT = 500

@@ -22,7 +22,7 @@ from mesh.agent.workflow.model_requests import Api, body_of
 from mesh.models.billing import Billing, deployment_in
 from mesh.models.failures import Failure, reported_failure
 from mesh.models.streams import DONE, EventReader
-from mesh.patching import Function
+from mesh.packages.patching import Function
 
 BROKEN = "the model's connection closed in mid-answer: a retry may succeed"
 _STREAMED = re.compile(rb'"stream":\s*true')

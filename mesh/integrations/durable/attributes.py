@@ -22,6 +22,7 @@ from pydantic_core import PydanticCustomError, ValidationError
 
 from mesh.agent.failures.error_text import shortened, written
 from mesh.agent.masking.redaction import redactor
+from mesh.packages.moved import MOVED
 
 DEPTH_LIMIT = 12
 """How deeply values may be nested in an exception, its causes included."""
@@ -48,6 +49,7 @@ _RECORDED_MODULES = {
     "mesh.local.values.differences": "mesh.local.differences",
     "mesh.local.values.plain": "mesh.local.plain",
     "mesh.local.workers.agent_files": "mesh.local.agent_files",
+    **{today: released for released, today in MOVED.items()},
 }
 """The module names under which our internal errors are recorded. The values are stored data."""
 _HTTP_PACKAGES = ("httpx", "httpx2")

@@ -18,13 +18,13 @@ from functools import cache, lru_cache
 from typing import Any
 
 from mesh.agent.workflow.model_requests import BILLERS, OBSERVER, Api, watch_http_clients
+from mesh.http.retry_headers import RETRY_AFTER_MOST_S, seconds_to_wait
 from mesh.integrations.durable.answer_ends import AnswerEnd
 from mesh.integrations.durable.failures import causes_of, status_of
 from mesh.integrations.durable.side_requests import biller_of
 from mesh.models.errors import ModelRefused
 from mesh.models.failures import delay_in, is_out_of_credit
 from mesh.models.lengths import LENGTHS, Fields, LengthFields, fields_after
-from mesh.retry_headers import RETRY_AFTER_MOST_S, seconds_to_wait
 
 ENDPOINTS_REMEMBERED = 256
 

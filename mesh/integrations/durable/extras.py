@@ -4,7 +4,7 @@ import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from mesh.tested_releases import untested_in
+from mesh.packages.tested_releases import untested_in
 
 
 @contextmanager

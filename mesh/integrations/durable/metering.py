@@ -17,6 +17,7 @@ from mesh.agent.failures.outages import blame_provider, mark, outage_at
 from mesh.agent.outcome import ASKED_PAUSE
 from mesh.agent.workflow.model_requests import check_recorded
 from mesh.agent.workflow.step_positions import LANE, STEP
+from mesh.http.retry_headers import should_retry
 from mesh.integrations.durable.answer_ends import BROKEN
 from mesh.integrations.durable.clients import Sending, limit_ignored, retry_after, sending
 from mesh.integrations.durable.failures import IS_TRANSIENT, causes_of, is_transient, status_of
@@ -37,7 +38,6 @@ from mesh.models.tariffs import (
     list_tariff,
     set_tariff,
 )
-from mesh.retry_headers import should_retry
 
 ONE_HOUR = "1h"
 """How a request asks Anthropic to cache its prompt for longer, at a higher price."""

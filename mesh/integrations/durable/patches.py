@@ -4,7 +4,7 @@ A framework builds its requests itself, and the client has no hook that can chan
 again. So clients.py wraps the method that all requests pass. Import this only after `openai`.
 """
 
-from mesh.patching import Library
+from mesh.packages.patching import Library
 
 _openai = Library("openai")
 

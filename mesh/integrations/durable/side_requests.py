@@ -4,7 +4,7 @@ It also counts the requests for images and audio, which have no price here.
 
 No framework has a hook for all of them, and LangChain drops their usage. So they are read from the
 HTTP responses that `mesh.agent.workflow.model_requests` sees anyway, whichever client sends them.
-They are extras (`mesh.extra_costs`): nothing is reserved for them, and no limit counts them.
+They are extras (`extra_costs.py`): nothing is reserved for them, and no limit counts them.
 """
 
 import re
@@ -19,8 +19,8 @@ from mesh.agent import Context
 from mesh.agent.context.observing import Observation
 from mesh.agent.jobs.running import running_context
 from mesh.agent.workflow.model_requests import body_of
-from mesh.extra_costs import Extras
-from mesh.limits import UNDECODABLE
+from mesh.definitions.extra_costs import Extras
+from mesh.definitions.limits import UNDECODABLE
 from mesh.models.billing import Billing, deployment_in
 from mesh.models.bounds import PromptSize, likely_tokens
 from mesh.models.meter import Meter

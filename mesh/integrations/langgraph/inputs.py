@@ -14,13 +14,13 @@ from msgspec.msgpack import encode
 from mesh.agent import Refused
 from mesh.agent.actors.memory import partial_answer_of
 from mesh.agent.actors.partial_answer import PartialAnswer
+from mesh.definitions.limits import PARTIAL_TEXT_BYTES
 from mesh.integrations.durable import units
 from mesh.integrations.langgraph.history.log import Log
 from mesh.integrations.langgraph.patches import is_interrupt_id, read_task_statuses
 from mesh.integrations.langgraph.threads.actor_memory import has_superseded
 from mesh.integrations.langgraph.threads.checkpoints import Checkpoints
 from mesh.integrations.langgraph.threads.thread_reader import Thread
-from mesh.limits import PARTIAL_TEXT_BYTES
 
 ADDRESS = ("checkpoint_id", "checkpoint_map", "checkpoint_ns")
 """The configurable values with which a run starts from an earlier checkpoint."""

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from types import FrameType, FunctionType
 from typing import Any
 
-from mesh.patching import Function, Library, Patch
+from mesh.packages.patching import Function, Library, Patch
 
 _core, _graph = Library("langchain-core"), Library("langgraph")
 _checkpoint, _prebuilt = Library("langgraph-checkpoint"), Library("langgraph-prebuilt")

@@ -27,10 +27,10 @@ from typing import Any, NamedTuple
 
 from msgspec.msgpack import encode
 
+from mesh.definitions.where import CONDITIONS_LIMIT
 from mesh.integrations.langgraph.store_items import Search, Stored, name_of, path_of
 from mesh.local.api.async_board import AsyncBoard
 from mesh.local.requests.board_requests import Edits
-from mesh.where import CONDITIONS_LIMIT
 
 FIELDS_LIMIT = 128
 """The most digests and numbers in an entry."""

@@ -16,9 +16,9 @@ from starlette.responses import PlainTextResponse, Response
 from starlette.types import Message, Receive, Scope, Send
 
 from mesh.client.pool import ClientPool, PooledClient
+from mesh.http.serving import token_of
 from mesh.integrations.mcp.server import MeshServer
 from mesh.local.errors import MeshError, Refused, Unauthorized
-from mesh.serving import token_of
 
 CALLERS_LIMIT = 128
 """Tokens that have a server. The one that has been idle for longest makes room."""

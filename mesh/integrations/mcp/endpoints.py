@@ -18,7 +18,7 @@ from mcp.client.streamable_http import MCP_SESSION_ID, streamable_http_client
 from mesh.agent.masking.redaction import redactor
 from mesh.agent.vault import SECRET_REFERENCE, NoSecret, with_secrets
 from mesh.commands.guarded import guard_words
-from mesh.retry_headers import seconds_to_wait
+from mesh.http.retry_headers import seconds_to_wait
 
 LINES_KEPT = 5
 """The number of recent lines of a server's stderr that error messages quote."""

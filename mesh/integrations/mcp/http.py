@@ -15,10 +15,10 @@ from starlette.responses import PlainTextResponse
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from mesh.client.pool import ClientPool
+from mesh.http.serving import brings, host_of, is_loopback, serve, token_of
 from mesh.integrations.mcp.callers import Callers
 from mesh.integrations.mcp.server import MeshServer
 from mesh.local.grants import TOKEN_PREFIX
-from mesh.serving import brings, host_of, is_loopback, serve, token_of
 
 PATH = "/mcp"
 BODY_LIMIT = 4 * 1024 * 1024

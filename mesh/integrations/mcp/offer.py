@@ -10,7 +10,7 @@ import msgspec
 from mcp.types import Tool
 
 from mesh.client import AsyncClient
-from mesh.limits import NotAValue, check_value
+from mesh.definitions.limits import NotAValue, check_value
 from mesh.local.values.sensitive import is_internal
 
 BUILT_IN = "mesh."

@@ -8,8 +8,8 @@ from typing import Any
 from mcp.types import CallToolResult, ContentBlock, TextContent, Tool
 
 from mesh.core.schemas import compile_schema
+from mesh.definitions.limits import TooMuchWork
 from mesh.integrations.mcp.errors import ToolFailed
-from mesh.limits import TooMuchWork
 
 INPUT_SCHEMA_LIMIT = 28 * 1024
 OUTPUT_SCHEMA_LIMIT = 11 * 1024

@@ -21,7 +21,7 @@ from mesh.integrations.durable.callbacks.recording import (
 from mesh.integrations.durable.descriptions import fingerprint
 from mesh.integrations.openai_agents import patches
 from mesh.integrations.openai_agents.sandboxes import in_sandbox
-from mesh.patching import Function
+from mesh.packages.patching import Function
 
 EDITS = ("create_file", "update_file", "delete_file")
 OF_AGENT_TOOLS = ("custom_output_extractor", "input_builder")

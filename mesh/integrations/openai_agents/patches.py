@@ -8,7 +8,7 @@ guardrails, handoffs and tools reach from their own code. Sessions and approvals
 import dataclasses
 from typing import Any
 
-from mesh.patching import Library
+from mesh.packages.patching import Library
 
 _sdk = Library("openai-agents")
 _LOOP = "agents.run_internal.run_loop"

@@ -29,7 +29,7 @@ from mesh.integrations.durable.callbacks.recording import (
     recorded_now,
 )
 from mesh.integrations.pydantic_ai import patches
-from mesh.patching import Function
+from mesh.packages.patching import Function
 
 _STAGES = (
     "run", "node_run", "model_request", "tool_validate", "tool_execute", "output_validate",

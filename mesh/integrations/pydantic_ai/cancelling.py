@@ -15,7 +15,7 @@ from pydantic_ai import RunContext
 from mesh.agent.workflow.step_positions import STEP
 from mesh.integrations.durable import units
 from mesh.integrations.pydantic_ai import patches
-from mesh.patching import Function
+from mesh.packages.patching import Function
 
 CANCELS = "mesh_cancels"
 """The key in the record of a tool call that has cancelled its run."""

@@ -50,7 +50,7 @@ from mesh.integrations.durable.conversations import (
     steering_messages,
 )
 from mesh.integrations.pydantic_ai import patches
-from mesh.patching import Function
+from mesh.packages.patching import Function
 
 _FINAL_RESULTS: ContextVar[list[ModelRequest]] = ContextVar("mesh_final_tool_results")
 """The results of the tool calls in a run's last answer, which `run_stream` shows to no hook."""

@@ -16,7 +16,7 @@ from pydantic_ai.models import CompletedStreamedResponse, Model
 from pydantic_ai.models.wrapper import WrapperModel
 from pydantic_ai.tools import AgentDepsT
 
-from mesh.patching import Library
+from mesh.packages.patching import Library
 
 _library = Library("pydantic-ai-slim")
 

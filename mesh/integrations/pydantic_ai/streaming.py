@@ -33,7 +33,7 @@ from mesh.agent.context.live_feeds import Emit, Feed
 from mesh.agent.workflow.stream_checks import Reading
 from mesh.integrations.durable import units
 from mesh.integrations.pydantic_ai import patches
-from mesh.patching import Function
+from mesh.packages.patching import Function
 
 GROUP_LIMIT = 8
 """The most events that debouncing joins."""

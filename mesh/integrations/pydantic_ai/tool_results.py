@@ -10,7 +10,7 @@ from mesh.agent.workflow.step_positions import STEP
 from mesh.integrations.durable import units
 from mesh.integrations.durable.result_types import built, declared_types, survives
 from mesh.integrations.pydantic_ai import patches
-from mesh.patching import Function
+from mesh.packages.patching import Function
 
 RESULT_TYPE = "mesh_type"
 """The key in the record of a tool call for the name of its result's type."""

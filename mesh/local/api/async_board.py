@@ -13,6 +13,8 @@ from typing import Any, Generic, TypeVar
 
 from msgspec import UNSET, UnsetType
 
+from mesh.definitions.where import can_miss_text, missing_dollar
+from mesh.definitions.where import parse as parse_where
 from mesh.local.api.async_chain import AsyncChain
 from mesh.local.api.async_strong import AsyncStrongBoard
 from mesh.local.errors import Refused
@@ -58,8 +60,6 @@ from mesh.local.requests.board_requests import (
 )
 from mesh.local.requests.chains import post_asked
 from mesh.local.requests.embedding import Embedder, Vector, async_vector_of
-from mesh.where import can_miss_text, missing_dollar
-from mesh.where import parse as parse_where
 
 T = TypeVar("T")
 

@@ -7,11 +7,11 @@ from typing import Any
 
 import msgspec
 
+from mesh.definitions.quantities import size_text
 from mesh.local.api.async_blobs import AsyncBlobs
 from mesh.local.errors import Refused
 from mesh.local.requests.board_requests import BoardAsked
 from mesh.local.run_history import BLOBS_LIMIT, STEPS_LIMIT, VALUES_LIMIT, RunHistory, read_value
-from mesh.quantities import size_text
 
 READS = 5
 """How often a history is read from its start, if it changes between two pages."""

@@ -14,6 +14,8 @@ from typing import Any, Generic, TypeVar
 
 from msgspec import UNSET, UnsetType
 
+from mesh.definitions.where import can_miss_text, missing_dollar
+from mesh.definitions.where import parse as parse_where
 from mesh.local.errors import Refused
 from mesh.local.generated.chain import Chain
 from mesh.local.generated.strong import StrongBoard
@@ -59,8 +61,6 @@ from mesh.local.requests.board_requests import (
 )
 from mesh.local.requests.chains import post_asked
 from mesh.local.requests.embedding import Embedder, Vector, vector_of
-from mesh.where import can_miss_text, missing_dollar
-from mesh.where import parse as parse_where
 
 T = TypeVar("T")
 

@@ -5,11 +5,11 @@ from typing import Any, Generic, TypeVar
 
 import msgspec
 
-from mesh.limits import DEPTH_LIMIT, ITEMS_LIMIT, NotAValue, check_value
+from mesh.definitions.limits import DEPTH_LIMIT, ITEMS_LIMIT, NotAValue, check_value
+from mesh.definitions.quantities import size_text
 from mesh.local.errors import Refused
 from mesh.local.messages import MESSAGE_LIMIT, Ask, FromLocal, FromPeer, LocalMessage
 from mesh.local.messages import Refused as RefusedMessage
-from mesh.quantities import size_text
 
 LENGTH_BYTES = 4
 RECEIVE_BYTES = 96 * 1024

@@ -18,7 +18,7 @@ from typing import Any
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from mesh.local.errors import AFTER_REVOCATION, NoPeer
 
 MESH_FOLDER = ".mesh"

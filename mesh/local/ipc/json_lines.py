@@ -12,10 +12,10 @@ from typing import Any, Protocol
 
 import msgspec
 
+from mesh.definitions.quantities import size_text
 from mesh.local.ipc.codec import TOO_DEEP, ProtocolError, for_peer, pack, refusal_of
 from mesh.local.messages import MESSAGE_LIMIT, FromLocal, LocalMessage, Refused
 from mesh.local.values.json_values import json_bytes
-from mesh.quantities import size_text
 
 OPENING = b"{"
 MALFORMED = msgspec.Raw(b'{"malformed":true}')

@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from mesh.local.errors import NOT_RUNNING, SILENT, PeerFull
 from mesh.local.ipc.codec import ProtocolError, encode_arguments, for_local, pack
 from mesh.local.ipc.connecting import connected

@@ -5,7 +5,8 @@ from typing import Any
 
 import msgspec
 
-from mesh.limits import UNDECODABLE, NotAValue, check_value
+from mesh.definitions.limits import UNDECODABLE, NotAValue, check_value
+from mesh.definitions.quantities import size_text
 from mesh.local.errors import Refused, TaskFailed
 from mesh.local.ipc.codec import encode_value
 from mesh.local.messages import INPUT_LIMIT, SettledTask
@@ -13,7 +14,6 @@ from mesh.local.options import ReadValue
 from mesh.local.values.conversion import GIVEN
 from mesh.local.values.plain import Style, plain_of
 from mesh.local.values.repairs import holds_zones, without_zones
-from mesh.quantities import size_text
 
 SHOWN = Style(secrets="mask")
 """For what people read: logs, and what a question is about."""

@@ -8,7 +8,7 @@ replaced. It is reported once it has lasted for `CONFIRM_S`, and again only if i
 from collections import OrderedDict
 from collections.abc import Hashable, Iterable, Iterator
 
-from mesh.limits import VOTER_PRINCIPAL
+from mesh.definitions.limits import VOTER_PRINCIPAL
 from mesh.local.notices import failures, slots, stalls
 from mesh.local.notices.finding import Finding
 from mesh.local.notices.stranded import Ask, Queues

@@ -3,9 +3,9 @@
 import time
 from collections.abc import Iterator
 
+from mesh.definitions.topic_format import EXPIRED_ADVICE, is_stuck, missed_advice
 from mesh.local.notices.finding import Finding
 from mesh.local.requests.partition_status import Row
-from mesh.topic_format import EXPIRED_ADVICE, is_stuck, missed_advice
 
 MISSED_S = 24 * 3600
 """How long a missed entry is warned of."""

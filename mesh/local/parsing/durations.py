@@ -19,8 +19,8 @@ from datetime import timedelta
 from enum import Enum
 from typing import Any, TypeVar
 
+from mesh.definitions.quantities import exact_duration
 from mesh.local import changed_meanings
-from mesh.quantities import exact_duration
 
 Duration = float | timedelta | str
 """A length of time: a number of seconds, a `timedelta`, or a text such as ``"5m"``.

@@ -2,7 +2,7 @@
 
 import re
 
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 
 _UNITS: dict[str, int] = {"": 1, "B": 1} | {
     unit: base**power

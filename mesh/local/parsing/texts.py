@@ -14,8 +14,8 @@ import warnings
 from collections import Counter
 from typing import Any, BinaryIO
 
-from mesh.limits import LOCAL_MESSAGE_LIMIT
-from mesh.quantities import size_text
+from mesh.definitions.limits import LOCAL_MESSAGE_LIMIT
+from mesh.definitions.quantities import size_text
 
 TEXT_LIMIT = LOCAL_MESSAGE_LIMIT
 """Bytes of one text that somebody gives; what is longer fits no message."""

@@ -5,7 +5,7 @@ from typing import Any
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from mesh.local.options import typed
 from mesh.local.requests.partition_status import unheard
 from mesh.local.requests.task_search import MeshList

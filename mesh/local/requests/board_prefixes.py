@@ -10,9 +10,9 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from mesh.definitions.where import InvalidWhere, missing_dollar, parse, plain
 from mesh.local.errors import Refused
 from mesh.local.requests.board_requests import PAGE, BoardAsked, entry_of, page_asked
-from mesh.where import InvalidWhere, missing_dollar, parse, plain
 
 PROBES_VERSION = 10
 """The mesh version from which a workflow may have a step for a `Probe`."""

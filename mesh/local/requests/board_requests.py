@@ -10,7 +10,9 @@ from typing import Any, ClassVar, NamedTuple, TypeVar
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from mesh.limits import SOURCE_BYTES
+from mesh.definitions.limits import SOURCE_BYTES
+from mesh.definitions.where import parse as parse_where
+from mesh.definitions.where import plain as plain_where
 from mesh.local import changed_meanings
 from mesh.local.errors import Refused
 from mesh.local.ipc.value_encoding import SHARED, encode_plain, made_plain
@@ -22,8 +24,6 @@ from mesh.local.values.differences import Changed, Comparison
 from mesh.local.values.repairs import without_zones
 from mesh.local.verbs import may_repeat
 from mesh.local.verbs.data import ADDING_ACTIONS
-from mesh.where import parse as parse_where
-from mesh.where import plain as plain_where
 
 T = TypeVar("T")
 

@@ -75,7 +75,7 @@ def schedule_changes(
 
 def _checked(**timing: str) -> dict[str, Any]:
     """Returns `cron`, `zone`, `missed` and `overlap`, or some of them, once they are checked."""
-    from mesh.cron import next_after
+    from mesh.definitions.cron import next_after
 
     given = {name: typed(name, value, str) for name, value in timing.items()}
     next_after(given.get("cron", "@daily"), given.get("zone", "UTC"), 0)

@@ -4,11 +4,17 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
+from mesh.definitions.quantities import size_text
+from mesh.definitions.topic_format import (
+    BATCH_BYTES,
+    BATCH_EVENTS,
+    EVENT_BYTES,
+    LABEL_LIMIT,
+    NAME_PATTERN,
+)
 from mesh.local.errors import Refused
 from mesh.local.ipc.value_encoding import encode_inputs
 from mesh.local.options import typed
-from mesh.quantities import size_text
-from mesh.topic_format import BATCH_BYTES, BATCH_EVENTS, EVENT_BYTES, LABEL_LIMIT, NAME_PATTERN
 
 PASSING = ("Unavailable", "OutcomeUnknown", "Busy")
 """The refusals after which a publisher tries again with the same ids."""

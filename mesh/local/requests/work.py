@@ -5,7 +5,7 @@ from typing import Any
 
 import msgspec
 
-from mesh.limits import LEASE_LEAST_MS, LEASE_MOST_MS, TAKERS_LIMIT
+from mesh.definitions.limits import LEASE_LEAST_MS, LEASE_MOST_MS, TAKERS_LIMIT
 from mesh.local.options import milliseconds, typed
 from mesh.local.parsing.durations import Duration, checked_seconds, not_a_flag
 

@@ -9,7 +9,7 @@ from typing import Annotated, Any
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 
 MODEL, TOOL, NODE, AGENT, GRAPH = "model", "tool", "node", "agent", "graph"
 SCOPE_LIMIT = 12

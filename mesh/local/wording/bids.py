@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from mesh.quantities import usd_text
+from mesh.definitions.quantities import usd_text
 
 
 def bidder_of(bid: dict[str, Any]) -> str:

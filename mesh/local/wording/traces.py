@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Any
 
-from mesh.quantities import amounts_text, size_text, usd_text
+from mesh.definitions.quantities import amounts_text, size_text, usd_text
 
 Row = dict[str, Any]
 SOURCES = {

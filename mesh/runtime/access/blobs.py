@@ -15,7 +15,7 @@ from typing import Any
 import msgpack
 import msgspec
 
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 from mesh.runtime.access.requests import Caller, Request, Upload, busy
 from mesh.runtime.local_server.data.blobs import SWEEP_S, UPLOAD_IDLE_S
 from protocols.blobs.naming import HASH_BYTES

@@ -28,6 +28,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from mesh.definitions.quantities import size_text
 from mesh.local.ipc.codec import WITHDRAW, encode_value
 from mesh.local.messages import (
     Accepted,
@@ -44,7 +45,6 @@ from mesh.local.messages import (
 )
 from mesh.local.messages import Refused as RefusedMessage
 from mesh.local.verbs import WRITING
-from mesh.quantities import size_text
 from mesh.runtime.access import blobs, runs, verbs
 from mesh.runtime.access.requests import (
     Access,

@@ -3,10 +3,10 @@
 import msgspec
 from msgspec.structs import replace
 
+from mesh.definitions.quantities import size_text
 from mesh.local.grants import Grant
 from mesh.local.messages import INPUT_LIMIT, Submit
 from mesh.local.messages import Refused as RefusedMessage
-from mesh.quantities import size_text
 from mesh.runtime.access.requests import Request, forbidden, ungranted
 from mesh.runtime.access.scopes import prefix_of, scoped
 from protocols.errors import Refused

@@ -5,7 +5,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from mesh.limits import NotAValue, check_value
+from mesh.definitions.limits import NotAValue, check_value
+from mesh.definitions.topic_format import LABEL_LIMIT
 from mesh.local.ipc.codec import ARGUMENTS_DEPTH, WITHDRAW, encode_value
 from mesh.local.messages import Answer, Ask
 from mesh.local.verbs import VERBS, Sender, verbs_of
@@ -15,7 +16,6 @@ from mesh.runtime.access.scopes import scoped
 from mesh.runtime.access.submissions import require_voting_skill, require_writer
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.data.topics import Publish
-from mesh.topic_format import LABEL_LIMIT
 from protocols.errors import Refused
 from protocols.tasks.rows.tables import UNREADABLE
 

@@ -13,6 +13,7 @@ from typing import Any, Protocol
 import msgspec
 
 from mesh.agent.context.own_entry import source_for
+from mesh.definitions.topic_format import SeenEntry
 from mesh.local import messages as local
 from mesh.local.ipc.codec import WITHDRAW
 from mesh.local.verbs import Sender
@@ -26,7 +27,6 @@ from mesh.runtime.access.worker_rights import require_poster, restricted_call
 from mesh.runtime.local_server.tasks.outcomes import RETRY_S
 from mesh.runtime.local_server.token_link import ClientConnection, TokenLink
 from mesh.runtime.log import get_logger
-from mesh.topic_format import SeenEntry
 from protocols.blackboard.log.ops import Turn
 from protocols.errors import Refused
 from protocols.tasks.lifecycle.submission import KEY_LIMIT

@@ -17,8 +17,8 @@ import trio
 from mesh.core.peer import PeerCore
 from mesh.core.records import encode_entries
 from mesh.core.routing import BLOBS, BOARD, TASKS
+from mesh.definitions.quantities import size_text
 from mesh.local.requests.partition_status import named
-from mesh.quantities import size_text
 from mesh.runtime.backups.descriptions import (
     LEDGER,
     LENGTH_BYTES,

@@ -31,7 +31,7 @@ import msgspec
 from msgspec.structs import replace
 
 from mesh.core.peer import PeerCore
-from mesh.limits import VOTER_PRINCIPAL
+from mesh.definitions.limits import VOTER_PRINCIPAL
 from mesh.local.amounts import amounts_of
 from mesh.local.messages import Ask
 from mesh.local.verbs import CHAIN_REPORTS, VERBS

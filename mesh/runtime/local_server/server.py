@@ -19,7 +19,7 @@ from typing import Any, Protocol
 import msgspec
 import trio
 
-from mesh.limits import NotAValue, check_value
+from mesh.definitions.limits import NotAValue, check_value
 from mesh.local.ipc.codec import (
     ARGUMENTS_DEPTH,
     WITHDRAW,

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from mesh.storage.files import write_atomically
 from mesh.storage.folder import MeshFolder
 from mesh.storage.keys import load_key, load_peer_keys

@@ -46,7 +46,7 @@ from mesh.core.records import SetAside
 from mesh.core.restoring import restored_core
 from mesh.core.schemas import compile_schema
 from mesh.core.settings import CoreSettings
-from mesh.limits import BOARD_QUOTA
+from mesh.definitions.limits import BOARD_QUOTA
 from mesh.local.exit_statuses import NEEDS_REPAIR, RESTART
 from mesh.local.ipc.discovery import (
     DAMAGED_FILE,

@@ -17,11 +17,11 @@ from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
-from mesh.limits import BOARD_QUOTA
+from mesh.definitions.limits import BOARD_QUOTA
+from mesh.definitions.quantities import exact_duration, size_text
 from mesh.local.ipc.discovery import BY_OPTION, PeerEntry
 from mesh.local.notices.finding import Finding
 from mesh.local.parsing.durations import doubt_about
-from mesh.quantities import exact_duration, size_text
 from mesh.runtime.process.launcher import PROBE
 from mesh.runtime.process.serve_file import AS_UP, Serving
 from protocols.machine import MILLISECOND_NS

@@ -8,7 +8,7 @@ here by `access.worker_rights`, and for calls and requests by `access.worker_req
 import msgspec
 from msgspec.structs import replace
 
-from mesh.limits import DURATION_LIMIT_MS
+from mesh.definitions.limits import DURATION_LIMIT_MS
 from mesh.local import messages as local
 from mesh.local.grants import Grant
 from mesh.local.ipc.codec import WITHDRAW

@@ -17,10 +17,10 @@ from pathlib import Path
 
 import msgspec
 
+from mesh.definitions.quantities import size_text
 from mesh.local.ipc.codec import LENGTH_BYTES, RECEIVE_BYTES, ProtocolError, pack
 from mesh.local.messages import MESSAGE_LIMIT, Ended, Goodbye, Health, JobEnd, Register, Return
 from mesh.local.workers.worker_command import INHERITED
-from mesh.quantities import size_text
 from mesh.runtime.remote.clock import now
 from mesh.runtime.remote.session import KEPT_BYTES, Header, Session
 from mesh.runtime.workers.forked_worker import command, fork_connected

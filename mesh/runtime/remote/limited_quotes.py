@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from mesh.local.messages import LocalJob
 from mesh.local.values.sensitive import Marks
 from protocols.errors import Refused

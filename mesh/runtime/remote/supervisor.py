@@ -39,7 +39,7 @@ from typing import Any, Protocol
 
 import zmq
 
-from mesh.limits import OUTAGE_S
+from mesh.definitions.limits import OUTAGE_S
 from mesh.local.ipc.codec import ProtocolError, pack
 from mesh.local.messages import Ping
 from mesh.local.workers.worker_command import EXIT_BAD_AGENT

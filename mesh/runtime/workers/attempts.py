@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 import trio
 
-from mesh.limits import (
+from mesh.definitions.limits import (
     DEFERRED_BYTES,
     DURATION_LIMIT_MS,
     VOTER_PRINCIPAL,
@@ -23,6 +23,7 @@ from mesh.limits import (
     NotAValue,
     check_value,
 )
+from mesh.definitions.quantities import size_text
 from mesh.local.messages import (
     HISTORY_VERSION,
     NIL,
@@ -36,7 +37,6 @@ from mesh.local.messages import (
     SkillDeclaration,
     WorkflowProgress,
 )
-from mesh.quantities import size_text
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.connection import LocalConnection
 from mesh.runtime.workers.worker_process import WorkerProcess

@@ -15,6 +15,7 @@ from zlib import crc32
 
 import msgspec
 
+from mesh.definitions.selection import selection_in
 from mesh.local.messages import Health, LocalJob, Price, Register, SkillDeclaration
 from mesh.local.values.schema_keywords import is_same_type
 from mesh.runtime.workers.agent_reports import PRICES_LIMIT, REASON_LIMIT, valid_s
@@ -29,7 +30,6 @@ from mesh.runtime.workers.hosted_skills import (
     quote_terms,
     refuse_clash,
 )
-from mesh.selection import selection_in
 from protocols.auction.commands import PricedSlots, SetGroupPrices, priced_slots
 from protocols.errors import Refused
 from protocols.gossip.messages import LISTINGS

@@ -18,13 +18,13 @@ from zlib import crc32
 import msgspec
 
 from mesh.core.schemas import compile_schema
-from mesh.limits import TooMuchWork
+from mesh.definitions.limits import TooMuchWork
+from mesh.definitions.quantities import size_text
+from mesh.definitions.selection import selection_in
 from mesh.local.messages import SkillDeclaration
 from mesh.local.values.schema_keywords import without_descriptions
 from mesh.local.workers.checkpointer_skills import as_hosted
-from mesh.quantities import size_text
 from mesh.runtime.workers.worker_process import WorkerProcess
-from mesh.selection import selection_in
 from protocols.gossip.listings import excess_of, fits_record, without_agents
 from protocols.gossip.messages import LABEL_LIMIT, LABELS_PER_PEER_LIMIT, RECORD_SKILLS_LIMIT
 from protocols.hosting import HostingLimit

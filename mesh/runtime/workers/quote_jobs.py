@@ -8,11 +8,11 @@ from typing import Any
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
+from mesh.definitions.sensitive_spans import WHOLE
 from mesh.local.messages import JobEnd, LocalJob, Log, Run, Stop
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.workers.attempts import WorkerLink, log_event
-from mesh.sensitive_spans import WHOLE
 from protocols.quotes import REASON_LIMIT, agent_of
 from protocols.signals import CategoryField, ShareField
 from protocols.tasks.commands import QuoteGiven

@@ -11,9 +11,9 @@ from typing import Literal
 import trio
 
 from mesh.agent.process import interpreter
+from mesh.definitions.quantities import size_text
 from mesh.local.workers.agent_files import resolved_target, split_target
 from mesh.local.workers.worker_command import EXIT_BAD_AGENT
-from mesh.quantities import size_text
 from mesh.runtime.log import get_logger
 from mesh.runtime.process_table import ps
 from mesh.runtime.ticks import next_tick

@@ -9,7 +9,7 @@ import shutil
 import sqlite3
 from pathlib import Path
 
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 from mesh.storage.database import Database, FileKind
 from mesh.storage.errors import StorageFailed
 from mesh.storage.schema import version_of

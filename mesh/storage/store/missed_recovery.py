@@ -13,7 +13,7 @@ from collections.abc import Container
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from mesh.storage.files import remove_durably, write_atomically
 from mesh.storage.folder import PEERS, MeshFolder, PeerFolder
 from mesh.storage.keys import load_peer_keys

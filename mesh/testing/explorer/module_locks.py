@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 
 from mesh.agent.current import current_context
-from mesh.patching import Function
+from mesh.packages.patching import Function
 from mesh.testing.explorer.seeded import set_on_class
 from mesh.testing.users_code import is_users_frame
 from simulations.executor.context import POLL_S, VirtualContext, block_thread

@@ -14,7 +14,7 @@ from functools import cache, partial
 from typing import Any
 
 from mesh.agent.current import current_context
-from mesh.patching import Function, Library, Patch
+from mesh.packages.patching import Function, Library, Patch
 from mesh.testing.users_code import first_line
 from simulations.executor.context import VirtualContext, block_thread
 from simulations.executor.foreign_awaits import RefusingLoop

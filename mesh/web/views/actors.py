@@ -3,8 +3,8 @@
 import time
 from typing import Any
 
+from mesh.definitions.quantities import exact_duration, size_text
 from mesh.local.errors import Refused
-from mesh.quantities import exact_duration, size_text
 from mesh.web.forms import confirm
 from mesh.web.viewer import Viewer
 from mesh.web.views.runs import COLUMNS as RUN_COLUMNS

@@ -5,8 +5,8 @@ from typing import Any
 
 from nicegui import ui
 
+from mesh.definitions.quantities import exact_duration, usd_text
 from mesh.local.values.step_summaries import MODEL
-from mesh.quantities import exact_duration, usd_text
 from mesh.web.timeline import FAILED, GROUP, WAITING, WORKING, Axis, Lane
 from mesh.web.widgets import Row, Rows, Table, asset, badge, box, button, card, text, tone_of
 from mesh.web.wording import counted, duration

@@ -2,9 +2,9 @@
 
 from collections.abc import Sequence
 
+from mesh.definitions.quantities import usd_text
 from mesh.local.values.chat_messages import Message
 from mesh.local.values.step_summaries import MODEL, NODE
-from mesh.quantities import usd_text
 from mesh.telemetry.operations import WITHHELD, Operation, spelt_out, tokens_of
 from mesh.web.conversation import Conversation
 from mesh.web.widgets import Cell, badge, box, button, text

@@ -3,7 +3,7 @@
 from typing import Any
 from urllib.parse import urlencode
 
-from mesh.topic_format import waits_in_words
+from mesh.definitions.topic_format import waits_in_words
 from mesh.web.viewer import Viewer
 from mesh.web.widgets import Pager, Row, Table, badge, box, text
 from mesh.web.wording import counted, line

@@ -7,9 +7,9 @@ from contextlib import suppress
 from typing import Any
 from urllib.parse import urlencode
 
-from mesh.limits import DRAWN_MARK
+from mesh.definitions.limits import DRAWN_MARK
+from mesh.definitions.quantities import unpriced_text
 from mesh.local.errors import Refused
-from mesh.quantities import unpriced_text
 from mesh.telemetry.costs import DEPTH_LIMIT
 from mesh.telemetry.run_events import LOG_LIMIT, RunEvents
 from mesh.web.callers import sees_everything

@@ -7,7 +7,7 @@ from urllib.parse import urlencode
 
 from nicegui import ui
 
-from mesh.quantities import usd_text
+from mesh.definitions.quantities import usd_text
 from mesh.telemetry.swarm_map import Node, SwarmMap
 from mesh.telemetry.swarm_reader import SwarmReader
 from mesh.web.map_picture import (

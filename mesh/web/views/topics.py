@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from mesh.quantities import exact_duration, size_text
+from mesh.definitions.quantities import exact_duration, size_text
 from mesh.web.viewer import Viewer
 from mesh.web.widgets import Pager, Row, Table, badge, box, text
 from mesh.web.wording import counted, line

@@ -17,7 +17,7 @@ from typing import Annotated, NamedTuple
 
 import msgspec
 
-from mesh.limits import CAUSE_BYTES, SOURCE_BYTES, NotAValue, check_value, is_whole
+from mesh.definitions.limits import CAUSE_BYTES, SOURCE_BYTES, NotAValue, check_value, is_whole
 from protocols.blackboard.keys import (
     EMBEDDING_BYTES_LIMIT,
     FIELD_BYTES_LIMIT,

@@ -16,8 +16,8 @@ from typing import Annotated, Any
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
-from mesh.where import path_of
+from mesh.definitions.limits import UNDECODABLE
+from mesh.definitions.where import path_of
 from protocols.blackboard.keys import TYPES
 from protocols.blackboard.values.pheromones import HALF_LIFE_LIMIT_MS
 from protocols.blackboard.values.replica import POLICIES_PREFIX, Replica, Shown

@@ -27,7 +27,7 @@ from itertools import islice, product
 
 import msgspec
 
-from mesh.limits import STORES_PREFIX
+from mesh.definitions.limits import STORES_PREFIX
 from protocols.blackboard.keys import COUNTER, LOG, PHEROMONE
 from protocols.blackboard.log.ops import PUT, EncodedOp, Op, cause_of, names
 from protocols.blackboard.storage.cells import cell_name

@@ -8,8 +8,8 @@ writer: an op of one holds all that its writer added so far, and supersedes the 
 import msgspec
 from msgspec.structs import asdict, replace
 
-from mesh import limits
-from mesh.quantities import size_text
+from mesh.definitions import limits
+from mesh.definitions.quantities import size_text
 from protocols.blackboard.commands import Edit, Once
 from protocols.blackboard.keys import (
     COUNTER,

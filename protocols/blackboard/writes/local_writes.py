@@ -25,7 +25,7 @@ from collections.abc import Callable, Collection
 from contextlib import suppress
 from itertools import islice
 
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 from protocols.blackboard import records
 from protocols.blackboard.commands import Edit, Once, WriteBoard
 from protocols.blackboard.events import BoardWritten, GenerationBegun

@@ -8,7 +8,7 @@ short of space or behind, and anti-entropy brings them later. Until then, the co
 the mesh's own keys, such as offers and claims. A write that adds nothing always has room.
 """
 
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 from protocols.blackboard.events import DISK_BEHIND, NO_ROOM
 from protocols.blackboard.log.ops import EncodedOp
 from protocols.blackboard.parameters import BoardParameters

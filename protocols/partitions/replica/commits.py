@@ -12,7 +12,7 @@ from collections import deque
 
 import msgspec
 
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Instant
 from protocols.partitions.commands import Commit

@@ -9,7 +9,7 @@ from collections import deque
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from protocols.machine import MILLISECOND_NS, NEVER, Instant
 from protocols.partitions.membership.placement import leader_order
 from protocols.partitions.messages import (

@@ -10,7 +10,7 @@ from collections.abc import Set as AbstractSet
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from protocols.errors import StorageCorrupt
 from protocols.partitions.membership.lost_majority import Condition
 from protocols.partitions.replica.inspection import Inspection

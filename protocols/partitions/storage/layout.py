@@ -9,7 +9,7 @@ from typing import Annotated, TypeVar
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from protocols.errors import StorageCorrupt
 from protocols.partitions.parameters import PARTITIONS_LIMIT
 from protocols.partitions.routes import Generation

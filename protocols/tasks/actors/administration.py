@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from mesh.limits import SENSITIVE_PREFIX
+from mesh.definitions.limits import SENSITIVE_PREFIX
 from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.tasks.actors.cleaning import Cleaning

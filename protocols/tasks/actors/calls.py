@@ -47,7 +47,7 @@ from typing import Protocol
 import msgspec
 from msgspec.structs import replace
 
-from mesh.extra_costs import Extras
+from mesh.definitions.extra_costs import Extras
 from protocols.machine import SECOND_NS, Now
 from protocols.sources import handed_by
 from protocols.tasks.actors.channels import Channels

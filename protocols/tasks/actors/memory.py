@@ -12,8 +12,8 @@ from collections.abc import Iterable
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
-from mesh.quantities import size_text
+from mesh.definitions.limits import UNDECODABLE
+from mesh.definitions.quantities import size_text
 from protocols.errors import Refused
 from protocols.tasks.messages import NIL, MemoryOperation
 from protocols.tasks.rows.actor_rows import Actor, ActorRows, memory_prefix

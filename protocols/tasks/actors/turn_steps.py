@@ -12,7 +12,7 @@ from typing import Annotated
 import msgspec
 from msgspec.structs import replace
 
-from mesh.limits import DEFERRED_STEPS, SENSITIVE_PREFIX
+from mesh.definitions.limits import DEFERRED_STEPS, SENSITIVE_PREFIX
 from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.tasks.actors.mailboxes import Mailboxes, acquired, turn_in

@@ -39,8 +39,8 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-from mesh.limits import PERMITS_PREFIX
-from mesh.topic_format import BOARD_TOPIC
+from mesh.definitions.limits import PERMITS_PREFIX
+from mesh.definitions.topic_format import BOARD_TOPIC
 from protocols.machine import Now
 from protocols.tasks.actors.channels import Channels
 from protocols.tasks.causes import chains_in

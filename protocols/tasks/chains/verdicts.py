@@ -21,7 +21,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from mesh.written_parts import joined_parts
+from mesh.definitions.written_parts import joined_parts
 from protocols.board_vectors import joined
 from protocols.tasks import chain_messages as states
 from protocols.tasks.bounds import total

@@ -22,7 +22,7 @@ Invariants:
 from hashlib import blake2b
 from typing import NamedTuple
 
-from mesh.limits import BUDGETS_PREFIX, PERMITS_PREFIX, RATES_PREFIX, REGISTER_PREFIXES
+from mesh.definitions.limits import BUDGETS_PREFIX, PERMITS_PREFIX, RATES_PREFIX, REGISTER_PREFIXES
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.bounds import CHAIN_ACCOUNTS, Amount
 from protocols.tasks.context import LeaderContext

@@ -6,7 +6,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from mesh.limits import ACTOR_KEY_BYTES
+from mesh.definitions.limits import ACTOR_KEY_BYTES
 from protocols.errors import Refused
 from protocols.tasks.bounds import UNBOUND, ActorTerms, Address, Turn
 from protocols.tasks.ids import HINT_LENGTH, HINTS_REMEMBERED, Ids, keyed_id, with_hint

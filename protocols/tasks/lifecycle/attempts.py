@@ -24,8 +24,8 @@ from zlib import crc32
 
 import msgspec
 
-from mesh.extra_costs import Extras
-from mesh.limits import WRITTEN_LIMIT
+from mesh.definitions.extra_costs import Extras
+from mesh.definitions.limits import WRITTEN_LIMIT
 from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.quotes import PINNED, QUOTED

@@ -33,7 +33,7 @@ has used up its retries. Under standing prices it does not open a circuit breake
 
 from collections.abc import Iterator
 
-from mesh.limits import USD
+from mesh.definitions.limits import USD
 from protocols.machine import Now
 from protocols.tasks.awards import Claim, claim_of
 from protocols.tasks.bounds import Amounts

@@ -63,7 +63,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from mesh.limits import DECLINED, NO_RETRY
+from mesh.definitions.limits import DECLINED, NO_RETRY
 from protocols.tasks.awards import BEGUN_ELSEWHERE, RULED_OUT, decoded_award
 from protocols.tasks.messages import ASK, BEGIN, CALL, DONE, NIL, NOTE, OPEN, RECEIVE, SPENT, UNDO
 from protocols.tasks.placement.ranking import TOO_DEAR, cost_of

@@ -35,7 +35,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from mesh.limits import DURATION_LIMIT_MS, OUTAGE_LINE, VOTER_PRINCIPAL
+from mesh.definitions.limits import DURATION_LIMIT_MS, OUTAGE_LINE, VOTER_PRINCIPAL
 from protocols.board_vectors import Lapse, extended
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.quotes import QUOTED

@@ -23,7 +23,7 @@ there. An attempt that is adopted again does not count as a loss.
 
 from collections.abc import Callable
 
-from mesh.limits import OUTAGE_S
+from mesh.definitions.limits import OUTAGE_S
 from protocols.machine import SECOND_NS, Now
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.lifecycle.outcomes import Outcomes

@@ -24,7 +24,7 @@ retries are used up, a task is `dead`, or `failed` if it allowed none.
 
 import random
 
-from mesh.limits import DURATION_LIMIT_MS
+from mesh.definitions.limits import DURATION_LIMIT_MS
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.messages import Outage
 from protocols.tasks.parameters import UNDO_RETRIES, TaskParameters

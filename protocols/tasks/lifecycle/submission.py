@@ -11,7 +11,7 @@ from operator import attrgetter
 
 import msgspec
 
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 from protocols import sources
 from protocols.board_vectors import extended
 from protocols.errors import Refused

@@ -30,7 +30,7 @@ from operator import eq
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.tasks.context import LeaderContext

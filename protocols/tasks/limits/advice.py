@@ -1,6 +1,6 @@
 """Says how work can go on once a budget is used up, which depends on whose budget it is."""
 
-from mesh.limits import VOTER_PRINCIPAL
+from mesh.definitions.limits import VOTER_PRINCIPAL
 from protocols.tasks.bounds import CALLS, VOTE_ACCOUNTS, Budget, Shortage
 from protocols.tasks.causes import is_shared, owner_in
 from protocols.tasks.state.task import Task

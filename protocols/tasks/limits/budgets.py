@@ -44,7 +44,7 @@ from operator import neg, sub
 import msgspec
 from msgspec.structs import replace
 
-from mesh.limits import AMOUNT_LIMIT, BUDGETS_PREFIX, USD
+from mesh.definitions.limits import AMOUNT_LIMIT, BUDGETS_PREFIX, USD
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.actors.calls import OUT_OF_REACH, ActorCalls

@@ -1,4 +1,4 @@
-"""Bills an attempt's extras (`mesh/extra_costs.py`), and warns of a budget that they have passed.
+"""Bills an attempt's extras (`extra_costs.py`), and warns of a budget that they have passed.
 
 Extras never touch a tab or a register, so they cannot refuse or stop any work. An attempt sends
 their running totals with each report and with its end, and a turn sends them to the stand-in that
@@ -7,8 +7,8 @@ pays. The account keeps the last totals, so a repeated or a late message counts 
 
 from operator import sub
 
-from mesh.extra_costs import NO_EXTRAS, Extras, with_counts
-from mesh.limits import AMOUNT_LIMIT, BUDGETS_PREFIX, USD
+from mesh.definitions.extra_costs import NO_EXTRAS, Extras, with_counts
+from mesh.definitions.limits import AMOUNT_LIMIT, BUDGETS_PREFIX, USD
 from protocols.machine import Now
 from protocols.tasks.bounds import CALLS, EXTRAS, NOTHING, Budget, in_words
 from protocols.tasks.context import LeaderContext

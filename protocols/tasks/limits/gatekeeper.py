@@ -16,7 +16,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from mesh.limits import VOTER_PRINCIPAL
+from mesh.definitions.limits import VOTER_PRINCIPAL
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.quotes import MARKET_FORMAT
 from protocols.sources import handed_by

@@ -27,7 +27,7 @@ Extras (`extras.py`) are the opposite: they are in every sum, and limits subtrac
 
 from operator import neg
 
-from mesh.extra_costs import Extras
+from mesh.definitions.extra_costs import Extras
 from protocols.tasks.bounds import LEDGER, NOTHING, Amounts, Draws, minus, plus
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.placement.gate import Gate

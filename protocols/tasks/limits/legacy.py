@@ -16,7 +16,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from mesh.limits import AMOUNT_LIMIT
+from mesh.definitions.limits import AMOUNT_LIMIT
 from protocols.tasks.bounds import (
     NOTHING,
     UNLIMITED,

@@ -31,7 +31,7 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from mesh.limits import CONCURRENCY_LIMIT, PERMITS_PREFIX
+from mesh.definitions.limits import CONCURRENCY_LIMIT, PERMITS_PREFIX
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.bounds import Permit
 from protocols.tasks.context import LeaderContext

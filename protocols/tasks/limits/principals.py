@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from mesh.limits import AMOUNT_LIMIT, BUDGETS_PREFIX
+from mesh.definitions.limits import AMOUNT_LIMIT, BUDGETS_PREFIX
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.bounds import (
     CHAIN_ACCOUNTS,

@@ -24,7 +24,7 @@ from typing import Annotated, NamedTuple
 
 import msgspec
 
-from mesh.limits import RATES_PREFIX
+from mesh.definitions.limits import RATES_PREFIX
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS
 from protocols.signals import AGEING

@@ -4,7 +4,7 @@ from hashlib import blake2b
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from protocols.tasks.bounds import SkillTerms
 from protocols.tasks.fingerprints import digest_of_value
 from protocols.tasks.skills.catalogue import Catalogue

@@ -12,7 +12,7 @@ would stop the rest of the run during every vote, even a free one.
 
 from msgspec.structs import replace
 
-from mesh.limits import BUDGETS_PREFIX
+from mesh.definitions.limits import BUDGETS_PREFIX
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.bounds import RUN_ACCOUNTS, Amounts, Budget, plus
 from protocols.tasks.context import LeaderContext

@@ -17,7 +17,7 @@ what voters report, so a vote replicates no voter.
 from hashlib import blake2b
 from operator import sub
 
-from mesh.extra_costs import NO_EXTRAS, Extras, with_counts
+from mesh.definitions.extra_costs import NO_EXTRAS, Extras, with_counts
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.bounds import CALLS, NOTHING, Amounts, minus, plus
 from protocols.tasks.context import LeaderContext

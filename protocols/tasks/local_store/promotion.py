@@ -27,7 +27,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from mesh.limits import VOTER_PRINCIPAL
+from mesh.definitions.limits import VOTER_PRINCIPAL
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.ids import HINT_LENGTH, LOCAL, was_drawn_for_local_store

@@ -12,8 +12,8 @@ from itertools import islice
 import msgspec
 from msgspec.structs import replace
 
-from mesh.limits import TAGS_LIMIT, merged_tags
-from mesh.quantities import size_text
+from mesh.definitions.limits import TAGS_LIMIT, merged_tags
+from mesh.definitions.quantities import size_text
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.bounds import UNBOUND, Terms

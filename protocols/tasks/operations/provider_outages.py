@@ -31,7 +31,7 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from mesh.limits import STALE_MARK
+from mesh.definitions.limits import STALE_MARK
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.lifecycle.outcomes import Outcomes

@@ -12,7 +12,7 @@ from contextlib import suppress
 
 import msgspec
 
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 from protocols.credentials import CredentialRefused
 from protocols.errors import Malformed, Refused
 from protocols.identity import Keyring, text_id

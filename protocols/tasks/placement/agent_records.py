@@ -17,7 +17,7 @@ from zlib import crc32
 
 import msgspec
 
-from mesh.limits import CATEGORY_LIMIT, RECORDS_PREFIX, UNDECODABLE
+from mesh.definitions.limits import CATEGORY_LIMIT, RECORDS_PREFIX, UNDECODABLE
 from protocols.board_view import BoardView
 from protocols.identity import text_id
 from protocols.machine import MILLISECOND_NS, NEVER, SECOND_NS, Now

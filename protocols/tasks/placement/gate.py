@@ -15,7 +15,7 @@ from typing import Any
 
 import msgspec
 
-from mesh.limits import VOTER_PRINCIPAL
+from mesh.definitions.limits import VOTER_PRINCIPAL
 from protocols.machine import Now
 from protocols.tasks.bounds import SCOPED_LIMITS, UNUSED, SkillTerms
 from protocols.tasks.context import LeaderContext

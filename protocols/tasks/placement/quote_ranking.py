@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from mesh.limits import USD
+from mesh.definitions.limits import USD
 from protocols.machine import Now
 from protocols.quotes import Load, Quote, is_same_agent
 from protocols.tasks.awards import BEGUN_ELSEWHERE, WON, ScoredBid

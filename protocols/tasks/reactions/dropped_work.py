@@ -14,8 +14,8 @@ changes, and a new leader finds them again in its scan.
 
 from collections.abc import Iterable
 
-from mesh.selection import EntryRule
-from mesh.topic_format import EXPIRED_ADVICE, YIELDED_ADVICE, missed_advice
+from mesh.definitions.selection import EntryRule
+from mesh.definitions.topic_format import EXPIRED_ADVICE, YIELDED_ADVICE, missed_advice
 from protocols.board_view import KeyVersion
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.bounds import REACTION_HISTORY

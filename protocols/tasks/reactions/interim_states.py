@@ -14,8 +14,8 @@ from hashlib import blake2b
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
-from mesh.where import Where, conditions_in, field_at, matches
+from mesh.definitions.limits import UNDECODABLE
+from mesh.definitions.where import Where, conditions_in, field_at, matches
 from protocols.board_view import KeyVersion
 from protocols.tasks.reactions.key_state import KeyState, Maker, Run
 

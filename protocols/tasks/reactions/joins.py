@@ -11,9 +11,9 @@ from typing import Annotated
 import msgspec
 from msgspec.structs import replace
 
-from mesh.limits import NotAValue, check_value
-from mesh.quantities import size_text
-from mesh.topic_format import PARTS_BYTES, PARTS_LIMIT, EventKey, Name
+from mesh.definitions.limits import NotAValue, check_value
+from mesh.definitions.quantities import size_text
+from mesh.definitions.topic_format import PARTS_BYTES, PARTS_LIMIT, EventKey, Name
 from protocols.board_vectors import extended, joined
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now

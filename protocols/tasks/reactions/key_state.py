@@ -52,8 +52,8 @@ from math import ceil, log2
 import msgspec
 from msgspec.structs import replace
 
-from mesh.limits import LATEST_MS, UNDECODABLE
-from mesh.where import Where, matches
+from mesh.definitions.limits import LATEST_MS, UNDECODABLE
+from mesh.definitions.where import Where, matches
 from protocols.board_view import Extent, KeyVersion
 from protocols.tasks.bounds import ReactionTerms
 from protocols.tasks.causes import Link, chains_in, decode_cause, is_echo

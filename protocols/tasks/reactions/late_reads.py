@@ -38,7 +38,7 @@ from typing import Protocol
 import msgspec
 from msgspec.structs import replace
 
-from mesh.topic_format import Basis, BoardChange, TopicEvent
+from mesh.definitions.topic_format import Basis, BoardChange, TopicEvent
 from protocols.board_vectors import extended, joined
 from protocols.board_view import (
     BoardView,

@@ -17,7 +17,7 @@ it would ignore them and handle every entry.
 
 from collections.abc import Container, Mapping, Sequence
 
-from mesh.selection import common_prefix, unknown_rename
+from mesh.definitions.selection import common_prefix, unknown_rename
 from protocols.tasks.bounds import ReactionTerms
 from protocols.tasks.reactions.share import Share
 

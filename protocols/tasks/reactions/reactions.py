@@ -28,7 +28,7 @@ from functools import partial
 import msgspec
 from msgspec.structs import replace
 
-from mesh.topic_format import BOARD_TOPIC, PAUSED, BoardChange, TopicEvent
+from mesh.definitions.topic_format import BOARD_TOPIC, PAUSED, BoardChange, TopicEvent
 from protocols.board_view import BoardView, Extent, KeyVersion
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.bounds import (

@@ -5,8 +5,8 @@ from typing import Annotated
 import msgspec
 from msgspec.structs import replace
 
-from mesh.selection import undeclared_rename
-from mesh.topic_format import Count, EventKey, Name
+from mesh.definitions.selection import undeclared_rename
+from mesh.definitions.topic_format import Count, EventKey, Name
 from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.signals import VECTOR_BYTES_LIMIT

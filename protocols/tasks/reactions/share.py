@@ -35,10 +35,10 @@ from typing import Literal
 import msgspec
 from msgspec.structs import astuple, replace
 
-from mesh.quantities import exact_duration
-from mesh.selection import EntryRule
-from mesh.topic_format import parts_in_words
-from mesh.where import parse, with_decimal_ranges, with_decimals
+from mesh.definitions.quantities import exact_duration
+from mesh.definitions.selection import EntryRule
+from mesh.definitions.topic_format import parts_in_words
+from mesh.definitions.where import parse, with_decimal_ranges, with_decimals
 from protocols.board_view import BoardView, Extent, KeyVersion
 from protocols.tasks.bounds import KEPT_STATES, ReactionTerms
 from protocols.tasks.causes import without_seen

@@ -23,7 +23,7 @@ Invariants:
 import msgspec
 from msgspec.structs import replace
 
-from mesh.where import Where
+from mesh.definitions.where import Where
 from protocols.board_view import KeyVersion
 from protocols.tasks.bounds import ReactionTerms
 from protocols.tasks.reactions.key_state import KeyState, Run, Wait, passes

@@ -7,7 +7,7 @@ Invariants:
     request-ends-once: a request to a leader is answered once, and then nothing of it is left here.
 """
 
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.commands import AskLeader

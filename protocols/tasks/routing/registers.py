@@ -20,7 +20,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from mesh.limits import BUDGETS_PREFIX
+from mesh.definitions.limits import BUDGETS_PREFIX
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.bounds import RUN_ACCOUNTS
 from protocols.tasks.commands import SwapRegister

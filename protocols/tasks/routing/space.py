@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 from protocols.errors import Refused
 from protocols.signals import PartitionRouted, SpaceReported
 

@@ -11,7 +11,7 @@ from operator import sub
 
 import msgspec
 
-from mesh.extra_costs import Unpriced, counts_since, with_counts
+from mesh.definitions.extra_costs import Unpriced, counts_since, with_counts
 from protocols.tasks.bounds import NOTHING, Amounts, Bills, plus
 from protocols.tasks.chain_messages import Digest
 from protocols.tasks.routing.registers import decoded

@@ -23,9 +23,9 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from mesh.extra_costs import Unpriced
-from mesh.topic_format import parts_in_words
-from mesh.written_parts import joined_parts
+from mesh.definitions.extra_costs import Unpriced
+from mesh.definitions.topic_format import parts_in_words
+from mesh.definitions.written_parts import joined_parts
 from protocols.board_vectors import joined
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.bounds import NOTHING, Amounts

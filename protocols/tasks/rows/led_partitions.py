@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 
-from mesh.limits import LISTED_WRITES_LIMIT
+from mesh.definitions.limits import LISTED_WRITES_LIMIT
 from protocols.errors import Refused, StorageCorrupt
 from protocols.machine import Now
 from protocols.signals import DamageMet

@@ -26,7 +26,7 @@ from collections.abc import Iterable, Iterator, Mapping
 import msgspec
 from msgspec.structs import replace
 
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from protocols.signals import RowChanges
 from protocols.tasks.messages import NIL
 from protocols.tasks.records import StepSnapshot, TaskSnapshot

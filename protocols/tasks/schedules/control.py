@@ -10,8 +10,8 @@ import hashlib
 
 import msgspec
 
-from mesh.cron import next_after
-from mesh.quantities import size_text
+from mesh.definitions.cron import next_after
+from mesh.definitions.quantities import size_text
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS, Now
 from protocols.tasks.bounds import (

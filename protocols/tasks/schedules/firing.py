@@ -16,8 +16,8 @@ from typing import Any
 
 import msgspec
 
-from mesh.cron import next_after
-from mesh.limits import SCHEDULES_PREFIX
+from mesh.definitions.cron import next_after
+from mesh.definitions.limits import SCHEDULES_PREFIX
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS, Now
 from protocols.majority_clock import DOUBT_NS

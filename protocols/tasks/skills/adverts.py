@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from mesh.limits import QUOTE_INPUTS_LIMIT
+from mesh.definitions.limits import QUOTE_INPUTS_LIMIT
 from protocols.quotes import agent_of, is_own, labels_of
 from protocols.signals import AgentAdvert, Labels, QuoteTerms, SkillAdvert
 from protocols.tasks.commands import HostSkills

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from mesh.selection import Selection, selection_in
+from mesh.definitions.selection import Selection, selection_in
 from protocols.tasks.bounds import ReactionTerms, SubscriptionTerms
 from protocols.tasks.skill_specs import KnownSkill
 

@@ -7,7 +7,7 @@ import re
 
 import msgspec
 
-from mesh.sensitive_spans import values_at
+from mesh.definitions.sensitive_spans import values_at
 from protocols.tasks.skills.catalogue import Catalogue
 
 SENSITIVE = re.compile(rb'"sensitive"\s*:\s*true')

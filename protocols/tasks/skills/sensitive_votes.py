@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from protocols.tasks.messages import MARKED_SCHEMA_LIMIT, NIL
 from protocols.tasks.skills.sensitive_schemas import ALL_MARKED
 

@@ -1,7 +1,7 @@
 """Who pays for a task, and what its own line in the ledger is. See docs/design/tasks.md."""
 
-from mesh.extra_costs import Unpriced, with_counts
-from mesh.limits import VOTER_PRINCIPAL
+from mesh.definitions.extra_costs import Unpriced, with_counts
+from mesh.definitions.limits import VOTER_PRINCIPAL
 from protocols.tasks.bounds import NOTHING, UNBOUND, Account, Amounts, Bills, LedgerLine, plus
 from protocols.tasks.causes import origin_in
 from protocols.tasks.options import Envelope

@@ -21,7 +21,7 @@ the limit is exact only to a hundredth for each peer.
 from collections import OrderedDict
 from typing import NamedTuple
 
-from mesh.limits import AMOUNT_LIMIT
+from mesh.definitions.limits import AMOUNT_LIMIT
 from protocols.machine import SECOND_NS
 from protocols.tasks.bounds import CALLS, UNBOUND, Budget
 from protocols.tasks.causes import decode_cause

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from mesh.limits import REQUEST_FINGERPRINT, STALE_LABEL, UNDECODABLE
+from mesh.definitions.limits import REQUEST_FINGERPRINT, STALE_LABEL, UNDECODABLE
 from protocols.tasks.messages import ASK, NIL, NOTE, REST, SLEEP, UNDO
 from protocols.tasks.records import StepSnapshot
 from protocols.tasks.state.steps import Steps

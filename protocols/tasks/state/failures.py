@@ -7,7 +7,7 @@ cause is stored with each attempt and each step.
 import re
 from collections.abc import Iterator
 
-from mesh.limits import NO_ANSWER_LINE, OUTAGE_LINE, REFUSAL_LINE
+from mesh.definitions.limits import NO_ANSWER_LINE, OUTAGE_LINE, REFUSAL_LINE
 from protocols.tasks.awards import decoded_award
 from protocols.tasks.messages import ANEW, SPENT
 from protocols.tasks.state.task import RETRIED_STATUSES, Attempt, Task

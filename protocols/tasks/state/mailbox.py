@@ -11,8 +11,8 @@ from collections.abc import Collection
 import msgspec
 from msgspec.structs import replace
 
-from mesh.limits import CLOSING_BYTES, RECEIPT_MESSAGE, NotAValue, check_value
-from mesh.quantities import size_text
+from mesh.definitions.limits import CLOSING_BYTES, RECEIPT_MESSAGE, NotAValue, check_value
+from mesh.definitions.quantities import size_text
 from protocols.errors import Refused
 from protocols.tasks.bounds import call_digest
 from protocols.tasks.messages import ANSWER_LIMIT, CLOSE, DONE, OPEN, RECEIVE

@@ -10,7 +10,7 @@ from typing import Annotated
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from protocols.tasks.messages import NIL, Question
 from protocols.tasks.skill_specs import KnownSkill, SkillSpec
 from protocols.wire import NameField, TextField, encode

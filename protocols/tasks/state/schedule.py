@@ -10,7 +10,7 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from mesh.cron import next_after
+from mesh.definitions.cron import next_after
 from protocols.machine import SECOND_NS
 from protocols.tasks.bounds import Amount, Duration, QueuedRun, ScheduleState, Terms
 from protocols.tasks.messages import NIL, TagsField, VersionField

@@ -12,7 +12,7 @@ from itertools import chain, islice
 
 import msgspec
 
-from mesh.limits import DURATION_LIMIT_MS, RECEIPT_MESSAGE, NotAValue, check_value
+from mesh.definitions.limits import DURATION_LIMIT_MS, RECEIPT_MESSAGE, NotAValue, check_value
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.bounds import Report, TurnWanted

@@ -31,7 +31,7 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
-from mesh.limits import VOTER_PRINCIPAL
+from mesh.definitions.limits import VOTER_PRINCIPAL
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.awards import Claim
 from protocols.tasks.bounds import NOTHING, UNBOUND, UNUSED, Amounts, BidLimits, Bounds, TurnState

@@ -9,7 +9,7 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from mesh.limits import RECEIPT_MESSAGE
+from mesh.definitions.limits import RECEIPT_MESSAGE
 from protocols.machine import Now
 from protocols.tasks.messages import RECEIVE, MessageGiven
 from protocols.tasks.records import StepSnapshot

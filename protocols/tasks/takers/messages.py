@@ -5,7 +5,7 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from mesh.limits import AFTER_LIMIT, TAKER_LABELS_LIMIT, WORK_LISTED_LIMIT, Tags
+from mesh.definitions.limits import AFTER_LIMIT, TAKER_LABELS_LIMIT, WORK_LISTED_LIMIT, Tags
 from protocols.tasks.bounds import Amounts, LeaseMs
 from protocols.tasks.messages import NIL, TaskId
 from protocols.wire import CountField, NameField, TextField, encode

@@ -10,7 +10,7 @@ from itertools import islice
 
 import msgspec
 
-from mesh.limits import LISTED_INPUT_BYTES
+from mesh.definitions.limits import LISTED_INPUT_BYTES
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.messages import NIL

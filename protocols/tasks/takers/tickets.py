@@ -12,7 +12,7 @@ Invariants:
 
 import msgspec
 
-from mesh.limits import TAKER_NAME_LIMIT
+from mesh.definitions.limits import TAKER_NAME_LIMIT
 from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, Now
 from protocols.sources import Sources, of_peers, of_token

@@ -28,9 +28,9 @@ from itertools import repeat
 import msgspec
 from msgspec.structs import replace
 
-from mesh.limits import AMOUNT_LIMIT, DEFAULT_HOPS
-from mesh.quantities import size_text
-from mesh.topic_format import PAUSED, TopicEvent
+from mesh.definitions.limits import AMOUNT_LIMIT, DEFAULT_HOPS
+from mesh.definitions.quantities import size_text
+from mesh.definitions.topic_format import PAUSED, TopicEvent
 from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.tasks.bounds import (

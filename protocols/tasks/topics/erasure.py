@@ -8,7 +8,7 @@ from typing import Annotated
 
 import msgspec
 
-from mesh.topic_format import Name
+from mesh.definitions.topic_format import Name
 from protocols.tasks.causes import Digest, author_in, marks_in
 from protocols.tasks.topics.led_topics import Topic
 from protocols.wire import CountField

@@ -4,8 +4,16 @@ from typing import Annotated
 
 import msgspec
 
-from mesh.quantities import size_text
-from mesh.topic_format import BATCH_BYTES, BATCH_EVENTS, EVENT_BYTES, Count, EventId, EventKey, Name
+from mesh.definitions.quantities import size_text
+from mesh.definitions.topic_format import (
+    BATCH_BYTES,
+    BATCH_EVENTS,
+    EVENT_BYTES,
+    Count,
+    EventId,
+    EventKey,
+    Name,
+)
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.actors.cleaning import Cleaning

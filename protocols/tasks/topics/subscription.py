@@ -20,7 +20,7 @@ cursor passes any number of them, and a slow key blocks no other.
 
 import msgspec
 
-from mesh.topic_format import Missed
+from mesh.definitions.topic_format import Missed
 from protocols.tasks.rows.index import number_key
 from protocols.tasks.topics.log import Event, Log, hash_of
 from protocols.wire import encode

@@ -15,7 +15,7 @@ from hashlib import blake2b
 import msgspec
 from msgspec.structs import replace
 
-from mesh.limits import UNDECODABLE, VOTER_PRINCIPAL, NotAValue, check_value
+from mesh.definitions.limits import UNDECODABLE, VOTER_PRINCIPAL, NotAValue, check_value
 from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.quotes import (

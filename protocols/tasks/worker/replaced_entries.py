@@ -1,7 +1,7 @@
 """The worker's half of `reactions/late_reads.py`: the last look before a handler begins."""
 
-from mesh.topic_format import BoardChange
-from mesh.where import parse, with_decimals
+from mesh.definitions.topic_format import BoardChange
+from mesh.definitions.where import parse, with_decimals
 from protocols.board_view import BoardView, Extent, SeenVersion
 from protocols.tasks.messages import AWAY, Job, Outcome
 from protocols.tasks.reactions.key_state import passes

@@ -16,8 +16,8 @@ from typing import Any
 
 import msgspec
 
-from mesh.limits import NotAValue, check_value
-from mesh.quantities import size_text
+from mesh.definitions.limits import NotAValue, check_value
+from mesh.definitions.quantities import size_text
 from protocols.board_vectors import TASK_VECTORS
 from protocols.board_view import BoardView
 from protocols.errors import Refused

@@ -20,8 +20,8 @@ from collections.abc import Container, Iterable, Sized
 
 import msgspec
 
-from mesh.limits import VOTER_PRINCIPAL, NotAValue, check_value
-from mesh.quantities import size_text
+from mesh.definitions.limits import VOTER_PRINCIPAL, NotAValue, check_value
+from mesh.definitions.quantities import size_text
 from protocols.board_vectors import TASK_VECTORS, dated, extended
 from protocols.board_view import BoardView
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now

@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from protocols.machine import Now
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.lifecycle.fork_groups import ForkGroups

@@ -29,8 +29,15 @@ from itertools import islice
 
 import msgspec
 
-from mesh.limits import BUSY, HELD, HELD_WITH_FALLBACK, UNDECODABLE, VOTER_PRINCIPAL, merged_tags
-from mesh.quantities import size_text
+from mesh.definitions.limits import (
+    BUSY,
+    HELD,
+    HELD_WITH_FALLBACK,
+    UNDECODABLE,
+    VOTER_PRINCIPAL,
+    merged_tags,
+)
+from mesh.definitions.quantities import size_text
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.sources import handed_by

@@ -5,8 +5,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
-from mesh.quantities import size_text
+from mesh.definitions.limits import UNDECODABLE
+from mesh.definitions.quantities import size_text
 from protocols.voting import normalising
 from protocols.voting.answers import INVALID, UNANSWERED, UNAVAILABLE
 from protocols.voting.commands import CastAnswer

@@ -18,7 +18,7 @@ from itertools import combinations
 
 import msgspec
 
-from mesh.topic_format import TopicEvent
+from mesh.definitions.topic_format import TopicEvent
 from protocols.tasks.bounds import UNBOUND
 from protocols.tasks.state.task import DEAD
 from simulations.models.linearisability import NEVER

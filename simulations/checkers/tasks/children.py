@@ -31,7 +31,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from mesh.selection import Selection, selection_in
+from mesh.definitions.selection import Selection, selection_in
 from protocols.blackboard.events import EntriesChanged
 from protocols.board_view import Extent
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant

@@ -7,7 +7,7 @@ import pytest
 
 from mesh import Agent, Context, TaskFailed
 from mesh.core.settings import CoreSettings
-from mesh.extra_costs import OTHERS, UNPRICED_LIMIT
+from mesh.definitions.extra_costs import OTHERS, UNPRICED_LIMIT
 from mesh.integrations.durable.clients import watch_clients
 from mesh.testing import LocalMesh
 from protocols.versions import Software

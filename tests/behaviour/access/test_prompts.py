@@ -8,7 +8,7 @@ import pytest
 from mesh import Agent, Context, Model, Refused, Sensitive
 from mesh.agent.context import observing
 from mesh.agent.workflow import annotations
-from mesh.limits import VALUE_LIMIT
+from mesh.definitions.limits import VALUE_LIMIT
 from mesh.testing import LocalMesh, ScriptedModel
 
 agent = Agent("writers")

@@ -10,7 +10,7 @@ import pytest
 from mesh import AsyncClient, Client, Unauthorized
 from mesh.cli.observe.trace import trace
 from mesh.client.homes import Introduction
-from mesh.limits import ITEMS_LIMIT
+from mesh.definitions.limits import ITEMS_LIMIT
 from mesh.local.ipc.codec import for_local, pack
 from mesh.local.ipc.discovery import member_sockets
 from mesh.local.messages import NIL, Hello, Submit, Welcome

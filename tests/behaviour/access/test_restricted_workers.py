@@ -12,6 +12,7 @@ from typing import get_args
 import pytest
 from msgspec.structs import replace
 
+from mesh.definitions.topic_format import BoardChange, TopicEvent
 from mesh.local import messages as local
 from mesh.local import verbs as table
 from mesh.local.grants import restricted_grant
@@ -20,7 +21,6 @@ from mesh.runtime.access import submissions, verbs, worker_requests, worker_righ
 from mesh.runtime.access.worker_requests import WorkerRequest
 from mesh.runtime.remote.guard import CONTEXT_VERBS, WorkerGuard
 from mesh.runtime.remote.limited_quotes import LimitedQuotes
-from mesh.topic_format import BoardChange, TopicEvent
 from protocols.errors import Refused
 from protocols.tasks import messages as steps
 

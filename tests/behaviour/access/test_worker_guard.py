@@ -5,6 +5,7 @@ import json
 import pytest
 from msgspec.structs import replace
 
+from mesh.definitions.sensitive_spans import WHOLE
 from mesh.local import messages as local
 from mesh.local.grants import Grant
 from mesh.local.ipc.codec import encode_value
@@ -14,7 +15,6 @@ from mesh.runtime.remote import guard as limits
 from mesh.runtime.remote import limited_quotes
 from mesh.runtime.remote.guard import WorkerGuard
 from mesh.runtime.remote.limited_quotes import LimitedQuotes
-from mesh.sensitive_spans import WHOLE
 from protocols.errors import Refused
 
 JOB = local.LocalJob(

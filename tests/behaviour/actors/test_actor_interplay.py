@@ -7,7 +7,7 @@ import pytest
 
 from mesh import Agent, Context, Refused, Sensitive
 from mesh.core.settings import CoreSettings
-from mesh.limits import DEPTH_LIMIT
+from mesh.definitions.limits import DEPTH_LIMIT
 from mesh.testing import LocalMesh
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.rows import led_partitions

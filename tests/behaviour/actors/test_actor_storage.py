@@ -4,7 +4,7 @@ import pytest
 
 from mesh import Agent, Context, TaskFailed
 from mesh.core.settings import CoreSettings
-from mesh.limits import DEFERRED_STEPS
+from mesh.definitions.limits import DEFERRED_STEPS
 from mesh.testing import LocalMesh
 from protocols.tasks.actors import calls, cleaning, mailboxes, memory
 from protocols.tasks.parameters import TaskParameters

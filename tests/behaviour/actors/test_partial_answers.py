@@ -9,7 +9,7 @@ import pytest
 from mesh import Context, NoRetry, Restart, Sensitive
 from mesh.agent import current_context
 from mesh.client import Refused, TaskFailed
-from mesh.limits import PARTIAL_TEXT_BYTES
+from mesh.definitions.limits import PARTIAL_TEXT_BYTES
 from protocols.tasks.actors.administration import ITEM_BYTES, PAGE_ITEMS
 from protocols.versions import Software
 from tests.behaviour.actors.desk import waiting_turn

@@ -5,7 +5,7 @@ from contextlib import contextmanager
 import pytest
 
 from mesh import Refused
-from mesh.limits import LISTED_WRITES_LIMIT
+from mesh.definitions.limits import LISTED_WRITES_LIMIT
 from mesh.local.requests.board_requests import Edits
 from protocols.board_view import LARGE_OPS, Extent
 from protocols.tasks.causes import decode_cause

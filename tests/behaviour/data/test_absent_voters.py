@@ -6,7 +6,7 @@ import pytest
 
 from mesh import Agent, Context
 from mesh.agent.failures.outages import mark, outage_at
-from mesh.limits import OUTAGE_S
+from mesh.definitions.limits import OUTAGE_S
 from tests.support.local_mesh.token_mesh import TokenMesh
 from tests.support.local_mesh.watchers import deploy, settled
 

@@ -3,7 +3,7 @@
 import pytest
 
 from mesh import Agent, Context
-from mesh.limits import WRITTEN_LIMIT
+from mesh.definitions.limits import WRITTEN_LIMIT
 from mesh.runtime.local_server.tasks import recipients
 from mesh.testing import LocalMesh
 

@@ -5,9 +5,9 @@ from dataclasses import dataclass
 import pytest
 
 from mesh import Agent, Context, NoRetry, Parts, Refused
+from mesh.definitions.topic_format import PARTS_BYTES
 from mesh.telemetry.swarm_reader import read_once
 from mesh.testing import LocalMesh
-from mesh.topic_format import PARTS_BYTES
 from protocols.tasks.reactions.key_state import Part, Wait
 from protocols.tasks.reactions.waits import WaitRows
 

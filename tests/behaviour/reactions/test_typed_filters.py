@@ -11,9 +11,9 @@ from pydantic import BaseModel, Field
 from mesh import Agent, Context
 from mesh.core.commands import ShowSoftware
 from mesh.core.settings import CoreSettings
-from mesh.selection import selection_in
+from mesh.definitions.selection import selection_in
+from mesh.definitions.topic_format import BOARD_TOPIC, Basis, BoardChange, TopicEvent
 from mesh.testing import LocalMesh
-from mesh.topic_format import BOARD_TOPIC, Basis, BoardChange, TopicEvent
 from protocols.versions import Software
 from tests.support.local_mesh.token_mesh import TokenMesh
 from tests.support.local_mesh.watchers import deploy, settled, watching

@@ -4,7 +4,7 @@ import pytest
 
 from mesh.agent import Agent, Context
 from mesh.client import TaskFailed
-from mesh.limits import TAG_NAME_LIMIT, TAG_VALUE_LIMIT, TAGS_LIMIT
+from mesh.definitions.limits import TAG_NAME_LIMIT, TAG_VALUE_LIMIT, TAGS_LIMIT
 from tests.support.local_mesh.workflow_rig import local_mesh
 
 

@@ -6,8 +6,8 @@ from typing import Annotated
 import pytest
 
 from mesh import Agent, Context, NoRetry, Refused, Sensitive
+from mesh.definitions.topic_format import BATCH_EVENTS, EVENT_BYTES, SKILL_SUBSCRIPTIONS_LIMIT
 from mesh.testing import LocalMesh, replay
-from mesh.topic_format import BATCH_EVENTS, EVENT_BYTES, SKILL_SUBSCRIPTIONS_LIMIT
 from tests.behaviour.topics.subscribers import drained, listening, numbers, publish, stop
 
 

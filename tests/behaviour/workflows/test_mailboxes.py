@@ -6,7 +6,7 @@ from contextlib import suppress
 import pytest
 
 from mesh import Agent, Context, Refused, Unanswered
-from mesh.limits import DEPTH_LIMIT, RECEIPT_MESSAGE
+from mesh.definitions.limits import DEPTH_LIMIT, RECEIPT_MESSAGE
 from mesh.testing import replay
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.rows import tables

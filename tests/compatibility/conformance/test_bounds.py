@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from mesh.extra_costs import Extras
+from mesh.definitions.extra_costs import Extras
 from protocols.tasks.bounds import (
     Account,
     Bounds,

@@ -6,7 +6,7 @@ These bytes change only with a new format version. A new field goes at the end, 
 import msgspec
 import pytest
 
-from mesh.limits import DRAWN_MARK
+from mesh.definitions.limits import DRAWN_MARK
 from protocols.tasks import ids, messages
 from protocols.tasks.commands import TaskSpec
 from protocols.tasks.records import (

@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from mesh.topic_format import Missed, TopicEvent
+from mesh.definitions.topic_format import Missed, TopicEvent
 from protocols.tasks.rows.rows import PartitionRows
 from protocols.tasks.topics import requests
 from protocols.tasks.topics.log import Event, Log, LogHead, partition_of_topic

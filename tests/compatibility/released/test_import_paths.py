@@ -9,7 +9,12 @@ IMPORTED = {
     # The manuals and the entry point name these.
     "mesh.cli": "main",
     "mesh.core.settings": "CoreSettings",
+    "mesh.cron": "next_after",
+    "mesh.limits": "VALUE_LIMIT",
     "mesh.local.grants": "Grant",
+    "mesh.serving": "serve",
+    "mesh.topic_format": "BoardChange EVENT_BYTES TopicEvent",
+    "mesh.where": "matches parse",
     "simulations.outcome": "execute",
     "simulations.plan": "draw save",
     "simulations.reexecute": "reexecute",

@@ -18,7 +18,7 @@ from typing import Any
 import msgspec
 
 from mesh.core.routing import PARTITIONS, TASKS, route
-from mesh.limits import DRAWN_MARK
+from mesh.definitions.limits import DRAWN_MARK
 from protocols.effects import Blame, Broadcast, Effect, Emit, Perform, Persist, Send
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now

@@ -15,7 +15,7 @@ from mesh.agent.process.coroutine_handlers import CoroutineRunner
 from mesh.agent.process.execution import end_away, end_with_error, end_with_value, metered
 from mesh.agent.process.loop import LoopHost
 from mesh.agent.records.step_records import Noted
-from mesh.limits import HELD, HELD_WITH_FALLBACK
+from mesh.definitions.limits import HELD, HELD_WITH_FALLBACK
 from mesh.local.messages import (
     NIL,
     Accepted,

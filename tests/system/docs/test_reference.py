@@ -95,7 +95,7 @@ def test_every_name_that_completion_offers_has_an_entry(page, name):
 
 
 def test_a_limit_follows_its_constant(monkeypatch):
-    monkeypatch.setattr("mesh.limits.VALUE_LIMIT", 1536 * 1024)
+    monkeypatch.setattr("mesh.definitions.limits.VALUE_LIMIT", 1536 * 1024)
     assert "input or result | 1,536 KiB |" in reference.pages()[reference.FOLDER / "limits.md"]
 
 

@@ -20,8 +20,8 @@ from mesh.gateway import connections, limits, waiting
 from mesh.gateway.auth import Caller
 from mesh.gateway.server import Server
 from mesh.gateway.state import Gateway, Quota, Settings
+from mesh.http.serving import listen
 from mesh.local.errors import Refused
-from mesh.serving import listen
 from tests.support.gateway.serving import served
 from tests.support.processes.rig import PATIENCE_S, until
 from tests.system.gateway.events import ASYNC, go, parsed, refusal, start, stream

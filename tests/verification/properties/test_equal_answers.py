@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from mesh.agent.combining import Answer
 from mesh.agent.context.counting import Member, Poll
-from mesh.equal_answers import answer_key, same_text
+from mesh.definitions.equal_answers import answer_key, same_text
 from protocols.voting.normalising import normalised
 
 PIECES = [*"aAsSmMwW5５.。!'’-−µμσςéÉ", " ", "e\u0301", "\u200b", "ı"]

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from mesh.core.admission import WIRE_KINDS
 from mesh.core.outward import Accuse, Execute, Notify
 from mesh.core.restoring import restored_core
-from mesh.limits import DEPTH_LIMIT, ITEMS_LIMIT, VALUE_LIMIT
+from mesh.definitions.limits import DEPTH_LIMIT, ITEMS_LIMIT, VALUE_LIMIT
 from mesh.local.ipc.codec import ProtocolError, for_local, for_peer, pack
 from mesh.local.messages import Accepted, Ended, JobEnd, LocalJob, Refused, Run, Settled, Submit
 from mesh.runtime.local_server.connection import InsideLink

@@ -28,7 +28,7 @@ NEEDS = {
     "mesh/integrations/openai_agents": "openai-agents",
     "mesh/integrations/pydantic_ai": "pydantic-ai",
     "mesh/models/": "local-models",
-    "mesh/serving.py": "ui",
+    "mesh/http/serving.py": "ui",
     "mesh/web/": "ui",
     "mesh/telemetry/health_metrics.py": "telemetry",
     "mesh/telemetry/otel.py": "telemetry",

@@ -17,6 +17,19 @@ def test_a_module_is_named_after_what_it_holds() -> None:
     assert found == []
 
 
+def test_no_loose_module_is_added_to_the_top_package() -> None:
+    loose = {file.stem for file in (ROOT / "mesh").glob("*.py")}
+    assert loose == {"__init__", "embedded_mesh", "topic_format"}
+
+
+def test_agents_import_no_package_above_them_by_name() -> None:
+    # The import rules cannot see such imports. `mesh.packages.extensions` is the way to do it.
+    by_name = re.compile(r"(import_module|resolve_name|__import__)\(\s*f?.mesh\b")
+    assert [
+        name for name, text in modules("mesh") if "/agent/" in name and by_name.search(text)
+    ] == []
+
+
 def test_the_tree_is_seen_at_all() -> None:
     names = {name for name, _ in modules(*PACKAGES)}
     assert {"mesh/__init__.py", "protocols/machine.py", "simulations/__init__.py"} <= names

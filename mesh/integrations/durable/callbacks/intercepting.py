@@ -14,7 +14,7 @@ from weakref import WeakValueDictionary
 
 from mesh.integrations.durable.callbacks.functions import is_of_framework
 from mesh.integrations.durable.callbacks.recording import is_recording
-from mesh.patching import Function
+from mesh.packages.patching import Function
 
 Route = Callable[[Any, str, Function, tuple[Any, ...], dict[str, Any]], Any]
 """Makes a call, given the callback's owner, its name there, the callback and its arguments."""

@@ -29,6 +29,7 @@ from mesh.agent import Cancelled, Refused, WorkflowChanged
 from mesh.agent.masking.redaction import redactor
 from mesh.agent.records.step_records import DONE, LABEL_LIMIT, NOTE, Noted
 from mesh.agent.workflow.step_positions import LANE, ON_REPEAT, STEP, Branch, below
+from mesh.definitions.quantities import size_text
 from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import Blame, current_answers
 from mesh.integrations.durable.callbacks.effects import Arguments, Attempt, OwnState
@@ -42,7 +43,6 @@ from mesh.integrations.durable.descriptions import fingerprint
 from mesh.integrations.durable.failures import causes_of, marked, noted_error, rebuilt
 from mesh.local.ipc.codec import encode_value
 from mesh.local.ipc.value_encoding import decode_value
-from mesh.quantities import size_text
 
 RECORDED_SINCE = 10
 """The mesh version of the format ``step callbacks``."""

@@ -23,6 +23,7 @@ from mesh.agent.masking.redaction import redactor
 from mesh.agent.records.step_records import Noted
 from mesh.agent.workflow.step_positions import Wait
 from mesh.agent.workflow.step_runner import StepRunner
+from mesh.definitions.quantities import size_text
 from mesh.integrations.durable.contexts.arrays import ARRAYS_SINCE
 from mesh.integrations.durable.contexts.authors import AUTHOR, Author, observed
 from mesh.integrations.durable.contexts.changes import RECORD_LIMIT, Change, Changes
@@ -36,7 +37,6 @@ from mesh.integrations.durable.contexts.snapshots import (
 )
 from mesh.integrations.durable.contexts.values import Path
 from mesh.local.ipc.codec import encode_value
-from mesh.quantities import size_text
 
 Make = Callable[[Wait], Awaitable[Noted]]
 RECORDED_SINCE = 9

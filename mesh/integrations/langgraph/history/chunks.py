@@ -33,7 +33,7 @@ from mesh.integrations.durable.failures import is_transient
 from mesh.integrations.langgraph import patches
 from mesh.integrations.langgraph.history.current_node import TOOL_CALL, id_of_node, position
 from mesh.integrations.langgraph.records import RecordSteps, StrictSerializer
-from mesh.patching import Function
+from mesh.packages.patching import Function
 
 RECORD_BYTES = 2 * 1024 * 1024
 """Chunks are recorded together up to this size, before compression."""

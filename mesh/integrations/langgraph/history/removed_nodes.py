@@ -17,7 +17,7 @@ from mesh.integrations.durable import units
 from mesh.integrations.durable.changed_agents import stop
 from mesh.integrations.langgraph import patches
 from mesh.integrations.langgraph.history.stateful_subgraphs import CALL, CALLER
-from mesh.patching import Function
+from mesh.packages.patching import Function
 
 NODES_SINCE = 10
 """The mesh version of the format ``step graph nodes``."""

@@ -13,7 +13,7 @@ from mesh.agent import WorkflowChanged
 from mesh.agent.workflow.step_runner import StepRunner
 from mesh.integrations.langgraph import patches
 from mesh.integrations.langgraph.history.current_node import Started, id_of_node, name_of_node
-from mesh.patching import Function
+from mesh.packages.patching import Function
 
 Kind = Literal["calling the task", "starting the subgraph"]
 INSTEAD = (

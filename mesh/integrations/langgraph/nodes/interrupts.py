@@ -35,7 +35,7 @@ from mesh.integrations.langgraph.history.current_node import (
 )
 from mesh.integrations.langgraph.nodes.given_answers import CALLER, GivenAnswers
 from mesh.integrations.langgraph.questions import Expected, InvalidAnswer
-from mesh.patching import Function
+from mesh.packages.patching import Function
 
 INVALID_ANSWERS_LIMIT = 10
 """How many answers to one interrupt may be invalid before the run fails."""

@@ -16,7 +16,7 @@ from mesh.integrations.langgraph import patches
 from mesh.integrations.langgraph.digests import digest_of, name_digest
 from mesh.integrations.langgraph.history.current_node import Nodes, position
 from mesh.integrations.langgraph.nodes.interrupts import INTERRUPTS
-from mesh.patching import Function
+from mesh.packages.patching import Function
 
 
 def wrap_message_ids() -> None:

@@ -19,7 +19,7 @@ from mesh.integrations.langgraph.history.log import LOG, Log
 from mesh.integrations.langgraph.nodes.edges import following_edges
 from mesh.integrations.langgraph.nodes.interrupts import INTERRUPTS
 from mesh.local.values.step_summaries import NODE
-from mesh.patching import Function
+from mesh.packages.patching import Function
 
 
 def contexts_of(context: Any, config: Any) -> dict[str, Any]:

@@ -35,7 +35,7 @@ from mesh.integrations.langgraph.history.current_node import RUN, Started, name_
 from mesh.integrations.langgraph.history.log import Log, is_on_loop
 from mesh.integrations.langgraph.patches import CONFIG_KEY_SCRATCHPAD
 from mesh.integrations.langgraph.saver import MeshSaver
-from mesh.patching import Function
+from mesh.packages.patching import Function
 
 INSTEAD = (
     "make each concurrent chain of calls a task of its own, and compute what changes in the "

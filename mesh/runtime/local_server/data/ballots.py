@@ -18,7 +18,7 @@ from typing import Annotated, Any
 import msgspec
 
 from mesh.core.peer import PeerCore
-from mesh.limits import DRAWN_MARK, OUTAGE_LINE, VOTER_PRINCIPAL
+from mesh.definitions.limits import DRAWN_MARK, OUTAGE_LINE, VOTER_PRINCIPAL
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.data.ballot_queue import Line

@@ -15,11 +15,20 @@ from typing import Annotated, Any, Literal, Protocol
 
 import msgspec
 
-from mesh.limits import CAUSE_BYTES, SOURCE_BYTES, UNDECODABLE
+from mesh.definitions.limits import CAUSE_BYTES, SOURCE_BYTES, UNDECODABLE
+from mesh.definitions.quantities import size_text
+from mesh.definitions.where import (
+    InvalidWhere,
+    Where,
+    conditions_in,
+    matches,
+    missed_text,
+    none_for_missing,
+    parse,
+)
 from mesh.local.requests.board_prefixes import NOTHING_NAMED
 from mesh.local.requests.embedding import packed
 from mesh.local.store_keys import is_listed
-from mesh.quantities import size_text
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.answer_warnings import warn_caller
 from mesh.runtime.local_server.arguments import checked
@@ -29,15 +38,6 @@ from mesh.runtime.local_server.data.write_back_warnings import KEEPS_EMBEDDING, 
 from mesh.runtime.local_server.sessions import SESSION
 from mesh.runtime.local_server.vector_waits import VectorWaits
 from mesh.runtime.local_server.waits import Happening, TrioWaits, Waits
-from mesh.where import (
-    InvalidWhere,
-    Where,
-    conditions_in,
-    matches,
-    missed_text,
-    none_for_missing,
-    parse,
-)
 from protocols.blackboard.change_feed import POSITION_BYTES, Change, Prefix, key_in, with_key
 from protocols.blackboard.commands import CopyUsed, Edit, Once, WriteBoard
 from protocols.blackboard.events import BoardWritten, EntriesChanged

@@ -31,7 +31,10 @@ import msgspec
 from msgspec.structs import replace
 
 from mesh.core.peer import PeerCore
-from mesh.limits import CAUSE_BYTES, DURATION_LIMIT_MS, SOURCE_BYTES
+from mesh.definitions.limits import CAUSE_BYTES, DURATION_LIMIT_MS, SOURCE_BYTES
+from mesh.definitions.selection import rule_of
+from mesh.definitions.topic_format import EXPIRED_ADVICE, missed_advice
+from mesh.definitions.written_parts import joined_parts
 from mesh.local.amounts import by_unit
 from mesh.local.options import NUMBER_LIMIT
 from mesh.local.requests.board_requests import full_prefix
@@ -50,9 +53,6 @@ from mesh.runtime.local_server.refusals import RETRY_NS
 from mesh.runtime.local_server.sessions import SESSION
 from mesh.runtime.local_server.vector_waits import WAIT_S
 from mesh.runtime.local_server.waits import Waits
-from mesh.selection import rule_of
-from mesh.topic_format import EXPIRED_ADVICE, missed_advice
-from mesh.written_parts import joined_parts
 from protocols.blackboard.keys import full_key
 from protocols.blackboard.log.ops import Turn
 from protocols.blackboard.writes.local_writes import EDITS_LIMIT

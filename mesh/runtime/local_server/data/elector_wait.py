@@ -21,7 +21,7 @@ from typing import Any
 import msgspec
 
 from mesh.core.peer import PeerCore
-from mesh.limits import LATEST_MS
+from mesh.definitions.limits import LATEST_MS
 from mesh.runtime.local_server.waits import Slots, Waits
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now

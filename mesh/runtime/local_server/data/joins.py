@@ -10,10 +10,10 @@ from typing import Any
 import msgspec
 
 from mesh.core.peer import PeerCore
+from mesh.definitions.topic_format import Name
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.sessions import SESSION
-from mesh.topic_format import Name
 from protocols.errors import Refused
 from protocols.tasks.bounds import JOINS
 from protocols.tasks.reactions.joins import AddPart, FindJoins, JoinList, PartsChanged

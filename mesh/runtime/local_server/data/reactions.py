@@ -6,10 +6,10 @@ from typing import Any
 import msgspec
 
 from mesh.core.peer import PeerCore
+from mesh.definitions.topic_format import Count, EventKey, Name
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.refusals import unavailable
-from mesh.topic_format import Count, EventKey, Name
 from protocols.errors import Refused
 from protocols.tasks.bounds import REACTION_HISTORY, REACTIONS_FORMAT
 from protocols.tasks.reactions.requests import (

@@ -24,7 +24,7 @@ from typing import Annotated, Any
 
 import msgspec
 
-from mesh.limits import BUDGETS_PREFIX, REGISTER_PREFIXES, SCHEDULES_PREFIX
+from mesh.definitions.limits import BUDGETS_PREFIX, REGISTER_PREFIXES, SCHEDULES_PREFIX
 from mesh.local.amounts import by_unit
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.answer_warnings import warn_caller

@@ -11,7 +11,7 @@ from typing import Annotated, Any, NoReturn
 
 import msgspec
 
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.sessions import SESSION

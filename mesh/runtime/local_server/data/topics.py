@@ -6,11 +6,11 @@ from typing import Annotated, Any, TypeVar
 import msgspec
 
 from mesh.core.peer import PeerCore
+from mesh.definitions.topic_format import BATCH_EVENTS, Count, EventId, EventKey, Name
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.data.reactions import ReactionService
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.sessions import SESSION
-from mesh.topic_format import BATCH_EVENTS, Count, EventId, EventKey, Name
 from protocols.errors import Refused
 from protocols.tasks.bounds import ActorPrefixes, CauseField, Duration
 from protocols.tasks.causes import CAUSES, stamped

@@ -6,8 +6,8 @@ from typing import Any
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
-from mesh.selection import EntryRule
+from mesh.definitions.limits import UNDECODABLE
+from mesh.definitions.selection import EntryRule
 from protocols.blackboard.keys import DEFAULT_SPACE
 
 

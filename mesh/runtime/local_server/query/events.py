@@ -8,7 +8,7 @@ from typing import Annotated, Any
 import msgspec
 import trio
 
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 from mesh.runtime.event_kinds import check_kind
 from mesh.runtime.event_log import EventLog
 from mesh.runtime.local_server.arguments import checked

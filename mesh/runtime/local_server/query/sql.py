@@ -22,8 +22,8 @@ from typing import Any
 
 import msgspec
 
+from mesh.definitions.quantities import size_text
 from mesh.local.values.json_values import json_bytes
-from mesh.quantities import size_text
 from mesh.runtime.local_server.query import sql_tables
 from mesh.runtime.local_server.search.tables import Damaged
 from mesh.storage.event_reader import Cursor, EventReader

@@ -13,7 +13,7 @@ from typing import Any
 
 import msgspec
 
-from mesh.limits import STORES_PREFIX, UNDECODABLE
+from mesh.definitions.limits import STORES_PREFIX, UNDECODABLE
 from mesh.runtime.local_server.search.contents import level_at, sql_value, unpacked
 from mesh.runtime.local_server.search.tables import insert
 from protocols.errors import Refused

@@ -1,9 +1,9 @@
-"""Indexes the fields of values, and turns prefixes and a `mesh.where` filter into SQL over them.
+"""Indexes the fields of values, and turns prefixes and a `where.py` filter into SQL over them.
 
 A row of ``fields`` holds one field, or one element of a list. Numbers and text are stored as they
 are, and everything else as a blob. SQLite orders numbers before text and text before blobs, so a
 range never leaves its type. A part of a value that is too large for rows gets the single row
-`SKIPPED`, and `mesh.where.matches` decides about that entry.
+`SKIPPED`, and `mesh.definitions.where.matches` decides about that entry.
 
 The `path` of a row also tells its kind, and whether it is an element. A time with a zone has two
 rows, because it compares as an instant with other such times, and as text with any other text.
@@ -17,10 +17,7 @@ from itertools import groupby
 from math import isnan
 from typing import Any
 
-from mesh.runtime.local_server.search.contents import STORED, restored, unpacked
-from mesh.runtime.local_server.search.query import hidden_from
-from mesh.runtime.local_server.search.tables import variables_limit
-from mesh.where import (
+from mesh.definitions.where import (
     DEPTH_LIMIT,
     NEGATIONS,
     RANGES,
@@ -33,6 +30,9 @@ from mesh.where import (
     is_position,
     matches,
 )
+from mesh.runtime.local_server.search.contents import STORED, restored, unpacked
+from mesh.runtime.local_server.search.query import hidden_from
+from mesh.runtime.local_server.search.tables import variables_limit
 
 OTHER_PARAMETERS = 16
 """What a statement needs besides the values of its conditions."""

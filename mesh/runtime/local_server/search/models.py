@@ -16,7 +16,7 @@ settings for search need mesh version 10.
 from collections.abc import Iterator
 from typing import Any
 
-from mesh.limits import STORES_PREFIX
+from mesh.definitions.limits import STORES_PREFIX
 from mesh.runtime.local_server.answer_warnings import warn_caller
 from mesh.runtime.local_server.search.contents import checksum
 from mesh.runtime.local_server.search.parts import DIMENSIONS, ID, MODEL, Run

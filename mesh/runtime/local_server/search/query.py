@@ -5,12 +5,12 @@ from typing import Annotated, Any
 
 import msgspec
 
-from mesh.limits import STORES_PREFIX
+from mesh.definitions.limits import STORES_PREFIX
+from mesh.definitions.where import Where
 from mesh.local.requests.board_requests import full_prefix
 from mesh.local.requests.embedding import packed
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.data.board import checked_filter, narrowed
-from mesh.where import Where
 from protocols.blackboard.values.policies import Embedding
 from protocols.blackboard.values.replica import MESH_PREFIX
 from protocols.errors import Refused

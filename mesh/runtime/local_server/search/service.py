@@ -15,6 +15,7 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 import trio
 
+from mesh.definitions.where import none_for_missing
 from mesh.runtime.local_server.answer_warnings import warn_caller
 from mesh.runtime.local_server.search.follower import SLICES, Follower
 from mesh.runtime.local_server.search.index import SearchIndex
@@ -24,7 +25,6 @@ from mesh.runtime.local_server.search.snapshots import Closed, Hit, Snapshot
 from mesh.runtime.local_server.search.tables import Damaged
 from mesh.runtime.local_server.views.step_masks import decoded
 from mesh.runtime.log import get_logger
-from mesh.where import none_for_missing
 from protocols.blackboard.blackboard import Blackboard
 from protocols.blackboard.events import EntriesChanged
 from protocols.blackboard.log.partial_groups import Group

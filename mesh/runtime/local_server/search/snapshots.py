@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from mesh.definitions.where import Where, matches
 from mesh.runtime.local_server.search.bm25 import DIGITS
 from mesh.runtime.local_server.search.contents import STORED, restored, unpacked
 from mesh.runtime.local_server.search.filters import stored_matches
@@ -25,7 +26,6 @@ from mesh.runtime.local_server.search.ranking import Ranker, Ranking, fused
 from mesh.runtime.local_server.search.selection import Selection
 from mesh.runtime.local_server.search.tables import BY_KEY, Damaged, as_json, faults, select
 from mesh.runtime.local_server.search.vectors import VectorFile, unit_vectors, unmap_unused
-from mesh.where import Where, matches
 from protocols.errors import Refused
 
 CACHE_KIB = 4 * 1024

@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 
 from xxhash import xxh3_64_intdigest
 
-from mesh.where import field_at, path_of
+from mesh.definitions.where import field_at, path_of
 
 PORTION_CHARACTERS = 256 * 1024
 """A text is read in portions of about this length. Only a log, set or map can have several."""

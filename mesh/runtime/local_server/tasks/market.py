@@ -22,7 +22,7 @@ import msgspec
 from msgspec.structs import replace
 
 from mesh.core.peer import PeerCore
-from mesh.limits import UNITS
+from mesh.definitions.limits import UNITS
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.pending import PendingRequests

@@ -12,7 +12,7 @@ from collections.abc import Collection, Sequence
 from contextlib import aclosing
 from typing import Any
 
-from mesh.limits import WRITTEN_LIMIT
+from mesh.definitions.limits import WRITTEN_LIMIT
 from mesh.runtime.local_server.tasks.copies import Copies
 from mesh.runtime.local_server.tasks.related_runs import RelatedRuns
 from protocols.blackboard.keys import full_key

@@ -14,7 +14,7 @@ from contextlib import aclosing
 
 from msgspec.structs import replace
 
-from mesh.limits import VOTER_PRINCIPAL
+from mesh.definitions.limits import VOTER_PRINCIPAL
 from mesh.runtime.local_server.refusals import unavailable
 from mesh.runtime.local_server.tasks.tasks import page_of
 from protocols.errors import Refused

@@ -19,6 +19,7 @@ from typing import Annotated, Any
 
 import msgspec
 
+from mesh.definitions.quantities import size_text
 from mesh.local.ipc.codec import encode_value
 from mesh.local.messages import (
     NIL,
@@ -39,7 +40,6 @@ from mesh.local.messages import (
 )
 from mesh.local.messages import Refused as RefusedMessage
 from mesh.local.requests.streams import PARTS
-from mesh.quantities import size_text
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.connection import Link, LocalConnection

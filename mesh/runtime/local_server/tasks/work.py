@@ -18,9 +18,9 @@ import msgspec
 
 from mesh.core.peer import PeerCore
 from mesh.core.waiting_skills import WAITING_SKILLS_LIMIT, declaration_written
-from mesh.limits import TAKER_NAME_LIMIT, WORK_LISTED_LIMIT
+from mesh.definitions.limits import TAKER_NAME_LIMIT, WORK_LISTED_LIMIT
+from mesh.definitions.quantities import size_text
 from mesh.local.requests.work import WAIT_LIMIT_S, queue_terms
-from mesh.quantities import size_text
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.leaders import LOOK_S, LeaderClient

@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from mesh.core.peer import PeerCore
-from mesh.extra_costs import Unpriced
+from mesh.definitions.extra_costs import Unpriced
 from mesh.local.amounts import by_unit
 from mesh.local.requests.partition_status import kept
 from mesh.local.values.step_summaries import read_summary, summary_row

@@ -6,7 +6,7 @@ from typing import Any
 
 import msgspec
 
-from mesh.limits import ANNOTATED_MESSAGES
+from mesh.definitions.limits import ANNOTATED_MESSAGES
 from mesh.local.values.chat_messages import Message, messages_of, notice
 from mesh.local.values.sensitive import MASK
 from mesh.local.values.step_summaries import read_summary, summary_row

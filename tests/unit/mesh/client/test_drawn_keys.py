@@ -5,7 +5,7 @@ import pytest
 
 from mesh.client.core import FOLLOWED_LIMIT, GRACE_S, ClientTask, advice_for
 from mesh.client.outcome import error_of
-from mesh.limits import DRAWN_MARK, NUMBER_MARK
+from mesh.definitions.limits import DRAWN_MARK, NUMBER_MARK
 from mesh.local.errors import Refused
 from mesh.local.ipc.codec import encode_value, for_peer
 from mesh.local.ipc.value_encoding import encode_inputs

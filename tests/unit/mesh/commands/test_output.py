@@ -6,7 +6,7 @@ import pytest
 
 from mesh.commands.costs import Costs, cost_fields
 from mesh.commands.output import BadOutput, Output, OutputTooLarge
-from mesh.limits import VALUE_LIMIT
+from mesh.definitions.limits import VALUE_LIMIT
 
 
 def read(printed, format, result="", error="", observe=lambda value: None):

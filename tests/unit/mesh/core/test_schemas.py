@@ -6,7 +6,7 @@ from math import inf, nan
 import pytest
 
 from mesh.core.schemas import compile_schema
-from mesh.limits import DEPTH_LIMIT, TooMuchWork
+from mesh.definitions.limits import DEPTH_LIMIT, TooMuchWork
 
 
 def test_what_is_no_schema_is_told_in_a_line() -> None:

@@ -12,6 +12,8 @@ from mesh.agent.context.streaming_steps import LeftEarly
 from mesh.agent.masking.egress import _HoldsSecret
 from mesh.agent.signatures.outputs import InvalidOutput
 from mesh.agent.signatures.signature import InvalidInput
+from mesh.definitions.limits import NotAValue
+from mesh.definitions.where import InvalidWhere
 from mesh.integrations.durable.attributes import error_class, lineage_of
 from mesh.integrations.langgraph.records import StrictSerializer
 from mesh.local.ipc.codec import ProtocolError
@@ -41,6 +43,7 @@ STORED = {
     "mesh.local.stable_sets": "StableFrozenSet StableSet",
     "mesh.models.errors": "ModelFailed ModelRefused NoModel",
     "mesh.models.exchange": "Reply Usage",
+    "mesh.topic_format": "Basis BoardChange Missed SeenEntry TopicEvent",
 }
 
 
@@ -59,6 +62,8 @@ def test_a_stored_class_keeps_its_name(module):
         (HoldsSecret, "mesh.local.plain.HoldsSecret"),
         (InvalidInput, "mesh.agent.signature.InvalidInput"),
         (InvalidOutput, "mesh.agent.outputs.InvalidOutput"),
+        (InvalidWhere, "mesh.where.InvalidWhere"),
+        (NotAValue, "mesh.limits.NotAValue"),
         (LeftEarly, "mesh.agent.streaming_steps.LeftEarly"),
         (NoMesh, "mesh.local.discovery.NoMesh"),
         (ProtocolError, "mesh.local.codec.ProtocolError"),

@@ -2,8 +2,8 @@
 
 import pytest
 
+from mesh.definitions.quantities import exact_duration
 from mesh.local.values.step_summaries import Operation, Summary, lane_id, summary_row
-from mesh.quantities import exact_duration
 from mesh.web.timeline import Axis, tree_of
 
 

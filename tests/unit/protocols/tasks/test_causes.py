@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from mesh.limits import CAUSE_BYTES, HOPS_LIMIT
+from mesh.definitions.limits import CAUSE_BYTES, HOPS_LIMIT
 from protocols.blackboard.log.ops import CausedOp, Op, cause_of, decode_op
 from protocols.errors import Refused
 from protocols.tasks.bounds import Budget, ChainTerms

@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from mesh.limits import DEPTH_LIMIT, TooMuchWork
+from mesh.definitions.limits import DEPTH_LIMIT, TooMuchWork
 from protocols.errors import Refused
 from protocols.tasks import commands, events
 from protocols.tasks.messages import Assign, Job, Outcome, Results

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mesh.limits import DRAWN_MARK, NUMBER_MARK
+from mesh.definitions.limits import DRAWN_MARK, NUMBER_MARK
 from protocols.machine import SECOND_NS
 from protocols.tasks import ids
 from protocols.tasks.bounds import Terms

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mesh.equal_answers import same_text
+from mesh.definitions.equal_answers import same_text
 from protocols.voting.normalising import (
     ANSWER_LIMIT,
     EXACT,

@@ -5,7 +5,7 @@ from contextlib import nullcontext
 import msgspec
 import pytest
 
-from mesh.limits import DRAWN_MARK
+from mesh.definitions.limits import DRAWN_MARK
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.commands import SubmitTasks, TaskSpec
 from protocols.tasks.events import (

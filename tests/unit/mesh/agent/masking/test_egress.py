@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 from mesh import Context, Refused
 from mesh.agent.masking import egress, masks, redaction
 from mesh.agent.masking.redaction import CleanStream, Redactor, SensitiveValues, using
+from mesh.definitions.sensitive_spans import values_at
 from mesh.local.ipc.value_encoding import decode_value
 from mesh.local.messages import NIL, Keep, LocalJob, LocalMessage, Log
-from mesh.sensitive_spans import values_at
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ from pkgutil import resolve_name
 import pytest
 
 from mesh.integrations.durable.extras import needs_extra
-from mesh.patching import Library, UnsupportedRelease
+from mesh.packages.patching import Library, UnsupportedRelease
 from tests.support.paths import ROOT
 
 CASES = [

@@ -2,7 +2,7 @@
 
 import pytest
 
-from mesh.limits import DRAWN_MARK
+from mesh.definitions.limits import DRAWN_MARK
 from mesh.local.messages import Part, Submit
 from protocols.tasks import events
 from protocols.tasks.ids import hint_for

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 import pytest
 import zmq
 
-from mesh.limits import OUTAGE_S
+from mesh.definitions.limits import OUTAGE_S
 from mesh.local import messages as local
 from mesh.local.ipc.codec import pack
 from mesh.runtime.remote import handlers as handler_process

@@ -9,11 +9,11 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from mesh.definitions.topic_format import BOARD_TOPIC, BoardChange, TopicEvent
 from mesh.local.messages import Health, Price, Register, SkillDeclaration, SkillPrice
 from mesh.runtime.workers.fleet import AGENTS_LIMIT, SLOTS_LIMIT, Fleet
 from mesh.runtime.workers.hosted_skills import HostedSkills, SkillConflict, skill_spec
 from mesh.runtime.workers.listing import WorkerListing
-from mesh.topic_format import BOARD_TOPIC, BoardChange, TopicEvent
 from protocols.errors import Refused
 from protocols.gossip.messages import RECORD_SKILLS_LIMIT
 from protocols.signals import LABEL_LIMIT, LABELS_LIMIT, SKILLS_LIMIT

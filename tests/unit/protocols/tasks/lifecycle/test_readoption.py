@@ -2,7 +2,7 @@
 
 import pytest
 
-from mesh.limits import OUTAGE_S
+from mesh.definitions.limits import OUTAGE_S
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS
 from protocols.tasks.bounds import NOTHING, SECONDS, Report, Terms, only

@@ -5,7 +5,7 @@ import random
 import msgspec
 import pytest
 
-from mesh.limits import AMOUNT_LIMIT
+from mesh.definitions.limits import AMOUNT_LIMIT
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.bounds import NOTHING, Rate, Report, Terms, TurnWanted, only
 from protocols.tasks.messages import LIMIT, SPEND, Step, StepsWanted

@@ -4,7 +4,7 @@ import gc
 
 import pytest
 
-from mesh.limits import AMOUNT_LIMIT, UNITS
+from mesh.definitions.limits import AMOUNT_LIMIT, UNITS
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events
 from protocols.tasks.bounds import Terms

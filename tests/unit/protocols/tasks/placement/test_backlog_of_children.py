@@ -2,7 +2,7 @@
 
 import pytest
 
-from mesh.limits import AMOUNT_LIMIT, UNITS
+from mesh.definitions.limits import AMOUNT_LIMIT, UNITS
 from protocols.machine import SECOND_NS
 from protocols.tasks.bounds import Terms
 from protocols.tasks.paging import pager

@@ -5,7 +5,7 @@ import itertools
 import pytest
 
 from mesh.client.core import REDRAWS_LIMIT
-from mesh.limits import DRAWN_MARK
+from mesh.definitions.limits import DRAWN_MARK
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.partitions.routes import peer_of
 from protocols.signals import RowsChanged

@@ -2,7 +2,7 @@
 
 import pytest
 
-from mesh.limits import DRAWN_MARK
+from mesh.definitions.limits import DRAWN_MARK
 from protocols.machine import SECOND_NS
 from protocols.signals import DepartureLearned, MemberForgotten
 from protocols.tasks import commands, events

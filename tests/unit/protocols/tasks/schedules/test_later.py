@@ -5,7 +5,7 @@ from datetime import datetime
 import pytest
 
 from mesh import Agent, Context, Refused, TaskFailed
-from mesh.cron import next_after
+from mesh.definitions.cron import next_after
 from mesh.testing import LocalMesh
 
 agent = Agent("clock")

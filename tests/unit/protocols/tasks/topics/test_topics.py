@@ -5,7 +5,7 @@ import json
 import msgspec
 import pytest
 
-from mesh.topic_format import BATCH_EVENTS, EVENT_BYTES
+from mesh.definitions.topic_format import BATCH_EVENTS, EVENT_BYTES
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.signals import RowsChanged, SpaceReported, SpaceUse
 from protocols.tasks.commands import AskLeader

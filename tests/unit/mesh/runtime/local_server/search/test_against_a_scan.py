@@ -8,11 +8,11 @@ import shutil
 import msgspec
 import pytest
 
+from mesh.definitions.where import OPERATORS, RANGES, matches, parse
 from mesh.local.requests.embedding import unpacked
 from mesh.runtime.local_server.search import bm25 as scoring
 from mesh.runtime.local_server.search import filters, parts, segments, selection, words
 from mesh.runtime.local_server.search.scrub import scrub
-from mesh.where import OPERATORS, RANGES, matches, parse
 from protocols.blackboard import removed_keys
 from protocols.blackboard.commands import Edit
 from protocols.wire import encode

@@ -1,10 +1,10 @@
-"""The index selects what `mesh.where.matches` does, and a search can be read in pages."""
+"""The index selects what `where.matches` does, and a search can be read in pages."""
 
 import itertools
 
 import pytest
 
-from mesh import where
+from mesh.definitions import where
 from mesh.runtime.local_server.search import filters
 from protocols.errors import Refused
 from tests.unit.mesh.runtime.local_server.search.searched_board import put

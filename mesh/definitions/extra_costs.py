@@ -10,7 +10,7 @@ from typing import Annotated, NamedTuple
 
 import msgspec
 
-from mesh.limits import AMOUNT_LIMIT, UNITS
+from mesh.definitions.limits import AMOUNT_LIMIT, UNITS
 
 UNPRICED_LIMIT = 16
 """How many names a count of unpriced things has. The last one is `OTHERS`, for all further ones."""

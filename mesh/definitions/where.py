@@ -14,7 +14,7 @@ As in MongoDB, a list passes a test if any element does, ``$ne`` and ``$nin`` ho
 ``$in`` do not, and a name after a list of dicts gives the list of their fields. A number after
 a list gives that element. Two texts that are both times with zones compare as instants.
 
-Like `mesh.limits`, this module does no I/O, and both sides of the local socket import it.
+This module does no I/O, and both sides of the local socket import it.
 
 Releases before mesh version 10 compare a list as one value, and times as text. Searches use the new
 meaning at once. A reaction's leader requires both meanings until mesh version 10 begins, and then
@@ -40,7 +40,7 @@ from uuid import UUID
 import msgspec
 from msgspec.structs import astuple
 
-from mesh.quantities import size_text
+from mesh.definitions.quantities import size_text
 
 CONDITIONS_LIMIT = 32
 DEPTH_LIMIT = 8

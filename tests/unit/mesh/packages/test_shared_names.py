@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from mesh.shared_names import USERS
+from mesh.packages.shared_names import USERS
 from tests.support.paths import ROOT
 from tests.support.processes.rig import local_mesh
 

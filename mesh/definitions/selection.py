@@ -11,9 +11,9 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
-from mesh.topic_format import TopicEvent
-from mesh.where import Where, matched_before, matches, parse, with_decimals
+from mesh.definitions.limits import UNDECODABLE
+from mesh.definitions.topic_format import TopicEvent
+from mesh.definitions.where import Where, matched_before, matches, parse, with_decimals
 
 LATER_REACTIONS = "reactions_v10"
 """Where a schema lists the reactions with ``start``, ``renamed_from``, ``$or`` or ``$and``. An

@@ -30,7 +30,7 @@ USERS = {
     "mesh.testing": NAMES,
 }  # fmt: skip
 """The packages that import ours."""
-_ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
+_ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 
 class BeforeImport:

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from mesh.tested_releases import FRAMEWORKS, untested_in
+from mesh.packages.tested_releases import FRAMEWORKS, untested_in
 
 
 def pretend(folder, name, version):

@@ -6,8 +6,8 @@ from uuid import UUID
 
 import pytest
 
-from mesh import where
-from mesh.where import InvalidWhere, matches, parse, plain
+from mesh.definitions import where
+from mesh.definitions.where import InvalidWhere, matches, parse, plain
 
 NOON = datetime(2026, 5, 1, 12, tzinfo=UTC)
 VALUE = {

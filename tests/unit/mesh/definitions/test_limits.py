@@ -6,7 +6,7 @@ import tracemalloc
 import msgspec
 import pytest
 
-from mesh.limits import DEPTH_LIMIT, ITEMS_LIMIT, NotAValue, check_value, is_whole
+from mesh.definitions.limits import DEPTH_LIMIT, ITEMS_LIMIT, NotAValue, check_value, is_whole
 from mesh.local.errors import Refused
 from mesh.local.ipc.codec import ARGUMENTS_DEPTH, encode_arguments
 from mesh.local.ipc.value_encoding import encode_inputs
@@ -43,7 +43,7 @@ def test_the_limit_of_depth_itself_is_allowed_and_one_more_is_not(head):
 
 @pytest.mark.parametrize("head", [LISTS, OBJECTS])
 def test_depth_is_the_same_in_an_environment_that_has_msgspec_alone(head, monkeypatch):
-    monkeypatch.setattr("mesh.limits.msgpack", None)
+    monkeypatch.setattr("mesh.definitions.limits.msgpack", None)
     assert is_accepted(nested(DEPTH_LIMIT, head))
     assert not is_accepted(nested(DEPTH_LIMIT + 1, head))
     assert is_accepted(encode([[1], {"a": []}] * DEPTH_LIMIT))

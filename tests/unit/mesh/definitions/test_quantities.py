@@ -2,7 +2,7 @@
 
 import pytest
 
-from mesh.quantities import amounts_text, size_text, usd_text
+from mesh.definitions.quantities import amounts_text, size_text, usd_text
 
 
 @pytest.mark.parametrize(

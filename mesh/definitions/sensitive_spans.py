@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
+from mesh.definitions.limits import UNDECODABLE
 
 Span = tuple[int, int, int, str]
 """The index of a leaf, a start and an end in its `bytes_of`, and the name for the mask."""

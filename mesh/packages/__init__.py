@@ -1,0 +1,1 @@
+"""How `mesh` finds its own modules, and how it lives beside other Python packages."""
