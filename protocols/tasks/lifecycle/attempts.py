@@ -93,6 +93,7 @@ from protocols.tasks.parameters import (
     UNDO_TIMEOUT_MS,
     WIND_DOWN_NS,
 )
+from protocols.tasks.placement import transitions
 from protocols.tasks.placement.agent_records import AgentRecords
 from protocols.tasks.placement.breakers import Breakers
 from protocols.tasks.placement.exclusive import Exclusion
@@ -120,7 +121,6 @@ from protocols.tasks.state.task import (
     OK,
     OUTCOME_STATUSES,
     REFUSED,
-    RUNNING,
     TAKER,
     TOLD_TO_STOP,
     Attempt,
@@ -268,15 +268,12 @@ class Attempts:
         jobs: list[Job] = []
         size = 0
         for task in tasks:
-            task.attempts = number = task.attempts + 1
+            number = task.attempts + 1
             attempt = Attempt(number, lot, peer, slots, mono, wall)
             attempt.patience, attempt.ticket, attempt.agent = patience, ticket, agent
             attempt.award, attempt.claim = slots.award, slots.claim
-            task.history += (attempt,)
-            task.current = attempt
-            task.move(RUNNING)
+            transitions.begin(self._store, task, attempt)
             self._exclusion.begun(task, attempt)
-            self._store.take_off(peer, task)
             keys.append(JobKey(task.id, number))
             job_size = max(task.size, len(task.input)) + JOB_BYTES + len(task.envelope.tracestate)
             memory = b"" if task.envelope.bounds is None else self.actor_memory.snapshot(task)
@@ -294,7 +291,6 @@ class Attempts:
                 jobs, size = [], 0
             jobs.append(job)
             size += job_size
-        pool.running += len(tasks)
         pool.seat(slots, tasks)
         slots.peak = max(slots.peak, min(slots.count, len(running)))
         started = tuple(keys)
@@ -919,7 +915,6 @@ class Attempts:
     def _set_parked(self, task: Task, attempt: Attempt, waiting: bool, now: int) -> None:
         pool = pool_of(task)
         self._dirty[pool] = None
-        attempt.is_parked = waiting
         # It has started, so the attempts ahead of it no longer put off its timeout.
         if attempt.patience > (1 if pool.has_no_lots else 2):
             attempt.queued_at = now  # Heartbeats may have left out that it was queued.
@@ -928,20 +923,10 @@ class Attempts:
         slots = slots_of(attempt)
         if slots is not None and pool.slots.get((slots.lot, slots.peer)) is not slots:
             slots = attempt.slots = None
-        if waiting:
-            pool.parked += 1
-            pool.queue.note_parked(task)
-            pool.running -= 1
-            if slots is not None:
-                pool.unseat(slots, task)
-                slots.heard_at = now
-                self.vacated[slots] = self.vacated.get(slots, 0) + 1
-        else:
-            pool.parked -= 1
-            pool.queue.note_unparked(task)
-            pool.running += 1
-            if slots is not None:
-                pool.seat(slots, [task])
+        (transitions.park if waiting else transitions.unpark)(task, attempt)
+        if waiting and slots is not None:
+            slots.heard_at = now
+            self.vacated[slots] = self.vacated.get(slots, 0) + 1
 
     # Attempts that outlive their peer.
 
@@ -1011,11 +996,8 @@ class Attempts:
     def _move(self, task: Task, attempt: Attempt, peer: bytes, now: int) -> None:
         if attempt.is_parked:
             self._set_parked(task, attempt, False, now)  # Its worker says so again if it is.
-        if (slots := slots_of(attempt)) is not None:
-            slots.pool.unseat(slots, task)
-        self._store.land(attempt.peer, task)
-        self._store.take_off(peer, task)
-        attempt.peer, attempt.slots, attempt.seen, attempt.adrift_until = peer, None, now, 0
+        transitions.move(self._store, task, attempt, peer)
+        attempt.seen, attempt.adrift_until = now, 0
         attempt.has_moved = attempt.is_heard = True
         attempt.is_disowned = False
         self.readoption.confirm(task, attempt)

@@ -80,10 +80,11 @@ from protocols.tasks.messages import (
     Outcome,
 )
 from protocols.tasks.parameters import CROWD_LOSSES, HISTORY_LIMIT, INPUT_KEPT_BYTES, TaskParameters
+from protocols.tasks.placement import transitions
 from protocols.tasks.placement.breakers import Breakers
 from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.gate import Gate
-from protocols.tasks.placement.scheduler import pool_of, slots_of
+from protocols.tasks.placement.scheduler import pool_of
 from protocols.tasks.records import (
     AttemptsEnded,
     End,
@@ -443,8 +444,7 @@ class Outcomes:
 
     def put_to_people(self, task: Task) -> None:
         """Let a new task wait for people (`state/people.py`) instead of joining a queue."""
-        task.move(WAITING)
-        task.pool.delayed += 1
+        transitions.delay(task)
         self.changed.append(Change(task, PUT, None))
 
     def wait_for_shared(self, task: Task) -> None:
@@ -452,8 +452,7 @@ class Outcomes:
         if task.bounds.turn is not None:
             self._gate.enter(task)  # The gatekeeper has it sent to its actor.
             return
-        task.move(WAITING)
-        task.pool.delayed += 1
+        transitions.delay(task)
         self.stand_ins.append(task)
 
     def end_like(self, task: Task, end: Settled, now: Now) -> None:
@@ -527,26 +526,12 @@ class Outcomes:
             if not self._exclusion.leave(task):
                 pool_of(task).queue.remove(task)
         elif task.state == WAITING:
-            task.pool.delayed -= 1
+            transitions.undelay(task)
             self._exclusion.leave(task)
 
     def release(self, task: Task) -> None:
         """Release a task's current attempt, and free its slot."""
-        attempt = task.current
-        assert attempt is not None, "one-attempt-out: nothing is out"
-        pool = pool_of(task)
-        if attempt.is_parked:
-            pool.parked -= 1
-            pool.queue.note_unparked(task)
-        else:
-            pool.running -= 1
-            slots = slots_of(attempt)
-            if slots is not None:
-                slots.pool.unseat(slots, task)
-        attempt.slots = None
-        task.current = None
-        self._store.land(attempt.peer, task)
-        self._exclusion.ended(task, attempt)
+        self._exclusion.ended(task, transitions.end(self._store, task))
         self._gate.touch(task)
 
     def tell_again(self, task: Task) -> None:
@@ -730,8 +715,7 @@ class Outcomes:
         """Suspend a workflow until one of these steps ends. It holds no slot meanwhile."""
         attempt = self._paused(task, AWAY, awaited, now)
         task.attempts_before += 1
-        task.move(WAITING)
-        task.pool.delayed += 1
+        transitions.delay(task)
         assert task.steps is not None, "one-place: it waits for steps, and has none"
         task.steps.awaited = awaited
         self.changed.append(Change(task, AWAY, task.steps))
@@ -796,7 +780,7 @@ class Outcomes:
         assert task.state == WAITING, "one-place: only a task that waits is due"
         task.due_wall = 0
         self._outbox.touch(task)
-        task.pool.delayed -= 1
+        transitions.undelay(task)
         task.move(ACCEPTED)
         self._gate.enter(task, True)
 
@@ -810,8 +794,7 @@ class Outcomes:
 
     def _wait(self, task: Task, pause: int, now: Now) -> int:
         self.release(task)
-        task.move(WAITING)
-        task.pool.delayed += 1
+        transitions.delay(task)
         task.due_wall = now.wall_ns + pause
         due = now.monotonic_ns + pause
         self._timers.retry(due, task)
@@ -925,8 +908,7 @@ class Outcomes:
             steps.awaited = (PLACE,)
         if steps is not None and steps.awaited:
             if all(place in steps.open for place in steps.awaited):
-                task.state = WAITING
-                task.pool.delayed += 1
+                transitions.delay(task)
                 return True
             steps.awaited = ()
         due = task.due_wall
@@ -934,8 +916,7 @@ class Outcomes:
         task.due_wall = 0
         if left <= 0 or not task.history:
             return False
-        task.state = WAITING
-        task.pool.delayed += 1
+        transitions.delay(task)
         # If the clock was set back meanwhile, the wait must not get longer.
         last = task.history[-1]
         if (ahead := last.ended_wall - now.wall_ns) > 0:

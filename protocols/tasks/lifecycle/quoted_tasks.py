@@ -53,6 +53,7 @@ from protocols.tasks.lifecycle.readoption import is_expected_back
 from protocols.tasks.messages import ReserveForQuote
 from protocols.tasks.parameters import NEVER, PARKED_PER_SLOT, PARKED_SPARE
 from protocols.tasks.parts import TimedPart
+from protocols.tasks.placement import transitions
 from protocols.tasks.placement.absent_hosts import AbsentHosts
 from protocols.tasks.placement.agent_records import AgentRecords
 from protocols.tasks.placement.bound_runs import awaited_agent, is_bound
@@ -261,8 +262,7 @@ class QuotedTasks(TimedPart):
             window.most = min(max(window.most, count + 1), WINDOW_MOST)
         if count >= WINDOW:  # The tasks behind it have to come from the disk to be quoted for.
             self._gate.backlog.set_aside(task)
-        task.is_aside = True
-        pool.aside += 1
+        transitions.set_aside(task)
         bidding = _Bidding(task, window, task.envelope.priority, task.redriven_wall, now.wall_ns)
         window.tasks[task] = self._waiting[task] = bidding
         window.priority = min(window.priority, bidding.priority)
@@ -321,7 +321,7 @@ class QuotedTasks(TimedPart):
         """Send a task back to the gate if it is in a window, and return whether it was."""
         if (bidding := self._waiting.get(task)) is not None:
             self._drop(bidding)
-            _take_from_aside(task)
+            transitions.take_from_aside(task)
             self._gate.take_back(task)
         return bidding is not None
 
@@ -477,7 +477,7 @@ class QuotedTasks(TimedPart):
         assert winner is not None, "quoted-aside: in a line without a bid"
         bidder, offer = winner
         self._drop(bidding, is_in_line=False)
-        _take_from_aside(task)
+        transitions.take_from_aside(task)
         if bidder.peer not in bidding.window.hosts:
             pool_of(task).queue.push_front(task)
         elif self._attempts.readoption.precedes(task, bidder.peer, now):
@@ -509,7 +509,7 @@ class QuotedTasks(TimedPart):
 
     def _requeue(self, bidding: _Bidding) -> None:
         self._drop(bidding)
-        _take_from_aside(bidding.task)
+        transitions.take_from_aside(bidding.task)
         pool_of(bidding.task).queue.push_front(bidding.task)
         self._pools.touch(pool_of(bidding.task))
 
@@ -690,8 +690,3 @@ def _quotes_in(answer: tuple[Quote, ...] | str | None) -> tuple[Quote, ...]:
 
 def _next_attempt(task: Task) -> tuple[str, str, int, int]:
     return task.id, task.pool.version, task.redriven_wall or task.accepted_wall, task.attempts
-
-
-def _take_from_aside(task: Task) -> None:
-    task.is_aside = False
-    task.pool.aside -= 1

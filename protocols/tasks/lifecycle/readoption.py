@@ -29,6 +29,7 @@ from protocols.tasks.context import LeaderContext
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.messages import READOPTION, Adopt, JobKey
 from protocols.tasks.parameters import TERM
+from protocols.tasks.placement import transitions
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.scheduler import pool_of
 from protocols.tasks.skills.catalogue import Catalogue
@@ -36,7 +37,6 @@ from protocols.tasks.state.task import (
     ACCEPTED,
     LOST,
     REFUSED,
-    RUNNING,
     WAITING,
     Attempt,
     Task,
@@ -132,11 +132,8 @@ class Readoption:
             self._outbox.touch(task)
 
     def _resume(self, task: Task, attempt: Attempt, now: Now) -> None:
-        # A new leader takes the last attempt for the current one. Any later ones were refused.
-        task.history = (*[each for each in task.history if each is not attempt], attempt)
-        task.current, task.waits_for = attempt, ""
-        task.move(RUNNING)
-        task.pool.running += 1
+        transitions.begin(self._store, task, attempt)
+        task.waits_for = ""
         attempt.missed_ns += max(0, now.wall_ns - (attempt.ended_wall or now.wall_ns))
         attempt.status, attempt.message, attempt.ended_wall = "", "", 0
         attempt.started = attempt.seen = now.monotonic_ns
@@ -144,7 +141,6 @@ class Readoption:
         attempt.is_heard = attempt.is_parked = attempt.is_disowned = False
         attempt.is_restored = attempt.is_resent = True
         attempt.losses += 1
-        self._store.take_off(attempt.peer, task)
         self._store.adoptions.expect(task, self._leaders.partition_of(task.id))
         self._pools.touch(pool_of(task))
         self._outbox.touch(task)

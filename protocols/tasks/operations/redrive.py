@@ -35,6 +35,7 @@ from protocols.tasks.paging.pager import Pager
 from protocols.tasks.paging.resumption import Resumption
 from protocols.tasks.parameters import LOOKUPS_LIMIT, NEVER
 from protocols.tasks.parts import Part, WorkLists
+from protocols.tasks.placement import transitions
 from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
@@ -44,7 +45,7 @@ from protocols.tasks.rows.kinds import Kind
 from protocols.tasks.search.listing import Listing
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.resident_tasks import CLIENT, ResidentTasks
-from protocols.tasks.state.task import DEAD, FAILED, UNFINISHED, WAITING, Task, steps_of
+from protocols.tasks.state.task import DEAD, FAILED, UNFINISHED, Task, steps_of
 
 PREPARING = "a large run is still being loaded or prepared for this redrive: try it again"
 PREPARATIONS_LIMIT = 8
@@ -336,8 +337,7 @@ class Redrives(Part):
                 self._outcomes.changed.append(Change(task, REDRIVEN, task.steps))
             task.pool = self._pools.like(task)
             if as_dormant:
-                task.move(WAITING)
-                task.pool.delayed += 1
+                transitions.delay(task)
                 self._store.dormant[task] = task.attempts
             elif task.envelope.stands_for:
                 self._outcomes.wait_for_shared(task)

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from protocols.tasks.messages import ASK, DONE, NIL, OPEN
 from protocols.tasks.parameters import TaskParameters
+from protocols.tasks.placement import transitions
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.scheduler import Pool, pool_of
 from protocols.tasks.rows.led_partitions import LedPartitions
@@ -130,10 +131,7 @@ class DormantTasks:
             self._asking.pop(twin, None)
             self._partitions.change(self._partition.number).delete_task(twin.id)
         for tasks in filter(None, self._by_pool.values()):
-            pool = self._pools.of(tasks[0].envelope)
-            pool.delayed += len(tasks)
-            for task in () if pool is pool_of(tasks[0]) else tasks:
-                task.pool = pool  # The first was forgotten, because it seemed to be empty.
+            transitions.count_delayed(self._pools.of(tasks[0].envelope), tasks)
         self._resident.absorb(self.store)
         self._questions.restore([each for told in self._asking.values() for each in told])
         self._questions.restored(self._asking)

@@ -9,6 +9,7 @@ from protocols.tasks.lifecycle.outcomes import OVER, Change, Outcomes
 from protocols.tasks.lifecycle.submission import replace
 from protocols.tasks.messages import DONE, NIL, OPEN
 from protocols.tasks.paging.resumption import Resumption
+from protocols.tasks.placement import transitions
 from protocols.tasks.placement.exclusive import Exclusion, is_between_steps
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.records import (
@@ -22,8 +23,8 @@ from protocols.tasks.state.questions import Questions
 from protocols.tasks.state.resident_tasks import ResidentTasks, keeps_child
 from protocols.tasks.state.steps import MAIL, Steps
 from protocols.tasks.state.task import (
+    ACCEPTED,
     FINISHED,
-    RUNNING,
     Attempt,
     Task,
     ended_call,
@@ -144,14 +145,10 @@ class Recovery:
         attempt.award = award
         # Never send it again: whether or not it was acknowledged, it could run twice.
         attempt.is_resent = attempt.is_restored = True
-        task.history += (attempt,)
-        task.attempts = max(task.attempts, number)
-        task.current = attempt
-        task.state = RUNNING
-        task.pool.running += 1
+        task.state = ACCEPTED  # The end of the attempt before may not have been recorded.
+        transitions.begin(self._store, task, attempt)
         if task.steps is not None:
             task.steps.awaited = ()
-        self._store.take_off(peer, task)
         if token:
             attempt.token = token
             if not self._exclusion.restored(task, attempt, self._now.monotonic_ns):

@@ -8,6 +8,7 @@ from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.stopping import Stopping
 from protocols.tasks.lifecycle.submission import Submissions
+from protocols.tasks.placement import transitions
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.task import ACCEPTED, FINISHED, TAKER, WAITING, Task
@@ -88,7 +89,7 @@ class Resumption:
         # A request or the end of a child may have moved a task on.
         unmoved = [t for t in woken if store.dormant.pop(t) == t.attempts and t.state == WAITING]
         for task in unmoved:
-            task.pool.delayed -= 1
+            transitions.undelay(task)
             task.state = ACCEPTED
         for task in woken:
             store.touch(task)

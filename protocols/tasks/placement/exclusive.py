@@ -66,6 +66,7 @@ from protocols.tasks.parameters import (
     SUSPENDED_TTL_MS,
 )
 from protocols.tasks.parts import TimedPart, WorkLists
+from protocols.tasks.placement import transitions
 from protocols.tasks.placement.lease_lanes import RESERVE, LeaseLanes
 from protocols.tasks.placement.scheduler import Pool, pool_of
 from protocols.tasks.state.task import (
@@ -166,8 +167,7 @@ class Exclusion(TimedPart):
             self._resume(task.lease)
         elif name:
             self._lend(name, task)
-            task.is_aside = True
-            task.pool.aside += 1
+            transitions.set_aside(task)
             queue = self._queues.setdefault(name, deque())
             (queue.appendleft if is_first else queue.append)(task)
             self._wanting[name] = None
@@ -196,8 +196,7 @@ class Exclusion(TimedPart):
         assert lease.is_suspended, "one-holder: it has a lease"
         lease.is_suspended = False
         self._suspended -= 1
-        lease.task.is_aside = True
-        lease.task.pool.aside += 1
+        transitions.set_aside(lease.task)
         if lease.state == HELD:
             lease.state = RESUMING
         self._asked.pop(lease.request, None)
@@ -214,8 +213,7 @@ class Exclusion(TimedPart):
         """Remove a task with no running attempt, and return whether it was waiting here."""
         was_aside = task.is_aside
         if was_aside:
-            task.is_aside = False
-            task.pool.aside -= 1
+            transitions.take_from_aside(task)
             if task.envelope.exclusive is not None:
                 self._wanting[lease_name(task)] = None
         lease = task.lease
@@ -597,8 +595,7 @@ class Exclusion(TimedPart):
         if lease.ttl_ms > LEASE_TTL_MS:
             lease.state, lease.due = RESUMING, 0
             return
-        task.is_aside = False
-        task.pool.aside -= 1
+        transitions.take_from_aside(task)
         pool_of(task).queue.push(task)
         self._dirty[pool_of(task)] = self.admitted[pool_of(task)] = None
 

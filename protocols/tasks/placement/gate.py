@@ -22,6 +22,7 @@ from protocols.tasks.context import LeaderContext
 from protocols.tasks.events import TaskLimited
 from protocols.tasks.messages import DONE, StepsTold, StepsWanted, StepTold
 from protocols.tasks.parameters import NEVER
+from protocols.tasks.placement import transitions
 from protocols.tasks.placement.backlog import Backlog
 from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.lingering import Lingering
@@ -30,7 +31,7 @@ from protocols.tasks.placement.space_hold import SpaceHold
 from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.pauses import Pauses
-from protocols.tasks.state.task import ACCEPTED, UNFINISHED, WAITING, Task
+from protocols.tasks.state.task import ACCEPTED, UNFINISHED, Task
 from protocols.wire import encode
 
 _AGE = attrgetter("accepted_wall")
@@ -110,8 +111,7 @@ class Gate:
         self.touched[task] = None
 
     def _hold(self, task: Task) -> None:
-        task.is_aside = True
-        task.pool.aside += 1
+        transitions.set_aside(task)
         self.held[task] = None
 
     def is_paused(self, task: Task) -> bool:
@@ -178,14 +178,12 @@ class Gate:
     def put_off(self, task: Task) -> None:
         """Make a task wait for a later time, as a task does between retries."""
         self._let_go(task)
-        task.move(WAITING)
-        task.pool.delayed += 1
+        transitions.delay(task)
 
     def _let_go(self, task: Task) -> None:
         del self.held[task]
         self.sent_back.pop(task, None)
-        task.is_aside = False
-        task.pool.aside -= 1
+        transitions.take_from_aside(task)
 
     def may_run(self, task: Task, now: Now) -> bool:
         """Return whether a task may take a slot now. If its turn has expired, it waits again."""

@@ -44,6 +44,7 @@ from protocols.tasks.messages import BATCH_LIMIT
 from protocols.tasks.options import QUEUE
 from protocols.tasks.parameters import NEVER, OFFER_UNITS_LIMIT, PLACES_LIMIT, TaskParameters
 from protocols.tasks.parts import Part, WorkLists
+from protocols.tasks.placement import transitions
 from protocols.tasks.placement.breakers import CLOSED, HALF_OPEN, OPEN, Breakers
 from protocols.tasks.placement.breakers import Key as BreakerKey
 from protocols.tasks.placement.scheduler import (
@@ -144,12 +145,8 @@ class Pools(Part):
 
     def transfer(self, task: Task, new: Pool) -> None:
         """Move a task that is in no queue to another pool."""
-        old, task.pool = pool_of(task), new
-        for pool, change in ((old, -1), (new, 1)):
-            pool.running += change * (task.current is not None)
-            pool.delayed += change * (task.state == WAITING)
-            pool.aside += change * task.is_aside
-            self.dirty[pool] = None
+        self.dirty[pool_of(task)] = self.dirty[new] = None
+        transitions.transfer(task, new)
 
     def like(self, task: Task) -> Pool:
         """Return the current pool for a task whose own pool may have been evicted."""

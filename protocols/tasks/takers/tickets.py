@@ -23,6 +23,7 @@ from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.limits.budgets import Budgets
 from protocols.tasks.messages import RETURNED, JobKey, Outcome
 from protocols.tasks.options import QUEUE
+from protocols.tasks.placement import transitions
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.scheduler import pool_of
@@ -35,7 +36,6 @@ from protocols.tasks.state.task import (
     LAPSED,
     OK,
     REFUSED,
-    RUNNING,
     TAKER,
     UNFINISHED,
     Attempt,
@@ -132,14 +132,10 @@ class Tickets:
         return WorkTaken()
 
     def _begin(self, task: Task, request: TakeWork, now: Now) -> None:
-        task.attempts += 1
-        attempt = Attempt(task.attempts, request.lot, TAKER, None, now.monotonic_ns, now.wall_ns)
-        attempt.agent = request.taker
-        task.history += (attempt,)
-        task.current, task.progress = attempt, ""
-        task.move(RUNNING)
-        task.pool.running += 1
-        self._store.take_off(TAKER, task)
+        number = task.attempts + 1
+        attempt = Attempt(number, request.lot, TAKER, None, now.monotonic_ns, now.wall_ns)
+        attempt.agent, task.progress = request.taker, ""
+        transitions.begin(self._store, task, attempt)
         self._extend(task, attempt, request.lease_ms, now)
         key = JobKey(task.id, attempt.number)
         self._outbox.emit_about(task, AttemptsStarted(TAKER, attempt.lot, task.pool.skill, (key,)))
