@@ -11,3 +11,8 @@ __all__ = ["Basis", "BoardChange", "Missed", "SeenEntry", "TopicEvent"]
 def __getattr__(name: str) -> Any:
     """Gives the limits too, which releases have defined here."""
     return getattr(topic_format, name)
+
+
+def __dir__() -> list[str]:
+    """Lists what `__getattr__` gives."""
+    return dir(topic_format)
