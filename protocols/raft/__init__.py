@@ -1,4 +1,11 @@
-"""Raft for one replica of one group, free of I/O. Start reading at `replica.py`.
+"""Raft for one replica of one group, free of I/O.
+
+Read the files in this order:
+- `storage.py`, `messages.py` and `events.py`: what a replica stores, sends and reports.
+- `configuration.py` and `quorum.py`: the members, joint consensus and majorities.
+- `replica.py`: the state machine, with elections, replication, membership changes and reads.
+- `log.py` and `progress.py`: the log's unsynced tail, and flow control for each follower.
+- `settings.py`: the election timeout and the limits.
 
 A replica's *host*, which in a peer is the partitions protocol, does its I/O. Inputs such as
 `receive`, `propose`, `heartbeat` and `wake` only change memory. After any number of them, the host

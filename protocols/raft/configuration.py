@@ -24,9 +24,9 @@ from typing import Annotated
 import msgspec
 
 ID_LIMIT = 128
-"""Bytes in a replica's id."""
+"""The maximum length of a replica's id, in bytes."""
 MEMBERS_LIMIT = 64
-"""Replicas in each of a configuration's three lists."""
+"""The maximum number of replicas in each of a configuration's three lists."""
 
 ReplicaId = bytes
 ReplicaIdField = Annotated[bytes, msgspec.Meta(min_length=1, max_length=ID_LIMIT)]
@@ -34,7 +34,7 @@ MembersField = Annotated[tuple[ReplicaIdField, ...], msgspec.Meta(max_length=MEM
 
 
 class Configuration(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Who votes and who only receives the log. A new replica starts with the empty one.
+    """The voters and learners of a Raft group. A new replica starts with the empty configuration.
 
     Attributes:
         voters: the voters, sorted. In a joint configuration these are C_new.
@@ -77,12 +77,12 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return Configuration(target.voters, target.learners, self.voters)
 
     def leave_joint(self) -> "Configuration":
-        """Return C_new."""
+        """Return C_new: this configuration without its outgoing voters."""
         return Configuration(self.voters, self.learners)
 
     @property
     def is_valid(self) -> bool:
-        """Whether a log may hold this configuration."""
+        """Whether there is a voter, no voter is a learner, and all lists are well formed."""
         return (
             bool(self.voters)
             and set(self.voters).isdisjoint(self.learners)

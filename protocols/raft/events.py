@@ -20,7 +20,10 @@ class SnapshotNeeded(msgspec.Struct, frozen=True, gc=False):
 
 
 class ReadConfirmed(msgspec.Struct, frozen=True, gc=False):
-    """Reads of this round and earlier ones may be served once `index` has been applied."""
+    """A quorum has confirmed the leader for the reads up to `read_round`.
+
+    The host may serve those reads once it has applied the entry at `index`.
+    """
 
     read_round: int
     index: int
@@ -48,7 +51,10 @@ Event = SnapshotNeeded | ReadConfirmed | InvalidMessage | EntriesLost
 
 
 class Output(msgspec.Struct, frozen=True):
-    """Work for the host. The messages may be sent at once, without waiting for the write."""
+    """The messages that the host must send, the write that it must start, and new events.
+
+    The messages may be sent at once, without waiting for the write.
+    """
 
     messages: list[tuple[ReplicaId, RaftMessage]]
     write: Write | None

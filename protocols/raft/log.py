@@ -33,7 +33,7 @@ class Log:
     """The entries, term and vote of one replica, and how far they are synced and applied.
 
     Attributes:
-        configuration: The latest one in the log, whether or not it is committed.
+        configuration: The latest configuration in the log, whether or not it is committed.
     """
 
     __slots__ = (
@@ -76,7 +76,7 @@ class Log:
         self._snapshot: Snapshot | None = None
         self._pending: deque[_PendingWrite] = deque()
         self._next_write = 1
-        # The numbers of the writes that carry these, or 0 once they are synced.
+        # The numbers of the writes that carry the hard state and the snapshot, or 0 once synced.
         self._hard_state_write = self._snapshot_write = 0
         # The configuration as of the applied index and every later one, each with its index.
         self._configurations = [(applied.index, applied.configuration)]
@@ -113,7 +113,7 @@ class Log:
     def entries(self, low: int, high: int, max_bytes: int) -> tuple[list[Entry], int]:
         """Return entries from `low` up to but excluding `high`, and their size.
 
-        They are as many as fit into `max_bytes`, and at least one.
+        The result has as many entries as fit into `max_bytes`, and at least one.
         """
         offset = self.synced_index + 1
         stored: Sequence[Entry] = ()
@@ -230,7 +230,7 @@ class Log:
 
     @property
     def has_write(self) -> bool:
-        """Whether something has changed since the last write was taken."""
+        """Whether entries, the hard state or a snapshot have changed since `take_write`."""
         return (
             self._handed_out_index < self.last_index
             or self._hard_state_write == self._next_write
@@ -239,7 +239,7 @@ class Log:
 
     @property
     def awaited_write(self) -> int | None:
-        """The write after which the present state is durable, or None if it is already."""
+        """The number of the write that will make the current state durable, or None if it is."""
         if self.has_write:
             return self._next_write
         return self._pending[-1].number if self._pending else None
@@ -250,7 +250,7 @@ class Log:
         return not self._hard_state_write
 
     def take_write(self) -> Write | None:
-        """Return everything that has changed since the last write, if anything has."""
+        """Return one `Write` with all changes since the previous one, or None if there are none."""
         if not self.has_write:
             return None
         number = self._next_write
@@ -297,7 +297,7 @@ class Log:
         )
 
     def take_committed(self, max_bytes: int) -> Sequence[Entry]:
-        """Return the next batch to apply, which is empty if none is ready."""
+        """Return the next batch of committed entries to apply, which is empty if none is ready."""
         if not self.has_committed:
             return ()
         high = min(self.commit_index, self.synced_index) + 1
@@ -305,7 +305,7 @@ class Log:
         return self._applying
 
     def applied(self, index: int) -> Sequence[Entry]:
-        """Record that entries up to `index` are applied, and return those that were not before."""
+        """Record that the host has applied entries up to `index`, and return the newly applied."""
         count = index - self.applied_index
         if count <= 0:
             return ()

@@ -27,7 +27,10 @@ class VoteRequest(Message, frozen=True, tag="raft.vote_request"):
 
 
 class VoteResponse(Message, frozen=True, tag="raft.vote_response"):
-    """A grant carries the term of the request, and a refusal carries the sender's own term."""
+    """The reply to a `VoteRequest`.
+
+    A grant carries the term of the request, and a refusal carries the sender's own term.
+    """
 
     term: CountField
     granted: bool
@@ -50,14 +53,14 @@ class Append(Message, frozen=True, tag="raft.append"):
 
 
 class AppendAccepted(Message, frozen=True, tag="raft.append_accepted"):
-    """The sender's disk holds the leader's log up to `index`."""
+    """A follower's acknowledgement that it has durably stored the leader's log up to `index`."""
 
     term: CountField
     index: CountField
 
 
 class AppendRejected(Message, frozen=True, tag="raft.append_rejected"):
-    """The sender's log does not hold the entry that precedes those of an `Append`.
+    """A follower's reply that its log lacks the entry that precedes those of an `Append`.
 
     Attributes:
         term: the sender's term.
@@ -75,7 +78,7 @@ class AppendRejected(Message, frozen=True, tag="raft.append_rejected"):
 
 
 class Heartbeat(Message, frozen=True, tag="raft.heartbeat"):
-    """Asserts leadership without a log check.
+    """The leader's periodic message that it still leads. It has no entries and no log check.
 
     Attributes:
         term: the leader's term.
@@ -89,7 +92,10 @@ class Heartbeat(Message, frozen=True, tag="raft.heartbeat"):
 
 
 class HeartbeatResponse(Message, frozen=True, tag="raft.heartbeat_response"):
-    """Echoes a heartbeat's round. With round 0 it also tells a stale leader of a newer term."""
+    """A follower's reply to a `Heartbeat`, which echoes the heartbeat's read round.
+
+    A replica also sends it, with round 0, to tell a stale leader of a newer term.
+    """
 
     term: CountField
     read_round: CountField
@@ -102,7 +108,7 @@ class TimeoutNow(Message, frozen=True, tag="raft.timeout_now"):
 
 
 class InstallSnapshot(Message, frozen=True, tag="raft.install_snapshot"):
-    """Describes a snapshot that the hosts have transferred, and the sending leader's term."""
+    """The metadata of a snapshot that the hosts have transferred, with the leader's term."""
 
     term: CountField
     snapshot: Snapshot
@@ -121,7 +127,7 @@ RaftMessage = (
 
 
 def find_flaw(message: RaftMessage | InstallSnapshot) -> str | None:
-    """Say why no correct replica can have sent a message, or return None if one can have."""
+    """Return why no correct replica can have sent the message, or None if it is well formed."""
     # A replica that has never seen a term may still have to refuse a pre-vote.
     if message.term < 1 and not (isinstance(message, VoteResponse) and not message.granted):
         return "its term is below 1"
@@ -164,5 +170,5 @@ def _find_append_flaw(message: Append) -> str | None:
 
 
 def _is_position(index: int, term: int, highest_term: int) -> bool:
-    """Whether a log can end at this index and term."""
+    """Whether a log whose terms are at most `highest_term` can end at this index and term."""
     return index == term == 0 or (index > 0 and 0 < term <= highest_term)

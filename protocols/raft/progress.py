@@ -18,18 +18,18 @@ from protocols.raft.settings import RaftSettings
 
 
 class Flow(enum.Enum):
-    """How entries are sent to a follower."""
+    """The state of flow control, which decides how the leader sends entries to a follower."""
 
     PROBE = "probe"
-    """One message at a time, until the leader finds where the two logs agree."""
+    """The leader sends one message at a time, until it finds where the two logs agree."""
     REPLICATE = "replicate"
-    """A window of messages, without waiting for their acknowledgements."""
+    """The leader sends a window of messages, without waiting for their acknowledgements."""
     SNAPSHOT = "snapshot"
-    """Not at all, while the host sends a snapshot."""
+    """The leader sends no entries, because its host is sending a snapshot."""
 
 
 class Progress:
-    """One follower, for the length of one term.
+    """The leader's record of how far it has replicated its log to one follower in this term.
 
     Attributes:
         match_index: the follower's disk is known to hold the leader's log up to here.
@@ -110,18 +110,22 @@ class Progress:
             self._enter(Flow.REPLICATE, self.match_index + 1)
 
     def expects_rejection(self, index: int) -> bool:
-        """Whether a rejection at this index is news, rather than the answer to an old message."""
+        """Whether a rejection at `index` is current, and not the reply to an outdated `Append`."""
         if index <= self.match_index or self.state is Flow.SNAPSHOT:
             return False
         return self.state is Flow.REPLICATE or index == self.next_index - 1
 
     def probe(self, previous_index: int, *, at_once: bool) -> None:
-        """Probe at an index, either at once or after the next heartbeat response."""
+        """Enter PROBE, to test whether the follower's log matches at `previous_index`.
+
+        The leader sends the probe immediately if `at_once`, and otherwise after the next heartbeat
+        response.
+        """
         self._enter(Flow.PROBE, max(previous_index, self.match_index) + 1)
         self.is_append_due = at_once
 
     def await_snapshot(self) -> None:
-        """Stop sending entries."""
+        """Enter SNAPSHOT, in which the leader sends no entries to this follower."""
         self._enter(Flow.SNAPSHOT, self.next_index)
 
     def _enter(self, state: Flow, next_index: int) -> None:

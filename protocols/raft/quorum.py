@@ -10,7 +10,10 @@ from protocols.raft.configuration import Configuration, ReplicaId
 
 
 def quorum_value(configuration: Configuration, values: Mapping[ReplicaId, int]) -> int:
-    """Return the highest value that a quorum has reached. A missing replica is at 0."""
+    """Return the highest value, such as a match index, that a quorum of the voters has reached.
+
+    A replica that is missing from `values` counts as 0.
+    """
     value = _majority_value(configuration.voters, values)
     if configuration.outgoing:
         return min(value, _majority_value(configuration.outgoing, values))
@@ -29,6 +32,7 @@ def blocks_quorum(configuration: Configuration, replicas: Collection[ReplicaId])
 
 
 def _majority_value(voters: tuple[ReplicaId, ...], values: Mapping[ReplicaId, int]) -> int:
+    """Return the highest value that a majority of `voters` has reached, or 0 without voters."""
     if not voters:
         return 0
     return sorted([values.get(voter, 0) for voter in voters])[(len(voters) - 1) // 2]

@@ -79,7 +79,7 @@ _FROM_LEADER = (Append, Heartbeat, TimeoutNow, InstallSnapshot)
 
 
 class Role(enum.Enum):
-    """What a replica is in its current term."""
+    """A replica's role in its current term."""
 
     FOLLOWER = "follower"
     PRE_CANDIDATE = "pre-candidate"
@@ -173,7 +173,7 @@ class Replica:
         self._spares_due_ns: int | None = None
         # The election timeout or, at a leader, the next quorum check.
         self._deadline_ns = now
-        self._draw_timeout(now)
+        self._reset_election_timer(now)
         if is_quorum(self.configuration, (replica_id,)):
             self._deadline_ns = now
 
@@ -201,7 +201,7 @@ class Replica:
 
     @property
     def synced_index(self) -> int:
-        """The last entry that is durable here, or is covered by a snapshot being installed."""
+        """The index of the last entry that is durable, or covered by a snapshot being installed."""
         return self._log.synced_index
 
     @property
@@ -261,7 +261,11 @@ class Replica:
         return output
 
     def synced(self, now: int, number: int) -> None:
-        """Learn that all writes up to `number` are durable."""
+        """Record that all writes up to `number` are durable, and release what waited for them.
+
+        Held messages are sent. A leader may advance its commit index, and a candidate counts its
+        own vote.
+        """
         self._log.synced(number)
         for key in [key for key in self._held if key[0] <= number]:
             self._messages.append((key[1], self._held.pop(key)))
@@ -282,7 +286,7 @@ class Replica:
         return self._log.take_committed(self._settings.max_apply_bytes)
 
     def applied(self, index: int) -> None:
-        """Learn that the host has applied the entries up to `index`."""
+        """Record that the host has applied the entries up to `index`."""
         entries = self._log.applied(index)
         if self.role is Role.LEADER:
             start = self.term_start_index
@@ -324,7 +328,7 @@ class Replica:
         return None
 
     def wake(self, now: int) -> None:
-        """Act on the timeouts that have passed, if any have."""
+        """Handle expired timers: elections, quorum checks, leadership transfer and spares."""
         if self.transfer_target is not None and now >= self._transfer_deadline_ns:
             self._cancel_transfer(now)
         self.release_due_spares(now)
@@ -356,14 +360,17 @@ class Replica:
         commit_index = min(self._log.commit_index, progress.match_index)
         self._messages.append((follower, Heartbeat(self.term, commit_index, self._read_round)))
 
-    def _draw_timeout(self, now: int) -> None:
+    def _reset_election_timer(self, now: int) -> None:
         """Restart the election timer with a random timeout (paper 5.2)."""
         least = self._settings.election_timeout_ns
         self._timeout_ns = least + self._rng.randrange(least)
         self._deadline_ns = now + self._timeout_ns
 
     def check_quorum_early(self, now: int, within_ns: int) -> None:
-        """Make a quorum check that is due soon, if it passes already. That saves a `wake`."""
+        """At a leader, run the quorum check now if it is due within `within_ns` and would pass.
+
+        This saves the host a separate call of `wake`.
+        """
         is_due = self.role is Role.LEADER and self._deadline_ns <= now + within_ns
         if is_due and self._has_active_quorum():
             self._check_quorum(now)
@@ -405,7 +412,11 @@ class Replica:
                 self._become_candidate(now, transfer=True)
 
     def _admit(self, now: int, sender: ReplicaId, message: RaftMessage | InstallSnapshot) -> bool:
-        """Apply the rules that all messages share (paper 5.1), and say whether to go on."""
+        """Validate a message and apply the term rules (paper 5.1). Return whether to handle it.
+
+        A higher term makes this replica a follower, and a message from the leader restarts the
+        election timer.
+        """
         flaw = find_flaw(message) or self._find_contradiction(sender, message)
         if flaw is not None:
             self._events.append(InvalidMessage(sender, flaw))
@@ -433,7 +444,7 @@ class Replica:
     def _find_contradiction(
         self, sender: ReplicaId, message: RaftMessage | InstallSnapshot
     ) -> str | None:
-        """Say why a message cannot be reconciled with what this replica knows, if it cannot."""
+        """Return how the message contradicts this replica's state, or None if it does not."""
         if sender == self.id:
             return "it comes from this replica's own id"
         term = self.term
@@ -489,11 +500,11 @@ class Replica:
         if term > self.term:
             self._set_hard_state(HardState(term))
         self._enter(Role.FOLLOWER)
-        self._draw_timeout(now)
+        self._reset_election_timer(now)
 
     def _become_pre_candidate(self, now: int) -> None:
         self._enter(Role.PRE_CANDIDATE)
-        self._draw_timeout(now)
+        self._reset_election_timer(now)
         log = self._log
         request = VoteRequest(self.term + 1, log.last_index, log.last_term, pre_vote=True)
         self._messages.extend((voter, request) for voter in self._other_voters())
@@ -502,7 +513,7 @@ class Replica:
     def _become_candidate(self, now: int, *, transfer: bool) -> None:
         """Start an election (paper 5.2). The candidate's own vote is counted in `synced`."""
         self._enter(Role.CANDIDATE)
-        self._draw_timeout(now)
+        self._reset_election_timer(now)
         log = self._log
         self._set_hard_state(HardState(self.term + 1, self.id))
         request = VoteRequest(self.term, log.last_index, log.last_term, transfer=transfer)
@@ -510,7 +521,7 @@ class Replica:
             self._send_when_synced(voter, request)
 
     def _become_leader(self, now: int) -> None:
-        """Lead, and append an empty entry whose commit settles all earlier ones (paper 8)."""
+        """Become leader, and append the no-op entry that commits all earlier entries (paper 8)."""
         self._enter(Role.LEADER)
         self.leader = self.id
         self._deadline_ns = now + self._settings.election_timeout_ns
@@ -520,9 +531,12 @@ class Replica:
     # Elections
 
     def campaign(self, now: int, within_ns: int = 0) -> None:
-        """Start a pre-vote now, or at a random time within `within_ns` unless a leader is heard.
+        """Start a pre-vote now, or at a random time within `within_ns`.
 
-        Others grant it only if their lease has ended, or they have forgotten the leader.
+        A message from a leader cancels a pre-vote that has not started.
+
+        Other replicas grant the pre-vote only if the leader's lease has ended for them, or they
+        have forgotten the leader.
         """
         if self.role is Role.LEADER:
             return
@@ -539,10 +553,11 @@ class Replica:
             self.leader = None
 
     def _in_lease(self, now: int) -> bool:
+        """Whether this replica leads, or has heard from its leader within the election timeout."""
         return self.role is Role.LEADER or (self.leader is not None and now < self._lease_end_ns)
 
     def _may_campaign(self) -> bool:
-        """Voters campaign, and so do those whose removal is not yet committed (thesis 4.2.2)."""
+        """Whether this replica is a voter, or its removal is not yet committed (thesis 4.2.2)."""
         log = self._log
         if log.configuration.is_voter(self.id):
             return True
@@ -554,7 +569,7 @@ class Replica:
         return [each for each in current.members if each != self.id and current.is_voter(each)]
 
     def _on_vote_request(self, now: int, sender: ReplicaId, request: VoteRequest) -> None:
-        """Vote once per term, for a log at least as up to date as this one (paper 5.2, 5.4.1).
+        """Grant one vote per term, to a candidate whose log is up to date (paper 5.2, 5.4.1).
 
         A learner votes too, because it may not have heard of its promotion.
         """
@@ -635,7 +650,9 @@ class Replica:
         self._messages.append((leader, HeartbeatResponse(heartbeat.term, heartbeat.read_round)))
 
     def receive_snapshot(self, now: int, sender: ReplicaId, message: InstallSnapshot) -> bool:
-        """Decide on a snapshot that the host has received in full (paper 7). This never raises.
+        """Decide whether to install a snapshot that the host has received (paper 7).
+
+        This never raises.
 
         Returns:
             True if the host must install it, as part of the next write. False if the host
@@ -661,7 +678,7 @@ class Replica:
 
         The proposal has succeeded if the entry applied at that index has the current term.
         """
-        if (refusal := self._refuse_proposal()) is not None:
+        if (refusal := self._proposal_refusal()) is not None:
             return refusal
         size = entry_size(Entry(0, 0, data))
         if self._unapplied_bytes and (
@@ -671,24 +688,31 @@ class Replica:
         return self._append(data)
 
     def report_unreachable(self, follower: ReplicaId) -> None:
-        """Learn that messages to a follower are being lost, and stop streaming entries to it."""
+        """Stop streaming entries to a follower that the host cannot reach, and probe it instead."""
         progress = self._followers.get(follower)
         if progress is not None and progress.state is Flow.REPLICATE:
             progress.probe(progress.match_index, at_once=False)
 
     def pause(self, followers: Sequence[ReplicaId]) -> None:
-        """Send only heartbeats to exactly these followers. It is as if their appends were lost."""
+        """Stop sending entries to `followers`, and resume sending to all other followers.
+
+        A paused follower still gets heartbeats. To Raft, it looks as if its appends were lost.
+        """
         for follower, progress in self._followers.items():
             progress.is_paused = follower in followers
 
     def report_snapshot(self, follower: ReplicaId, index: int | None) -> None:
-        """Learn that a snapshot at `index` was delivered, or with None that sending it failed."""
+        """Resume probing a follower after the host has tried to send it a snapshot.
+
+        `index` is the index of the delivered snapshot, or None if the transfer failed.
+        """
         progress = self._followers.get(follower)
         if progress is not None and progress.state is Flow.SNAPSHOT:
             previous = progress.next_index - 1 if index is None else index
             progress.probe(min(previous, self._log.last_index), at_once=False)
 
-    def _refuse_proposal(self) -> Refusal | None:
+    def _proposal_refusal(self) -> Refusal | None:
+        """Return why this replica cannot accept a proposal now, or None if it can."""
         if self.role is not Role.LEADER:
             return Refusal.NOT_LEADER
         if self.transfer_target is not None or not self._log.configuration.is_voter(self.id):
@@ -703,7 +727,7 @@ class Replica:
         return entry.index
 
     def _replicate(self, follower: ReplicaId, progress: Progress) -> None:
-        """Send a follower as much as flow control allows."""
+        """Send a follower as many entries as flow control allows, or ask for a snapshot for it."""
         log, settings = self._log, self._settings
         while not progress.is_paused:
             previous = progress.next_index - 1
@@ -772,7 +796,7 @@ class Replica:
             self._confirm_reads()
 
     def _on_rejected(self, sender: ReplicaId, progress: Progress, response: AppendRejected) -> None:
-        """Probe further back, skipping all entries that the hint rules out (paper 5.3)."""
+        """Probe the follower at an earlier index, skipping what its hint rules out (paper 5.3)."""
         if response.hint_index < response.match_index <= progress.match_index:
             # The follower had acknowledged more before the rejected message was even sent.
             self._events.append(EntriesLost(sender, response.match_index))
@@ -795,10 +819,10 @@ class Replica:
             self._continue_change(now)
 
     def _choose_spares(self, now: int) -> None:
-        """Collect entries for the voters without which a quorum has just been reached.
+        """Mark as spares the voters that the last commit did not need, to batch their entries.
 
-        If one of the others stalls, the spares get the entries when their delay is over, form
-        the next quorum, and so take its place. A follower that is catching up is no spare.
+        If another follower stalls, the spares get the entries when their delay is over, form the
+        next quorum, and so take its place. A follower that is catching up does not become a spare.
         """
         log, delay_ns = self._log, self._settings.spare_delay_ns
         if not delay_ns or self.transfer_target is not None or log.configuration.is_joint:
@@ -816,21 +840,24 @@ class Replica:
                     continue
                 progress.is_spare = True
                 if self._spares_due_ns is None:
-                    self._spares_due_ns = self._end_of_period(now)
+                    self._spares_due_ns = self._next_spare_batch_at(now)
 
-    def _end_of_period(self, now: int) -> int:
-        """All groups of a host have the same periods, so their batches share frames and syncs."""
+    def _next_spare_batch_at(self, now: int) -> int:
+        """Return when the spares' next batch is due: the next multiple of `spare_delay_ns`.
+
+        All groups of a host use the same periods, so their batches share frames and syncs.
+        """
         delay_ns = self._settings.spare_delay_ns
         return now - now % delay_ns + delay_ns
 
     def release_due_spares(self, now: int) -> None:
-        """Send the spares their entries if their period is over. `wake` does this too.
+        """Send the spares their batched entries if the batching period is over.
 
-        They stay spares if the others have committed all of these. Otherwise all followers compete
-        for the next commit.
+        The spares stay spares if the other voters have committed all of these entries. Otherwise
+        all followers compete for the next commit.
 
-        A host that calls this before it takes the output is not woken for the first entry after
-        a quiet period.
+        `wake` calls this too. A host that calls it before `take_output` is not woken for the first
+        entry after a quiet period.
         """
         if self._spares_due_ns is None or now < self._spares_due_ns:
             return
@@ -844,9 +871,10 @@ class Replica:
                 continue
             self._replicate(follower, progress)
             if progress.state is Flow.REPLICATE and progress.next_index > last_index:
-                progress.is_spare, self._spares_due_ns = True, self._end_of_period(now)
+                progress.is_spare, self._spares_due_ns = True, self._next_spare_batch_at(now)
 
     def _release_spares(self) -> None:
+        """Turn all spares back into ordinary followers, which are sent each entry at once."""
         self._spares_due_ns = None
         for progress in self._followers.values():
             if progress.is_spare:
@@ -862,7 +890,7 @@ class Replica:
         If the voters differ, that entry is a joint configuration, and whoever leads when
         it is committed appends the final one. `change_pending` holds until that is committed.
         """
-        if (refusal := self._refuse_proposal()) is not None:
+        if (refusal := self._proposal_refusal()) is not None:
             return refusal
         target = Configuration.of(voters, learners)
         if not target.is_valid:
@@ -879,7 +907,10 @@ class Replica:
         return index
 
     def _track_members(self, *, is_active: bool) -> None:
-        """Keep the progress of exactly the other members. New ones start at the last entry."""
+        """Keep a `Progress` for each other member, and drop those of removed members.
+
+        Replication to a new member starts at the leader's last entry.
+        """
         self._followers = {
             member: self._followers.get(member) or Progress(self._log.last_index, is_active)
             for member in self.configuration.members
@@ -887,7 +918,11 @@ class Replica:
         }
 
     def _continue_change(self, now: int) -> None:
-        """Take the step that follows the commit of the latest configuration (paper 6)."""
+        """Continue a membership change once its latest configuration is committed (paper 6).
+
+        After the joint configuration, the leader appends C_new. If C_new does not have the leader
+        as a voter, the leader then hands over and steps down.
+        """
         log = self._log
         if log.configuration_index > log.commit_index or not self.has_committed_in_term:
             return
@@ -907,7 +942,7 @@ class Replica:
     # Leadership transfer
 
     def transfer_leadership(self, now: int, target: ReplicaId) -> Refusal | None:
-        """Hand over to a voter as soon as it has the whole log (thesis 3.10).
+        """Transfer leadership to the voter `target` once it has the whole log (thesis 3.10).
 
         Proposals are refused meanwhile. The attempt ends after one election timeout, or
         when the leader names itself as the target.
@@ -955,7 +990,7 @@ class Replica:
         self._confirm_reads()
 
     def _confirm_reads(self) -> None:
-        """Confirm the rounds in which a quorum still recognised this leader.
+        """Emit `ReadConfirmed` for the latest read round that a quorum has acknowledged.
 
         The commit index is at least what it was when those reads began, so using the
         present one is as safe, and needs no queue of reads.

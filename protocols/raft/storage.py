@@ -9,7 +9,7 @@ from protocols.raft.configuration import Configuration, ReplicaIdField
 from protocols.wire import CountField
 
 ENTRY_OVERHEAD_BYTES = 24
-"""What an entry counts for beyond its contents, so that limits also bound empty entries."""
+"""The bytes added to each entry's size, so that byte limits also bound empty entries."""
 
 
 class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -22,7 +22,7 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 def entry_size(entry: Entry) -> int:
-    """Return the bytes that an entry counts for in every limit."""
+    """Return the size of an entry in bytes, as all byte limits measure it, with its overhead."""
     size = ENTRY_OVERHEAD_BYTES + len(entry.data)
     if (listed := entry.configuration) is not None:
         size += sum(map(len, listed.voters + listed.learners + listed.outgoing))
@@ -37,7 +37,7 @@ class HardState(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Snapshot(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The last entry that a state machine has applied, and the configuration as of that entry."""
+    """A snapshot's metadata: the index and term of its last entry, and the configuration there."""
 
     index: CountField = 0
     term: CountField = 0
