@@ -1,7 +1,7 @@
 """Push-pull: two peers compare digests and send what the other lacks.
 
-It repairs what rumours missed, brings newcomers up to date, and tells members
-that are taken for dead of their death, so that the living among them refute.
+Push-pull repairs what rumours missed, and brings newcomers up to date. This module also tells dead
+members that they were declared dead, so that those that are alive refute it.
 """
 
 import random
@@ -23,7 +23,7 @@ JITTER_PERCENT = 20
 
 
 class AntiEntropy:
-    """Digests, their answers, and the retrying of lost members."""
+    """Exchanges digests with other members, and keeps pinging dead members to heal splits."""
 
     def __init__(
         self,
@@ -51,10 +51,11 @@ class AntiEntropy:
     # Asking
 
     def digest(self, reply_wanted: bool) -> Digest:
-        """Which incarnation and state this peer holds of everybody, itself included.
+        """Build a digest of every member's incarnation and state, including this peer's own.
 
-        A leaving record is sent only to a peer that lists its member, or forgotten members would
-        go round for ever. So unmet members are listed too, below any incarnation of theirs.
+        A leaving record is sent only to a peer whose digest lists its member, or forgotten members
+        would circulate for ever. So the digest also lists the stored members that have not been
+        heard of since the restart, as dead at incarnation 0.
         """
         versions = [
             MemberVersion(peer, member.incarnation, int(member.state))
@@ -69,13 +70,17 @@ class AntiEntropy:
         return Digest(tuple(versions), reply_wanted, statements, self._drains.checksum)
 
     def introduce(self, peer: bytes) -> None:
-        """Sends one's record and digest to a peer that may not know us."""
+        """Send this peer's record and digest to a peer that may not know it yet."""
         if self._own.envelope is not None:
             self._outbox.send(peer, self._own.envelope)
             self._outbox.send(peer, self.digest(reply_wanted=True))
 
     def push_pull(self, strangers: Iterable[bytes], now: Instant) -> None:
-        """Compares with a random member, when due; and tries a contact that is no member."""
+        """Send a digest to a random member, if the periodic push-pull is due.
+
+        This peer then also introduces itself to one of `strangers`, the contacts that are not live
+        members.
+        """
         if self._next_at is None:
             self._schedule(now)
         elif now >= self._next_at:
@@ -87,14 +92,14 @@ class AntiEntropy:
                 self.introduce(self._rng.choice(unknown))
 
     def views_differ(self, peer: bytes, now: Instant) -> None:
-        """A member sees others than this peer, or older ones: one of the two missed a rumour."""
+        """Start a rate-limited push-pull with a member whose view checksum differs from ours."""
         pause = self._parameters.views_ns(self._roster.population())
         if self._compared_at is None or now - self._compared_at >= pause:
             self._compared_at = now
             self._outbox.send(peer, self.digest(reply_wanted=True))
 
     def ask_about_suspects(self, now: Instant) -> None:
-        """Fetches the accusations that rumours failed to bring, while a case is undecided."""
+        """Start a push-pull to fetch missed accusations, if a silent suspect is not yet dead."""
         if not self._detector.is_undecided(now):
             return
         others = [peer for peer in self._roster.alive() if not self._roster.is_suspect(peer)]
@@ -102,9 +107,9 @@ class AntiEntropy:
             self._outbox.send(self._rng.choice(others), self.digest(reply_wanted=True))
 
     def ask_to_send_back(self, name: bytes, envelope: Signed) -> None:
-        """Send a statement to a few members, followed by a digest that omits it.
+        """Ask a few members to confirm a statement: send it, and then a digest that omits it.
 
-        A member answers that digest with the statement, which leaves only once it is on its disk.
+        A member answers that digest with the statement, which it sends only once it has stored it.
         A complete digest would get no answer from a member that knows the same as this peer.
         """
         digest = self.digest(reply_wanted=False)
@@ -121,7 +126,7 @@ class AntiEntropy:
         self._next_at = now + interval - spread + self._rng.randrange(2 * spread + 1)
 
     def retry_lost(self, now: Instant) -> None:
-        """Tells dead members of their death, at growing intervals: one that lives refutes."""
+        """Ping dead members and send them their accusation, with back-off, so live ones refute."""
         due = [
             member
             for member in self._roster.lost()
@@ -133,52 +138,58 @@ class AntiEntropy:
             member.retry_at = now + member.retry_after_ns
             member.retry_after_ns = min(2 * member.retry_after_ns, limit)
             self._pinger.ping(member.peer, self._pinger.nonce(), suspected=True)
-            self._show_death(member)
+            self._send_death_evidence(member)
 
     def answer_lost(self, member: Member, now: Instant) -> None:
-        """A member that is dead or gone for us speaks to us: show it why."""
+        """Send a member that is recorded as dead or left the evidence, so that it can refute."""
         if self._may_answer("lost", member.peer, now):
             if member.state is DEAD:
-                self._show_death(member)
+                self._send_death_evidence(member)
             elif member.state is LEFT:
                 self._outbox.send(member.peer, member.envelope)
 
-    def _show_death(self, member: Member) -> None:
-        """Sends its newest record, then an accusation of it.
+    def _send_death_evidence(self, member: Member) -> None:
+        """Send a dead member its own newest record, and then an accusation of that incarnation.
 
-        On an older copy of its disk it does not know this incarnation, and without
-        the record it would take the accusation for a lie.
+        If the member runs on an older copy of its disk, it does not know this incarnation. Without
+        the record, it would ignore the accusation as false.
         """
         self._outbox.send(member.peer, member.envelope)
         self._outbox.send(member.peer, member.evidence[0])
 
     def show_record(self, link: bytes, now: Instant) -> None:
-        """Sends one's present record to a peer that seems to hold an older one."""
+        """Send this peer's current record to a peer that seems to have an older one."""
         if self._own.envelope is not None and self._may_answer("record", link, now):
             self._outbox.send(link, self._own.envelope)
 
     def show_listing(self, link: bytes, digest: bytes, now: Instant) -> None:
-        """Sends one's skills to a peer that has asked for their digest."""
+        """Answer an `AskListing` with this peer's skills, if `digest` is that of its listing."""
         is_present = self._own.record is not None and self._own.record.listing == digest
         if is_present and self._may_answer(digest.hex(), link, now):
             self._outbox.send(link, Listing(encode(self._own.skills)))
 
     def ask_stranger(self, link: bytes, now: Instant) -> None:
-        """A peer pings us whose record we lack: ask for it, but seldom."""
+        """Send a digest to an unknown peer that has pinged, to get its record.
+
+        It is rate-limited.
+        """
         if self._may_answer("stranger", b"", now):
             self._outbox.send(link, self.digest(reply_wanted=True))
 
     def member_returned(self, peer: bytes, now: Instant) -> None:
-        """A lost member is back, perhaps with a whole other side of a partition."""
+        """Start a push-pull with a member that is back after it was dead or had left.
+
+        It may know all the members on the other side of a network split.
+        """
         if self._may_answer("returned", b"", now):
             self._outbox.send(peer, self.digest(reply_wanted=True))
 
     # Answering
 
     def answer(self, link: bytes, digest: Digest, now: Instant) -> None:
-        """Sends the records that `link` lacks, then one's own digest if it lacks nothing less.
+        """Answer a digest with what `link` lacks, and then with this peer's digest if it is wanted.
 
-        Where both know the same, which is the rule, neither needs an answer.
+        If both peers know the same, which is the usual case, nothing is sent.
         """
         if not self._may_answer("digest" if digest.reply_wanted else "reply", link, now):
             return
@@ -188,7 +199,7 @@ class AntiEntropy:
         has_same_drains = digest.drains == mine.drains
         if is_same and has_same_drains and sorted(digest.statements) == sorted(mine.statements):
             return
-        self._compare_oneself(link, theirs.get(self._roster.me), now)
+        self._reconcile_own_version(link, theirs.get(self._roster.me), now)
         if self._drains.entries and not has_same_drains:
             self._outbox.send(link, DrainedPeers(self._drains.entries))
         budget = DELTA_BYTES_LIMIT
@@ -202,7 +213,8 @@ class AntiEntropy:
         for member in members[start:] + members[:start]:
             if member.peer == link:
                 if link in theirs and theirs[link].incarnation < member.incarnation:
-                    # Its disk is an older copy, and only its own record makes it go higher.
+                    # The peer runs on an older copy of its disk. Only its own newer record makes it
+                    # raise its incarnation.
                     self._outbox.send(link, member.envelope)
                 continue
             for envelope in self._lacking(member, theirs.get(member.peer), now):
@@ -213,7 +225,10 @@ class AntiEntropy:
         if digest.reply_wanted:
             self._outbox.send(link, self.digest(reply_wanted=False))
 
-    def _compare_oneself(self, link: bytes, version: MemberVersion | None, now: Instant) -> None:
+    def _reconcile_own_version(
+        self, link: bytes, version: MemberVersion | None, now: Instant
+    ) -> None:
+        """Send this peer's record if a digest lacks it, or refute if the digest suspects it."""
         mine, envelope = self._own.record, self._own.envelope
         if mine is None or envelope is None:
             return
@@ -225,7 +240,10 @@ class AntiEntropy:
     def _lacking(
         self, member: Member, version: MemberVersion | None, now: Instant
     ) -> tuple[Signed, ...]:
-        """What a peer that holds `version` of a member should be sent of it."""
+        """Return the record and accusations of `member` that a peer with `version` lacks.
+
+        If that peer suspects a member that is alive here, this peer starts watching the member.
+        """
         if version is None:
             return (member.envelope, *member.accusations) if member.present else ()
         if version.incarnation < member.incarnation:
@@ -241,11 +259,12 @@ class AntiEntropy:
         return ()
 
     def forget_answers(self, now: Instant) -> None:
-        """Forget the answers that are too old to hold back another one."""
+        """Drop the rate limiter's entries that are too old to suppress another reply."""
         old = now - self._parameters.digest_interval_ns
         self._answered_at = {key: at for key, at in self._answered_at.items() if at > old}
 
     def _may_answer(self, what: str, link: bytes, now: Instant) -> bool:
+        """Allow one reply of each kind per link in `digest_interval_ns`, and record this one."""
         key = (what, link)
         last = self._answered_at.get(key)
         if last is not None and now - last < self._parameters.digest_interval_ns:
@@ -257,5 +276,5 @@ class AntiEntropy:
         return True
 
     def check(self) -> None:
-        """Asserts that the memory of links is bounded."""
+        """Assert that the rate limiter's table is bounded."""
         assert len(self._answered_at) <= LINK_MEMORY_LIMIT, "gossip-link-memory-bounded"

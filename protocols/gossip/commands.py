@@ -1,4 +1,4 @@
-"""What a peer asks of its gossip."""
+"""The commands that a peer submits to its gossip state machine."""
 
 import msgspec
 
@@ -9,24 +9,24 @@ from protocols.wire import Signed
 
 
 class Contact(msgspec.Struct, frozen=True):
-    """Where a peer may be met for the first time."""
+    """The address and key with which this peer first connects to another peer."""
 
     peer: bytes
     door: str
     curve: bytes
-    """The CURVE public key of its door, 32 bytes."""
+    """The CURVE public key of the peer's handshake port, 32 bytes."""
     data_port: int = 0
-    """Where it takes messages, on the same host; 0 where that is not known."""
+    """The port on which the peer receives messages, on the same host; 0 if it is unknown."""
 
 
 class Join(msgspec.Struct, frozen=True):
-    """Announce oneself, and meet these peers first."""
+    """Join the mesh by sending this peer's record to these contacts."""
 
     contacts: tuple[Contact, ...]
 
 
 class Advertise(msgspec.Struct, frozen=True):
-    """Change what this peer says of itself; raises its incarnation when anything changed."""
+    """Update this peer's member record. Any change raises its incarnation."""
 
     name: str
     door: str
@@ -38,13 +38,13 @@ class Advertise(msgspec.Struct, frozen=True):
 
 
 class SetLoad(msgspec.Struct, frozen=True):
-    """Queued work of this peer, in milliseconds; travels on pings and acks only."""
+    """Set the load that this peer reports in pings and acks: its queued work in milliseconds."""
 
     load: int
 
 
 class Leave(msgspec.Struct, frozen=True):
-    """Say goodbye: a leaving peer is never accused.
+    """Announce that this peer is leaving the mesh, so that no member accuses it.
 
     Attributes:
         for_good: The peer has handed over its replicas and tasks, so nobody needs to wait for it.
@@ -54,20 +54,26 @@ class Leave(msgspec.Struct, frozen=True):
 
 
 class LinkLost(msgspec.Struct, frozen=True):
-    """The link to a peer broke. `refused`: a redial met a closed port, so its process is gone."""
+    """Reports that the connection to a peer broke.
+
+    `refused` means that reconnecting met a closed port, so the peer's process is gone.
+    """
 
     peer: bytes
     refused: bool
 
 
 class DataMoved(msgspec.Struct, frozen=True):
-    """Data for or from a peer has made progress on a full line, where its acks may be late."""
+    """Reports that data moved on a saturated link to a peer, which shows that the peer is alive.
+
+    The peer's acks may be late on such a link.
+    """
 
     peer: bytes
 
 
 class Proclaim(msgspec.Struct, frozen=True):
-    """Keep and spread what an authority stated; see `protocols/statements.py`."""
+    """Store and gossip an authority's signed statement; see `protocols/statements.py`."""
 
     envelope: Signed
 
@@ -79,13 +85,13 @@ class ConfirmRevocation(msgspec.Struct, frozen=True):
 
 
 class ShowCredential(msgspec.Struct, frozen=True):
-    """From now on this peer shows a newer credential; it was verified."""
+    """Put a newer credential, which the caller has verified, into this peer's member record."""
 
     credential: bytes
 
 
 class ShowKeys(msgspec.Struct, frozen=True):
-    """From now on this peer's record names these keys, if the mesh version allows it."""
+    """List these held keys in this peer's member record, if the mesh version allows it."""
 
     held: HeldKeys
 
@@ -98,4 +104,7 @@ class OfferCredential(msgspec.Struct, frozen=True):
 
 
 class CompareViews(msgspec.Struct, frozen=True):
-    """Ping the members of `Gossip.with_other_view`. Where views differ, push-pull follows."""
+    """Ping the members that `Gossip.with_other_view` returns, to compare view checksums again.
+
+    An ack whose checksum still differs starts a push-pull.
+    """

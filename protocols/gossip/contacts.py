@@ -1,11 +1,12 @@
-"""Joining: whom a peer that knows no live member turns to, and when.
+"""Joining: which peers a peer tries to reach, and when, while it knows no live member.
 
-These are contacts that it was told of, and *acquaintances*: members that it remembers on
-disk, so that it finds the mesh again after a restart. None of them counts as a member
-before it is heard of.
+It tries the *contacts* that `Join` gave it, and its *acquaintances*: the members whose records it
+has stored on disk, so that it finds the mesh again after a restart. Neither counts as a member
+until gossip brings its record.
 
-A member that has stopped without being drained stays on disk too, until it is forgotten. Nobody
-turns to it, but it may come back with tasks that only its disk holds.
+The record of a member that stopped without being drained also stays on disk, until that member is
+forgotten. No peer tries to join through it, but it may come back with tasks that only its disk
+holds.
 
 A peer stores up to 256 members' records, to find the mesh after a restart and to know whose tasks
 may be missing. When it forgets a member, the other protocols drop what they no longer need.
@@ -33,7 +34,7 @@ _record_decoder = msgspec.msgpack.Decoder(MemberRecord)
 
 
 class KnownDoor(msgspec.Struct, frozen=True):
-    """Where a peer can be met; `curve` is None where its credential does not say."""
+    """The address of a peer's handshake port. `curve` is its CURVE key, or None if unknown."""
 
     peer: bytes
     door: str
@@ -43,7 +44,7 @@ class KnownDoor(msgspec.Struct, frozen=True):
 
 
 def door_of(record: MemberRecord) -> KnownDoor:
-    """The door of a record, with the CURVE key that its credential names."""
+    """Return a member's address from its record, with the CURVE key from its credential."""
     try:
         _, _, credential = decode_chain(record.credential)
     except Malformed:
@@ -52,28 +53,28 @@ def door_of(record: MemberRecord) -> KnownDoor:
 
 
 class Contacts:
-    """Contacts and acquaintances, and the time of the next attempt while this peer is alone."""
+    """The peers through which this one can join the mesh, and the back-off between attempts."""
 
     def __init__(self, parameters: GossipParameters, rng: random.Random, outbox: Outbox) -> None:
         self._parameters = parameters
         self._rng = rng
         self._outbox = outbox
         self.given: dict[bytes, Contact] = {}
-        """Peers that this one was told of."""
+        """The contacts that `Join` commands have given, by id."""
         self.acquaintances: dict[bytes, Signed] = {}
         """The records of members, by id, as they are on disk."""
         self.stopped: dict[bytes, Signed] = {}
-        """The leaving records of former acquaintances that may return, as they are on disk."""
+        """The stored leaving records of former acquaintances that may return."""
         self._doors: dict[bytes, str] = {}
         self._unmet_until = NEVER
         """When the members from before the restart are forgotten, unless they are heard of."""
         self.wanted = False
         self.due = NEVER
-        """The next attempt."""
+        """When the next attempt to join is due."""
         self._wait_ns = parameters.join_retry_ns
 
     def add(self, contacts: Iterable[Contact]) -> None:
-        """Keeps contacts; the newest ones where there are too many."""
+        """Add contacts to join through, and drop the oldest beyond `CONTACTS_LIMIT`."""
         for contact in contacts:
             self.given.pop(contact.peer, None)
             self.given[contact.peer] = contact
@@ -81,7 +82,7 @@ class Contacts:
             del self.given[peer]
 
     def remember(self, record: MemberRecord, envelope: Signed) -> None:
-        """Writes a member down that is new, or has moved."""
+        """Store a member's record on disk, if the member is new or its address has changed."""
         peer = record.peer
         if self._doors.get(peer) == record.door:
             return
@@ -92,7 +93,7 @@ class Contacts:
         self._outbox.persist(AcquaintanceMade(envelope))
 
     def left(self, record: MemberRecord, envelope: Signed) -> None:
-        """Replaces what is on disk of a member by its leaving record, or drops a drained one."""
+        """Replace a member's stored record by its leaving record, or delete it after a drain."""
         peer = record.peer
         if record.for_good:
             self.forget_member(peer)
@@ -103,7 +104,7 @@ class Contacts:
                 self.forget_member(next(iter(self.stopped)))
 
     def restore(self, record: MemberRecord, envelope: Signed) -> None:
-        """Takes back what was on disk."""
+        """File a record under the acquaintances or the stopped members, without persisting it."""
         if record.leaving:
             self.forget_member(record.peer, restoring=True)
             self.stopped[record.peer] = envelope
@@ -113,19 +114,22 @@ class Contacts:
             self.acquaintances[record.peer] = envelope
 
     def on_disk(self) -> dict[bytes, Signed]:
-        """The records of acquaintances and of stopped members, by id."""
+        """Return the stored records of acquaintances and of stopped members, by id."""
         return self.acquaintances | self.stopped
 
     def names(self) -> dict[bytes, str]:
-        """The names of the members that are on disk, by id."""
+        """Return the names of the members whose records are stored, by id."""
         return {peer: _record_decoder.decode(e.body).name for peer, e in self.on_disk().items()}
 
     def unmet(self, members: Container[bytes]) -> list[bytes]:
-        """The members from before the restart that have not been heard of since."""
+        """Return the peers whose records are stored, but which are not in `members`."""
         return [peer for peer in self.on_disk() if peer not in members]
 
     def forget_unmet(self, members: Container[bytes], is_alone: bool, now: Instant) -> None:
-        """Forgets unmet members after as long as dead ones. Time spent alone does not count."""
+        """Forget the stored members that have not been heard of for `forget_after_ns`.
+
+        The period starts again whenever this peer has no live member.
+        """
         if is_alone:
             self._unmet_until = NEVER
         elif self._unmet_until == NEVER:
@@ -137,31 +141,34 @@ class Contacts:
                 self._outbox.emit(MemberForgotten(peer))
 
     def forget(self, peer: bytes) -> None:
-        """It is not to be turned to any more, whoever named it."""
+        """Stop trying to join through a peer: drop its contact, and delete its stored record."""
         self.given.pop(peer, None)
         self.forget_member(peer)
 
     def forget_member(self, peer: bytes, restoring: bool = False) -> None:
-        """Drops what is on disk of a member that was drained, or forgotten."""
+        """Delete a member's stored record. With `restoring`, the deletion is not persisted."""
         self._doors.pop(peer, None)
         stored = self.acquaintances.pop(peer, None) or self.stopped.pop(peer, None)
         if stored is not None and not restoring:
             self._outbox.persist(AcquaintanceLost(peer))
 
     def door(self, peer: bytes) -> KnownDoor | None:
-        """Where a contact or an acquaintance can be met."""
+        """Return the address of a contact or an acquaintance, or None if the peer is neither."""
         contact, envelope = self.given.get(peer), self.acquaintances.get(peer)
         if contact is not None:
             name = "" if envelope is None else _record_decoder.decode(envelope.body).name
             return KnownDoor(contact.peer, contact.door, contact.curve, name)
         if envelope is None:
             return None
-        # It may have started again since: its door stays where it is, its data port does not.
+        # The peer may have restarted, which keeps its handshake port but changes its data port.
         known = door_of(_record_decoder.decode(envelope.body))
         return KnownDoor(known.peer, known.door, known.curve, known.name)
 
     def begin(self, now: Instant) -> None:
-        """Tries at once. The first time, it also reports who is remembered from the last start."""
+        """Make an attempt to join due at once, and reset the back-off.
+
+        The first call also reports the members that are remembered from the previous boot.
+        """
         if not self.wanted and (names := self.names()):
             self._outbox.emit(MembersRemembered(tuple(names.items())))
             for peer in self.stopped:
@@ -171,7 +178,7 @@ class Contacts:
         self._wait_ns = self._parameters.join_retry_ns
 
     def settle(self, now: Instant) -> None:
-        """No member is live: goes on trying, or begins again, where there is somebody to try."""
+        """Keep an attempt to join scheduled while no member is live, if there is a peer to try."""
         if not self.wanted or not (self.given or self.acquaintances):
             self.due = NEVER
         elif self.due == NEVER:
@@ -179,7 +186,10 @@ class Contacts:
             self.due = now + self._wait_ns
 
     def attempt(self, now: Instant) -> list[bytes]:
-        """Return the contacts that are due for a connection attempt."""
+        """Return the peers to try if an attempt to join is due, and double the back-off.
+
+        They are all contacts, and a random sample of the acquaintances.
+        """
         if now < self.due:
             return []
         self.due = now + self._wait_ns
@@ -189,7 +199,7 @@ class Contacts:
         return [*self.given, *some]
 
     def check(self) -> None:
-        """Asserts that contacts and acquaintances are bounded."""
+        """Assert that the contacts and the stored records are bounded."""
         assert len(self.acquaintances) <= ACQUAINTANCES_LIMIT, "gossip-acquaintances-bounded"
         assert len(self.stopped) <= ACQUAINTANCES_LIMIT, "gossip-acquaintances-bounded"
         assert len(self.given) <= CONTACTS_LIMIT, "gossip-contacts-bounded"

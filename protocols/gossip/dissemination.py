@@ -1,4 +1,4 @@
-"""The queue of rumours: each is sent on a bounded number of times, least sent first.
+"""The queue of rumours, which sends each a bounded number of times, the least sent first.
 
 SWIM section 4.1: lambda * log(n) transmissions make it near certain that an
 epidemic reaches everybody. A new rumour leaves at once; the rest of its
@@ -36,23 +36,23 @@ Key = tuple[bytes, bytes]
 
 @dataclass(slots=True)
 class Rumour:
-    """One signed message on its way through the mesh."""
+    """A signed record, accusation or statement that this peer is spreading."""
 
     key: Key
     envelope: Signed
     known_to: dict[bytes, None]
-    """The members that brought it."""
+    """The members from which this peer received the rumour, and to which it is not sent."""
     order: int
     sent: int = 0
 
     @property
     def size(self) -> int:
-        """About how many bytes it takes."""
+        """The approximate size of the rumour on the wire, in bytes."""
         return len(self.envelope.body) + ENVELOPE_OVERHEAD_BYTES
 
 
 class Dissemination:
-    """Rumours to pass on, and when."""
+    """Queues rumours, and sends them in batches to a few members at a time (SWIM section 4.1)."""
 
     def __init__(
         self,
@@ -71,19 +71,19 @@ class Dissemination:
         self._order = 0
         self._last_at: Instant = -parameters.eager_interval_ns
         self.due = NEVER
-        """When the next batch leaves."""
+        """When the next batch is due."""
 
     def __len__(self) -> int:
         return len(self._rumours)
 
     def add_record(self, subject: bytes, envelope: Signed, source: bytes, now: Instant) -> None:
-        """A member's newest record; displaces the older one, and accusations of it."""
+        """Queue a member's newest record, replacing its older record and the accusations of it."""
         for key in [key for key in self._rumours if key[0] == subject]:
             del self._rumours[key]
         self._add(Rumour((subject, b""), envelope, {source: None}, self._order), now)
 
     def heard_again(self, subject: bytes, source: bytes) -> None:
-        """Another member has brought a record that is known here: it need not be told."""
+        """Note that `source` has the queued record of `subject`, and need not be sent it."""
         rumour = self._rumours.get((subject, b""))
         if rumour is not None:
             rumour.known_to[source] = None
@@ -91,20 +91,20 @@ class Dissemination:
     def add_accusation(
         self, suspect: bytes, accuser: bytes, envelope: Signed, source: bytes, now: Instant
     ) -> None:
-        """An accusation of a member's present incarnation."""
+        """Queue an accusation against a member's current incarnation, for gossiping."""
         self._add(Rumour((suspect, accuser), envelope, {source: None}, self._order), now)
 
     def add_statement(self, name: bytes, envelope: Signed, source: bytes, now: Instant) -> None:
-        """What an authority stated; its id is no peer's, so nothing displaces it."""
+        """Queue an authority's statement under its id `name`. No later rumour replaces it."""
         self._add(Rumour((name, b""), envelope, {source: None}, self._order), now)
 
     def drop_member(self, subject: bytes) -> None:
-        """Forgets all that is said of somebody who is no member any more."""
+        """Drop all queued rumours about a peer that is no longer a member."""
         for key in [key for key in self._rumours if key[0] == subject]:
             del self._rumours[key]
 
     def drop_accusations(self, suspect: bytes) -> None:
-        """Forgets what is obsolete: the suspect answered."""
+        """Drop the queued accusations against a suspect that has answered this peer."""
         for key in [key for key in self._rumours if key[0] == suspect and key[1]]:
             del self._rumours[key]
 
@@ -118,7 +118,7 @@ class Dissemination:
         self.due = min(self.due, soon)
 
     def flush(self, now: Instant) -> None:
-        """Sends the next batch, which is due."""
+        """Send the least-sent rumours to `fan_out` members, and schedule the next batch."""
         if not self._alive():
             self._rumours.clear()
             self.due = NEVER
@@ -134,13 +134,13 @@ class Dissemination:
                 if rumour.sent >= limit:
                     del self._rumours[rumour.key]
                 if target in rumour.known_to or rumour.key == (target, b""):
-                    continue  # it knows; counted, so that a rumour nobody lacks ends too
+                    continue  # The target has it. It still counts as sent, so that it expires.
                 size += rumour.size
                 self._outbox.send(target, rumour.envelope)
         self.due = now + self._parameters.rumour_interval_ns if self._rumours else NEVER
 
     def _targets(self) -> Iterator[bytes]:
-        """The next few live members of a shuffled ring; so a small mesh is covered soon."""
+        """Yield the next `fan_out` live members of a shuffled ring, which covers all in turn."""
         alive = self._alive()
         if alive is not self._ring_of:
             self._ring_of = alive
@@ -152,5 +152,5 @@ class Dissemination:
             yield self._ring.pop()
 
     def check(self) -> None:
-        """Asserts that rumours are bounded."""
+        """Assert that the queue of rumours is bounded."""
         assert len(self._rumours) <= RUMOURS_LIMIT, "gossip-rumours-bounded"

@@ -1,4 +1,4 @@
-"""The latest peers that were drained, so that nobody waits for their local stores.
+"""The table of recently drained peers, so that no peer waits for their local stores.
 
 A member notes a drain when it gets the leaving record, and push-pull repairs the rest. The entries
 outlive that record, and reach peers that join later. They cannot travel as the signed record,
@@ -37,13 +37,13 @@ class Drains:
         self.checksum = 0
 
     def note(self, peer: bytes, boot: int) -> None:
-        """Take a peer's own word that it has handed everything over in this boot."""
+        """Record a peer's own announcement that it has handed over all its work in this boot."""
         if not any(each.peer == peer and each.boot >= boot for each in self.entries):
             last = self.entries[-1].number if self.entries else 0
             self.merge((DrainedPeer(peer, boot, min(last + 1, INCARNATION_LIMIT)),))
 
     def merge(self, entries: Iterable[DrainedPeer]) -> None:
-        """Add entries, and store and report those that are new."""
+        """Merge entries into the table, and persist and report those that are new."""
         before = set(self.entries)
         self.restore(entries)
         if new := tuple([each for each in self.entries if each not in before]):
@@ -51,7 +51,7 @@ class Drains:
             self.report()
 
     def restore(self, entries: Iterable[DrainedPeer]) -> None:
-        """Add entries without any effect. Over the limit, evict the oldest."""
+        """Merge entries without persisting or reporting them. Evict the oldest over the limit."""
         by_peer = {each.peer: each for each in self.entries}
         for entry in entries:
             known = by_peer.get(entry.peer, entry)

@@ -1,4 +1,4 @@
-"""What gossip tells the other machines, agents and people."""
+"""The events that gossip reports to the other state machines, agents and operators."""
 
 import msgspec
 
@@ -11,7 +11,7 @@ class AnsweredIndirectly(msgspec.Struct, frozen=True, tag="gossip.answered-indir
 
 
 class PeerRevoked(msgspec.Struct, frozen=True, tag="gossip.peer-revoked"):
-    """An authority ended a peer's credential; it may be this peer, or one never met.
+    """An authority has revoked a peer's credential. The peer may be this one, or an unknown one.
 
     `kind` is ``revoked`` (its key, or this one credential), or ``issuer-revoked``.
     """
@@ -24,21 +24,21 @@ class PeerRevoked(msgspec.Struct, frozen=True, tag="gossip.peer-revoked"):
 
 
 class CredentialOffered(msgspec.Struct, frozen=True, tag="gossip.credential-offered"):
-    """A member has sent this peer a credential. Nothing of it has been checked."""
+    """A member has sent this peer a new credential, which nobody has verified yet."""
 
     by: bytes
     credential: bytes
 
 
 class IssuerAdded(msgspec.Struct, frozen=True, tag="gossip.issuer-added"):
-    """A root named a peer that may sign credentials until then, by the wall clock."""
+    """A root has appointed `peer` as an issuer of credentials until `not_after_s` (wall clock)."""
 
     peer: bytes
     not_after_s: int
 
 
 class RootRotated(msgspec.Struct, frozen=True, tag="gossip.root-rotated"):
-    """A root has a successor, and retires then, by the wall clock."""
+    """The key `root` succeeds the root `predecessor`, which retires at `retires_s` (wall clock)."""
 
     root: bytes
     predecessor: bytes
@@ -46,6 +46,9 @@ class RootRotated(msgspec.Struct, frozen=True, tag="gossip.root-rotated"):
 
 
 class StatementsFull(msgspec.Struct, frozen=True, tag="gossip.statements-full"):
-    """A statement was not kept: there is no room for more of this author. Told once."""
+    """A statement was dropped, because the limit on its author's statements has been reached.
+
+    Gossip emits this event only once.
+    """
 
     author: bytes

@@ -1,13 +1,12 @@
-"""SWIM's failure detector: from a probe without an answer to a member that is dead.
+"""SWIM's failure detector, which probes members, accuses silent ones and declares them dead.
 
-A probe pings one member an interval, directly, then through helpers (`Prober`). A member
-that may be gone is pinged many times in a short while (`Watches`), before it is accused.
-An outbound-only peer and its relays are *partners*: they probe each other only after a silence,
-and nobody else probes that peer, or is probed by it.
+In each interval, `Prober` pings one member, first directly and then through helpers. `Watches`
+pings a doubtful member many times in quick succession before this peer accuses it. An outbound-only
+peer and its relays are *partners*: they probe each other only after a silence, and no other member
+probes that peer or is probed by it.
 
-The rule of a death (`_conclude`): my own pings unanswered, and three observers'
-accusations or the end of the suspicion timer. With `observers_rule` off, the
-end of the timer alone (SWIM section 4.2).
+`FailureDetector` applies the rule for a death, which is step 5 below. With `observers_rule` off,
+the expiry of the suspicion timer is enough (SWIM section 4.2).
 
 A failure is detected in these steps:
 
@@ -45,17 +44,17 @@ from protocols.wire import Signed, seal
 
 NONCE_BITS = 48
 NACK_PERCENT = 80
-"""A helper says nack after this share of the probe timeout (Lifeguard IV-A)."""
+"""A helper sends a nack after this share of the probe timeout (Lifeguard IV-A)."""
 PATIENCE = 3, 2
-"""How much longer others watch before they accuse, so that observers come first."""
+"""A non-observer watches 3/2 times as long as an observer, so that observers accuse first."""
 REMINDER_PINGS = 4
-"""Every so many pings a suspect is sent its accusation again."""
+"""A watch sends a suspect its accusation again once in this many pings."""
 
 
 class LocalHealth:
-    """How far this peer may trust its own failure detection (Lifeguard IV-A).
+    """Lifeguard's local health multiplier: how much this peer doubts its own timeouts (IV-A).
 
-    A score from 0 (well) to `limit`; timeouts are multiplied by score + 1.
+    The score ranges from 0 (healthy) to `limit`, and timeouts are multiplied by score + 1.
     """
 
     def __init__(self, limit: int, enabled: bool) -> None:
@@ -64,19 +63,19 @@ class LocalHealth:
         self.score = 0
 
     def apply(self, change: int) -> None:
-        """Worse (above 0) or better (below 0), within the bounds."""
+        """Add `change` to the score, keeping it between 0 and the limit. Higher is less healthy."""
         if self._enabled:
             self.score = min(self._limit, max(0, self.score + change))
 
     def scale(self, duration_ns: int) -> int:
-        """A timeout or an interval, stretched by the score."""
+        """Return a timeout or an interval multiplied by score + 1."""
         return duration_ns * (self.score + 1)
 
 
 class Pinger:
-    """Sends pings and acks, with this peer's load on them.
+    """Sends pings and acks, which carry this peer's load.
 
-    It numbers the pings of one boot; the first number is random, so none repeats an earlier one.
+    Nonces count up from a random number, so that they do not repeat those of an earlier boot.
     """
 
     def __init__(self, rng: random.Random, outbox: Outbox, view: Callable[[], int]) -> None:
@@ -85,29 +84,29 @@ class Pinger:
         self._view = view
         self.load = 0
         self.wall_ms = 0
-        """Of this step, by this peer's wall clock."""
+        """This peer's wall clock at the current step, which acks report."""
 
     def nonce(self) -> int:
-        """A number not used before."""
+        """Return a fresh nonce for a ping."""
         self._next_nonce += 1
         return self._next_nonce
 
     def ping(self, to: bytes, nonce: int, suspected: bool) -> None:
-        """One ping."""
+        """Send a ping with this peer's load. `suspected` tells the target that it is a suspect."""
         self._outbox.send(to, Ping(nonce, self.load, suspected), prompt=True)
 
     def ack(self, to: bytes, nonce: int) -> None:
-        """One ack."""
+        """Send an ack for `nonce`, with this peer's load, wall clock and view checksum."""
         self._outbox.send(to, Ack(nonce, self.load, self.wall_ms, self._view()), prompt=True)
 
     def show_accusation(self, to: bytes, accusation: Signed) -> None:
-        """Shows a suspect its accusation, so that it may refute (Lifeguard's buddy system)."""
+        """Send a suspect an accusation of it, so that it can refute (Lifeguard's buddy system)."""
         self._outbox.send(to, accusation)
 
 
 @dataclass(slots=True)
 class Probe:
-    """The probe under way. `indirect_at` is `NEVER` once helpers have been asked."""
+    """This peer's current probe of a member. `indirect_at` is `NEVER` once helpers were asked."""
 
     target: bytes
     nonce: int
@@ -118,7 +117,7 @@ class Probe:
 
 @dataclass(frozen=True, slots=True)
 class IndirectProbe:
-    """A probe made for another peer."""
+    """A ping that this peer has sent as a helper, on behalf of `requester`."""
 
     requester: bytes
     nonce: int
@@ -127,7 +126,7 @@ class IndirectProbe:
 
 
 class Prober:
-    """The ring of members to probe, the probe under way, and probes made for others.
+    """Probes members in a shuffled round robin, and helps other peers with indirect probes.
 
     SWIM section 3.1.
     """
@@ -148,42 +147,42 @@ class Prober:
         self._roster = roster
         self._outbox = outbox
         self._ring: list[bytes] = []
-        self._first: list[bytes] = []
+        self._priority_targets: list[bytes] = []
         self._probe: Probe | None = None
         self._indirect: dict[int, IndirectProbe] = {}
         self._next_at = NEVER
 
     def start(self, now: Instant) -> None:
-        """Begins to probe, at a random moment within the first interval."""
+        """Schedule the first probe at a random moment within an interval, unless one is set."""
         if self._next_at == NEVER:
             self._next_at = now + self._rng.randrange(self._parameters.probe_interval_ns)
 
     def add(self, peer: bytes) -> None:
-        """A member is new, or back: it takes a random place in the ring (SWIM section 4.3)."""
+        """Insert a new or returned member at a random place in the probe order (SWIM 4.3)."""
         self._ring.insert(self._rng.randrange(len(self._ring) + 1), peer)
 
     def stop(self) -> None:
-        """No more probes."""
+        """Stop probing, and abandon the probes in flight."""
         self._next_at = NEVER
         self.discard()
 
     def discard(self) -> None:
-        """Forgets what is in flight: its silence proves nothing."""
+        """Abandon all probes in flight, so that their missing acks do not count as failures."""
         self._probe = None
         self._indirect.clear()
 
     def drop_probe_of(self, peer: bytes) -> None:
-        """Ends the probe of a member that is known to be alive."""
+        """Abandon the current probe if its target is `peer`, which is known to be alive."""
         if self._probe is not None and self._probe.target == peer:
             self._probe = None
 
     def put_first(self, peer: bytes) -> None:
-        """Probes a member next."""
-        if peer not in self._first:
-            self._first.append(peer)
+        """Queue a member to be probed ahead of the round robin."""
+        if peer not in self._priority_targets:
+            self._priority_targets.append(peer)
 
     def deadline(self) -> Instant:
-        """The next interval, timeout or nack."""
+        """Return when the probe interval ends, the direct ping times out or a nack is due."""
         least, probe = self._next_at, self._probe
         if probe is not None and probe.indirect_at < least:
             least = probe.indirect_at
@@ -198,11 +197,14 @@ class Prober:
         return now >= self._next_at
 
     def next_probe(self, now: Instant) -> bytes | None:
-        """Ends the interval and begins the next; returns the member whose probe failed."""
+        """End the probe interval and start the next probe.
+
+        Return the target of the previous probe if no ack came for it, and otherwise None.
+        """
         failed = None
         if self._probe is not None:
             failed = self._probe.target
-            self._take_failure(self._probe)
+            self._score_failed_probe(self._probe)
         self._next_at = now + self._health.scale(self._parameters.probe_interval_ns)
         self._probe = None
         target = self._next_target(now)
@@ -210,10 +212,11 @@ class Prober:
             self._begin(target, now)
         return failed
 
-    def _take_failure(self, probe: Probe) -> None:
-        """Helpers that do not even say nack are a sign that the fault is mine (Lifeguard IV-A).
+    def _score_failed_probe(self, probe: Probe) -> None:
+        """Worsen local health after a failed probe, by one for each missing nack (Lifeguard IV-A).
 
-        That a suspect stays silent is no such sign.
+        Helpers that send no nack suggest that this peer is at fault. Without helpers, the score
+        rises by one, unless the target was already a suspect.
         """
         member = self._roster.present(probe.target)
         if probe.helpers:
@@ -227,13 +230,14 @@ class Prober:
         if (member := self._roster.present(target)) is not None:
             member.probed = (nonce, now)
             timeout += member.distance_ns
-            self._next_at += 2 * member.distance_ns  # A helper's ping goes as far.
+            self._next_at += 2 * member.distance_ns  # A helper's ping travels as far.
         self._probe = Probe(target, nonce, now + timeout)
         self._pinger.ping(target, nonce, self._suspected(target))
 
     def _next_target(self, now: Instant) -> bytes | None:
-        while self._first:
-            peer = self._first.pop(0)
+        """Choose whom to probe: a queued member, a silent partner, or the next in the ring."""
+        while self._priority_targets:
+            peer = self._priority_targets.pop(0)
             if self._roster.present(peer) is not None:
                 return peer
         roster, interval_ns = self._roster, self._parameters.probe_interval_ns
@@ -253,7 +257,7 @@ class Prober:
         return None
 
     def timed_out(self, now: Instant) -> bytes | None:
-        """Asks helpers once the probe timeout has passed; returns the silent target then."""
+        """Ask helpers if the direct ping has timed out, and return its target; otherwise None."""
         probe = self._probe
         if probe is None or now < probe.indirect_at:
             return None
@@ -264,7 +268,10 @@ class Prober:
         return probe.target
 
     def ask_helpers(self, target: bytes, nonce: int) -> tuple[bytes, ...]:
-        """Asks a few members to probe `target`: its observers first, whose word counts."""
+        """Ask a few helpers to ping `target`, and return them.
+
+        The target's observers are preferred, because their accusations count towards its death.
+        """
         wanted = self._parameters.indirect_probes
         pool: list[bytes] = []
         if self._parameters.observers_rule:
@@ -293,7 +300,10 @@ class Prober:
     # Answers
 
     def acked(self, link: bytes, nonce: int) -> bytes | None:
-        """Takes an ack; returns the member that it shows to be alive, if it was awaited."""
+        """Match an ack to a probe, and return the member that it proves alive, or None.
+
+        If this peer sent the ping as a helper, it forwards the ack to the requester.
+        """
         indirect = self._indirect.get(nonce)
         if indirect is not None and link == indirect.target:
             del self._indirect[nonce]
@@ -311,7 +321,7 @@ class Prober:
         return probe.target
 
     def nacked(self, link: bytes, nonce: int) -> None:
-        """A helper is there, but the target did not answer it."""
+        """Record that the helper `link` has sent a nack for the current probe."""
         probe = self._probe
         if probe is None or probe.nonce != nonce or link not in probe.helpers:
             return
@@ -321,7 +331,7 @@ class Prober:
     # Helping others
 
     def probe_for(self, requester: bytes, nonce: int, target: bytes, now: Instant) -> None:
-        """Probes `target` for another peer."""
+        """Ping `target` on behalf of `requester`, or send a nack at once if this peer cannot."""
         if self._roster.present(target) is None or len(self._indirect) >= INDIRECT_PROBES_LIMIT:
             self._outbox.send(requester, Nack(nonce), prompt=True)
             return
@@ -331,20 +341,20 @@ class Prober:
         self._pinger.ping(target, mine, self._suspected(target))
 
     def send_nacks(self, now: Instant) -> None:
-        """Tells requesters that their targets did not answer, when due."""
+        """Send a nack to each requester whose target has not answered this helper in time."""
         for mine, indirect in list(self._indirect.items()):
             if now >= indirect.nack_at:
                 del self._indirect[mine]
                 self._outbox.send(indirect.requester, Nack(indirect.nonce), prompt=True)
 
     def check(self) -> None:
-        """Asserts that probes made for others are bounded."""
+        """Assert that the indirect probes for other peers are bounded."""
         assert len(self._indirect) <= INDIRECT_PROBES_LIMIT, "gossip-relays-bounded"
 
 
 @dataclass(slots=True)
 class Watch:
-    """Pings of one peer since `begun_at`, all with one nonce: any ack to it ends the watch."""
+    """A series of pings to one doubtful member. They share a nonce, so any ack ends the watch."""
 
     peer: bytes
     nonce: int
@@ -353,7 +363,7 @@ class Watch:
 
 
 class Watches:
-    """The watches under way, at most one per member.
+    """Pings doubtful members rapidly until they answer, with at most one watch per member.
 
     All share one tick, so that ten doubtful peers cause no more wake-ups than one. A watch
     of a suspect that stays unanswered slows down to one ping per probe interval.
@@ -372,7 +382,7 @@ class Watches:
         self._roster = roster
         self._watches: dict[bytes, Watch] = {}
         self.due = NEVER
-        """The next tick, while any watch is rapid."""
+        """When the next tick is due, or `NEVER` if no watch is in its rapid phase."""
 
     def __len__(self) -> int:
         return len(self._watches)
@@ -381,11 +391,11 @@ class Watches:
         return peer in self._watches
 
     def peers(self) -> list[bytes]:
-        """Who is watched, in the order of beginning."""
+        """Return the watched members, in the order in which their watches began."""
         return list(self._watches)
 
     def begin(self, peer: bytes, now: Instant) -> None:
-        """Watches a present member from now on, unless it is being watched."""
+        """Start watching a live member with a first ping, unless it is already watched."""
         if peer in self._watches or self._roster.present(peer) is None:
             return
         watch = Watch(peer, self._pinger.nonce(), now)
@@ -395,7 +405,7 @@ class Watches:
             self.due = now + self._health.scale(self._parameters.watch_interval_ns)
 
     def answered(self, peer: bytes, nonce: int) -> bool:
-        """Ends the watch that an ack belongs to."""
+        """End the watch of `peer` if the ack has its nonce, and return whether it did."""
         watch = self._watches.get(peer)
         if watch is None or watch.nonce != nonce:
             return False
@@ -403,17 +413,17 @@ class Watches:
         return True
 
     def end(self, peer: bytes) -> None:
-        """There is no reason to watch any more."""
+        """Stop watching a member, if it is watched."""
         self._watches.pop(peer, None)
 
     def begin_anew(self, now: Instant) -> None:
-        """What was not heard so far proves nothing: this peer was not listening."""
+        """Restart every watch from zero pings, because this peer may have missed the acks."""
         for peer in self.peers():
             del self._watches[peer]
             self.begin(peer, now)
 
     def lasted(self, peer: bytes, pings: int, now: Instant) -> bool:
-        """Whether a watch has gone unanswered through so many pings, at the full spread."""
+        """Whether `peer` has left `pings` pings of its watch unanswered, and had time to answer."""
         watch = self._watches.get(peer)
         if watch is None or watch.pings < pings:
             return False
@@ -422,11 +432,11 @@ class Watches:
         return now - watch.begun_at >= spread + (0 if member is None else member.distance_ns)
 
     def patience_pings(self) -> int:
-        """After how many pings a peer that is no observer may accuse."""
+        """Return after how many unanswered pings a peer that is not an observer may accuse."""
         return self._parameters.watch_pings * PATIENCE[0] // PATIENCE[1]
 
     def tick(self, now: Instant) -> bool:
-        """Pings all that are watched rapidly, when due; True when it was."""
+        """Ping each member whose watch is in its rapid phase. Return whether a tick was due."""
         if now < self.due:
             return False
         limit = self.patience_pings()
@@ -442,7 +452,10 @@ class Watches:
         return True
 
     def remind(self) -> None:
-        """One ping each for those that are no longer watched rapidly; each probe interval."""
+        """Ping each watched member once, if no watch is rapid.
+
+        This runs once per probe interval.
+        """
         if self.due == NEVER:
             for watch in self._watches.values():
                 self._ping(watch)
@@ -458,12 +471,12 @@ class Watches:
         watch.pings += 1
 
     def check(self) -> None:
-        """Asserts that only present members are watched."""
+        """Assert that there are no more watches than members."""
         assert len(self._watches) <= len(self._roster.members), "gossip-watches-bounded"
 
 
 class FailureDetector:
-    """Finds out who does not answer, accuses it, and concludes that it is dead."""
+    """Probes members, accuses those that do not answer, and declares suspects dead."""
 
     def __init__(
         self,
@@ -489,7 +502,7 @@ class FailureDetector:
     # Time
 
     def deadline(self) -> Instant:
-        """The next thing to do for probes, watches and suspicions."""
+        """Return when the next probe step, watch tick or suspicion timeout is due."""
         least = min(self._prober.deadline(), self._watches.due)
         for member in self._roster.suspects():
             suspicion = member.suspicion
@@ -498,7 +511,10 @@ class FailureDetector:
         return least
 
     def came_late(self, now: Instant) -> None:
-        """This peer was not listening: whatever is in flight proves nothing."""
+        """Handle a late wake-up: worsen local health, abandon probes and restart watches.
+
+        This peer was not running, so the acks that it has missed prove nothing.
+        """
         self.health.apply(1)
         self._prober.discard()
         self._watches.begin_anew(now)
@@ -508,10 +524,11 @@ class FailureDetector:
         return now - self._heard_at > self._parameters.cut_off_after_ns
 
     def heard(self, now: Instant) -> None:
-        """Somebody spoke to me. After a long silence of everybody, the silence was mine.
+        """Note that a message has arrived, and restart failure detection after a long silence.
 
-        Where short contacts lie between long cuts, a refutation may take until the
-        contact after the next; timers that went on would end before it comes.
+        If no member was heard for long, this peer was probably the one that was cut off. When it
+        has only brief contacts between long outages, a refutation may arrive two contacts later,
+        and suspicion timers that kept running would expire before then.
         """
         was_silent, self._heard_at = self.hears_nobody(now), now
         if not was_silent or not self._parameters.lateness_rule:
@@ -523,7 +540,7 @@ class FailureDetector:
                 self._set_timer(suspect)
 
     def _is_cut_off(self, now: Instant) -> bool:
-        """Whether it is likelier that I am cut off than that all of so many are dead."""
+        """Whether this peer hears nobody in a mesh so large that it is probably cut off itself."""
         parameters = self._parameters
         return (
             parameters.lateness_rule
@@ -532,16 +549,16 @@ class FailureDetector:
         )
 
     def wake(self, now: Instant) -> bool:
-        """Does what is due; True when a probe interval has begun."""
+        """Advance probes, watches and suspicion timers. Return True if a probe interval began."""
         silent = self._prober.timed_out(now)
         if silent is not None and self._is_observer_of(silent):
             self._watches.begin(silent, now)
         self._prober.send_nacks(now)
         if self._watches.tick(now):
             for peer in self._watches.peers():
-                self._review(peer, now)
+                self._review_watch(peer, now)
         for member in self._roster.suspects():
-            self._end_of_timer(member, now)
+            self._expire_suspicion(member, now)
         if not self._prober.interval_ended(now):
             return False
         failed = self._prober.next_probe(now)
@@ -554,7 +571,7 @@ class FailureDetector:
         return self._parameters.observers_rule and self._me in self._roster.observers(peer)
 
     def stop(self) -> None:
-        """No more probes, and no more watches."""
+        """Stop probing, and end all watches."""
         self._prober.stop()
         for peer in self._watches.peers():
             self._watches.end(peer)
@@ -562,25 +579,32 @@ class FailureDetector:
     # Members
 
     def announced(self, peer: bytes, is_new: bool, now: Instant) -> None:
-        """A member has a newer record, which refutes what was said; `is_new` where it was none."""
+        """Stop watching a member that has announced a newer record, and make sure probing runs.
+
+        `is_new` says that the member was not live before, and adds it to the probe order.
+        """
         self._watches.end(peer)
         self._prober.start(now)
         if is_new:
             self._prober.add(peer)
 
     def forget(self, peer: bytes) -> None:
-        """It is no member any more."""
+        """Stop watching a peer that is no longer a member."""
         self._watches.end(peer)
 
     # Suspecting
 
     def watch(self, peer: bytes, now: Instant) -> None:
-        """Somebody has a reason to think that a member is gone: see for oneself."""
+        """Start pinging a member rapidly, because there is reason to think that it has failed."""
         if self._parameters.observers_rule:
             self._watches.begin(peer, now)
 
     def link_lost(self, peer: bytes, refused: bool, now: Instant) -> None:
-        """The link broke. Where its process is gone, no timeout need be waited for."""
+        """React to a broken connection by probing the member next.
+
+        If reconnecting was `refused`, the member's process is gone. This peer then asks helpers and
+        starts a watch at once, without waiting for a timeout.
+        """
         if self._roster.present(peer) is None:
             return
         if not refused or not self._parameters.observers_rule:
@@ -591,7 +615,7 @@ class FailureDetector:
             self._watches.begin(peer, now)
 
     def probe_for(self, requester: bytes, nonce: int, target: bytes, now: Instant) -> None:
-        """Another peer asks for an indirect probe; an observer also begins to watch."""
+        """Ping `target` for `requester`, and also watch it if this peer is one of its observers."""
         self._prober.probe_for(requester, nonce, target, now)
         if self._is_observer_of(target):
             self._watches.begin(target, now)
@@ -601,11 +625,12 @@ class FailureDetector:
         if member is None:
             return
         if self._is_observer_of(peer):
-            self._watches.begin(peer, now)  # an observer's word follows its watch
+            self._watches.begin(peer, now)  # An observer accuses only after its watch.
         elif self._accusation_wanted(member):
             self._accuse(member, now)
 
     def _accusation_wanted(self, member: Member) -> bool:
+        """Whether this peer's accusation would start a suspicion or add a wanted confirmation."""
         suspicion = member.suspicion
         if suspicion is None:
             return True
@@ -613,8 +638,8 @@ class FailureDetector:
             return False
         return suspicion.confirmations < self._parameters.confirmations_wanted
 
-    def _review(self, peer: bytes, now: Instant) -> None:
-        """Accuses a member whose watch went unanswered for long enough."""
+    def _review_watch(self, peer: bytes, now: Instant) -> None:
+        """Accuse a member whose watch has gone unanswered long enough, and check if it is dead."""
         member = self._roster.present(peer)
         if member is None:
             return
@@ -626,7 +651,7 @@ class FailureDetector:
             peer, self._watches.patience_pings(), now
         ):
             self._accuse(member, now)
-        self._conclude(member, now)
+        self._declare_dead_if_confirmed(member, now)
 
     # Accusations
 
@@ -640,7 +665,12 @@ class FailureDetector:
     def take_accusation(
         self, member: Member, accuser: bytes, envelope: Signed, link: bytes, now: Instant
     ) -> None:
-        """A valid accusation of a live member's present incarnation, by a live member or me."""
+        """Record and gossip a valid accusation against a live member's current incarnation.
+
+        The first accusation makes the member a suspect, and later ones shorten its suspicion timer.
+        This peer also watches the member, and may declare it dead. The accuser must be a live
+        member or this peer.
+        """
         is_observer = self._parameters.observers_rule and accuser in self._roster.observers(
             member.peer
         )
@@ -649,21 +679,24 @@ class FailureDetector:
             suspicion = Suspicion(now, now)
             suspicion.add(accuser, envelope, is_observer)
             self._roster.suspect(member, suspicion, now)
-            self._set_timers()  # there is one member less that may confirm other suspicions
+            self._set_timers()  # One member fewer can confirm the other suspicions.
         elif suspicion.add(accuser, envelope, is_observer):
             self._set_timer(member)
         else:
             return
         self._rumours.add_accusation(member.peer, accuser, envelope, link, now)
         self.watch(member.peer, now)
-        self._conclude(member, now)
+        self._declare_dead_if_confirmed(member, now)
 
     def _set_timers(self) -> None:
         for suspect in self._roster.suspects():
             self._set_timer(suspect)
 
     def _set_timer(self, member: Member) -> None:
-        """Lifeguard IV-B, with K limited to the members that may still confirm."""
+        """Recompute when a suspect's timer expires, from its confirmations (Lifeguard IV-B).
+
+        K, the number of expected confirmations, is limited to the members that can still confirm.
+        """
         suspicion = member.suspicion
         if suspicion is None:
             return
@@ -686,7 +719,7 @@ class FailureDetector:
     # Answers
 
     def acked(self, link: bytes, nonce: int, now: Instant) -> None:
-        """Takes an ack: to a watch, to a probe, or to what a helper was asked for."""
+        """Handle an ack for a watch, a probe or an indirect probe, and measure the round trip."""
         member = self._roster.present(link)
         if member is not None and member.probed is not None and member.probed[0] == nonce:
             member.answered_in_ns = (*member.answered_in_ns[-1:], now - member.probed[1])
@@ -699,18 +732,25 @@ class FailureDetector:
             self._answered(target, directly=target == link, now=now)
 
     def data_moved(self, peer: bytes) -> None:
-        """Takes a sign of life that is as good as an ack. A suspect still has to refute."""
+        """End the watch and the probe of a member whose data shows that it is alive.
+
+        A suspect is not affected, because it still has to refute.
+        """
         member = self._roster.present(peer)
         if member is not None and member.suspicion is None:
             self._watches.end(peer)
             self._prober.drop_probe_of(peer)
 
     def nacked(self, link: bytes, nonce: int) -> None:
-        """Takes a helper's word that the target did not answer it."""
+        """Record a helper's nack, which says that the probe's target did not answer the helper."""
         self._prober.nacked(link, nonce)
 
     def _answered(self, peer: bytes, directly: bool, now: Instant) -> None:
-        """A member answered a ping of mine (directly), or a helper's."""
+        """End the watch of a member that has acked, `directly` or through a helper.
+
+        For a suspect, only a direct ack counts. If its timer has expired, the suspicion is cleared.
+        Otherwise it is sent its accusation again, so that it refutes.
+        """
         member = self._roster.members.get(peer)
         suspicion = member.suspicion if member is not None else None
         if member is None or suspicion is None:
@@ -722,11 +762,11 @@ class FailureDetector:
                 self._roster.clear_suspicion(member, now)
                 self._rumours.drop_accusations(peer)
             elif self._parameters.buddy:
-                # It was told while it could not hear, or it would have refuted by now.
+                # The suspect must have missed the accusation, or it would have refuted by now.
                 self._pinger.show_accusation(peer, suspicion.envelopes[0])
 
     def is_undecided(self, now: Instant) -> bool:
-        """Whether a suspect does not answer me, and yet too few observers have said so."""
+        """Whether some suspect has not answered this peer's pings, but is not yet declared dead."""
         return self._parameters.observers_rule and any(
             self._watches.lasted(member.peer, self._parameters.own_pings, now)
             for member in self._roster.suspects()
@@ -734,7 +774,8 @@ class FailureDetector:
 
     # Deaths
 
-    def _end_of_timer(self, member: Member, now: Instant) -> None:
+    def _expire_suspicion(self, member: Member, now: Instant) -> None:
+        """Mark a suspicion timer as expired if it is due, unless this peer seems to be cut off."""
         suspicion = member.suspicion
         if suspicion is None or suspicion.ended or now < suspicion.ends_at:
             return
@@ -743,10 +784,13 @@ class FailureDetector:
             return
         suspicion.ended = True
         self.watch(member.peer, now)
-        self._conclude(member, now)
+        self._declare_dead_if_confirmed(member, now)
 
-    def _conclude(self, member: Member, now: Instant) -> None:
-        """Declares a suspect dead where the rule says so: see the module."""
+    def _declare_dead_if_confirmed(self, member: Member, now: Instant) -> None:
+        """Declare a suspect dead if enough observers have accused it, or its timer has expired.
+
+        With `observers_rule`, this peer's own pings must have gone unanswered too.
+        """
         suspicion = member.suspicion
         if suspicion is None:
             return
@@ -768,6 +812,6 @@ class FailureDetector:
         self._set_timers()
 
     def check(self) -> None:
-        """Asserts that probes and watches are bounded."""
+        """Assert that probes and watches are bounded."""
         self._prober.check()
         self._watches.check()

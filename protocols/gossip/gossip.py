@@ -1,41 +1,40 @@
-"""Gossip: who is here. The machine that the parts of this package make up.
+"""The gossip state machine, which combines the parts of this package.
 
-See `docs/design/membership.md#gossip` for the rules.
-What happens where: `members` has everybody's state, `failure_detector` pings, accuses
-and concludes, `dissemination` spreads rumours, `anti_entropy` compares, `own_record`
-speaks for this peer, `contacts` are whom it turns to when it is alone, `statements` are
-those of authorities, `drains` remembers who was drained, `listings` fetches long lists
-of skills.
+It passes commands, messages and timers to those parts, which the package's docstring lists. See
+`docs/design/membership.md#gossip` for the rules.
 
-Deviations from SWIM: helpers are observers of the target, whose word counts; there is no message
-"confirm"; rumours travel in messages of their own, not only on probes. From Lifeguard: a timer
-that ends kills only when this peer's own pings went unanswered too; it counts on those members
-that may still confirm; a late wake-up is noticed by the clock.
+Deviations from SWIM: the helpers of an indirect probe are the target's observers, whose accusations
+count towards its death. There is no "confirm" message. Rumours travel in messages of their own, not
+only on probes.
+
+Deviations from Lifeguard: an expired suspicion timer declares a member dead only if this peer's own
+pings went unanswered too. The timer expects confirmations only from members that can still give
+them. A peer notices by its clock that it has woken late.
 
 Invariants:
-    gossip-incarnation-grows: what is known of a member never goes back to a lower incarnation.
+    gossip-incarnation-grows: the known incarnation of a member never decreases.
     gossip-record-by-subject: a member's record was signed by that member.
     gossip-not-a-member-of-oneself: a peer is not in its own roster.
     gossip-suspect-was-alive: only an alive member becomes a suspect.
     gossip-acquitted-was-suspect: only a suspect is acquitted.
     gossip-dead-was-suspect: nobody is declared dead without having been a suspect.
     gossip-dead-has-evidence: a dead member's accusations are kept, so that it can be told.
-    gossip-suspicion-while-suspect: a suspicion is there exactly while its member is a suspect.
-    gossip-suspect-has-accuser: a suspicion rests on one accusation at least.
+    gossip-suspicion-while-suspect: a member has a suspicion exactly while it is a suspect.
+    gossip-suspect-has-accuser: every suspicion has at least one accusation.
     gossip-nobody-accuses-itself: a suspect is not among its own accusers.
     gossip-accuser-counts-once: an accuser counts once for one incarnation.
-    gossip-own-incarnation: the record that a peer shows carries its present incarnation.
-    gossip-reserved-first: no incarnation is used that is not reserved on disk.
+    gossip-own-incarnation: a peer's own record carries its current incarnation.
+    gossip-reserved-first: a peer uses only incarnations that it has reserved on disk.
     gossip-members-bounded: the roster has a limit.
     gossip-acquaintances-bounded: the members remembered over a restart have a limit.
     gossip-contacts-bounded: the contacts to join by have a limit.
     gossip-drains-bounded: the drained peers that are remembered have a limit.
-    gossip-rumours-bounded: the rumours on their way have a limit.
+    gossip-rumours-bounded: the queue of rumours has a limit.
     gossip-relays-bounded: the probes made for others have a limit.
-    gossip-watches-bounded: no more members are watched than there are.
-    gossip-link-memory-bounded: what is remembered of answered links has a limit.
+    gossip-watches-bounded: there are no more watches than members.
+    gossip-link-memory-bounded: the table that limits the rate of replies has a limit.
     gossip-confirmations-bounded: the revocations whose confirmations are noted have a limit.
-    revoked-is-no-member: nobody is a member whose credential is known to be revoked.
+    revoked-is-no-member: no peer whose credential is known to be revoked is a member.
 """
 
 import random
@@ -127,7 +126,7 @@ class Gossip:
         rng: random.Random,
         trust: Trust | None = None,
     ) -> None:
-        """Takes the peer's identity and credential chain, its boot, and whom to trust."""
+        """Create the machine from the peer's keys, credential, boot number and trust store."""
         self.trust = trust = Trust(bytes(32)) if trust is None else trust
         self._me = keyring.peer
         self._parameters = parameters
@@ -150,14 +149,14 @@ class Gossip:
         self._anti_entropy = AntiEntropy(
             parameters, rng, roster, self._own, self._detector, self._pinger, self._drains, outbox
         )
-        self._spread: Signed | None = None
+        self._gossiped_envelope: Signed | None = None
         self._late = self._has_joined = False
         self._due = NEVER
-        self._is_due_old = True
-        """A step began or ended since the deadline was found."""
+        self._is_deadline_stale = True
+        """Whether the cached deadline is outdated, because a step has begun or ended since."""
         self._begun_at: Instant = -1
 
-    # Questions
+    # Queries
 
     def members(self) -> tuple[MemberView, ...]:
         """Return all other known members in the order of their ids, also dead and left ones."""
@@ -169,7 +168,7 @@ class Gossip:
         return self._roster.alive()
 
     def myself(self) -> MemberView | None:
-        """Return this peer as it describes itself, or None before it advertises."""
+        """Return this peer's own `MemberView`, or None before its first `Advertise`."""
         record = self._own.record
         if record is None:
             return None
@@ -177,7 +176,7 @@ class Gossip:
         return view_of(record, self._own.skills, state, self._pinger.load)
 
     def record_of(self, peer: bytes) -> MemberRecord | None:
-        """Return the newest record of a peer, oneself included."""
+        """Return the newest known record of a peer, which may be this one, or None."""
         if peer == self._me:
             return self._own.record
         member = self._roster.members.get(peer)
@@ -193,7 +192,7 @@ class Gossip:
         return self._roster.is_neighbour(peer)
 
     def may_hold_replicas(self, peer: bytes) -> bool | None:
-        """Return whether a peer's newest credential has that right, or None if none is known."""
+        """Return whether a peer's newest credential lets it hold replicas, or None if unknown."""
         member = self._roster.members.get(peer)
         if member is not None:
             return may_hold_replicas(member.record.credential)
@@ -214,7 +213,7 @@ class Gossip:
         return None if record is None else limit_of(record.credential)
 
     def contact(self, peer: bytes) -> KnownDoor | None:
-        """Return where to contact a member, a peer that was known before, or a contact."""
+        """Return the address of a member, acquaintance or contact; None if unknown or revoked."""
         if peer in self.trust.outcasts:
             return None
         member = self._roster.members.get(peer)
@@ -231,7 +230,7 @@ class Gossip:
         return self._statements.confirmed_by(revocation)
 
     def with_other_view(self) -> tuple[bytes, ...]:
-        """Return the live members whose last ack did not show the records that this peer has."""
+        """Return the live members whose last ack had a view checksum other than this peer's."""
         view, members = self._view(), self._roster.members
         return tuple(peer for peer in self.alive() if members[peer].acked_view != view)
 
@@ -240,19 +239,23 @@ class Gossip:
         return {each.peer: each.boot for each in self._drains.entries}
 
     def unmet(self) -> tuple[KnownDoor, ...]:
-        """Return the peers that this one knew before its start or was told of, and has not met."""
+        """Return the addresses of the acquaintances and contacts that are not in the roster yet."""
         known = {*self._contacts.acquaintances, *self._contacts.given} - {*self._roster.members}
         return tuple(door for peer in sorted(known) if (door := self.contact(peer)) is not None)
 
     def is_unaware(self, now: Now) -> bool:
-        """Return whether a `JoinBegun` or a `ContactResumed` is due, and has not been emitted.
+        """Return whether this peer has yet to report that it has begun to join, or was paused.
 
-        A client's request may be the first thing that a peer sees after a pause.
+        The reports are `JoinBegun` and `ContactResumed`. A client's request may be the first input
+        after a pause, before gossip has had a step in which to notice it.
         """
         return not self._has_joined or self._was_paused(now)
 
     def _was_paused(self, now: Now) -> bool:
-        """Detect a pause, also by the wall clock, since the monotonic one stops in a suspend."""
+        """Return whether this peer was paused: it is far past its deadline, or its clock jumped.
+
+        The wall clock is checked too, because the monotonic clock stops while a host is suspended.
+        """
         at, limit = now.monotonic_ns, self._parameters.paused_after_ns
         jump = now.wall_ns - at - self._wall_offset_ms * MILLISECOND_NS
         is_late = at - self._begun_at > limit and at - self._soonest() > limit
@@ -260,11 +263,11 @@ class Gossip:
 
     @property
     def local_health(self) -> int:
-        """The awareness score: 0 is well."""
+        """Lifeguard's local health score: 0 is healthy, and higher scores lengthen timeouts."""
         return self._detector.health.score
 
     def _view(self) -> int:
-        """Return a number that is equal at all peers with the same members and statements."""
+        """Return the view checksum, which is equal at peers with equal members and statements."""
         mine = self._own.record
         if mine is None or mine.leaving:
             return 0
@@ -274,7 +277,7 @@ class Gossip:
     # Commands
 
     def submit(self, command: msgspec.Struct, now: Now) -> tuple[Effect, ...]:
-        """Takes a command of `protocols.gossip.commands`.
+        """Execute a command from `protocols.gossip.commands`, and return its effects.
 
         Raises:
             Refused: ``Left`` for a `Join` or `Advertise`, ``TooLarge`` for an `Advertise`,
@@ -339,7 +342,7 @@ class Gossip:
 
     def _attempt_to_join(self, at: Instant) -> None:
         if self._own.record is None:
-            return  # a join waits for the first description of oneself
+            return  # A join waits for the first `Advertise`.
         for peer in self._contacts.attempt(at):
             self._anti_entropy.introduce(peer)
 
@@ -359,7 +362,7 @@ class Gossip:
     def receive(
         self, link: bytes, author: bytes, message: msgspec.Struct, now: Now
     ) -> tuple[Effect, ...]:
-        """Takes a message of `protocols.gossip.messages`, or a `Verified` rumour."""
+        """Handle a gossip message or a `Verified` rumour from `link`, and return its effects."""
         at = self._begin(now)
         if link == self._me:
             return self._end(None, at)
@@ -429,6 +432,7 @@ class Gossip:
         self._detector.acked(link, ack.nonce, at)
 
     def _take_load(self, member: Member, load: int) -> None:
+        """Record a member's load, and emit `LoadChanged` if it has changed significantly."""
         if member.load == load:
             return
         member.load = load
@@ -446,12 +450,15 @@ class Gossip:
         elif request.target != link:
             self._detector.probe_for(link, request.nonce, request.target, at)
 
-    # Signed messages: what is forged is blamed, what is stale is ignored.
+    # Signed messages: the sender of a forged one is blamed, and a stale one is ignored.
 
     def _take_record(
         self, link: bytes, author: bytes, record: MemberRecord, envelope: Signed, at: Instant
     ) -> None:
-        """Take a peer's record of itself, and blame a record that another peer has signed."""
+        """Merge a signed member record into the roster, and gossip it if it is newer.
+
+        A record that its subject has not signed gets `link` blamed.
+        """
         if author != record.peer:
             self._outbox.blame(link, "gossip-record-of-another", encode(envelope))
             return
@@ -466,13 +473,14 @@ class Gossip:
             if link == author:
                 before.stale_record = None
             self._rumours.heard_again(record.peer, link)
-            return  # a rumour comes from many sides
+            return  # The same rumour arrives from many members.
         if self._roster.is_refused(record):
-            return  # whoever passed it on has not heard of it yet
+            return  # The sender has not heard of the revocation yet.
         was = before.state if before is not None else None
         if self._roster.merge(record, envelope, at) is not Merge.NEWER:
             if link == author and before is not None and not before.present:
-                # It can outbid its own newer record only once that has reached it where it is now.
+                # The member can supersede its newer record only after that record has reached it at
+                # its current address.
                 before.stale_record = record
                 self._anti_entropy.answer_lost(before, at)
             return
@@ -489,7 +497,11 @@ class Gossip:
     def _take_own_record(
         self, link: bytes, record: MemberRecord, envelope: Signed, at: Instant
     ) -> None:
-        """Handle an own record that this peer has forgotten, as after a restore of its disk."""
+        """Handle a record of this peer itself that arrives from `link`.
+
+        An older record is answered with the current one. A newer or different one, as after a
+        restore of this peer's disk, is superseded with a higher incarnation.
+        """
         mine = self._own.record
         if mine is None:
             return
@@ -501,7 +513,10 @@ class Gossip:
     def _take_accusation(
         self, link: bytes, author: bytes, accusation: Accusation, envelope: Signed, at: Instant
     ) -> None:
-        """Take an accusation, which counts once, and only if its accuser has signed it."""
+        """Validate a signed accusation, and refute it or pass it to the failure detector.
+
+        An accusation counts only once, and only if its accuser has signed it.
+        """
         if author != accusation.accuser:
             self._outbox.blame(link, "gossip-accusation-by-another", encode(envelope))
             return
@@ -522,10 +537,11 @@ class Gossip:
             self._detector.watch(member.peer, at)
 
     def _take_accusation_of_me(self, link: bytes, accusation: Accusation, at: Instant) -> None:
-        """Refute an accusation of the present incarnation, and correct an outdated accuser.
+        """Refute an accusation of this peer's incarnation, or send its record if that is outdated.
 
-        An accusation of an incarnation that I never announced is a lie, or
-        comes after a restored backup; my own signed record will tell me then.
+        An accusation of an incarnation that this peer has not announced is ignored. It is either
+        false, or follows a restore from a backup, and then this peer's own signed record will reach
+        it.
         """
         mine = self._own.record
         if mine is None:
@@ -538,7 +554,7 @@ class Gossip:
     # Time
 
     def wake(self, now: Now) -> tuple[Effect, ...]:
-        """Does what is due."""
+        """Run the refutations, probes, listing requests and join attempts that are due."""
         at = self._begin(now)
         self._late = False
         if not self._own.left:
@@ -552,7 +568,10 @@ class Gossip:
         return self._end(None, at)
 
     def _each_interval(self, at: Instant) -> None:
-        """Do slow work once in each probe interval, so that it needs no wake-ups of its own."""
+        """Do the housekeeping once per probe interval, so that it needs no timers of its own.
+
+        This forgets old members, pings dead ones and starts push-pulls.
+        """
         if self._roster.lost():
             self._roster.forget_old(at)
             self._anti_entropy.retry_lost(at)
@@ -568,9 +587,9 @@ class Gossip:
 
     def deadline(self) -> Instant | None:
         """Return the next instant at which anything is due."""
-        if self._is_due_old:
+        if self._is_deadline_stale:
             self._due = self._soonest()
-            self._is_due_old = False
+            self._is_deadline_stale = False
         return self._due if self._due < NEVER else None
 
     def _soonest(self) -> Instant:
@@ -582,27 +601,27 @@ class Gossip:
         return min(least, oneself.due, self._listings.due, self._detector.deadline())
 
     def _begin(self, now: Now) -> Instant:
-        """Notices at the beginning of a step whether this peer was away."""
+        """Start a step: detect whether this peer was paused or woke late, and return the time."""
         at = now.monotonic_ns
         if self._was_paused(now):
             self._outbox.emit(ContactResumed())
         self._wall_offset_ms = (now.wall_ns - at) // MILLISECOND_NS
-        # Not again for each message of a frame.
+        # Check for lateness only once for all the messages of a frame.
         is_first, self._begun_at = at != self._begun_at, at
         may_be_late = is_first and self._parameters.lateness_rule and not self._late
         if may_be_late and not self._own.left:
             due = self.deadline()
             if due is not None and at - due > self._parameters.late_after_ns:
-                self._late = True  # once per delay, which ends with the next wake-up
+                self._late = True  # Report each delay once. The next wake-up ends it.
                 self._detector.came_late(at)
-        self._is_due_old = True
+        self._is_deadline_stale = True
         return at
 
     def _end(self, link: bytes | None, at: Instant) -> tuple[Effect, ...]:
-        """Spreads what is new of oneself, sends rumours that are due, and returns the effects."""
+        """End a step: gossip this peer's record if it changed, send due rumours, return effects."""
         envelope = self._own.envelope
-        if envelope is not None and envelope is not self._spread:
-            self._spread = envelope
+        if envelope is not None and envelope is not self._gossiped_envelope:
+            self._gossiped_envelope = envelope
             if not self._own.left:
                 self._rumours.add_record(self._me, envelope, self._me, at)
                 if link is not None:
@@ -613,7 +632,7 @@ class Gossip:
             self._contacts.settle(at)
         if self._rumours.due <= at:
             self._rumours.flush(at)
-        self._is_due_old = True
+        self._is_deadline_stale = True
         return self._outbox.take()
 
     # Disk
@@ -630,7 +649,7 @@ class Gossip:
             yield DrainsKept(self._drains.entries)
 
     def restore(self, records: Iterable[msgspec.Struct], now: Now) -> None:
-        """Takes back what was on disk.
+        """Rebuild the state from the records in the journal.
 
         Raises:
             StorageCorrupt: a record is not one of gossip's.
@@ -640,11 +659,11 @@ class Gossip:
                 case IncarnationsReserved():
                     self._own.incarnations.restore(record.last)
                 case AcquaintanceMade():
-                    self._contacts.restore(_stored(record.envelope), record.envelope)
+                    self._contacts.restore(_decode_stored_record(record.envelope), record.envelope)
                 case AcquaintanceLost():
                     self._contacts.forget_member(record.peer, restoring=True)
                 case StatementKept():
-                    self.trust.restore(_stated(record.envelope), record.envelope)
+                    self.trust.restore(_decode_stored_statement(record.envelope), record.envelope)
                 case DrainsKept():
                     self._drains.restore(record.entries)
                 case _:
@@ -654,7 +673,7 @@ class Gossip:
                     )
 
     def check(self) -> None:
-        """Asserts the invariants of all parts."""
+        """Assert the invariants that the module docstring lists."""
         self._roster.check()
         self._own.check()
         self._detector.check()
@@ -665,17 +684,19 @@ class Gossip:
         self._statements.check()
         if not self._own.left:
             self._listings.check()
-        assert self._is_due_old or self._due == self._soonest(), "deadlines-are-known: gossip"
+        assert self._is_deadline_stale or self._due == self._soonest(), (
+            "deadlines-are-known: gossip"
+        )
 
 
-def _stored(envelope: Signed) -> MemberRecord:
+def _decode_stored_record(envelope: Signed) -> MemberRecord:
     try:
         return _record_decoder.decode(envelope.body)
     except UNDECODABLE as error:
         raise StorageCorrupt(f"a stored member record does not decode: {error}") from None
 
 
-def _stated(envelope: Signed) -> Statement:
+def _decode_stored_statement(envelope: Signed) -> Statement:
     said = decode_statement(envelope)
     if said is None:
         raise StorageCorrupt(f"a stored statement does not decode: {envelope.domain}")

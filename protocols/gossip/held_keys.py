@@ -1,4 +1,4 @@
-"""What a member says about the secret keys in its mesh folder, so that a theft can be undone.
+"""A member's report of the secret keys in its mesh folder, so that stolen keys can be revoked.
 
 Whoever takes a host's disk has every key in that folder. A member proves each key that it names,
 by signing its own id with it. Otherwise a liar could have others' keys revoked along with its own.
@@ -13,7 +13,7 @@ DOMAIN = "key-held"
 
 
 class HeldKey(msgspec.Struct, frozen=True, array_like=True):
-    """A public key, and its signature of the id of a peer that can read the secret one."""
+    """A proof that a peer holds a secret key: the public key, and its signature of the peer id."""
 
     key: PeerIdField
     signature: SignatureField
@@ -35,10 +35,10 @@ class HeldKeys(msgspec.Struct, frozen=True, array_like=True):
 
 
 def prove(held: Keyring, holder: bytes) -> HeldKey:
-    """Return the proof that a peer has a key."""
+    """Sign the id of `holder` with the key `held`, to prove that this peer has that key."""
     return HeldKey(held.peer, held.sign(DOMAIN, holder))
 
 
 def is_proved(held: HeldKey, holder: bytes, keyring: Keyring) -> bool:
-    """Return whether a proof was made with its key, and for this peer."""
+    """Return whether the key in `held` has validly signed the id of `holder`."""
     return keyring.verify(DOMAIN, held.key, holder, held.signature)

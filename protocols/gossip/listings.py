@@ -38,12 +38,12 @@ listing_decoder: msgspec.msgpack.Decoder[tuple[SkillAdvert, ...]] = msgspec.msgp
 
 
 def digest_of(listing: bytes) -> bytes:
-    """Return the name of an encoded listing."""
+    """Return the 16-byte hash that identifies an encoded list of skills."""
     return blake2b(listing, digest_size=16, person=b"mesh listing").digest()
 
 
 def without_agents(skills: tuple[SkillAdvert, ...]) -> tuple[SkillAdvert, ...]:
-    """Return adverts as they are gossiped before mesh version 10."""
+    """Return the skills without their agents, as peers gossip them before mesh version 10."""
     return tuple([msgspec.structs.replace(each, agents=()) for each in skills])
 
 
@@ -54,7 +54,7 @@ def fits_record(skills: tuple[SkillAdvert, ...], labels: Labels) -> bool:
 
 
 def excess_of(skills: tuple[SkillAdvert, ...], labels: Labels) -> str:
-    """Return which limit a peer with these skills and labels would exceed, in words, or ""."""
+    """Return a sentence on the first limit that these skills and labels exceed, or "" if none."""
     agents = {(it.name, it.labels, it.quotes) for skill in skills for it in skill.agents}
     for what, count, most in (
         ("skills", len(skills), SKILLS_LIMIT),
@@ -68,17 +68,17 @@ def excess_of(skills: tuple[SkillAdvert, ...], labels: Labels) -> str:
 
 
 class Listings:
-    """The listings that this peer has asked for."""
+    """Requests the lists of skills that members' records give only as a digest, and retries."""
 
     def __init__(self, roster: Roster, outbox: Outbox) -> None:
         self._roster = roster
         self._outbox = outbox
         self._asked: dict[bytes, tuple[Instant, int]] = {}
-        """By digest, when to ask again, and how often it has been asked for."""
+        """For each missing digest, when to ask again and how many requests were sent."""
         self.due = NEVER
 
     def ask(self, now: Instant) -> None:
-        """Ask for the missing listings that are new or overdue."""
+        """Request each missing listing that is new or due for a retry from a member that has it."""
         wanted: dict[bytes, list[bytes]] = {}
         for member in self._roster.unlisted():
             wanted.setdefault(member.record.listing, []).append(member.peer)
@@ -92,7 +92,7 @@ class Listings:
         self.due = min([again_at for again_at, _ in self._asked.values()], default=NEVER)
 
     def take(self, link: bytes, message: Listing, now: Instant) -> None:
-        """Give a listing to the members that show its digest."""
+        """Decode a requested listing, and set it on the members whose records have its digest."""
         if (digest := digest_of(message.skills)) not in self._asked:
             return
         try:

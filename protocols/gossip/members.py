@@ -1,8 +1,8 @@
-"""Who is here: every member that this peer knows, its state, and the suspicion of it.
+"""The roster: every member that this peer knows, with its record, state and suspicion.
 
-Invariants (see `check`): the highest incarnation of a member wins and never
-goes back; a suspicion is there exactly while a member is suspect; a dead
-member stays dead at its incarnation until it is forgotten.
+The record with a member's highest incarnation wins, so the known incarnation never decreases. A
+member has a suspicion exactly while it is a suspect. A dead member stays dead at its incarnation
+until it is forgotten. `gossip.py` names these invariants, and `Roster.check` asserts them.
 """
 
 import enum
@@ -42,9 +42,10 @@ from protocols.wire import Signed
 
 
 def observers_of(suspect: bytes, members: Iterable[bytes], count: int) -> tuple[bytes, ...]:
-    """Returns the `count` members other than `suspect` that come first by hash, in that order.
+    """Return the observers of `suspect`: the `count` other members that rank first by hash.
 
-    A rendezvous hash: everybody can compute who watches whom, and nobody can choose it.
+    This is rendezvous hashing, so every peer can compute who observes whom, and no peer can choose
+    it.
     """
     ranked = sorted(
         (hashlib.blake2b(suspect + member, digest_size=8).digest(), member)
@@ -56,7 +57,7 @@ def observers_of(suspect: bytes, members: Iterable[bytes], count: int) -> tuple[
 
 @dataclass(slots=True)
 class Suspicion:
-    """Who accuses one incarnation of a member, and until when it may refute.
+    """The accusations against one incarnation of a member, and the deadline for its refutation.
 
     Lifeguard IV-B: the timer starts long, and shortens with each confirmation by
     another member.
@@ -70,7 +71,7 @@ class Suspicion:
     by_others: dict[bytes, Signed] = field(default_factory=dict)
 
     def restart(self, now: Instant) -> bool:
-        """Counts silence from now on; False when that was done often enough."""
+        """Restart the suspicion timer. Return False if it has expired or restarted too often."""
         if self.ended or self.restarts >= RESTARTS_LIMIT:
             return False
         self.started_at = now
@@ -78,7 +79,10 @@ class Suspicion:
         return True
 
     def add(self, accuser: bytes, envelope: Signed, is_observer: bool) -> bool:
-        """Takes an accusation; False when it says nothing new or there is no more room."""
+        """Record an accusation.
+
+        Return False if its accuser is already counted or there is no room.
+        """
         if accuser in self.by_observers or accuser in self.by_others:
             return False
         if is_observer and len(self.by_observers) < OBSERVER_ACCUSATIONS_LIMIT:
@@ -91,22 +95,22 @@ class Suspicion:
 
     @property
     def accusers(self) -> tuple[bytes, ...]:
-        """Who accuses; observers first."""
+        """The ids of the accusers, with the suspect's observers first."""
         return (*self.by_observers, *self.by_others)
 
     @property
     def envelopes(self) -> tuple[Signed, ...]:
-        """The signed accusations; observers' first."""
+        """The signed accusations, with those of the suspect's observers first."""
         return (*self.by_observers.values(), *self.by_others.values())
 
     @property
     def confirmations(self) -> int:
-        """Accusers beyond the first."""
+        """The number of accusers after the first, which Lifeguard calls confirmations."""
         return len(self.by_observers) + len(self.by_others) - 1
 
 
 class State(enum.IntEnum):
-    """As in a digest."""
+    """A member's state, numbered as in `MemberVersion.state`."""
 
     ALIVE = 0
     SUSPECT = 1
@@ -115,16 +119,18 @@ class State(enum.IntEnum):
 
 
 ALIVE, SUSPECT, DEAD, LEFT = State
-"""By themselves: Python 3.11 takes ten times as long to find one in its class."""
+"""Aliases of the states, because Python 3.11 takes ten times as long to look one up in `State`."""
 PRESENT = (ALIVE, SUSPECT)
-"""Of whoever is still a member."""
+"""The states in which a peer still counts as a live member."""
 
 
 class MemberView(msgspec.Struct, frozen=True):
-    """What others in this process may know of a member.
+    """A read-only copy of a member's state, for the other parts of this process.
 
-    `state` is ``alive``, ``suspect``, ``dead`` or ``left``; `load` is queued work in milliseconds;
-    `clock_ms` is how far its wall clock was ahead of ours, the way of a message aside, or None.
+    `state` is
+    ``alive``, ``suspect``, ``dead`` or ``left``. `load` is queued work in milliseconds. `clock_ms`
+    is how far the member's wall clock was ahead of this peer's, ignoring the message delay, or None
+    if that is unknown.
     """
 
     peer: bytes
@@ -142,7 +148,7 @@ class MemberView(msgspec.Struct, frozen=True):
 
 @dataclass(slots=True)
 class Member:
-    """One row of the roster. `suspicion` is there exactly while the state is suspect."""
+    """One member's entry in the roster. `suspicion` is set exactly while it is a suspect."""
 
     record: MemberRecord
     envelope: Signed
@@ -151,30 +157,32 @@ class Member:
     load: int = 0
     told_load: int = 0
     in_touch_at: Instant = 0
-    """When it last pinged this peer, answered it, or was probed as a partner."""
+    """When the member last pinged this peer, sent it an ack, or was probed as a partner."""
     clock_ms: int | None = None
-    """Its wall clock minus our monotonic clock, which stays true when our wall clock is set."""
+    """The member's wall clock minus our monotonic clock, which holds if our wall clock is set."""
     acked_view: int = 0
-    """The sum in its last ack over whom it sees, and in which incarnation."""
+    """The view checksum in the member's last ack."""
     suspicion: Suspicion | None = None
     evidence: tuple[Signed, ...] = ()
-    """Accusations that a dead member died of."""
+    """The accusations for which a dead member was declared dead."""
     retry_at: Instant = 0
     retry_after_ns: int = 0
     stale_record: MemberRecord | None = None
-    """The record that it has sent itself while it was dead or had left, if that is no newer than
-    `record`. It then runs on an older copy of its disk, and may have another address."""
+    """A record, no newer than `record`, that the member sent while it was dead or had left.
+
+    The member then runs on an older copy of its disk, and may have another address.
+    """
     skills: tuple[SkillAdvert, ...] = ()
     listing: bytes = b""
-    """The digest of `skills`, if they were fetched. They are older unless the record has it too."""
+    """The digest of `skills`, if they were fetched. They are outdated if the record's differs."""
     probed: tuple[int, Instant] | None = None
-    """The nonce and the time of the last probe, until it has answered that."""
+    """The nonce and time of the last probe of the member, until the member acks it."""
     answered_in_ns: tuple[int, ...] = ()
-    """How long it took to answer its last two probes."""
+    """The round trips of the last two probes that the member answered."""
 
     @property
     def distance_ns(self) -> int:
-        """What to add to the timeouts of pings: nothing, unless its round trip is long.
+        """The time to add to this member's ping timeouts: its round trip if that is long, or 0.
 
         One late answer does not count, because the member may only have been paused.
         """
@@ -183,31 +191,31 @@ class Member:
 
     @property
     def peer(self) -> bytes:
-        """Its id."""
+        """The member's peer id."""
         return self.record.peer
 
     @property
     def incarnation(self) -> int:
-        """The highest that it announced to us."""
+        """The highest incarnation of the member that this peer knows."""
         return self.record.incarnation
 
     @property
     def mark(self) -> int:
-        """What it adds to a view: see `mark_of`."""
+        """The member's contribution to the view checksum; see `mark_of`."""
         return mark_of(self.record)
 
     @property
     def present(self) -> bool:
-        """Alive or suspect: still a member."""
+        """Whether the member is alive or suspect, rather than dead or left."""
         return self.state in PRESENT
 
     @property
     def accusations(self) -> tuple[Signed, ...]:
-        """The accusations of its present incarnation that are known here."""
+        """The known accusations against the member's current incarnation."""
         return self.suspicion.envelopes if self.suspicion is not None else self.evidence
 
     def view(self, wall_offset_ms: int) -> MemberView:
-        """Return a frozen copy, given how far our wall clock is ahead of our monotonic clock."""
+        """Return a `MemberView`, given this peer's wall clock minus its monotonic clock."""
         clock_ms = None if self.clock_ms is None else self.clock_ms - wall_offset_ms
         return view_of(self.record, self.skills, self.state, self.load, clock_ms)
 
@@ -219,7 +227,7 @@ def view_of(
     load: int,
     clock_ms: int | None = None,
 ) -> MemberView:
-    """Returns the view of a member from its record, skills, state, load and clock."""
+    """Build a `MemberView`, which lists only the skills that the member's credential allows."""
     return MemberView(
         peer=record.peer,
         name=record.name,
@@ -245,13 +253,13 @@ def allowed_skills(
 
 
 def mark_of(record: MemberRecord) -> int:
-    """Hashes a peer and its incarnation. Peers with equal views have equal sums of these."""
+    """Hash a record's peer and incarnation. The view checksum is a sum of these hashes."""
     named = record.peer + record.incarnation.to_bytes(8, "big")
     return int.from_bytes(hashlib.blake2b(named, digest_size=VIEW_BYTES).digest(), "big")
 
 
 class Merge(enum.Enum):
-    """What a record told the roster."""
+    """The outcome of merging a member record into the roster."""
 
     NEWER = "newer"
     KNOWN = "known"
@@ -260,7 +268,7 @@ class Merge(enum.Enum):
 
 
 class Roster:
-    """Members by id, oneself excluded, in the order in which they were met."""
+    """The other members that this peer knows, by id, in the order in which it learned of them."""
 
     def __init__(
         self,
@@ -274,7 +282,7 @@ class Roster:
         self.members: dict[bytes, Member] = {}
         self._suspects: dict[bytes, Member] = {}
         self.trust = trust
-        """Who is revoked, and is no member."""
+        """The mesh's authorities and revocations. A revoked peer is never a member."""
         self._parameters = parameters
         self._contacts = contacts
         self._outbox = outbox
@@ -284,31 +292,31 @@ class Roster:
         self._relays: tuple[bytes, ...] = ()
         self._partners: tuple[Member, ...] | None = ()
 
-    # Questions
+    # Queries
 
     def alive(self) -> tuple[bytes, ...]:
-        """Returns the other members that are alive or suspect, sorted."""
+        """Return the ids of the other members that are alive or suspect, sorted."""
         if self._alive is None:
             self._alive = tuple(sorted(p for p, member in self.members.items() if member.present))
         return self._alive
 
     def marks(self) -> int:
-        """Returns the sum of what alive and suspect members add to a view."""
+        """Return the live members' part of the view checksum: the sum of their `mark_of` hashes."""
         if self._marks is None:
             self._marks = sum(self.members[peer].mark for peer in self.alive())
         return self._marks
 
     def population(self) -> int:
-        """Counts the alive and suspect members, including this peer."""
+        """Return the number of alive and suspect members, including this peer."""
         return len(self.alive()) + 1
 
     def present(self, peer: bytes) -> Member | None:
-        """Returns the member, if it is alive or suspect."""
+        """Return the member with this id if it is alive or suspect, and otherwise None."""
         member = self.members.get(peer)
         return member if member is not None and member.state in PRESENT else None
 
     def partners(self) -> tuple[Member, ...]:
-        """Returns the live members that are this peer's relays, or whose relay it is."""
+        """Return the live members that relay for this peer, or for which this peer relays."""
         if self._partners is None:
             members = (self.members[peer] for peer in self.alive())
             mine, me = self._relays, self.me
@@ -316,7 +324,7 @@ class Roster:
         return self._partners
 
     def is_neighbour(self, peer: bytes) -> bool:
-        """Returns whether a member gets routine messages, as it does unless they need a relay.
+        """Return whether this peer sends routine gossip to `peer`: only if that needs no relay.
 
         An outbound-only peer whose relays are all down is everybody's neighbour again.
         """
@@ -327,7 +335,7 @@ class Roster:
         return not any(map(self.present, (*self._relays, *theirs)))
 
     def quiet_intervals(self, partner: Member) -> int:
-        """Returns after how many silent probe intervals a partner is probed.
+        """Return after how many probe intervals of silence this peer probes a relay partner.
 
         An outbound-only peer pings its relays in turn, so they probe it only if it falls silent.
         """
@@ -336,11 +344,11 @@ class Roster:
         return len(partner.record.relays) + 2
 
     def set_relays(self, relays: tuple[bytes, ...]) -> None:
-        """Takes the relays that this peer's own record names."""
+        """Record which members relay for this peer, as its own member record lists them."""
         self._relays, self._partners = relays, None
 
     def observers(self, suspect: bytes) -> tuple[bytes, ...]:
-        """Returns the members that watch `suspect`, which may include this peer."""
+        """Return the observers of `suspect` among the live members, which may include this peer."""
         known = self._observers.get(suspect)
         if known is None:
             everyone = (self.me, *self.alive())
@@ -349,59 +357,59 @@ class Roster:
         return known
 
     def suspects(self) -> tuple[Member, ...]:
-        """Returns the members under suspicion."""
+        """Return the members that are under suspicion."""
         return tuple(self._suspects.values()) if self._suspects else ()
 
     def lost(self) -> tuple[Member, ...]:
-        """Returns the members that are dead or have left."""
+        """Return the members that are dead or have left."""
         if len(self.alive()) == len(self.members):
             return ()
         return tuple(member for member in self.members.values() if not member.present)
 
     def unmet(self) -> list[bytes]:
-        """Returns the members from before the restart that have not been heard of since."""
+        """Return the members that this peer knew before its restart, and has not heard of since."""
         return self._contacts.unmet(self.members)
 
     def unlisted(self) -> list[Member]:
-        """Returns the live members whose listings have yet to be fetched."""
+        """Return the live members whose lists of skills this peer has yet to fetch."""
         return [
             it for it in self.members.values() if it.listing != it.record.listing and it.present
         ]
 
     def is_suspect(self, peer: bytes) -> bool:
-        """Returns whether a member is under suspicion."""
+        """Return whether a member is under suspicion."""
         return peer in self._suspects
 
     def is_refused(self, record: MemberRecord) -> bool:
-        """Returns whether the credential or issuer behind a record was revoked."""
+        """Return whether a record's peer, credential or issuer has been revoked."""
         trust = self.trust
         return record.peer in trust.outcasts or trust.refusal(record.credential) is not None
 
     # Changes
 
     def merge(self, record: MemberRecord, envelope: Signed, now: Instant) -> Merge:
-        """Takes a verified record of another peer; the highest incarnation wins."""
+        """Merge another peer's verified record into the roster. The highest incarnation wins."""
         member = self.members.get(record.peer)
         if member is None:
-            return self._meet(record, envelope, now)
+            return self._add_member(record, envelope, now)
         if record.incarnation < member.incarnation:
             return Merge.STALE
-        # Two records of one incarnation come from a restored backup or from a liar;
-        # all peers settle on the same one, and its subject will announce a higher.
+        # Two records of one incarnation come from a restored backup or from a dishonest peer. All
+        # peers settle on the same one, and its subject will announce a higher incarnation.
         same = record.incarnation == member.incarnation
         if same and (envelope.body <= member.envelope.body or not member.present):
             return Merge.KNOWN
         self._update(member, record, envelope, now)
         return Merge.NEWER
 
-    def _meet(self, record: MemberRecord, envelope: Signed, now: Instant) -> Merge:
+    def _add_member(self, record: MemberRecord, envelope: Signed, now: Instant) -> Merge:
         if len(self.members) >= MEMBERS_LIMIT and not self._forget_oldest_lost():
             return Merge.NO_ROOM
         state = LEFT if record.leaving else ALIVE
         member = Member(record, envelope, state, now)
-        self._take_skills(member)
+        self._update_skills(member)
         self.members[record.peer] = member
-        self._changed()
+        self._clear_caches()
         if state is ALIVE:
             self._contacts.remember(member.record, member.envelope)
             self._emit_up(member)
@@ -416,14 +424,14 @@ class Roster:
         member.record, member.envelope = record, envelope
         if record.boot != before.boot and record.listing != member.listing:
             member.skills, member.listing = (), b""
-        self._take_skills(member)
+        self._update_skills(member)
         self._marks = self._partners = None
         member.suspicion, member.evidence, member.stale_record = None, (), None
         self._suspects.pop(record.peer, None)
         member.state = LEFT if record.leaving else ALIVE
         if member.state is not was:
             member.changed_at = now
-            self._changed()
+            self._clear_caches()
         if member.state is LEFT:
             self._contacts.left(record, envelope)
             if was in PRESENT:
@@ -435,11 +443,15 @@ class Roster:
         self._contacts.remember(member.record, member.envelope)
         if before.credential != record.credential:
             self._outbox.emit(CredentialRenewed(record.peer, record.credential))
-        if was is not ALIVE or _described(before) != _described(record) or skills != member.skills:
+        if (
+            was is not ALIVE
+            or _reported_fields(before) != _reported_fields(record)
+            or skills != member.skills
+        ):
             self._emit_up(member)
 
-    def _take_skills(self, member: Member) -> None:
-        """Give a member the skills of its record, or its listing if another has the same."""
+    def _update_skills(self, member: Member) -> None:
+        """Set a member's skills from its record, or from another member with the same listing."""
         listing = member.record.listing
         if not listing:
             member.skills, member.listing = member.record.skills, b""
@@ -447,7 +459,7 @@ class Roster:
             member.skills, member.listing = twin.skills, listing
 
     def listed(self, listing: bytes, skills: tuple[SkillAdvert, ...]) -> None:
-        """Give fetched skills to the members whose records have their digest."""
+        """Set the fetched skills on every live member whose record has the digest `listing`."""
         for member in self.unlisted():
             if member.record.listing == listing:
                 member.skills, member.listing = skills, listing
@@ -455,7 +467,7 @@ class Roster:
                     self._emit_up(member)
 
     def suspect(self, member: Member, suspicion: Suspicion, now: Instant) -> None:
-        """Puts a live member under suspicion."""
+        """Mark an alive member as a suspect, and emit `MemberSuspected`."""
         assert member.state is ALIVE, "gossip-suspect-was-alive"
         member.state, member.suspicion, member.changed_at = SUSPECT, suspicion, now
         self._suspects[member.peer] = member
@@ -463,7 +475,7 @@ class Roster:
         self._outbox.emit(MemberSuspected(record.peer, record.name, record.incarnation))
 
     def clear_suspicion(self, member: Member, now: Instant) -> None:
-        """Marks a suspect as alive, because it has answered this peer."""
+        """Mark a suspect as alive again, because it has answered this peer's ping."""
         assert member.state is SUSPECT, "gossip-acquitted-was-suspect"
         member.state, member.suspicion, member.changed_at = ALIVE, None, now
         del self._suspects[member.peer]
@@ -472,30 +484,30 @@ class Roster:
     def declare_dead(
         self, member: Member, confirmations: int, retry_at: Instant, now: Instant
     ) -> None:
-        """Declares a suspect dead."""
+        """Mark a suspect as dead, keep its accusations as evidence, and emit `MemberDown`."""
         assert member.suspicion is not None, "gossip-dead-was-suspect"
         member.evidence = member.suspicion.envelopes[:EVIDENCE_LIMIT]
         member.state, member.suspicion, member.changed_at = DEAD, None, now
         del self._suspects[member.peer]
         member.retry_at, member.retry_after_ns = retry_at, self._parameters.lost_retry_ns
-        self._changed()
+        self._clear_caches()
         record = member.record
         self._outbox.emit(
             MemberDown(record.peer, record.name, record.incarnation, "dead", confirmations)
         )
 
     def expel(self, member: Member) -> None:
-        """Forgets a revoked member, as if it had never been met."""
+        """Remove a revoked member from the roster, and emit `MemberDown` if it was live."""
         was_present = member.present
         self._suspects.pop(member.peer, None)
-        self._changed()
+        self._clear_caches()
         if was_present:
             record = member.record
             self._outbox.emit(MemberDown(record.peer, record.name, record.incarnation, REVOKED))
         self._forget(member.peer)
 
     def forget_old(self, now: Instant) -> None:
-        """Drops members that have been dead or gone for long enough."""
+        """Remove the members that died or left at least `forget_after_ns` ago."""
         old = now - self._parameters.forget_after_ns
         for member in self.lost():
             if member.changed_at <= old:
@@ -518,7 +530,7 @@ class Roster:
             self._contacts.forget_member(peer)
         self._outbox.emit(MemberForgotten(peer, may_return=not is_final))
 
-    def _changed(self) -> None:
+    def _clear_caches(self) -> None:
         self._alive = self._marks = self._partners = None
         self._observers.clear()
 
@@ -539,7 +551,7 @@ class Roster:
         )
 
     def check(self) -> None:
-        """Asserts the roster's invariants."""
+        """Assert the roster's invariants, which `gossip.py` lists."""
         assert self.me not in self.members, "gossip-not-a-member-of-oneself"
         assert len(self.members) <= MEMBERS_LIMIT, "gossip-members-bounded"
         for peer, member in self.members.items():
@@ -555,7 +567,8 @@ class Roster:
             assert member.envelope.author == peer == member.record.peer, "gossip-record-by-subject"
 
 
-def _described(record: MemberRecord) -> tuple[object, ...]:
+def _reported_fields(record: MemberRecord) -> tuple[object, ...]:
+    """Return the parts of a record whose change makes the roster emit `MemberUp` again."""
     limit, version = limit_of(record.credential), record.software.active
     shown = (record.name, record.door, record.boot, record.labels, record.held)
     return (*shown, limit, version, not record.relays)

@@ -1,4 +1,4 @@
-"""What gossip says on the wire. Rumours (`MemberRecord`, `Accusation`, statements) travel signed.
+"""Gossip's wire messages. Rumours (`MemberRecord`, `Accusation`, statements) are signed.
 
 Piggybacking needs no fields: the core puts everything for one peer in one step
 into one frame, so rumours are messages sent beside a ping or an ack.
@@ -17,14 +17,14 @@ from protocols.wire import CountField, Message, NameField, PeerIdField
 
 CREDENTIAL_LIMIT = 2048
 RECORD_SKILLS_LIMIT, RECORD_SKILLS_BYTES = 128, 12 * 1024
-"""How many skills a member record lists itself, and how much of it they and all labels may take."""
+"""The limits on a member record's skills: their number, and their bytes with all labels."""
 LISTING_BYTES = 1024 * 1024
 LISTINGS = "gossip.listing"
 RELAYS = "gossip.member:relays"
 HELD_KEYS = "gossip.member:held"
 OFFERS = "gossip.credential"
 RELAYS_LIMIT = 3
-"""The members to which an outbound-only peer keeps two-way links."""
+"""The maximum number of members to which an outbound-only peer keeps two-way links."""
 DIGEST_LIMIT = 8192
 DRAINS_LIMIT = 256
 """The most drained peers that are remembered."""
@@ -38,10 +38,10 @@ StatementIdField = Annotated[
 
 
 class MemberRecord(Message, frozen=True, array_like=True, tag="gossip.member"):
-    """What a peer says of itself, signed by itself. The highest incarnation wins.
+    """A peer's signed description of itself. The record with the highest incarnation wins.
 
-    `credential` is the encoded chain that admission checks before gossip sees
-    the record. `door` is where it can be met: ``tcp://host:port``.
+    `credential` is the encoded chain that admission checks before gossip sees the record. `door` is
+    the address of the peer's handshake port: ``tcp://host:port``.
     """
 
     peer: PeerIdField
@@ -56,43 +56,44 @@ class MemberRecord(Message, frozen=True, array_like=True, tag="gossip.member"):
         tuple[Annotated[str, msgspec.Meta(max_length=LABEL_LIMIT)], ...],
         msgspec.Meta(max_length=LABELS_PER_PEER_LIMIT),
     ] = ()
-    """What work may ask for: ``gpu``, ``region:eu``."""
+    """The labels that a task may require of its peer, such as ``gpu`` or ``region:eu``."""
     data_port: PortField = 0
-    """Where it takes messages, on the host of its door; 0 where only the door says it.
+    """The port on which the peer receives messages, on the host of `door`.
 
-    Who names it speaks the mesh's version there, for no other gets past a handshake.
+    It is 0 if only a handshake reveals the port. A peer that announces a port speaks the mesh's
+    version there, because no other version gets past a handshake.
     """
     for_good: bool = False
-    """It is leaving, and has handed over all its replicas and tasks."""
+    """Whether the peer is leaving, and has handed over all its replicas and tasks."""
     software: Software = Software()
     listing: Annotated[bytes, msgspec.Meta(max_length=16)] = b""
-    """The digest of its skills, if they do not fit into `skills`; see `listings.py`."""
+    """The digest of the peer's skills, if they do not fit into `skills`; see `listings.py`."""
     relays: Annotated[tuple[PeerIdField, ...], msgspec.Meta(max_length=RELAYS_LIMIT)] = ()
-    """The members through which it is reached, if it is outbound-only: they cannot dial it."""
+    """The members that relay messages to an outbound-only peer, which nobody can dial."""
     held: HeldKeys | None = None
-    """The other secret keys in its folder; None where it does not say."""
+    """The other secret keys in the peer's folder, or None if the peer does not report them."""
 
 
 class NewCredential(Message, frozen=True, array_like=True, tag=OFFERS):
-    """An issuer's credential for the receiver, in place of one whose issuer is to be revoked."""
+    """A replacement credential for the receiver, whose current issuer is about to be revoked."""
 
     credential: Annotated[bytes, msgspec.Meta(max_length=CREDENTIAL_LIMIT)]
 
 
 class AskListing(Message, frozen=True, array_like=True, tag="gossip.ask-listing"):
-    """Asks a member for the skills whose digest its record shows."""
+    """Asks a member for its full list of skills, of which its record has only the digest."""
 
     digest: DigestField
 
 
 class Listing(Message, frozen=True, array_like=True, tag=LISTINGS):
-    """A member's encoded adverts."""
+    """The reply to `AskListing`: the sender's encoded list of skills."""
 
     skills: Annotated[bytes, msgspec.Meta(max_length=LISTING_BYTES)]
 
 
 class Accusation(Message, frozen=True, array_like=True, tag="gossip.accusation"):
-    """One observer's signed statement that a suspect did not answer it."""
+    """An accuser's signed statement that one incarnation of a member did not answer its pings."""
 
     suspect: PeerIdField
     incarnation: CountField
@@ -108,9 +109,9 @@ class Ping(Message, frozen=True, array_like=True, tag="gossip.ping"):
 
 
 class Ack(Message, frozen=True, array_like=True, tag="gossip.ack"):
-    """The answer to a ping, or to an indirect one. `load` is queued work in milliseconds.
+    """The reply to a direct or indirect ping. `load` is the sender's queued work in milliseconds.
 
-    `wall_ms` is the sender's wall clock, uncorrected, or 0 where it does not say. See
+    `wall_ms` is the sender's uncorrected wall clock, or 0 if it is not reported. See
     `protocols/majority_clock.py`.
     """
 
@@ -118,27 +119,30 @@ class Ack(Message, frozen=True, array_like=True, tag="gossip.ack"):
     load: CountField
     wall_ms: CountField = 0
     view: CountField = 0
-    """A sum over whom the sender sees, and in which incarnation; 0 where it does not say.
+    """A checksum of the sender's live members, their incarnations and its statements, or 0.
 
-    Where it is not the receiver's own, one of the two has missed a rumour.
+    If it differs from the receiver's checksum, one of the two peers has missed a rumour.
     """
 
 
 class PingRequest(Message, frozen=True, array_like=True, tag="gossip.ping-request"):
-    """Asks a helper to probe `target` and to pass on its ack."""
+    """SWIM's ping-req: asks a helper to ping `target` and to forward the ack."""
 
     nonce: CountField
     target: PeerIdField
 
 
 class Nack(Message, frozen=True, array_like=True, tag="gossip.nack"):
-    """A helper's word that it is alive but the target did not answer it (Lifeguard)."""
+    """A helper's reply to a `PingRequest` whose target did not answer in time (Lifeguard).
+
+    It shows the requester that the helper itself is reachable.
+    """
 
     nonce: CountField
 
 
 class MemberVersion(msgspec.Struct, frozen=True, array_like=True):
-    """One line of a digest."""
+    """One member's entry in a `Digest`: the incarnation and state that the sender knows."""
 
     peer: PeerIdField
     incarnation: CountField
@@ -147,20 +151,24 @@ class MemberVersion(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Digest(Message, frozen=True, array_like=True, tag="gossip.digest"):
-    """Push-pull: what I have. The answer is the records the other lacks, then its own digest."""
+    """A summary of what the sender knows, for push-pull.
+
+    The receiver replies with the records that the sender lacks, and then with its own digest if
+    `reply_wanted` is set.
+    """
 
     members: Annotated[tuple[MemberVersion, ...], msgspec.Meta(max_length=DIGEST_LIMIT)]
     reply_wanted: bool
     statements: Annotated[
         tuple[StatementIdField, ...], msgspec.Meta(max_length=STATEMENTS_LIMIT)
     ] = ()
-    """The ids of the statements that I keep."""
+    """The ids of the statements that the sender has stored."""
     drains: CountField = 0
-    """A checksum of the drained peers that I remember; 0 if there are none."""
+    """A checksum of the drained peers that the sender remembers; 0 if there are none."""
 
 
 class DrainedPeer(msgspec.Struct, frozen=True, array_like=True):
-    """A peer that handed everything over in this boot. Later drains have higher numbers."""
+    """A peer that handed over all its work in the given boot. Later drains have higher numbers."""
 
     peer: PeerIdField
     boot: CountField

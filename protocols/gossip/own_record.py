@@ -1,4 +1,4 @@
-"""What this peer says of itself: its record, its refutations, its goodbye.
+"""This peer's own member record: announcing it, refuting accusations, and leaving.
 
 A member raises its incarnation when it starts, when its record changes, and when it is accused. It
 reserves these numbers on disk. If it has lost them with its disk, the others send it its newest
@@ -31,12 +31,12 @@ from protocols.wire import SIGNED_BODY_LIMIT, Signed, encode, seal
 
 
 class Incarnations:
-    """The present incarnation, 0 before the first, and the end of the reserved block.
+    """This peer's current incarnation (0 before the first), and the highest reserved one.
 
-    None is used twice, however often this peer restarts: they are reserved in blocks. The
-    record of a block is synced to disk before any message of the step that first used it
-    leaves (the core's gate), so what a restarted peer finds on disk bounds all that it can
-    have announced.
+    A peer never uses an incarnation twice, however often it restarts, because it reserves them on
+    disk in blocks. The core syncs a reservation before it sends any message of the step that first
+    uses the block. So the stored reservation bounds every incarnation that the peer can have
+    announced.
     """
 
     def __init__(self, block: int) -> None:
@@ -45,12 +45,15 @@ class Incarnations:
         self.reserved = 0
 
     def restore(self, reserved: int) -> None:
-        """Continues above a block that an earlier boot reserved."""
+        """Continue above the incarnations that an earlier boot reserved."""
         self.reserved = max(self.reserved, reserved)
         self.present = self.reserved
 
     def raise_above(self, seen: int, outbox: Outbox) -> int:
-        """Moves to an incarnation above both the present one and `seen`, and returns it."""
+        """Advance to an incarnation above both the current one and `seen`, and return it.
+
+        A new block is reserved on disk if the current block is used up.
+        """
         following = max(self.present, seen) + 1
         assert following <= INCARNATION_LIMIT, "this identity has used up its incarnations"
         if following > self.reserved:
@@ -64,7 +67,7 @@ _record_decoder = msgspec.msgpack.Decoder(MemberRecord)
 
 
 class OwnRecord:
-    """The newest record of this peer, signed; None before it advertises."""
+    """Maintains and signs this peer's member record, which is None until the first `Advertise`."""
 
     def __init__(
         self,
@@ -85,30 +88,30 @@ class OwnRecord:
         self.incarnations = Incarnations(parameters.incarnation_block)
         self.record: MemberRecord | None = None
         self.skills: tuple[SkillAdvert, ...] = ()
-        """All its skills, whether the record has them or only their digest."""
+        """All of this peer's skills, even if its record has only their digest."""
         self.envelope: Signed | None = None
         self.left = False
         self._refuted_at: Instant | None = None
         self.due = NEVER
-        """When a refutation that had to wait is."""
+        """When a refutation that the rate limit has delayed is due."""
         self._refute_above = 0
         self._interval_ns = parameters.refutation_interval_ns
-        self._counted_at: Instant | None = None
+        self._health_worsened_at: Instant | None = None
 
     def refuse_after_leaving(self) -> None:
-        """Refuses a command after this peer has left the mesh.
+        """Refuse a command if this peer has left the mesh.
 
         Raises:
-            Refused: it has left.
+            Refused: ``Left``.
         """
         if self.left:
             raise Refused("Left", "this peer has left the mesh; start it again to rejoin")
 
     def refuse_unfit(self, command: Advertise) -> None:
-        """Checks a description without taking it.
+        """Check that the record for an `Advertise` would fit the limits, without announcing it.
 
         Raises:
-            Refused: the description is too large.
+            Refused: ``TooLarge``.
         """
         if excess := excess_of(command.skills, command.labels):
             raise Refused("TooLarge", excess)
@@ -116,7 +119,8 @@ class OwnRecord:
         body = encode(draft)
         why = size_text(len(body), SIGNED_BODY_LIMIT) if len(body) > SIGNED_BODY_LIMIT else ""
         try:
-            # As all others will: what they cannot decode would cost this peer its place.
+            # Decode it as the other peers will. A record that they cannot decode would cost this
+            # peer its membership.
             _record_decoder.decode(body)
             if draft.listing:
                 listing_decoder.decode(encode(command.skills))
@@ -132,7 +136,7 @@ class OwnRecord:
             )
 
     def advertise(self, command: Advertise) -> bool:
-        """Announces a description that fits; False when nothing changed."""
+        """Sign a new record with a higher incarnation. Return False if nothing has changed."""
         old = self.record
         if old is not None and old == self._draft(command, old.incarnation):
             return False
@@ -169,20 +173,21 @@ class OwnRecord:
         self.envelope = seal(self._keyring, record)
 
     def _renew(self, seen: int, leaving: bool) -> None:
+        """Sign the current record again, with an incarnation above the current one and `seen`."""
         old = self.record
         assert old is not None, "only an announced record is renewed"
         incarnation = self.incarnations.raise_above(seen, self._outbox)
         self._announce(msgspec.structs.replace(old, incarnation=incarnation, leaving=leaving))
 
     def show(self, credential: bytes) -> None:
-        """Shows a newer credential, in a newer record."""
+        """Put a newer credential into this peer's record, and raise its incarnation."""
         self.credential = credential
         if self.record is not None and not self.left:
             self.record = msgspec.structs.replace(self.record, credential=credential)
             self._renew(0, leaving=False)
 
     def show_keys(self, held: HeldKeys) -> None:
-        """Name the keys in this peer's folder, in a newer record if there is one already."""
+        """List the keys of this peer's folder in its record. A change raises the incarnation."""
         self._held, old = held, self.record
         if old is None or self.left or old.held == held:
             return
@@ -191,18 +196,19 @@ class OwnRecord:
             self._renew(0, leaving=False)
 
     def leave(self, for_good: bool) -> None:
-        """Says goodbye, once."""
+        """Mark this peer as having left, and sign a leaving record with a higher incarnation."""
         self.left = True
         if self.record is not None:
             self.record = msgspec.structs.replace(self.record, for_good=for_good)
             self._renew(0, leaving=True)
 
     def refute(self, seen: int, now: Instant) -> bool:
-        """Wants a higher incarnation than `seen`; True when it was announced at once.
+        """Refute an accusation of incarnation `seen`, by announcing a higher incarnation.
 
-        At most one refutation per interval, which grows while they follow each
-        other, so that liars cannot make this peer flood the mesh; a later one
-        is `due` then. The shortest suspicion timer is three times as long.
+        Return True if the new record was signed at once. Refutations are rate-limited, so that
+        false accusers cannot make this peer flood the mesh. The interval grows while refutations
+        follow each other, and a delayed one is announced at `due`. The shortest suspicion timeout
+        is three times the longest interval.
         """
         if self.record is None or self.left or seen < self.record.incarnation:
             return False
@@ -223,13 +229,14 @@ class OwnRecord:
         self._interval_ns = min(2 * self._interval_ns, most) if follows else least
         self._refuted_at, self.due = now, NEVER
         calm = self._parameters.refutation_calm_ns
-        if self._counted_at is None or now - self._counted_at >= calm:
-            # Lifeguard IV-A; but a liar who accuses me all the time must not make me slow.
-            self._counted_at = now
+        if self._health_worsened_at is None or now - self._health_worsened_at >= calm:
+            # A refutation worsens local health (Lifeguard IV-A), but only once in a period, so that
+            # a peer that keeps accusing this one cannot slow it down.
+            self._health_worsened_at = now
             self._health.apply(1)
 
     def wake(self, now: Instant) -> bool:
-        """Announces a refutation that had to wait; True when it did."""
+        """Announce a delayed refutation if it is due and still needed. Return True if so."""
         if self.left or now < self.due:
             return False
         assert self.record is not None, "only an announced record is refuted"
@@ -240,7 +247,7 @@ class OwnRecord:
         return True
 
     def check(self) -> None:
-        """Asserts that nothing was announced that is not reserved on disk."""
+        """Assert that the record has the current incarnation, and that it is reserved on disk."""
         if self.record is None:
             return
         assert self.record.incarnation == self.incarnations.present, "gossip-own-incarnation"

@@ -1,4 +1,4 @@
-"""What gossip keeps on disk: its incarnations, where others can be met, what authorities said."""
+"""Gossip's journal records: reserved incarnations, known members, statements and drains."""
 
 import msgspec
 
@@ -9,13 +9,16 @@ from protocols.wire import PeerIdField, Signed
 class IncarnationsReserved(
     msgspec.Struct, frozen=True, array_like=True, tag="gossip.incarnations-reserved"
 ):
-    """Incarnations up to `last` may have been announced; a restarted peer begins above."""
+    """This peer may have announced incarnations up to `last`, so it restarts above that."""
 
     last: int
 
 
 class AcquaintanceMade(msgspec.Struct, frozen=True, array_like=True, tag="gossip.acquaintance"):
-    """A member's own record, as it signed it. It is a leaving record if that has stopped."""
+    """A member's signed record, stored so that this peer remembers it after a restart.
+
+    If the member has stopped, this is its leaving record.
+    """
 
     envelope: Signed
 
@@ -23,13 +26,13 @@ class AcquaintanceMade(msgspec.Struct, frozen=True, array_like=True, tag="gossip
 class AcquaintanceLost(
     msgspec.Struct, frozen=True, array_like=True, tag="gossip.acquaintance-lost"
 ):
-    """A member was drained, or forgotten."""
+    """Deletes the stored record of a member that was drained or forgotten."""
 
     peer: PeerIdField
 
 
 class StatementKept(msgspec.Struct, frozen=True, array_like=True, tag="gossip.statement-kept"):
-    """What an authority stated, as it signed it (`protocols/statements.py`)."""
+    """An authority's signed statement that this peer has stored (`protocols/statements.py`)."""
 
     envelope: Signed
 

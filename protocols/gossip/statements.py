@@ -1,11 +1,12 @@
-"""Statements of the mesh's authorities: taken, kept, passed on, and what they do to members.
+"""Stores and spreads the statements of the mesh's authorities, and expels revoked members.
 
-A statement spreads as any rumour does, and by push-pull; it is on disk before it is
-passed on. Whom it leaves without a good credential is told so, with the statement, and
-is no member from then on.
+A statement is a revocation, the appointment of an issuer or the rotation of a root. It spreads as a
+rumour and by push-pull. A peer whose credential it revokes is sent the statement, and is no longer
+a member.
 
-Because a statement is on disk before it is passed on, a member that sends one confirms that it has
-stored it. That is noted for the revocations that a local client has asked about.
+A peer stores a statement before it passes it on, so a member that sends one confirms that it has
+stored it. This peer records such confirmations for the revocations that a local client has asked
+about.
 """
 
 from protocols.errors import Refused
@@ -45,7 +46,7 @@ BY_REVOKED_ISSUER = (
 
 
 class Statements:
-    """Takes statements, and draws the consequences for the roster."""
+    """Accepts authorities' statements, and removes the members that they revoke from the roster."""
 
     def __init__(
         self,
@@ -65,20 +66,23 @@ class Statements:
         self._detector = detector
         self._rumours = rumours
         self._outbox = outbox
-        self._is_told_full = False
+        self._has_reported_full = False
         self._confirmations: dict[bytes, dict[bytes, None]] = {}
         """The members that have sent a revocation since it was asked about, by its id."""
 
     def take(self, link: bytes, said: Statement, envelope: Signed, at: Instant) -> Verdict:
-        """A statement whose envelope was verified, by way of `link`."""
+        """Judge a verified statement received from `link`, and return the verdict.
+
+        A new statement is stored, gossiped and applied. A forged one gets `link` blamed.
+        """
         verdict = self._trust.take(said, envelope, self._keyring)
         if verdict is Verdict.FORGED:
             self._outbox.blame(link, "gossip-forged-statement", encode(envelope))
-        elif verdict is Verdict.NO_ROOM and not self._is_told_full:
-            self._is_told_full = True
+        elif verdict is Verdict.NO_ROOM and not self._has_reported_full:
+            self._has_reported_full = True
             self._outbox.emit(StatementsFull(envelope.author))
         elif verdict is Verdict.KNOWN and isinstance(said, Revocation):
-            self._heard_again(link, self._trust.id_of(said, envelope.author))
+            self._note_confirmation(link, self._trust.id_of(said, envelope.author))
         elif verdict is Verdict.NEW:
             self._outbox.persist(StatementKept(envelope), sync=True)
             self._rumours.add_statement(self._newest_id(), envelope, link, at)
@@ -86,19 +90,19 @@ class Statements:
                 case Revocation():
                     self._expel(said, envelope)
                 case IssuerNamed():
-                    self._tell_issuer(said)
+                    self._report_new_issuer(said)
                 case RootSucceeded():
                     self._outbox.emit(RootRotated(said.successor, envelope.author, said.retires_s))
         return verdict
 
     def refuse_unfounded(self, envelope: Signed) -> None:
-        """Check a statement from a local client or from a refused handshake, without taking it.
+        """Validate a statement from a local client or a refused handshake, without storing it.
 
         No member vouches for such a statement, so a new one from a revoked issuer is refused here.
         Members cannot come to disagree by that: gossip accepts it if any of them has stored it.
 
         Raises:
-            Refused: ``NotAuthorised``, and why.
+            Refused: ``NotAuthorised``, with the reason.
         """
         said = decode_statement(envelope)
         is_signed = said is not None and self._keyring.verify(
@@ -113,13 +117,16 @@ class Statements:
             raise Refused("NotAuthorised", BY_REVOKED_ISSUER)
 
     def proclaim(self, envelope: Signed, at: Instant) -> None:
-        """Takes a statement that was looked at."""
+        """Store, gossip and apply a local statement that has passed `refuse_unfounded`."""
         said = decode_statement(envelope)
         assert said is not None, "only what is founded is proclaimed"
         self.take(self._roster.me, said, envelope, at)
 
     def await_confirmations(self, envelope: Signed) -> bytes | None:
-        """Note from now on who sends a revocation. Return its id, or None if it is not stored."""
+        """Start recording which members confirm a revocation by sending it to this peer.
+
+        Return the revocation's id, or None if this peer has not stored it.
+        """
         name = self._id_of_revocation(envelope)
         if name is not None:
             self._confirmations.setdefault(name, {})
@@ -136,7 +143,11 @@ class Statements:
         said = decode_statement(envelope)
         return self._trust.id_of(said, envelope.author) if isinstance(said, Revocation) else None
 
-    def _heard_again(self, link: bytes, name: bytes | None) -> None:
+    def _note_confirmation(self, link: bytes, name: bytes | None) -> None:
+        """Record that `link` has confirmed a known revocation.
+
+        If this peer submits the revocation again itself, the confirmations so far are forgotten.
+        """
         if name not in self._confirmations:
             return
         if link == self._roster.me:
@@ -149,23 +160,27 @@ class Statements:
         return next(reversed(self._trust.statements))
 
     def _expel(self, said: Revocation, envelope: Signed) -> None:
-        """Everybody whose credential is good no more is no member any more."""
+        """Remove every member whose key, credential or issuer the revocation invalidates."""
         if said.subject and said.subject not in self._roster.members:
-            # The door must know too, whoever it is; and so must this peer, of itself.
-            self._gone(said.subject, "", REVOKED, said, envelope)
+            # The handshake port must learn of a revoked peer that is not in the roster, and this
+            # peer must learn of its own revocation.
+            self._report_revoked(said.subject, "", REVOKED, said, envelope)
             if said.subject != self._roster.me:
                 # Other protocols may still be waiting for a peer that gossip forgot long ago.
                 self._outbox.emit(MemberForgotten(said.subject, may_return=False))
         if said.serial and (own := self._trust.refusal(self._own.credential)) is not None:
-            self._gone(self._roster.me, "", own.kind, said, envelope)
+            self._report_revoked(self._roster.me, "", own.kind, said, envelope)
         for member in tuple(self._roster.members.values()):
             refusal = self._trust.refusal(member.record.credential)
             if refusal is not None or member.peer == said.subject:
                 kind = REVOKED if refusal is None else refusal.kind
-                self._gone(member.peer, member.record.name, kind, said, envelope)
+                self._report_revoked(member.peer, member.record.name, kind, said, envelope)
                 self._drop(member)
 
-    def _gone(self, peer: bytes, name: str, kind: str, said: Revocation, envelope: Signed) -> None:
+    def _report_revoked(
+        self, peer: bytes, name: str, kind: str, said: Revocation, envelope: Signed
+    ) -> None:
+        """Forget a revoked peer's address, emit `PeerRevoked`, and send it the revocation."""
         self._contacts.forget(peer)
         self._outbox.emit(PeerRevoked(peer, name, kind, said.reason, envelope.author))
         if peer != self._roster.me:
@@ -176,14 +191,14 @@ class Statements:
         self._rumours.drop_member(member.peer)
         self._roster.expel(member)
 
-    def _tell_issuer(self, said: IssuerNamed) -> None:
+    def _report_new_issuer(self, said: IssuerNamed) -> None:
         for issuer in self._trust.issuers.values():
             if encode(issuer.signed) == said.credential:
                 subject = issuer.credential.subject
                 self._outbox.emit(IssuerAdded(subject, issuer.credential.not_after_s))
 
     def check(self) -> None:
-        """Asserts that confirmations are bounded, and that nobody who was revoked is a member."""
+        """Assert that confirmations are bounded, and that no revoked peer is a member."""
         self._trust.check()
         assert len(self._confirmations) <= CONFIRMATIONS_LIMIT, "gossip-confirmations-bounded"
         for member in self._roster.members.values():

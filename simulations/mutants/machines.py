@@ -80,7 +80,7 @@ def _older_incarnations() -> Patch:
     def merge(self: Roster, record: Any, envelope: Any, now: int) -> Merge:
         member = self.members.get(record.peer)
         if member is None:
-            return self._meet(record, envelope, now)
+            return self._add_member(record, envelope, now)
         # This gets past the assertion, and leaves the other differences to be reported.
         member.record = msgspec.structs.replace(member.record, incarnation=record.incarnation)
         self._update(member, record, envelope, now)
