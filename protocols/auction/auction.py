@@ -1,20 +1,19 @@
-"""The auction of one peer: issuer of its own lots, bidder in everybody's, its own included.
+"""One peer's auction machine, which issues its own lots and bids in every peer's lots.
 
-Driven by local commands (demand, capacity, who is there), remote messages and
-time. The issuer's half and the bidder's half share nothing but this face and
-the list of effects; they speak to each other as they do to other peers, by
-messages to oneself.
+It is driven by local commands (demand, capacity and membership), remote messages and time. The
+issuer and the bidder share only this class and the outbox. They talk to each other as they do to
+other peers, by messages that the peer sends to itself.
 
 Invariants:
     one-winner: of every skill hosted here, granted and reserved slots never exceed the capacity.
-    held-slots-add-up: held slots are counted once per lot and bidder, and none is empty.
-    one-open-lot: a demand has at most one open lot, and every open lot a demand and a timer.
+    held-slots-add-up: held slots are counted once per lot and bidder, and no holding is empty.
+    one-open-lot: a demand has at most one open lot, and every open lot has a demand and a timer.
     unanswered-slots-are-held: a winner whose answer is awaited holds slots of the lot.
-    settled-lots-are-forgotten: a lot with no answer to come is not kept.
-    grants-are-leased: every grant has slots, and a lease that runs out.
-    reservations-end-with-the-bid: only open bids reserve, and every bid has a timer.
+    settled-lots-are-forgotten: an awarded lot is dropped once all its winners have answered.
+    grants-are-leased: every grant has slots, and a lease that expires.
+    reservations-end-with-the-bid: only open bids reserve slots, and every bid has a timer.
     open-bids-add-up: open bids are counted once per issuer.
-    bounded-auction-tables: demands, lots, bids, grants, waiting issuers and stories have limits.
+    bounded-auction-tables: demands, lots, bids, grants, waiting issuers and reports have limits.
 
 Source: a sealed-bid multi-unit auction by commit and reveal; the rules
 are on docs/design/market.md#the-auction.
@@ -75,11 +74,11 @@ _TO_ISSUER: dict[type[msgspec.Struct], Callable[[Issuer, bytes, Any, Now], None]
     messages.Recall: Issuer.on_recall,
     messages.Vacancy: Issuer.on_vacancy,
 }
-"""Who takes what: tables, since a `match` would ask a message for one class after another."""
+"""The handler of each message type. Tables are faster than a `match`, which tries each class."""
 
 
 class Auction:
-    """One peer's auction machine."""
+    """One peer's auction state machine, which routes inputs to its issuer and its bidder."""
 
     def __init__(
         self,
@@ -90,7 +89,7 @@ class Auction:
         boot: int,
         version: ActiveVersion,
     ) -> None:
-        """Starts with nothing sought, hosted, held or granted.
+        """Create the machine with no demands, hosted skills, held slots or grants.
 
         Args:
             me: this peer's id.
@@ -98,7 +97,7 @@ class Auction:
             rng: chooses whom to invite.
             entropy: secret bytes, for nonces and tie-break seeds.
             boot: how often this peer has started; makes names of lots unique.
-            version: says which formats may be sent.
+            version: the active mesh version, which decides the formats that may be sent.
         """
         self._me = me
         self._outbox = Outbox()
@@ -119,7 +118,7 @@ class Auction:
     # The interface of a machine.
 
     def submit(self, command: msgspec.Struct, now: Now) -> tuple[Effect, ...]:
-        """Takes local intent: demand, release, capacity, observations, who is there.
+        """Execute a local command about demand, capacity, prices or members; return its effects.
 
         Raises:
             Refused: a number is negative, or too many skills are sought or priced.
@@ -164,7 +163,10 @@ class Auction:
     def receive(
         self, link: bytes, author: bytes, message: msgspec.Struct, now: Now
     ) -> tuple[Effect, ...]:
-        """Takes a remote message; what does not fit is dropped."""
+        """Pass a message to the issuer or the bidder, and return its effects.
+
+        A message of an unknown type is dropped.
+        """
         if messages.is_task_lot(getattr(message, "lot", "")):
             self._receive_for_task(link, message, now)
             return self._outbox.take()
@@ -184,7 +186,7 @@ class Auction:
             self._task_issuer.receive(link, message, now)
 
     def wake(self, now: Now) -> tuple[Effect, ...]:
-        """Closes windows, renews leases, tries again: whatever is due."""
+        """Handle the timers that are due: close windows, renew or expire leases, and retry lots."""
         self._issuer.wake(now)
         self._bidder.wake(now)
         self._task_issuer.wake(now)
@@ -192,7 +194,7 @@ class Auction:
         return self._outbox.take()
 
     def deadline(self) -> Instant | None:
-        """The least instant of both halves; None when nothing is sought, held or granted."""
+        """Return the earliest deadline of the issuer and the bidder, or None if there is none."""
         issuer, bidder = self._issuer.deadline(), self._bidder.deadline()
         if self._task_issuer.lots or self._task_bidder.sealed:
             dues = (
@@ -207,17 +209,17 @@ class Auction:
         return min(issuer, bidder)
 
     def snapshot(self) -> Iterator[msgspec.Struct]:
-        """The stories of awarded lots; slots do not survive a restart."""
+        """Yield a record for each awarded lot's report. Slots do not survive a restart."""
         return (LotRecord(story) for story in self._issuer.history.awarded())
 
     def restore(self, records: Iterable[msgspec.Struct], now: Now) -> None:
-        """Takes the stories back."""
+        """Rebuild the history of awarded lots from the records in the journal."""
         for record in records:
             assert isinstance(record, LotRecord), "an auction records lots only"
             self._issuer.history.put(record.story)
 
     def check(self) -> None:
-        """Asserts the invariants of both halves."""
+        """Assert the invariants that the module docstring lists."""
         self._candidates.check()
         self._issuer.check()
         self._bidder.check()
@@ -227,30 +229,30 @@ class Auction:
     # Queries.
 
     def lot_story(self, lot: str) -> LotCleared | None:
-        """What happened in a lot of this peer, for `mesh why`; None if it is forgotten."""
+        """Return the report of one of this peer's lots, for `mesh why`; None if it is forgotten."""
         return self._issuer.history.get(lot)
 
     def stories(self) -> Iterator[LotCleared]:
-        """The stories that are kept, lots without award first, each kind oldest first."""
+        """Yield the reports of failed lots and then those of awarded lots, each oldest first."""
         return self._issuer.history.recent()
 
     def reputation(self, peer: bytes) -> Reputation:
-        """What this peer, as issuer, remembers of a bidder."""
+        """Return the reputation that this peer, as an issuer, keeps of a bidder."""
         return self._issuer.reputations.of(peer)
 
     def issuer_reputation(self, peer: bytes) -> Reputation:
-        """What this peer, as bidder, remembers of an issuer."""
+        """Return the reputation that this peer, as a bidder, keeps of an issuer."""
         return self._bidder.reputations.of(peer)
 
     def held(self, skill: str, version: str, requires: tuple[str, ...] = ()) -> int:
-        """How many slots are held for a demand."""
+        """Return how many slots this peer holds as an issuer for a skill and labels, in band 0."""
         return self._issuer.holdings.sum((skill, version, requires, 0))
 
     def granted(self, skill: str, version: str) -> int:
-        """How many slots of a skill hosted here are granted."""
+        """Return how many of this peer's slots for a skill it has granted to issuers."""
         return sum(hosted.granted for hosted in self._bidder.supply.fitting(skill, version))
 
-    # Who is there.
+    # Membership and capacity.
 
     def _set_capacity(self, command: CapacityChanged, now: Now) -> None:
         self._bidder.set_capacity(command, now)
@@ -287,7 +289,7 @@ class Auction:
             self._issuer.gone(peer, "it has restarted", is_back=True, now=now)
             known = {}
         if boot != command.boot:
-            # What an earlier boot had opened is void, also where this peer never heard of it.
+            # The lots of an earlier boot are void, even if this peer never heard of that boot.
             self._bidder.gone(peer, command.boot, now)
         if self._candidates.put(peer, command.boot, skills):
             new = tuple(skill for skill in skills if skills[skill] != known.get(skill))

@@ -1,8 +1,8 @@
-"""The bidder's half: seals bids, opens them, checks awards, grants slots.
+"""The bidder's half of the auction: it commits to bids, reveals them, and grants the slots won.
 
-States of a bid: COMMITTED, REVEALED, SETTLED (`BidPhase`), then forgotten.
-Invariant: granted + reserved slots of a skill never exceed its capacity.
-What the rules are, and why: docs/design/market.md#clearing.
+A bid is COMMITTED, then REVEALED, then SETTLED (`BidPhase`), and is then forgotten. The bidder
+checks each award by recomputing it. The granted and reserved slots of a skill never exceed its
+capacity. docs/design/market.md#clearing gives the rules and their reasons.
 
 A bid lists the expected completion time of each slot. With C slots, q queued tasks and a mean
 duration m, slot i (from 0) completes a task after m · (⌊(q + i) / C⌋ + 1). An agent may state its
@@ -41,7 +41,7 @@ from protocols.versions import ActiveVersion
 
 
 class BidPhase(enum.Enum):
-    """Sealed, opened, or decided one way or the other."""
+    """The phase of a bid. It is settled once it has won or lost."""
 
     COMMITTED = enum.auto()
     REVEALED = enum.auto()
@@ -49,21 +49,21 @@ class BidPhase(enum.Enum):
 
 
 COMMITTED, REVEALED, SETTLED = BidPhase
-"""By themselves: Python 3.11 takes ten times as long to find one in its class."""
+"""Aliases of the phases, as Python 3.11 takes ten times as long to look one up in `BidPhase`."""
 
 
 WITNESSES = 2
-"""A reveal goes to the next bidders in the book, which notice if the award leaves it out."""
+"""How many other bidders are sent a reveal, so that they notice if the award leaves it out."""
 
 
 class Bid:
-    """One bid of this peer.
+    """This peer's bid in one lot, with the slots that it reserves.
 
     Attributes:
-        reserved: slots set aside for it until it is decided.
-        awarded: the most that any award of the lot gave; never falls.
-        book: the commitments as the issuer published them, None before.
-        seen: what others revealed here, by bidder, up to `SEEN_UNITS_LIMIT` units in all.
+        reserved: the slots that are set aside for the bid until it is settled.
+        awarded: the most slots that any award of the lot gave it. This never decreases.
+        book: the commitments as the issuer published them, or None before that.
+        seen: the reveals that other bidders sent here, up to `SEEN_UNITS_LIMIT` units in all.
     """
 
     __slots__ = (
@@ -116,27 +116,27 @@ class Bid:
 
     @property
     def is_open(self) -> bool:
-        """Whether the bid still waits to be decided."""
+        """Whether the bid still waits for its award."""
         return self.phase is not SETTLED
 
     @property
     def is_pair(self) -> bool:
-        """Whether nobody bids but the issuer of the lot and this peer, which is not the issuer."""
+        """Whether the lot is another peer's, and only that issuer and this peer are invited."""
         return self.issuer != self._me and self.invited <= {self.issuer, self._me}
 
     def pair_book(self) -> tuple[messages.Sealed, ...]:
-        """What the book of a pair must be: both commitments, or this one alone."""
+        """Return the book that a pair must have: this commitment, and the issuer's if it bids."""
         lines = [messages.Sealed(self._me, self.commitment)]
         if self.invite.seal:
             lines.append(messages.Sealed(self.issuer, self.invite.seal))
         return tuple(sorted(lines, key=lambda line: line.bidder))
 
     def is_candidate(self, peer: bytes) -> bool:
-        """Whether the peer was invited too."""
+        """Return whether `peer` was invited to this bid's lot."""
         return peer in self.invited
 
     def see(self, opened: messages.Opened) -> None:
-        """Remembers another bidder's reveal, unverified: the first one, while there is room."""
+        """Keep another candidate's first reveal as a witness, unverified, if there is room."""
         if opened.bidder in self.seen or not self.is_candidate(opened.bidder):
             return
         if self.seen_units + len(opened.schedule) <= SEEN_UNITS_LIMIT:
@@ -144,7 +144,7 @@ class Bid:
             self.seen_units += len(opened.schedule)
 
     def leaves_out(self, opened: tuple[messages.Opened, ...]) -> bool:
-        """Whether a reveal that was seen here, and fits the book, is missing."""
+        """Return whether an award's reveals omit a valid one that this peer has witnessed."""
         present = {bid.bidder for bid in opened}
         missing = [line for line in self.book or () if line.bidder not in present]
         return any(
@@ -154,9 +154,9 @@ class Bid:
 
 
 class Bidder:
-    """Hosts, bids and grants of one peer.
+    """Bids this peer's slots in issuers' lots, and grants the slots that it wins under leases.
 
-    What it wants done it puts into the outbox that it shares with the other half.
+    It puts its effects into the outbox that it shares with the issuer.
     """
 
     def __init__(
@@ -180,15 +180,15 @@ class Bidder:
         self._lists = PriceLists(boot, self.supply, self.grants, version, outbox)
 
     def deadline(self) -> Instant | None:
-        """When `wake` is wanted."""
+        """Return when `wake` must next be called, or None if no timer is set."""
         dues = (self._timers.next(), self.grants.deadline(), self._waiting.deadline())
         return min([due for due in dues if due is not None], default=None)
 
     def set_capacity(self, command: CapacityChanged, now: Now) -> None:
-        """Takes how many slots a skill has. Fewer than are promised: some are taken back.
+        """Set how many slots a skill has here, and take back any promised slots beyond that.
 
         Raises:
-            Refused: a negative number.
+            Refused: the number is negative.
         """
         if command.slots < 0:
             raise Refused("BadCapacity", "slots must not be negative")
@@ -197,17 +197,17 @@ class Bidder:
             if not command.slots:
                 return
             hosted = self.supply.add(command.skill, command.version, command.group)
-        self._cut(hosted, command.slots)
+        self._reduce_promised(hosted, command.slots)
         hosted.slots = command.slots
         if not hosted.slots:
-            self._settle_all(hosted)
+            self._drop_bids_for(hosted)
             self.supply.withdraw(hosted)
             self._waiting.withdrawn(hosted)
         self._waiting.tell(now.monotonic_ns)
         self._lists.changed(command.skill, command.version, now.monotonic_ns)
 
     def set_price(self, command: SetPrice | SetGroupPrices, now: Now) -> None:
-        """Take changed prices, and tell the issuers. The leases of sellers that are gone end.
+        """Set a skill's prices and send them to issuers. Forfeit the grants of removed sellers.
 
         Raises:
             Refused: too many skills have a price.
@@ -227,11 +227,11 @@ class Bidder:
         self._lists.changed(command.skill, command.version, now.monotonic_ns)
 
     def on_ask_prices(self, link: bytes, message: messages.AskPrices, now: Now) -> None:
-        """An issuer wants to know the standing prices of a skill."""
+        """Send an issuer the standing prices of a skill, and subscribe it to changes."""
         self._lists.asked(link, message, now.monotonic_ns)
 
-    def _cut(self, hosted: HostedSkill, slots: int) -> None:
-        """Takes back what exceeds `slots`: reservations first, then the latest grants."""
+    def _reduce_promised(self, hosted: HostedSkill, slots: int) -> None:
+        """Reduce a skill's promised slots to `slots`: first reservations, then recent grants."""
         for bid in reversed(tuple(self._bids.values())):
             excess = hosted.granted + hosted.reserved - slots
             if excess <= 0:
@@ -249,13 +249,16 @@ class Bidder:
                 lost = self.grants.keep(grant, max(0, grant.slots - excess))
                 self._forfeit(grant.issuer, grant.lot, lost, "capacity withdrawn", grant.slots)
 
-    def _settle_all(self, hosted: HostedSkill) -> None:
+    def _drop_bids_for(self, hosted: HostedSkill) -> None:
         for bid in tuple(self._bids.values()):
             if bid.hosted is hosted:
                 self._drop(bid)
 
     def observe(self, command: WorkObserved, now: Now) -> None:
-        """Takes how busy a skill is. Numbers out of range are brought into it."""
+        """Record a skill's queue length and mean duration, from which this peer's bids are made.
+
+        Numbers that are out of range are clamped.
+        """
         hosted = self.supply.exact(command.skill, command.version, command.group)
         if hosted is not None:
             hosted.queued = min(max(command.queued, 0), 2**31)
@@ -268,13 +271,13 @@ class Bidder:
     # Bidding.
 
     def on_invite(self, link: bytes, message: messages.Invite, now: Now) -> None:
-        """An invitation: answered by a sealed bid, or declined with the reason."""
+        """Answer an invitation: reserve slots and commit to a bid, or decline with a reason."""
         bid = self._bids.get(message.lot)
         if bid is not None:
             if bid.is_open and bid.invite == message:
                 self._seal(bid)
             return
-        if message.lot in self.grants or not self._is_sound(link, message):
+        if message.lot in self.grants or not self._is_valid_invite(link, message):
             return
         groups = self.supply.fitting(message.skill, message.version, message.requires)
         if message.sellers is None:
@@ -282,7 +285,7 @@ class Bidder:
         else:
             wanted = dict(message.sellers)
             groups = [each for each in groups if any(it.name in wanted for it in each.sellers)]
-        reason = self._objection(link, now) if groups else NO_SKILL
+        reason = self._reason_to_decline(link, now) if groups else NO_SKILL
         ask = ((link, message.requires, message.band), message.skill, message.version)
         mono = now.monotonic_ns
         offers = [] if reason else self._offers(groups, ask, message, mono)
@@ -290,7 +293,7 @@ class Bidder:
             if not reason:
                 reason = BUSY
                 self._waiting.turned_away(groups, ask, message, mono)
-            retry_us = groups[0].mean_us if groups else 0  # until the next task here ends
+            retry_us = groups[0].mean_us if groups else 0  # The time until the next task here ends.
             self._outbox.send(link, messages.Decline(message.lot, reason, retry_us))
             return
         hosted, schedule, seller = offers[0]
@@ -298,7 +301,7 @@ class Bidder:
         if (len(offers) > 1 or seller is not None) and len(schedule) < message.units:
             self._waiting.wants_more(groups, ask, message, len(schedule), mono)
         bid = Bid(self._me, link, message, hosted, schedule, self._entropy(NONCE_BYTES))
-        self._make_room()
+        self._evict_settled_bid()
         self._bids[bid.lot] = bid
         self._open[link] = self._open.get(link, 0) + 1
         hosted.reserved += bid.reserved
@@ -314,7 +317,8 @@ class Bidder:
     ) -> list[tuple[HostedSkill, tuple[messages.Unit, ...], str | None]]:
         """Return the schedules of the groups that have room, the cheapest first.
 
-        Of two that cost the same, the one with more labels is kept for the work that needs them.
+        If two groups cost the same, the one with fewer labels comes first, which keeps the other
+        free for the work that needs its labels.
         """
 
         def score_of(unit: messages.Unit) -> int:
@@ -338,7 +342,10 @@ class Bidder:
         return offers
 
     def _seal(self, bid: Bid) -> None:
-        """Sends the commitment; in a pair, where the issuer's is known, the bid with it."""
+        """Send the issuer the bid's commitment, and in a pair also the reveal.
+
+        In a pair, the issuer's commitment came with the invitation, so the book is already known.
+        """
         self._outbox.send(bid.issuer, messages.Commit(bid.lot, bid.commitment))
         if bid.is_pair:
             bid.phase = REVEALED
@@ -347,8 +354,8 @@ class Bidder:
                 bid.issuer, messages.Reveal(bid.lot, bid.nonce, bid.schedule, bid.seller)
             )
 
-    def _is_sound(self, link: bytes, invite: messages.Invite) -> bool:
-        """Whether an invitation is its sender's own, and for this peer."""
+    def _is_valid_invite(self, link: bytes, invite: messages.Invite) -> bool:
+        """Return whether a well-formed invitation is for a lot of `link`, and lists this peer."""
         if lot_boot(invite.lot, link) is None or invite.units <= 0:
             return False
         peers = [candidate.peer for candidate in invite.candidates]
@@ -356,7 +363,8 @@ class Bidder:
             return False
         return self._me in peers
 
-    def _objection(self, link: bytes, now: Now) -> str:
+    def _reason_to_decline(self, link: bytes, now: Now) -> str:
+        """Return the reason to decline any lot of the issuer `link` now, or "" if there is none."""
         if self.reputations.of(link).shunned(now.monotonic_ns):
             return DISTRUSTED
         is_crowded = sum(self._open.values()) >= BIDS_LIMIT or not self.grants.has_room()
@@ -364,13 +372,13 @@ class Bidder:
             return TOO_MANY
         return ""
 
-    def _make_room(self) -> None:
-        """Forgets the oldest bid that was decided when too many are remembered."""
+    def _evict_settled_bid(self) -> None:
+        """Forget the oldest settled bid, if the limit on remembered bids is reached."""
         if len(self._bids) >= REMEMBERED_BIDS_LIMIT:
             self._drop(next(bid for bid in self._bids.values() if not bid.is_open))
 
     def on_book(self, link: bytes, message: messages.Book, now: Now) -> None:
-        """The window is closed: opens the bid to the issuer, and to a few bidders as witnesses."""
+        """Check the issuer's book, and reveal the bid to the issuer and to a few witnesses."""
         bid = self._bid_of(link, message.lot)
         if bid is None or bid.phase is not COMMITTED:
             return
@@ -380,7 +388,7 @@ class Bidder:
             self._outbox.blame(link, "book lists a peer that was not invited, or twice")
             return
         if sealed.get(self._me) != bid.commitment:
-            # Another boot of this peer may have bid in this lot: no offence, and no bid.
+            # An earlier boot of this peer may have bid in this lot, so the issuer is not blamed.
             self._drop(bid)
             return
         bid.phase = REVEALED
@@ -393,7 +401,7 @@ class Bidder:
             self._outbox.send(peer, reveal)
 
     def on_reveal(self, link: bytes, message: messages.Reveal, now: Now) -> None:
-        """Another bidder's reveal; it may come before the book."""
+        """Keep another bidder's reveal as a witness. It may arrive before the book."""
         bid = self._bids.get(message.lot)
         if bid is not None and bid.is_open and link != self._me:
             bid.see(messages.Opened(link, message.nonce, message.schedule))
@@ -401,17 +409,17 @@ class Bidder:
     # Awards.
 
     def on_award(self, link: bytes, message: messages.Award, now: Now) -> None:
-        """The outcome: recomputed, and then held to, or refused."""
+        """Recompute an award, and grant the slots won if it is right, or reject it if it is not."""
         bid = self._bid_of(link, message.lot)
         won = sum(winner.slots for winner in message.winners if winner.bidder == self._me)
         if bid is None:
             if won:
                 self._answer_unknown(link, message.lot, won)
             return
-        # What this peer decided in this very step is not worked out a second time.
+        # This peer's own award is not recomputed, because it was cleared in this very step.
         offence = None if link == self._me else contradiction(bid.invite, bid.book, message)
         if offence is not None:
-            self._repudiate(bid, won, offence, now)
+            self._reject_award(bid, won, offence, now)
             return
         if bid.is_open:
             self.reputations.keep(link)
@@ -422,14 +430,15 @@ class Bidder:
         self._waiting.recall_idle(bid.hosted, now.monotonic_ns)
 
     def _answer_unknown(self, link: bytes, lot: str, won: int) -> None:
+        """Answer an award for a forgotten bid: accept it if its grant exists, or else forfeit."""
         grant = self.grants.of(lot, link)
         if grant is not None:
             self._outbox.send(link, messages.Accept(lot))
         else:
             self._forfeit(link, lot, won, "the lot is not known here", 0)
 
-    def _repudiate(self, bid: Bid, won: int, offence: str, now: Now) -> None:
-        """Takes no part in a lot whose award does not follow."""
+    def _reject_award(self, bid: Bid, won: int, offence: str, now: Now) -> None:
+        """Reject a wrong award: end the bid and its grant, forfeit, and blame the issuer."""
         grant = self.grants.of(bid.lot, bid.issuer)
         if grant is not None:
             self.grants.keep(grant, 0)
@@ -441,7 +450,10 @@ class Bidder:
         self._waiting.tell(now.monotonic_ns)
 
     def _settle(self, bid: Bid, won: int, now: Now) -> None:
-        """Grants what was won beyond what earlier awards of the lot gave, as far as it is free."""
+        """Settle a bid: free its reservation, grant the newly won slots, and answer the issuer.
+
+        Won slots that are no longer free are forfeited.
+        """
         reserved = bid.reserved
         self._unreserve(bid)
         if bid.is_open:
@@ -450,7 +462,8 @@ class Bidder:
             self._timers.put(bid.lot, rounds * FORGOTTEN_EVERY_NS)
         wanted = max(0, won - bid.awarded)
         bid.awarded += wanted
-        # What was set aside stays promised, whatever has come without a lot meanwhile.
+        # Reserved slots stay available to the bid, even if tasks without a slot have arrived
+        # meanwhile.
         room = max(reserved, bid.hosted.free)
         if bid.seller is not None:
             seller = bid.hosted.first_with_room(((bid.seller, 0),), bid.hosted.slots)
@@ -477,16 +490,19 @@ class Bidder:
         if won and grant is not None:
             self._outbox.send(bid.issuer, messages.Accept(bid.lot))
         if taken and grant is not None:
-            self._rank(grant, bid.invite.priority, now)
+            self._set_priority(grant, bid.invite.priority, now)
 
-    def _rank(self, grant: Grant, priority: int, now: Now) -> None:
+    def _set_priority(self, grant: Grant, priority: int, now: Now) -> None:
         grant.priority = priority
         self._waiting.urgency.recall(grant.hosted, now.monotonic_ns)
 
     # Leases.
 
     def on_renew(self, link: bytes, message: messages.Renew, now: Now) -> None:
-        """The issuer holds so many slots: no more than are granted, or it is told."""
+        """Extend a grant's lease, and cut the grant to the slots that the issuer says it holds.
+
+        If the issuer claims more slots than are granted, it is sent a `Forfeit` for the rest.
+        """
         grant = self.grants.of(message.lot, link)
         if grant is None:
             bid = self._bid_of(link, message.lot)
@@ -503,11 +519,14 @@ class Bidder:
             if grant.slots:
                 self.grants.extend(grant, now)
                 if message.priority != grant.priority:
-                    self._rank(grant, message.priority, now)
+                    self._set_priority(grant, message.priority, now)
         self._waiting.tell(now.monotonic_ns)
 
     def on_release(self, link: bytes, message: messages.Release, now: Now) -> None:
-        """The issuer gives slots back, does not need the bid, or no longer waits for room."""
+        """Free the slots or the bid that an issuer has released.
+
+        If there is neither, the issuer's lot is filled, so no slots are withheld for it any longer.
+        """
         grant = self.grants.of(message.lot, link)
         if grant is not None:
             self.grants.keep(grant, message.kept)
@@ -519,9 +538,10 @@ class Bidder:
         self._waiting.tell(now.monotonic_ns)
 
     def gone(self, issuer: bytes, before_boot: int | None, now: Now) -> None:
-        """An issuer is gone: its grants end, its bids are void.
+        """End the grants and bids of an issuer that is down or has restarted.
 
-        `before_boot` where it is back: what it opened under that boot or a later one stands.
+        After a restart, `before_boot` is the issuer's new boot, and only the lots of earlier boots
+        end.
         """
 
         def is_void(lot: str) -> bool:
@@ -540,7 +560,7 @@ class Bidder:
         self._waiting.tell(now.monotonic_ns)
 
     def wake(self, now: Now) -> None:
-        """Ends what has run out: bids without award, memories of bids, leases."""
+        """Expire the bids that got no award, the memory of settled bids, and unrenewed leases."""
         for lot in self._timers.due(now.monotonic_ns):
             bid = self._bids[lot]
             if bid.is_open:
@@ -552,7 +572,7 @@ class Bidder:
             self._forfeit(grant.issuer, grant.lot, slots, "the lease ran out", 0)
         self._waiting.wake(now.monotonic_ns)
 
-    # Inside.
+    # Bookkeeping.
 
     def _bid_of(self, issuer: bytes, lot: str) -> Bid | None:
         bid = self._bids.get(lot)
@@ -570,7 +590,7 @@ class Bidder:
             del self._open[bid.issuer]
 
     def _drop(self, bid: Bid) -> None:
-        """Forgets a bid, and frees what it had reserved."""
+        """Forget a bid, and free the slots that it had reserved."""
         self._unreserve(bid)
         if bid.is_open:
             self._close(bid)
@@ -581,7 +601,7 @@ class Bidder:
         self._outbox.send(issuer, messages.Forfeit(lot, slots, reason, kept))
 
     def check(self) -> None:
-        """Asserts the bidder's invariants."""
+        """Assert the bidder's invariants, which `auction.py` lists."""
         self.grants.check()
         assert len(self._bids) <= REMEMBERED_BIDS_LIMIT, "bounded-auction-tables: bids"
         self._waiting.check()

@@ -1,4 +1,4 @@
-"""Whom an issuer may invite, and whom it does."""
+"""The peers that host each skill, and the issuer's choice of which to invite to a lot."""
 
 import random
 
@@ -36,12 +36,12 @@ class Candidates:
         return len(self._members)
 
     def boot(self, peer: bytes) -> int | None:
-        """The boot under which the peer is known, or None."""
+        """Return the boot number with which a member is known, or None if it is unknown."""
         member = self._members.get(peer)
         return None if member is None else member.boot
 
     def skills(self, peer: bytes) -> Skills:
-        """What the peer is known to host."""
+        """Return the skills that a member hosts, with the labels of each group that runs them."""
         member = self._members.get(peer)
         return {} if member is None else member.skills
 
@@ -54,7 +54,7 @@ class Candidates:
         )
 
     def put(self, peer: bytes, boot: int, skills: Skills) -> bool:
-        """Adds or replaces a member; False if the table is full."""
+        """Add or replace a member and its skills. Return False if the table is full."""
         known = self._members.get(peer)
         if known is None and len(self._members) >= CANDIDATES_LIMIT:
             return False
@@ -68,7 +68,7 @@ class Candidates:
         return True
 
     def remove(self, peer: bytes) -> None:
-        """Forgets a member."""
+        """Remove a member, so that it is no longer invited for any skill."""
         member = self._members.pop(peer, None)
         if member is None:
             return
@@ -81,17 +81,17 @@ class Candidates:
                         del self._hosts[key]
 
     def loaded(self, peer: bytes, load: int) -> None:
-        """Takes a hint of how loaded a member is."""
+        """Record a member's load, which makes it less likely to be invited."""
         member = self._members.get(peer)
         if member is not None:
             member.load = load
 
     def hosts(self, key: tuple[str, str], peer: bytes) -> bool:
-        """Whether the peer is known to host the skill."""
+        """Return whether `peer` is known to host the skill `key`."""
         return peer in self._hosts.get(key, ())
 
     def bar(self, key: tuple[str, str], peer: bytes, is_barred: bool) -> None:
-        """A peer, perhaps the issuer itself, may not be chosen for a skill, or may again."""
+        """Set or lift a bar on inviting `peer`, which may be the issuer itself, for a skill."""
         barred = self._barred.setdefault(key, {})
         barred.pop(peer, None)
         if is_barred and sum(map(len, self._barred.values())) < BARRED_LIMIT:
@@ -100,7 +100,7 @@ class Candidates:
             del self._barred[key]
 
     def is_barred(self, key: tuple[str, str], peer: bytes) -> bool:
-        """Whether a peer may not be chosen for a skill."""
+        """Return whether `peer` is barred from being invited for the skill `key`."""
         return peer in self._barred.get(key, ())
 
     def choose(
@@ -113,11 +113,12 @@ class Candidates:
         requires: tuple[str, ...] = (),
         among: frozenset[bytes] | None = None,
     ) -> list[bytes]:
-        """At most `count` hosts of the skill that have the labels, the less loaded more likely.
+        """Choose up to `count` peers to invite, which host the skill with the required labels.
 
-        All of them if they are few; else the less loaded of two at random, again and
-        again (power of two choices). Shunned peers only where nobody else is left;
-        those to `avoid`, and those that are barred, not at all.
+        If there are more, each pick is the better of two random hosts (power of two choices): the
+        nearer, then the one with fewer lapses, then the less loaded. Shunned peers are chosen only
+        if there are no others. Barred peers, those in `avoid` and those outside `among` are never
+        chosen.
         """
         barred = self._barred.get(key, {})
         hosts = self._hosts.get(key, ())
@@ -146,7 +147,7 @@ class Candidates:
         return reputation.is_distant, reputation.lapses, self._members[peer].load
 
     def check(self) -> None:
-        """Asserts the limit."""
+        """Assert that the tables of members and bars are within their limits."""
         assert len(self._members) <= CANDIDATES_LIMIT, "bounded-auction-tables: candidates"
         barred = sum(map(len, self._barred.values()))
         assert barred <= BARRED_LIMIT, "bounded-auction-tables: barred candidates"

@@ -1,25 +1,24 @@
-"""What every bidder can check of a lot: sealed bids, and who wins when they are open.
+"""Commitments and clearing: the pure functions by which every bidder can check an award.
 
-A commitment binds a bidder to a schedule without showing it. Clearing is a pure
-function from what was opened to who won. The score of a unit is the expected time
-to a success in microseconds:
+A commitment binds a bidder to a schedule without showing it. Clearing computes the winners from the
+revealed schedules. The score of a unit is the expected time to a success in microseconds:
 
     (completion_us * multiplier // 10**6 + delay_us + cost) * 10**6 // max(confidence, 10**4)
 
-`delay_us` is the way to the bidder and back, as the invitation has it. One unit
-of account weighs as much as a second; a confidence of c makes 1/c attempts
-expected. Each further slot at one bidder counts an eighth of its score more:
-peers that are nearly as fast as each other share a lot, where a microsecond of
-difference would else give all of it to one of them. All units of all valid bids
-are sorted by (that, index, H(seed, bidder)), and the first ones win. Integers
-only: every bidder that computes it again gets the same.
+`delay_us` is the round trip to the bidder, as the invitation states it. One unit of account weighs
+as much as a second, and a confidence of c means 1/c expected attempts. Each further slot at one
+bidder adds an eighth to its score. So peers that are nearly as fast as each other share a lot,
+where a microsecond of difference would otherwise give all of it to one of them. The units of all
+valid bids are sorted by (adjusted score, index, H(seed, bidder)), and the first ones win. All
+arithmetic is in integers, so every bidder that recomputes the clearing gets the same result.
 
 Laws (`tests/verification/properties/test_auction_clearing.py`): the order of bids is
 irrelevant; min(units, offered) are awarded; a bidder's i-th unit wins only after
 its (i-1)-th; improving a bid never loses units; a lower limit for one bidder
 never takes units from another.
 
-`delay_us` is 0 for the issuer itself, and a fixed 500 microseconds for any other peer.
+`delay_us` is 0 for the issuer itself. For any other peer it is not measured: it is `link_us` (500
+microseconds), plus `request_us` for each time that a task is expected to record steps.
 """
 
 import hashlib
@@ -49,11 +48,11 @@ SPREAD = 8
 
 
 def commitment(lot: str, bidder: bytes, nonce: bytes, schedule: tuple[Unit | Quote, ...]) -> bytes:
-    """The 32 bytes that seal a schedule.
+    """Return the 32-byte hash with which a bidder commits to a schedule.
 
-    SHA-256 over the canonical encoding of (domain, lot, bidder, nonce, schedule). The lot's
-    name has its issuer's, and the bidder is inside, so a commitment can neither be replayed
-    in another lot nor copied by another bidder. The nonce has 32 secret bytes, so that a
+    It is SHA-256 over the canonical encoding of (domain, lot, bidder, nonce, schedule). The lot's
+    name identifies its issuer, and the bidder is hashed too, so a commitment can neither be
+    replayed in another lot nor copied by another bidder. The nonce has 32 secret bytes, so that a
     short schedule cannot be guessed.
     """
     sealed = [each.sealed if isinstance(each, Quote) else each for each in schedule]
@@ -61,22 +60,25 @@ def commitment(lot: str, bidder: bytes, nonce: bytes, schedule: tuple[Unit | Quo
 
 
 def opens(lot: str, sealed: bytes, opened: Opened) -> bool:
-    """Whether a reveal is what its bidder had committed to."""
+    """Return whether the revealed bid `opened` matches the commitment `sealed`."""
     return commitment(lot, opened.bidder, opened.nonce, opened.schedule) == sealed
 
 
 def tie_break(seed: bytes, bidder: bytes) -> bytes:
-    """The place of a bidder among equal offers: fixed by the seed, which precedes the bids."""
+    """Return the hash that ranks a bidder among equal offers. The seed is fixed before any bid."""
     return hashlib.sha256(TIE_BREAK_DOMAIN + seed + bidder).digest()
 
 
 def score(unit: Unit, multiplier: int, delay_us: int = 0) -> int:
-    """The expected microseconds to a success in this slot; less is better."""
+    """Return the expected microseconds until a task succeeds in this slot. Lower is better."""
     return score_of(unit.completion_us, unit.cost, unit.confidence, multiplier, MILLION, delay_us)
 
 
 def scores(schedule: tuple[Unit, ...], multiplier: int, delay_us: int = 0) -> list[int] | None:
-    """The scores of a schedule, or None if it is empty, too long, or falls."""
+    """Return the score of each unit, or None if the schedule is invalid.
+
+    A schedule is invalid if it is empty or too long, or if its scores decrease anywhere.
+    """
     if not 0 < len(schedule) <= UNITS_PER_BID_LIMIT:
         return None
     if schedule[0] == schedule[-1] and schedule.count(schedule[0]) == len(schedule):
@@ -95,15 +97,15 @@ def clear(
     limits: Mapping[bytes, int],
     delays: Mapping[bytes, int] | None = None,
 ) -> tuple[Winner, ...]:
-    """Who wins how many of `units`, sorted by bidder; bidders without a slot are left out.
+    """Award a lot's slots to the best-scoring units, and return the winners sorted by bidder.
 
     Args:
         units: how many slots the lot has.
-        multipliers: of every invited bidder, in millionths; others' bids do not count.
+        multipliers: each invited bidder's multiplier, in millionths. Other bids are ignored.
         seed: the invitation's tie-break seed.
         opened: reveals that match their commitments, at most one per bidder.
-        limits: how many units of a bidder's schedule count, where it forfeited some.
-        delays: of the way to a bidder and back, microseconds; none where it is not in it.
+        limits: how many units of a bidder's schedule count, if it has forfeited some.
+        delays: the round trip to each bidder in microseconds; 0 for a bidder that is missing.
     """
     offers: list[tuple[int, int, bytes, bytes]] = []
     for bid in opened:
@@ -127,20 +129,20 @@ def clear(
 
 
 def multipliers_of(invite: Invite) -> dict[bytes, int]:
-    """The multiplier of each invited peer."""
+    """Return the multiplier of each invited peer, by peer id."""
     return {candidate.peer: candidate.multiplier for candidate in invite.candidates}
 
 
 def delays_of(invite: Invite) -> dict[bytes, int]:
-    """The way to each invited peer and back, microseconds."""
+    """Return the round trip that the invitation assumes for each peer, in microseconds."""
     return {candidate.peer: candidate.delay_us for candidate in invite.candidates}
 
 
 def contradiction(invite: Invite, book: tuple[Sealed, ...] | None, award: Award) -> str | None:
-    """What is wrong with an award, or None.
+    """Return how an award contradicts its invitation, book or clearing, or None if it is valid.
 
-    Only what no honest issuer can send, whatever was lost on the way: a missing
-    reveal is not among it.
+    This reports only what no honest issuer can send, whichever messages were lost. So a missing
+    reveal is not a contradiction.
 
     Args:
         invite: the invitation as this bidder got it.

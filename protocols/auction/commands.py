@@ -1,4 +1,7 @@
-"""What the core tells its auction. Peers and skills come from gossip, demand from tasks."""
+"""The commands that set a bidder's prices.
+
+The auction's other inputs are signals: members and skills from gossip, and demand from tasks.
+"""
 
 from typing import Protocol
 
@@ -11,11 +14,11 @@ from protocols.signals import Labels
 from protocols.wire import fitted
 
 MOST = 2**62
-"""Numbers of a price above this one count as it."""
+"""The cap on each number in a price."""
 
 
 class Price(Protocol):
-    """The fields of `SetPrice` that say what an agent asks."""
+    """The fields of `SetPrice` that make up an agent's price."""
 
     @property
     def duration_us(self) -> int: ...  # noqa: D102
@@ -30,24 +33,24 @@ class Price(Protocol):
 
 
 class SetPrice(msgspec.Struct, frozen=True):
-    """Bidder: what the skill's agent asks for one task; replaces what it asked before.
+    """Set the price for which this peer's agent runs one task of a skill, replacing the last.
 
-    The defaults are those of an agent that asks for nothing.
+    The defaults mean that the agent states no price.
     """
 
     skill: str
     version: str
     duration_us: int = 0
-    """How long one task takes here, as the agent has it; 0 leaves that to measurement."""
+    """The agent's estimate of one task's duration here; 0 to use the measured duration."""
     cost: int = 0
-    """What one task costs here, millionths of the unit of account."""
+    """What one task costs here, in millionths of the unit of account."""
     confidence: int = 1_000_000
-    """How likely a task is to succeed here, millionths."""
+    """The chance that a task succeeds here, in millionths."""
     agent: str = ""
     is_unknown: bool = False
-    """The agent has a bid handler, whose price is missing."""
+    """Whether the agent has a bid handler whose price is missing."""
     sellers: "tuple[PricedSlots, ...]" = ()
-    """If several workers have the skill: their bounded prices, of which the above is the worst."""
+    """If several workers have the skill, their bounded prices. The fields above are the worst."""
     usd: int = 0
     """What one task costs here in billionths of a dollar."""
     category: str = ""
@@ -68,12 +71,12 @@ class PricedSlots(msgspec.Struct, frozen=True):
 
     @property
     def score(self) -> int:
-        """The number by which prices are compared. Lower is cheaper."""
+        """The expected time to a success, with costs converted to time. Lower is cheaper."""
         cost = self.cost + usd_as_time(self.usd, USD_PER_SECOND)
         return score_of(self.duration_us or ESTIMATE_UNKNOWN_US, cost, self.confidence)
 
     def bounded(self) -> "PricedSlots":
-        """Return the nearest price that a bid can carry."""
+        """Return a copy of the price with every number clamped to the range that a bid allows."""
         return PricedSlots(
             self.slots,
             min(max(self.duration_us, 0), MOST),
@@ -85,13 +88,13 @@ class PricedSlots(msgspec.Struct, frozen=True):
 
 
 def priced_slots(slots: int, price: Price) -> PricedSlots:
-    """Return slots at the nearest price that a bid can carry."""
+    """Return `slots` slots at `price`, with its numbers clamped to the range that a bid allows."""
     numbers = (price.duration_us, price.cost, price.confidence)
     return PricedSlots(slots, *numbers, usd=price.usd, category=price.category).bounded()
 
 
 class SetGroupPrices(msgspec.Struct, frozen=True):
-    """Bidder: the bounded prices of a group's remote workers, the cheapest first."""
+    """Set the bounded prices of the remote workers in one group, the cheapest first."""
 
     skill: str
     version: str

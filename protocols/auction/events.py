@@ -1,4 +1,4 @@
-"""What an auction tells the other machines, agents and people."""
+"""The events that the auction reports to the other state machines, agents and operators."""
 
 import msgspec
 
@@ -18,7 +18,10 @@ class BidSummary(msgspec.Struct, frozen=True):
 
 
 class LotCleared(msgspec.Struct, frozen=True, tag="auction.lot-cleared"):
-    """Issuer: the whole story of a lot, for events and `mesh why`."""
+    """The issuer's report of a lot, with every candidate's bid and outcome, for `mesh why`.
+
+    The code calls this the lot's *story*.
+    """
 
     lot: str
     skill: str
@@ -32,7 +35,7 @@ class LotCleared(msgspec.Struct, frozen=True, tag="auction.lot-cleared"):
 
 
 class LotFailed(msgspec.Struct, frozen=True, tag="auction.lot-failed"):
-    """Issuer: nobody took anything; the auction tries again by itself after `retry_ns`."""
+    """The issuer's report that a lot won no slots. It opens another lot after `retry_ns`."""
 
     lot: str
     skill: str

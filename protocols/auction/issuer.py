@@ -1,9 +1,9 @@
-"""The issuer's half: demand becomes lots, lots become slots that are held.
+"""The issuer's half of the auction: it opens lots for its demand, and holds the slots won.
 
-States of a lot: COMMITTING, REVEALING, AWARDED (`sealed_bids.Phase`), then forgotten. The
-methods stand in the order in which a lot passes them.
-Invariants: at most one open lot per demand; held slots add up; tables are bounded.
-What the rules are, and why: docs/design/market.md#the-auction.
+A lot is COMMITTING, then REVEALING, then AWARDED (`sealed_bids.Phase`), and is then forgotten. The
+methods are in that order. A demand has at most one open lot, held slots add up, and all tables are
+bounded; `auction.py` names these invariants. docs/design/market.md#the-auction gives the rules and
+their reasons.
 
 An issuer opens a lot when it holds fewer slots than it wants for a skill and a set of labels. It
 invites up to eight hosts, including itself, and prefers reliable and lightly loaded ones.
@@ -76,15 +76,15 @@ ALL = messages.UNITS_PER_BID_LIMIT
 
 
 class Issuer:
-    """Lots, demands and holdings of one peer.
+    """Opens lots for this peer's demands, awards them, and keeps the leases on the slots won.
 
-    What it wants done it puts into the outbox that it shares with the other half.
+    It puts its effects into the outbox that it shares with the bidder.
 
     Attributes:
-        _lots: those that are open, by name.
-        _unsettled: those that were awarded, while winners have not answered.
-        _lost: demands that hold less than before, and whether a promise was broken to them.
-        _shared: by demand, what went lately to others that waited.
+        _lots: the open lots, by name.
+        _unsettled: the awarded lots whose winners have not all answered.
+        _lost: the demands that have just lost slots, and whether a winner defaulted on them.
+        _shared: for each demand, the slots that were recently given up for waiting issuers.
     """
 
     def __init__(
@@ -97,7 +97,7 @@ class Issuer:
         hosts: Callable[[str, str, tuple[str, ...]], bool],
         outbox: Outbox,
     ) -> None:
-        """Takes the peer's own id and boot; `hosts` says whether it hosts a skill itself."""
+        """Create an issuer. `hosts` returns whether this peer itself hosts a skill with labels."""
         self._me = me
         self._parameters = parameters
         self._candidates = candidates
@@ -120,10 +120,10 @@ class Issuer:
     # Demand
 
     def seek(self, command: SlotsWanted, now: Now) -> None:
-        """Takes how many slots are wanted in all, and opens a lot where they are too few.
+        """Set how many slots a demand wants in all, and open a lot if it holds fewer.
 
         Raises:
-            Refused: a negative number, or too many skills at one time.
+            Refused: a number is negative, or there are too many demands.
         """
         if command.units < 0 or command.estimate_us < 0:
             raise Refused("BadDemand", "units and estimate_us must not be negative")
@@ -149,13 +149,13 @@ class Issuer:
             before = {each[:2] for each in demand.shortlist or ()}
             demand.shortlist = command.shortlist
             if not before.issuperset(each[:2] for each in demand.shortlist or ()):
-                # The new sellers have turned nobody away yet.
+                # The new sellers have not declined yet, so the back-off starts afresh.
                 demand.retry_at, demand.failures, demand.has_vacancy = None, 0, True
-        self._rank(demand, command, now)
-        self._pursue(demand, now)
+        self._update_priority(demand, command, now)
+        self._open_lot_if_needed(demand, now)
 
-    def _rank(self, demand: Demand, command: SlotsWanted, now: Now) -> None:
-        """Take a demand's urgency. If it has risen, the next lot does not wait for long."""
+    def _update_priority(self, demand: Demand, command: SlotsWanted, now: Now) -> None:
+        """Update a demand's priority. If it has risen, shorten the wait for the next lot."""
         held = self.holdings.sum(demand.key)
         if command.priority != demand.priority and held:
             self._renew_soon(now)
@@ -177,7 +177,7 @@ class Issuer:
             self._outbox.send(host, ask)
 
     def on_prices_unchanged(self, link: bytes, message: messages.PricesUnchanged, now: Now) -> None:
-        """Tell the tasks machine that the list which it has of a host is still true."""
+        """Tell the tasks machine that its price list of the host `link` is still current."""
         skill, version, serial = message.skill, message.version, message.serial
         self._outbox.emit(PricesListed(link, skill, version, serial, (), is_unchanged=True))
 
@@ -189,28 +189,32 @@ class Issuer:
             )
 
     def retry(self, now: Now, skills: tuple[tuple[str, str], ...]) -> None:
-        """Somebody hosts these skills now: demands that wait for them wait no longer."""
+        """End the back-off of the demands for these skills, because a host has become available."""
         for skill, version in skills:
             for wanted in dict.fromkeys((version, "")):
-                for demand in self._of((skill, wanted)):
+                for demand in self._demands_for((skill, wanted)):
                     demand.retry_at = None
-                    self._pursue(demand, now)
+                    self._open_lot_if_needed(demand, now)
 
-    def _of(self, skill: tuple[str, str]) -> list[Demand]:
-        """The demands for a skill, whatever labels they ask for."""
+    def _demands_for(self, skill: tuple[str, str]) -> list[Demand]:
+        """Return the demands for a skill and version, whichever labels they require."""
         return [demand for demand in self._demands.values() if demand.skill == skill]
 
-    def _short(self, demand: Demand) -> int:
+    def _shortfall(self, demand: Demand) -> int:
+        """Return how many more slots a demand wants than it holds."""
         return demand.units - self.holdings.sum(demand.key)
 
-    def _is_crowded(self) -> bool:
+    def _has_too_many_lots(self) -> bool:
         return len(self._lots) + len(self._unsettled) >= LOTS_LIMIT
 
-    def _pursue(self, demand: Demand, now: Now) -> None:
-        """Opens a lot if one is wanted and may be opened now."""
+    def _open_lot_if_needed(self, demand: Demand, now: Now) -> None:
+        """Open a lot if the demand lacks slots, or set a timer if it must back off first.
+
+        A demand that wants no slots is dropped.
+        """
         if demand.lot is not None:
             return
-        short = self._short(demand)
+        short = self._shortfall(demand)
         if short <= 0:
             self._timers.drop(("demand", demand.key))
             demand.retry_at = None
@@ -221,7 +225,7 @@ class Issuer:
             return
         shared = self._shared.get(demand.key)
         wait_until = max(demand.retry_at or 0, shared.rests_until if shared is not None else 0)
-        if wait_until <= now.monotonic_ns and self._is_crowded():
+        if wait_until <= now.monotonic_ns and self._has_too_many_lots():
             wait_until = now.monotonic_ns + self._parameters.retry_first_ns
         if now.monotonic_ns < wait_until:
             demand.retry_at = wait_until
@@ -231,8 +235,8 @@ class Issuer:
         self._timers.drop(("demand", demand.key))
         self._open(demand, min(short, self._parameters.units_per_lot), now)
 
-    def _fell_short(self, demand: Demand, now: Now, *, is_contested: bool = False) -> None:
-        """The next lot for this demand has to wait a little: 20 ms, doubling to 1 s."""
+    def _back_off(self, demand: Demand, now: Now, *, is_contested: bool = False) -> None:
+        """Back off after a lot won too few slots: the next waits 20 ms, doubling up to 1 s."""
         parameters = self._parameters
         # Each lot from a shortlist has idle slots recalled, so those are repeated more often.
         doublings = demand.failures if demand.shortlist is None else demand.failures // 3
@@ -248,7 +252,7 @@ class Issuer:
         demand.retry_at = now.monotonic_ns + pause
         self._timers.put(("demand", demand.key), demand.retry_at)
 
-    def _failed(self, demand: Demand, lot: str, reason: str, now: Now) -> None:
+    def _report_failure(self, demand: Demand, lot: str, reason: str, now: Now) -> None:
         assert demand.retry_at is not None, "a lot that failed is tried again"
         retry_ns = demand.retry_at - now.monotonic_ns
         self._outbox.emit(events.LotFailed(lot, *demand.skill, reason, retry_ns))
@@ -258,8 +262,8 @@ class Issuer:
     def _open(self, demand: Demand, units: int, now: Now) -> None:
         lot = self._lot_for(demand, units, now)
         if lot is None:
-            self._fell_short(demand, now)
-            self._failed(demand, "", "no-candidate", now)
+            self._back_off(demand, now)
+            self._report_failure(demand, "", "no-candidate", now)
             return
         self._lots[lot.id] = lot
         demand.lot = lot
@@ -278,11 +282,11 @@ class Issuer:
         self._outbox.send(peer, invite)
 
     def _lot_for(self, demand: Demand, units: int, now: Now) -> Lot | None:
-        """A new lot for a demand, or None where nobody can be invited.
+        """Build a new lot for a demand, or return None if no peer can be invited.
 
-        A single slot for short tasks is offered to one other peer beside this one (a *pair*):
-        asking more would take longer than the tasks. Whatever fell short before, or lasts
-        longer, or is not known yet, goes to as many as there may be.
+        A lot for one slot of short tasks invites only one other peer (a *pair*), because asking
+        more would take longer than the tasks. If the last lot won too few slots, or the tasks are
+        long or of unknown length, the full number of candidates is invited.
         """
         most = self._parameters.candidates
         is_brief = 0 < demand.estimate_us <= self._parameters.pair_us
@@ -319,6 +323,7 @@ class Issuer:
         return self.reputations.of(peer).is_distant
 
     def _invited(self, demand: Demand, most: int, now: Instant) -> list[bytes]:
+        """Choose up to `most` peers to invite, including this one if it hosts the skill."""
         for avoid in self._avoided(demand, now):
             is_mine = self._hosts(*demand.key[:3]) and self._me not in avoid
             is_mine = is_mine and (demand.hosts is None or self._me in demand.hosts)
@@ -338,7 +343,7 @@ class Issuer:
         )
 
     def _avoided(self, demand: Demand, now: Instant) -> tuple[tuple[bytes, ...], ...]:
-        """Whom to leave out, and nobody where that leaves nobody."""
+        """Return the lists of peers to exclude, to try in turn: the demand's `avoid`, then none."""
         is_choosy = demand.avoid and now < demand.avoid_until
         return (demand.avoid, ()) if is_choosy else ((),)
 
@@ -349,7 +354,10 @@ class Issuer:
         return messages.Candidate(peer, multiplier, 0 if peer == self._me else remote_us)
 
     def _ask_others(self, lot: Lot, seal: bytes) -> None:
-        """The issuer's own half of a pair is settled: now the other one is asked."""
+        """Invite the peers that were held back until this issuer had bid or declined itself.
+
+        `seal` is the issuer's own commitment, or empty if it has declined.
+        """
         unasked, lot.unasked = lot.unasked, ()
         for peer in unasked:
             if peer not in lot.declines:
@@ -357,9 +365,9 @@ class Issuer:
                 self._invite(lot, peer, invite)
 
     def _widen(self, lot: Lot, demand: Demand, now: Instant) -> None:
-        """Invites as many to a pair as there may be: its issuer has no bid of its own to make.
+        """Turn a pair into a lot with the full number of candidates, as the issuer has declined.
 
-        Nobody else has heard of the lot yet.
+        This is safe because no other peer has been invited yet.
         """
         room = self._parameters.candidates - 1
         for avoid in self._avoided(demand, now):
@@ -375,7 +383,10 @@ class Issuer:
     # Committing
 
     def on_commit(self, link: bytes, message: messages.Commit, now: Now) -> None:
-        """A sealed bid. One that comes too late is told that it is not needed."""
+        """Record a bidder's commitment, and close the window if no other answer is awaited.
+
+        A bidder whose commitment is too late is sent a `Release`.
+        """
         lot = self._lots.get(message.lot)
         self.reputations.answer(link)
         if lot is None or self._is_late(lot, link):
@@ -398,7 +409,7 @@ class Issuer:
             self._close_window(lot, now)
 
     def _is_answered(self, lot: Lot) -> bool:
-        """Return whether all have answered, or there is a bid and the rest would come too late."""
+        """Return whether all candidates have answered, or one has bid and the rest are distant."""
         if lot.all_answered():
             return True
         has_bid = bool(lot.commitments) and not (lot.is_extended or lot.unasked)
@@ -408,7 +419,7 @@ class Issuer:
         return lot.phase is not COMMITTING and link not in lot.commitments
 
     def on_decline(self, link: bytes, message: messages.Decline, now: Now) -> None:
-        """No bid. Whoever has committed cannot decline any more."""
+        """Record that a candidate does not bid, unless it has already committed."""
         self.reputations.answer(link)
         lot = self._lots.get(message.lot)
         if lot is None or lot.phase is not COMMITTING or not lot.is_invited(link):
@@ -423,11 +434,11 @@ class Issuer:
                 self._close_window(lot, now)
 
     def on_vacancy(self, link: bytes, message: messages.Vacancy, now: Now) -> None:
-        """A bidder that was full has room: no need to wait for the whole pause."""
+        """Shorten the back-off of the demands that a bidder with newly free slots could serve."""
         skill = (message.skill, message.version)
         if link != self._me and not self._candidates.hosts(skill, link):
             return
-        for demand in self._of(skill):
+        for demand in self._demands_for(skill):
             if link != self._me and not self._candidates.has(link, skill, demand.requires):
                 continue
             if demand.lot is not None:
@@ -438,14 +449,14 @@ class Issuer:
             elif demand.retry_at is not None:
                 soonest = demand.last_attempt + self._parameters.vacancy_pause_ns
                 demand.retry_at = min(demand.retry_at, max(soonest, now.monotonic_ns))
-                self._pursue(demand, now)
+                self._open_lot_if_needed(demand, now)
 
     def _window_over(self, lot: Lot, now: Now) -> None:
         """Close the window, or extend it once if only distant candidates may still bid."""
         distant = [] if lot.commitments else list(filter(self._is_distant, lot.silent()))
         left_ns = lot.invite.window_us * MICROSECOND_NS - self._parameters.window_ns
         if lot.is_extended:
-            for peer in distant:  # It is not far but silent, so it is not waited for again.
+            for peer in distant:  # It is silent rather than distant, so no later lot waits for it.
                 self.reputations.set_distant(peer, False)
         elif distant and left_ns > 0:
             lot.is_extended = True
@@ -454,7 +465,7 @@ class Issuer:
         self._close_window(lot, now)
 
     def _close_window(self, lot: Lot, now: Now) -> None:
-        """The window is closed: the book goes out, or the lot ends here."""
+        """End the commit phase: send the book, or abandon the lot if it has no bid or no demand."""
         demand = self._demands[lot.key]
         window_ends = lot.opened_at + self._parameters.window_ns
         for peer in lot.silent():
@@ -462,7 +473,7 @@ class Issuer:
                 self.reputations.pass_over(peer, lot.id, window_ends)
             else:
                 self.reputations.lapse(peer, now.monotonic_ns)
-        if not lot.commitments or self._short(demand) <= 0:
+        if not lot.commitments or self._shortfall(demand) <= 0:
             self._abandon(lot, demand, now)
             return
         lot.close_book()
@@ -470,26 +481,27 @@ class Issuer:
         self._timers.put(("lot", lot.id), now.monotonic_ns + window_ns)
         book = messages.Book(lot.id, lot.sealed)
         for line in lot.sealed:
-            # The other one of a pair knew the book when it was asked, and has shown its bid.
+            # The other bidder of a pair could work out the book from its invitation, and has
+            # already revealed.
             if not lot.is_pair or line.bidder == self._me:
                 self._outbox.send(line.bidder, book)
 
     def _abandon(self, lot: Lot, demand: Demand, now: Now) -> None:
-        """Nobody bids, or nothing is wanted any more."""
+        """End a lot without an award, and release its bidders. Nobody bid, or the demand is met."""
         for bidder in lot.commitments:
             self._outbox.send(bidder, messages.Release(lot.id, ALL))
         self._close(lot, demand)
-        if self._short(demand) > 0:
+        if self._shortfall(demand) > 0:
             silent = len(lot.declines) < len(lot.candidates)
-            self._without_award(lot, demand, "no-bid" if silent else "no-capacity", now)
-        self._pursue(demand, now)
+            self._report_no_award(lot, demand, "no-bid" if silent else "no-capacity", now)
+        self._open_lot_if_needed(demand, now)
 
-    def _without_award(self, lot: Lot, demand: Demand, reason: str, now: Now) -> None:
+    def _report_no_award(self, lot: Lot, demand: Demand, reason: str, now: Now) -> None:
         story = lot.story(now)
         self.history.put(story)
         self._outbox.emit(story)
-        self._fell_short(demand, now, is_contested=reason == "no-capacity")
-        self._failed(demand, lot.id, reason, now)
+        self._back_off(demand, now, is_contested=reason == "no-capacity")
+        self._report_failure(demand, lot.id, reason, now)
 
     def _close(self, lot: Lot, demand: Demand) -> None:
         del self._lots[lot.id]
@@ -499,7 +511,10 @@ class Issuer:
     # Revealing
 
     def on_reveal(self, link: bytes, message: messages.Reveal, now: Now) -> None:
-        """An opened bid. One that does not match its commitment is no bid, and is blamed."""
+        """Record a revealed bid, and clear the lot once all bidders have revealed.
+
+        A reveal that does not match its commitment is discarded, and its sender is blamed.
+        """
         lot = self._lots.get(message.lot)
         if lot is None or not lot.awaits_reveal(link):
             return
@@ -509,7 +524,9 @@ class Issuer:
         ):
             if message.seller in lot.shortlisted.get(link, [None]):
                 lot.opened[link], lot.sellers[link] = opened, message.seller
-            else:  # Its slots would be given back and bought again without end.
+            # The seller is not on the shortlist. Its slots would be returned and bought again for
+            # ever.
+            else:
                 lot.mismatched[link] = None
         else:
             lot.mismatched[link] = None
@@ -518,12 +535,12 @@ class Issuer:
             self._clear(lot, now)
 
     def _clear(self, lot: Lot, now: Now) -> None:
-        """All are open, or time is up: decides, records, tells."""
+        """End the reveal phase: penalise the bidders that did not reveal, and award the lot."""
         demand = self._demands[lot.key]
         for line in lot.sealed:
             if line.bidder not in lot.opened:
                 self.reputations.lapse(line.bidder, now.monotonic_ns)
-        if self._short(demand) <= 0:
+        if self._shortfall(demand) <= 0:
             self._abandon(lot, demand, now)
             return
         self._close(lot, demand)
@@ -533,13 +550,13 @@ class Issuer:
             if bidder not in lot.winners:
                 self.reputations.keep(bidder)
         if not awarded:
-            self._without_award(lot, demand, "no-bid", now)
+            self._report_no_award(lot, demand, "no-bid", now)
         elif awarded < lot.invite.units:
-            self._fell_short(demand, now)
+            self._back_off(demand, now)
         else:
             demand.failures = 0
             self._stop_waiting(lot)
-        self._pursue(demand, now)
+        self._open_lot_if_needed(demand, now)
 
     def _stop_waiting(self, lot: Lot) -> None:
         """Tell the hosts that were busy that a lot is filled, so that they keep no slot for it."""
@@ -550,10 +567,11 @@ class Issuer:
     # Awarding
 
     def _award(self, lot: Lot, now: Now) -> int:
-        """Decides a lot within its limits, hands out what is new, and says how much that is.
+        """Clear a lot, store and send the award, and return how many slots are newly won.
 
-        Until every winner has answered the lot is *unsettled*: slots that one does not take go
-        to the next bids, by another award with lower limits. Afterwards a loss is fresh demand.
+        A lot is *unsettled* until every winner has answered. Slots that a winner does not take then
+        go to the next bids, by another award with lower limits. After that, lost slots need a new
+        lot.
         """
         invite = lot.invite
         opened = tuple(lot.opened[bidder] for bidder in sorted(lot.opened))
@@ -574,14 +592,14 @@ class Issuer:
             if winner.slots > lot.winners.get(winner.bidder, 0)
         }
         if not gains:
-            self._tell(told, lot.award)
+            self._send_award(told, lot.award)
             return 0
         for bidder, gain in gains.items():
             lot.winners[bidder] = lot.winners.get(bidder, 0) + gain
         story = lot.story(now)
         self.history.put(story)
         self._outbox.persist(LotRecord(story))
-        self._tell(told or list(gains), lot.award)
+        self._send_award(told or list(gains), lot.award)
         result = lot.result(story)
         for bidder, gain in gains.items():
             self._win(lot, bidder, gain, result, now)
@@ -591,7 +609,7 @@ class Issuer:
         self._timers.put(("award", lot.id), now.monotonic_ns + self._parameters.award_retry_ns)
         return sum(gains.values())
 
-    def _tell(self, bidders: list[bytes], award: messages.Award) -> None:
+    def _send_award(self, bidders: list[bytes], award: messages.Award) -> None:
         for bidder in bidders:
             self._outbox.send(bidder, award)
 
@@ -617,7 +635,7 @@ class Issuer:
         self._outbox.emit(won)
 
     def on_accept(self, link: bytes, message: messages.Accept, now: Now) -> None:
-        """A winner agrees. If its slots were given up meanwhile, it is told so."""
+        """Mark a winner's slots as confirmed, or release them if they are no longer held."""
         self.reputations.answer(link)
         holding = self.holdings.get(message.lot, link)
         if holding is None:
@@ -633,7 +651,10 @@ class Issuer:
             self._answered(message.lot, link)
 
     def on_forfeit(self, link: bytes, message: messages.Forfeit, now: Now) -> None:
-        """A winner gives slots up; `kept` is absolute, so that repetition changes nothing."""
+        """Drop the slots that a winner has given up, and look for replacements.
+
+        `kept` is absolute, so a repeated message changes nothing.
+        """
         holding = self.holdings.get(message.lot, link)
         if holding is not None and message.kept < holding.slots:
             reason = f"forfeited: {message.reason[: messages.REASON_LIMIT]}"
@@ -641,9 +662,9 @@ class Issuer:
         self._replace_lost(now)
 
     def _lose(self, holding: Holding, slots: int, reason: str, now: Now) -> None:
-        """Slots are gone; who bid next for them gets them, if the lot is unsettled."""
+        """Drop lost slots from a holding. If the lot is unsettled, award them to the next bids."""
         bidder, key = holding.bidder, holding.key
-        self._take(holding, slots)
+        self._remove_slots(holding, slots)
         lost = SlotsLost(holding.lot, *key[:2], bidder, slots, reason)
         self._outbox.emit(lost)
         lot = self._unsettled.get(holding.lot)
@@ -670,12 +691,15 @@ class Issuer:
             self._unsettled.pop(lot.id, None)
             self._timers.drop(("award", lot.id))
 
-    def _award_again(self, name: str, now: Now) -> None:
-        """Winners that did not answer get the award again, and after a lease lose the slots."""
+    def _resend_award(self, name: str, now: Now) -> None:
+        """Resend the award to winners that have not answered.
+
+        After a lease, they lose the slots.
+        """
         lot = self._unsettled[name]
         assert lot.award is not None, "only an award is repeated"
         if now.monotonic_ns < lot.expires_at:
-            self._tell(list(lot.unanswered), lot.award)
+            self._send_award(list(lot.unanswered), lot.award)
             again = min(now.monotonic_ns + self._parameters.award_retry_ns, lot.expires_at)
             self._timers.put(("award", name), again)
             return
@@ -688,15 +712,15 @@ class Issuer:
     # Holding
 
     def release(self, command: SlotsReturned, now: Now) -> None:
-        """Gives slots back; more than are held are all that are held."""
+        """Return slots to their bidder, up to as many as this issuer holds there from the lot."""
         holding = self.holdings.get(command.lot, command.peer)
         slots = 0 if holding is None else min(command.slots, holding.slots)
         if holding is None or slots <= 0:
             return
         # Between different priorities, the bidders decide who comes next.
         if (was_owed := holding.owed) and holding.is_for_equal:
-            self._share(holding.key).rests_until = now.monotonic_ns + CLAIM_NS
-        self._take(holding, slots)
+            self._shared_of(holding.key).rests_until = now.monotonic_ns + CLAIM_NS
+        self._remove_slots(holding, slots)
         demand = self._demands.get(holding.key)
         if was_owed and demand is not None and demand.urgent and not self.holdings.sum(demand.key):
             demand.failures, demand.retry_at = 0, None  # All its tasks now wait for the next lot.
@@ -706,36 +730,36 @@ class Issuer:
         self._lost.setdefault(holding.key, False)
         self._replace_lost(now)
 
-    def _take(self, holding: Holding, slots: int) -> None:
+    def _remove_slots(self, holding: Holding, slots: int) -> None:
         self.holdings.take(holding, slots)
         if not len(self.holdings):
             self._timers.drop(RENEW)
             self._early_renewal_at = 0
 
     def _replace_lost(self, now: Now) -> None:
-        """Slots were lost: what is wanted is sought again, after a pause if somebody defaulted."""
+        """Open lots for the demands that lost slots, after a back-off if a winner defaulted."""
         lost = tuple(self._lost.items())
         self._lost.clear()
         for key, was_broken in lost:
             demand = self._demands.get(key)
             if demand is None:
                 continue
-            if was_broken and demand.lot is None and self._short(demand) > 0:
-                self._fell_short(demand, now)
-            self._pursue(demand, now)
+            if was_broken and demand.lot is None and self._shortfall(demand) > 0:
+                self._back_off(demand, now)
+            self._open_lot_if_needed(demand, now)
 
     def _priority_of(self, holding: Holding) -> int:
         demand = self._demands.get(holding.key)
         return 0 if demand is None else demand.priority
 
     def _renew_soon(self, now: Now) -> None:
-        """Tell the bidders of a changed priority, together with the changes that follow closely."""
+        """Schedule an early `Renew` to report a new priority. Changes soon after it share it."""
         if not self._early_renewal_at:
             self._early_renewal_at = now.monotonic_ns + self._parameters.retry_first_ns
         self._timers.put(RENEW, self._early_renewal_at)
 
     def _renew(self, now: Now) -> None:
-        """Tells every bidder that its slots are still held."""
+        """Send a `Renew` for every confirmed holding, and schedule the next renewal."""
         self._early_renewal_at = 0
         for holding in self.holdings:
             if holding.is_accepted:
@@ -745,15 +769,15 @@ class Issuer:
             self._timers.put(RENEW, now.monotonic_ns + self._parameters.lease_ns // 3)
 
     def on_recall(self, link: bytes, message: messages.Recall, now: Now) -> None:
-        """A bidder wants some slots back for somebody that waits.
+        """Decide how many recalled slots to give up, and ask the tasks machine to free them.
 
-        This peer keeps as many as the one that waits will have, as far as it can know; its
-        last one goes only to somebody that holds none. What it has given lately counts as
-        held by that one, because several bidders may call for the same. Tasks that run are
-        run to their end: the slots are owed until then.
+        Between equal priorities, this issuer keeps at least as many slots as the waiting one will
+        have, and gives up its last slot only to one that holds none. Slots that it has recently
+        given up count as held by the waiting issuer, because several bidders may recall slots for
+        the same one. Running tasks are not interrupted, and their slots are *owed* until they end.
 
-        That holds between equal priorities. A higher one gets all that it asks for, and a lower
-        one only its turn.
+        A higher priority gets all the slots that are recalled, and a lower one gets them only in
+        its turn.
         """
         holding = self.holdings.get(message.lot, link)
         if holding is None:
@@ -772,7 +796,7 @@ class Issuer:
             return
         owed = self.holdings.owed(key)
         own = self.holdings.sum(key) - owed
-        shared = self._share(key)
+        shared = self._shared_of(key)
         if not owed and now.monotonic_ns - shared.given_at >= TENURE_NS:
             shared.slots = 0
         theirs = message.held + shared.slots
@@ -788,7 +812,7 @@ class Issuer:
         is_urgent = not message.held and demand is not None and bool(demand.urgent)
         self._outbox.emit(SlotsRecalled(message.lot, *key[:2], link, slots, is_urgent=is_urgent))
 
-    def _share(self, key: Key) -> Shared:
+    def _shared_of(self, key: Key) -> Shared:
         shared = self._shared.get(key)
         if shared is None:
             if len(self._shared) >= DEMANDS_LIMIT:
@@ -797,10 +821,10 @@ class Issuer:
         return shared
 
     def gone(self, bidder: bytes, reason: str, is_back: bool, now: Now) -> None:
-        """A bidder is gone: its slots are lost, and open lots wait for it no longer.
+        """Drop the slots held at a bidder that is down or has restarted, and stop waiting for it.
 
-        Where it `is_back` under a new boot it may have granted some already, before
-        this peer knew: it is told that they are not held.
+        If it `is_back` with a new boot, it may have granted slots before this issuer learned of the
+        restart. So it is sent a `Release` for them.
         """
         for lot in tuple(self._lots.values()):
             if not lot.is_invited(bidder):
@@ -826,11 +850,11 @@ class Issuer:
     # Time
 
     def deadline(self) -> Instant | None:
-        """When `wake` is wanted."""
+        """Return when `wake` must next be called, or None if no timer is set."""
         return self._timers.next()
 
     def wake(self, now: Now) -> None:
-        """Does what is due."""
+        """Handle due timers: close windows, retry lots, resend awards and renew leases."""
         for due in self._timers.due(now.monotonic_ns):
             match due:
                 case ("lot", str(name)):
@@ -840,14 +864,14 @@ class Issuer:
                     else:
                         self._clear(lot, now)
                 case ("demand", (skill, version, requires, band)):
-                    self._pursue(self._demands[(skill, version, requires, band)], now)
+                    self._open_lot_if_needed(self._demands[(skill, version, requires, band)], now)
                 case ("award", str(name)):
-                    self._award_again(name, now)
+                    self._resend_award(name, now)
                 case _:
                     self._renew(now)
 
     def check(self) -> None:
-        """Asserts the issuer's invariants."""
+        """Assert the issuer's invariants, which `auction.py` lists."""
         self.holdings.check()
         self.history.check()
         assert len(self._demands) <= DEMANDS_LIMIT, "bounded-auction-tables: demands"

@@ -1,4 +1,4 @@
-"""An issuer's data: what it wants, the lots that are open for it, and the slots that it holds."""
+"""An issuer's state: its demands, the lots that it has opened, and the slots that it holds."""
 
 from collections.abc import Iterator
 
@@ -12,22 +12,22 @@ WON, LOST, SILENT, UNREVEALED, DECLINED = "won", "lost", "silent", "unrevealed",
 
 
 Key = tuple[str, str, tuple[str, ...], int]
-"""A demand: skill, version, required labels, band."""
+"""What identifies a demand: its skill, version, required labels and band."""
 
 
 class Demand:
-    """How many slots of one skill are wanted, and the lot that is open for them.
+    """How many slots of one skill an issuer wants, and the lot that is open for them.
 
     Attributes:
         key: (skill, version, required labels, band); version "" for any.
         requests: how often a task is expected to ask the issuer to record steps.
-        own_share: the millionths of a task's duration in which it does not wait for that.
+        own_share: the part of a task's duration, in millionths, that is not spent on that.
         priority, urgent: as in `SlotsWanted`.
-        failures: lots in a row that fell short.
+        failures: how many lots in a row have won too few slots.
         retry_at: no lot is opened before this instant; None if one may be.
         last_attempt: when the last lot ended.
-        has_vacancy: a bidder announced room while the lot was open.
-        avoid: not invited before `avoid_until`, as long as others host the skill.
+        has_vacancy: whether a bidder announced a vacancy while the lot was open.
+        avoid: peers that are not invited before `avoid_until`, if others host the skill.
     """
 
     __slots__ = (
@@ -68,12 +68,12 @@ class Demand:
 
     @property
     def skill(self) -> tuple[str, str]:
-        """What is sought: (skill, version)."""
+        """The name and version of the skill for which slots are wanted."""
         return self.key[:2]
 
     @property
     def hosts(self) -> frozenset[bytes] | None:
-        """The peers on its shortlist, if it has one."""
+        """The peers on the demand's shortlist, or None if it has no shortlist."""
         return None if self.shortlist is None else frozenset(each[0] for each in self.shortlist)
 
     @property
@@ -83,11 +83,11 @@ class Demand:
 
 
 class Shared:
-    """What an issuer gave back of one demand, because others waited.
+    """The slots of one demand that an issuer has recently given up for other, waiting issuers.
 
     Attributes:
-        slots: how many lately.
-        given_at: when it was asked for the last of them.
+        slots: how many slots it has agreed to return.
+        given_at: when the last of them was recalled.
         rests_until: no lot is opened for the demand before this instant.
     """
 
@@ -100,16 +100,16 @@ class Shared:
 
 
 class Lot(SealedBids[Opened]):
-    """One lot, from its invitation until every winner has answered.
+    """The issuer's state of one lot for slots, from invitation until every winner has answered.
 
     Attributes:
         shortlisted: the sellers that each bidder may bid for; `sellers` has the one that it chose.
-        winners: slots awarded by bidder; never falls, whatever is lost later.
+        winners: the slots awarded to each bidder. It does not decrease when slots are lost.
         unanswered: winners whose `Accept` is awaited.
-        limits: how many units count of bidders that forfeited some.
-        unasked: in a pair, the other bidder until the issuer's own bid is sealed.
-        is_extended: nobody bid within the usual window, and distant candidates were waited for.
-        is_pair: nobody bids but the issuer and one other, or one of the two.
+        limits: for each bidder that forfeited slots, how many of its units still count.
+        unasked: in a pair, the other bidder, which is invited once the issuer has sealed its bid.
+        is_extended: whether the window was extended for distant candidates, as nobody had bid.
+        is_pair: whether at most one peer other than the issuer is invited.
     """
 
     __slots__ = (
@@ -147,7 +147,7 @@ class Lot(SealedBids[Opened]):
         self.expires_at = 0
 
     def put(self, me: bytes, invite: Invite) -> None:
-        """Takes the invitation, or the one that replaces it before others were asked."""
+        """Set the lot's invitation and candidates. It may be replaced until others are invited."""
         self.invite = invite
         self.invited = frozenset(candidate.peer for candidate in invite.candidates)
         others = tuple(c.peer for c in invite.candidates if c.peer != me)
@@ -161,7 +161,7 @@ class Lot(SealedBids[Opened]):
 
     @property
     def candidates(self) -> tuple[Candidate, ...]:
-        """Who was invited."""
+        """The invited peers, with their multipliers."""
         return self.invite.candidates
 
     def silent(self) -> list[bytes]:
@@ -170,7 +170,7 @@ class Lot(SealedBids[Opened]):
         return [it for it in asked if it not in self.commitments and it not in self.declines]
 
     def story(self, now: Now) -> LotCleared:
-        """The whole story of the lot so far: what the latest award says."""
+        """Build the lot's report: each candidate's bid, and what the latest award gives it."""
         winners = () if self.award is None else self.award.winners
         won = {winner.bidder: winner.slots for winner in winners}
         return LotCleared(
@@ -189,7 +189,7 @@ class Lot(SealedBids[Opened]):
         )
 
     def result(self, story: LotCleared) -> LotResult:
-        """Return its story in the form that is stored with attempts."""
+        """Convert the lot's report to the `LotResult` that is stored with a task's attempts."""
         bids = [
             LotBid(
                 bid.bidder, bid.outcome, bid.units, bid.slots_won, bid.first_completion_us,
@@ -228,12 +228,12 @@ class Lot(SealedBids[Opened]):
 
 
 class Holding:
-    """Slots of one lot at one bidder.
+    """The slots that an issuer holds at one bidder from one lot.
 
     Attributes:
-        is_accepted: the bidder has confirmed them.
-        owed: those of them that are to be given back when their tasks end.
-        is_for_equal: they were last recalled for an issuer of the same priority.
+        is_accepted: whether the bidder has confirmed them.
+        owed: how many of them were recalled, and must be returned when their tasks end.
+        is_for_equal: whether they were last recalled for an issuer of the same priority.
     """
 
     __slots__ = ("bidder", "is_accepted", "is_for_equal", "key", "lot", "owed", "slots")
@@ -248,7 +248,7 @@ class Holding:
 
 
 class Holdings:
-    """All slots held, and their sums by skill."""
+    """All slots that an issuer holds, by lot and bidder, with their total for each demand."""
 
     def __init__(self) -> None:
         self._held: dict[tuple[str, bytes], Holding] = {}
@@ -261,23 +261,23 @@ class Holdings:
         return iter(tuple(self._held.values()))
 
     def get(self, lot: str, bidder: bytes) -> Holding | None:
-        """What is held of a lot at a bidder, or None."""
+        """Return the slots held at `bidder` from `lot`, or None if there are none."""
         return self._held.get((lot, bidder))
 
     def of(self, bidder: bytes) -> list[Holding]:
-        """All that is held at a bidder."""
+        """Return the holdings at one bidder, from all lots."""
         return [holding for holding in self._held.values() if holding.bidder == bidder]
 
     def sum(self, key: Key) -> int:
-        """How many slots are held for a demand."""
+        """Return how many slots the issuer holds for a demand, at all bidders together."""
         return self._sums.get(key, 0)
 
     def owed(self, key: Key) -> int:
-        """How many of those held for a demand are to be given back."""
+        """Return how many of a demand's slots were recalled, and have yet to be returned."""
         return sum(holding.owed for holding in self._held.values() if holding.key == key)
 
     def add(self, lot: str, bidder: bytes, key: Key, slots: int) -> Holding:
-        """Slots were won; their bidder has to confirm them."""
+        """Add won slots to a holding and return it. It is unconfirmed until the bidder accepts."""
         assert slots > 0, "only slots that were won are held"
         holding = self._held.get((lot, bidder))
         if holding is None:
@@ -288,7 +288,7 @@ class Holdings:
         return holding
 
     def take(self, holding: Holding, slots: int) -> None:
-        """Slots are held no more."""
+        """Remove returned or lost slots from a holding, and delete the holding if it is empty."""
         assert 0 < slots <= holding.slots, "only slots that are held are taken away"
         holding.slots -= slots
         holding.owed = max(0, holding.owed - slots)
@@ -299,7 +299,7 @@ class Holdings:
             del self._sums[holding.key]
 
     def check(self) -> None:
-        """Asserts that the sums are sums."""
+        """Assert that no holding is empty, and that each demand's total matches its holdings."""
         sums: dict[Key, int] = {}
         for (lot, bidder), holding in self._held.items():
             assert holding.slots > 0, "held-slots-add-up: an empty holding is kept"

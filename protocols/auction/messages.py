@@ -1,4 +1,4 @@
-"""What issuers and bidders say to each other. Nothing here is signed: CURVE names the sender.
+"""The messages between issuers and bidders. None is signed, as CURVE authenticates the sender.
 
 An invitation states the length of the bidding window and of the lease. It also fixes the
 candidates, their reputation multipliers and the seed that breaks ties, so the issuer cannot adjust
@@ -31,22 +31,23 @@ BUSY, NO_SKILL, TOO_MANY, DISTRUSTED = "busy", "no-skill", "too-many-lots", "dis
 """The reasons for a `Decline`."""
 REASON_LIMIT = 256
 ISSUER_BYTES = 10
-"""Bytes of the issuer's id inside the name of a lot: 80 bits, too many to find a second key for."""
+"""How many bytes of the issuer's id a lot's name has. 80 bits are too many to find a second key."""
 PREFIXES_LIMIT = 1024
-"""Issuers whose prefix is kept computed."""
+"""The most issuers whose lot name prefixes are cached."""
 
 TASK_LOT = "-task"
-"""How the name of a lot for one task ends."""
+"""The suffix of the name of a lot that is for one task."""
 
 LotId = Annotated[str, msgspec.Meta(max_length=64)]
 HashField = Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]
 
 
 class Unit(msgspec.Struct, frozen=True, array_like=True):
-    """One step of a supply schedule: what the next unit would cost.
+    """One step of a supply schedule: the bidder's offer for one more slot.
 
-    `completion_us`: when the first task in this slot would be done, microseconds from now.
-    `cost`: in millionths of the mesh's unit of account. `confidence`: in millionths.
+    `completion_us` is the time from now until the first task in this slot would finish. `cost` is
+    in millionths of the mesh's unit of account. `confidence` is the chance of success in
+    millionths.
     """
 
     completion_us: CountField
@@ -58,12 +59,15 @@ Schedule = Annotated[tuple[Unit, ...], msgspec.Meta(max_length=UNITS_PER_BID_LIM
 
 
 class Candidate(msgspec.Struct, frozen=True, array_like=True):
-    """A peer invited to a lot, with the multiplier its bids carry (millionths; 1_000_000 = 1)."""
+    """A peer that is invited to a lot, with the multiplier for its claimed durations.
+
+    The multiplier is in millionths, so 1_000_000 leaves a claim unchanged.
+    """
 
     peer: PeerIdField
     multiplier: CountField
     delay_us: CountField = 0
-    """The round trips that a task at this peer would take, as the issuer has it; 0 for itself."""
+    """The issuer's estimate of the round trips that a task at this peer adds; 0 for the issuer."""
 
 
 Sellers = Annotated[
@@ -72,7 +76,10 @@ Sellers = Annotated[
 
 
 class Invite(Message, frozen=True, array_like=True, tag="auction.invite"):
-    """An issuer opens a lot. Candidates, multipliers and tie-break seed are fixed here."""
+    """An issuer's invitation to bid for `units` slots of a skill, which opens a lot.
+
+    It fixes the candidates, their multipliers and the seed that breaks ties.
+    """
 
     lot: LotId
     skill: NameField
@@ -84,17 +91,17 @@ class Invite(Message, frozen=True, array_like=True, tag="auction.invite"):
     seed: HashField
     candidates: Annotated[tuple[Candidate, ...], msgspec.Meta(max_length=BIDDERS_PER_LOT_LIMIT)]
     held: CountField = 0
-    """How many slots of the skill the issuer holds already, at whomever."""
+    """How many slots the issuer already holds for this demand, at all bidders together."""
     seal: Annotated[bytes, msgspec.Meta(max_length=32)] = b""
-    """In a pair, the issuer's own commitment; empty where it does not bid."""
+    """In a pair, the issuer's own commitment. It is empty if the issuer does not bid."""
     requires: LabelsField = ()
     """The labels that the offered slots must have."""
     priority: PriorityField = 0
     urgent: CountField = 0
-    """The highest priority in the issuer's queue, and about how many tasks wait with it."""
+    """About how many tasks wait at `priority`, which is the highest in the issuer's queue."""
     band: CountField = 0
     sellers: Sellers | None = None
-    """The recipient's part of the shortlist. It bids for the first of these that has room."""
+    """The recipient's sellers on the shortlist. It bids for the first of them that has room."""
 
 
 class Commit(Message, frozen=True, array_like=True, tag="auction.commit"):
@@ -105,30 +112,30 @@ class Commit(Message, frozen=True, array_like=True, tag="auction.commit"):
 
 
 class Decline(Message, frozen=True, array_like=True, tag="auction.decline"):
-    """A bidder has no capacity, or does not host the skill."""
+    """A bidder's refusal to bid in a lot, for example because it is busy or lacks the skill."""
 
     lot: LotId
     reason: Annotated[str, msgspec.Meta(max_length=REASON_LIMIT)]
     retry_us: CountField = 0
-    """When asking again may help, microseconds from now; 0 where the bidder cannot tell."""
+    """The microseconds after which asking again may help; 0 if the bidder cannot tell."""
 
 
 class Sealed(msgspec.Struct, frozen=True, array_like=True):
-    """One line of a book: who committed to what."""
+    """One line of a lot's book: a bidder and the commitment to its bid."""
 
     bidder: PeerIdField
     commitment: HashField
 
 
 class Book(Message, frozen=True, array_like=True, tag="auction.book"):
-    """The window is closed: all commitments, to all candidates."""
+    """The issuer's list of all commitments. It closes the bidding, and asks bidders to reveal."""
 
     lot: LotId
     sealed: Annotated[tuple[Sealed, ...], msgspec.Meta(max_length=BIDDERS_PER_LOT_LIMIT)]
 
 
 class Reveal(Message, frozen=True, array_like=True, tag="auction.reveal"):
-    """A bidder opens its bid, to the issuer and every other bidder of the book."""
+    """A bidder's opened bid, sent to the issuer and to a few other bidders as witnesses."""
 
     lot: LotId
     nonce: HashField
@@ -137,7 +144,7 @@ class Reveal(Message, frozen=True, array_like=True, tag="auction.reveal"):
 
 
 class InviteQuotes(Message, frozen=True, array_like=True, tag="auction.invite-quotes"):
-    """An issuer opens a lot for one task, and waits this long for the quote handlers."""
+    """An issuer's invitation to quote for one task. Quote handlers have `timeout_ms` to answer."""
 
     lot: LotId
     timeout_ms: CountField
@@ -145,7 +152,7 @@ class InviteQuotes(Message, frozen=True, array_like=True, tag="auction.invite-qu
 
 
 class RevealQuotes(Message, frozen=True, array_like=True, tag="auction.reveal-quotes"):
-    """A bidder opens the answers of its agents, to the issuer only."""
+    """A bidder's opened quotes, one for each of its agents, sent only to the issuer."""
 
     lot: LotId
     nonce: HashField
@@ -156,7 +163,7 @@ ToTaskIssuer = Commit | Decline | RevealQuotes
 
 
 class Opened(msgspec.Struct, frozen=True, array_like=True):
-    """A reveal as an award carries it."""
+    """A bidder's revealed schedule and nonce, as an `Award` lists them."""
 
     bidder: PeerIdField
     nonce: HashField
@@ -171,34 +178,34 @@ class Winner(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Award(Message, frozen=True, array_like=True, tag="auction.award"):
-    """The outcome, with all that is needed to compute it again."""
+    """A lot's winners, with the book and the reveals from which any bidder can recompute them."""
 
     lot: LotId
     sealed: Annotated[tuple[Sealed, ...], msgspec.Meta(max_length=BIDDERS_PER_LOT_LIMIT)]
     opened: Annotated[tuple[Opened, ...], msgspec.Meta(max_length=BIDDERS_PER_LOT_LIMIT)]
     winners: Annotated[tuple[Winner, ...], msgspec.Meta(max_length=BIDDERS_PER_LOT_LIMIT)]
     limits: Annotated[tuple[Winner, ...], msgspec.Meta(max_length=BIDDERS_PER_LOT_LIMIT)] = ()
-    """Bidders that forfeited slots: no more units of their schedules count than these."""
+    """For each bidder that forfeited slots, how many units of its schedule still count."""
 
 
 class Accept(Message, frozen=True, array_like=True, tag="auction.accept"):
-    """A winner recomputed the clearing, agrees, and holds its slots ready."""
+    """A winner's confirmation that it has recomputed the clearing, and has granted its slots."""
 
     lot: LotId
 
 
 class Forfeit(Message, frozen=True, array_like=True, tag="auction.forfeit"):
-    """A winner cannot (or will not) provide some of its slots; they go to the next bid."""
+    """A winner's notice that it does not provide some of its slots, which go to the next bid."""
 
     lot: LotId
     slots: CountField
     reason: Annotated[str, msgspec.Meta(max_length=REASON_LIMIT)]
     kept: CountField = 0
-    """How many slots of the lot the bidder still provides: absolute, so repetition is harmless."""
+    """How many slots of the lot the bidder still provides. It is absolute, so repeats are safe."""
 
 
 class Renew(Message, frozen=True, array_like=True, tag="auction.renew"):
-    """The issuer still holds these many slots of the lot; the lease starts again."""
+    """The issuer's renewal of its lease on the `slots` slots that it still holds of a lot."""
 
     lot: LotId
     slots: CountField
@@ -207,16 +214,16 @@ class Renew(Message, frozen=True, array_like=True, tag="auction.renew"):
 
 
 class Release(Message, frozen=True, array_like=True, tag="auction.release"):
-    """The issuer gives slots back, does not need a bid, or no longer waits for room."""
+    """The issuer's notice that it returns slots, does not need a bid, or has stopped waiting."""
 
     lot: LotId
     slots: CountField
     kept: CountField = 0
-    """How many slots of the lot the issuer still holds: absolute, so repetition is harmless."""
+    """How many slots of the lot the issuer still holds. It is absolute, so repeats are safe."""
 
 
 class Vacancy(Message, frozen=True, array_like=True, tag="auction.vacancy"):
-    """A bidder that declined this issuer for want of room has room again."""
+    """A bidder's notice that it has free slots again, to an issuer that it declined as busy."""
 
     skill: NameField
     version: Annotated[str, msgspec.Meta(max_length=32)]
@@ -224,18 +231,18 @@ class Vacancy(Message, frozen=True, array_like=True, tag="auction.vacancy"):
 
 
 class Recall(Message, frozen=True, array_like=True, tag="auction.recall"):
-    """A bidder wants slots of a lot back, as tasks end: another issuer has waited for long."""
+    """A bidder's request that an issuer return slots as their tasks end, for a waiting issuer."""
 
     lot: LotId
     slots: CountField
     held: CountField
-    """How many slots of the skill the one that waits holds."""
+    """How many slots the waiting issuer holds."""
     if_idle: bool = False
-    """Only slots with nothing to run, and those at once: fairness is no reason to keep them."""
+    """Whether only idle slots are recalled. They are returned at once, regardless of fairness."""
     priority: PriorityField = 0
-    """The priority of the one that waits."""
+    """The priority of the waiting issuer."""
     is_turn: bool = False
-    """It is the turn of the lower priorities, so the issuer's own priority is ignored."""
+    """Whether it is the turn of the lower priorities, so that the holder's priority is ignored."""
 
 
 class AskPrices(Message, frozen=True, array_like=True, tag="auction.ask-prices"):
@@ -246,13 +253,13 @@ class AskPrices(Message, frozen=True, array_like=True, tag="auction.ask-prices")
 
 
 class AskNewerPrices(AskPrices, frozen=True, tag="auction.ask-newer-prices"):
-    """The same from an issuer that has the list with this serial."""
+    """An `AskPrices` from an issuer that already has the price list with this serial."""
 
     serial: tuple[CountField, CountField]
 
 
 class PricesUnchanged(Message, frozen=True, array_like=True, tag="auction.prices-unchanged"):
-    """Answers `AskNewerPrices` if that list is still true."""
+    """The reply to `AskNewerPrices` if the issuer's price list is still current."""
 
     skill: NameField
     version: Annotated[str, msgspec.Meta(max_length=32)]
@@ -260,7 +267,10 @@ class PricesUnchanged(Message, frozen=True, array_like=True, tag="auction.prices
 
 
 class PriceList(Message, frozen=True, array_like=True, tag="auction.price-list"):
-    """A host's sellers of a skill, by their labels. `serial` is its boot and a counter."""
+    """A host's standing prices for a skill: its sellers, grouped by their labels.
+
+    `serial` is the host's boot and a counter.
+    """
 
     skill: NameField
     version: Annotated[str, msgspec.Meta(max_length=32)]
@@ -270,21 +280,21 @@ class PriceList(Message, frozen=True, array_like=True, tag="auction.price-list")
 
 @lru_cache(maxsize=PREFIXES_LIMIT)
 def lot_prefix(issuer: bytes) -> str:
-    """How the names of all lots of an issuer begin."""
+    """Return the prefix, made from the issuer's id, with which the names of its lots begin."""
     return text_id(issuer[:ISSUER_BYTES]) + "-"
 
 
 def lot_id(issuer: bytes, boot: int, counter: int) -> str:
-    """The name of a lot, at most 64 characters: the issuer, its boot, a counter.
+    """Build a lot's name, of at most 64 characters, from its issuer, the boot and a counter.
 
-    It never repeats, and it says who may use it: bidders ignore invitations whose name is
-    not their sender's, so nobody can occupy another issuer's names.
+    A name never repeats. Bidders ignore an invitation whose name does not belong to its sender, so
+    no peer can occupy another issuer's names.
     """
     return f"{lot_prefix(issuer)}{boot}-{counter}"
 
 
 def lot_boot(lot: str, issuer: bytes) -> int | None:
-    """The boot of `issuer` in which the lot was opened; None if the name is not its own."""
+    """Return the boot in which `issuer` opened the lot, or None if the name is not its own."""
     prefix = lot_prefix(issuer)
     if not lot.startswith(prefix):
         return None

@@ -1,4 +1,4 @@
-"""What can be tuned of an auction, and the limits that cannot."""
+"""The auction's tunable parameters, and its fixed limits and timeouts."""
 
 import msgspec
 
@@ -8,47 +8,47 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.wire import MESSAGE_LIMIT
 
 BIDS_PER_ISSUER_LIMIT = 16
-"""Open bids (with reservations) towards one issuer; beyond, `too-many-lots`."""
+"""The most open bids for one issuer's lots. Beyond that, a bidder declines as `too-many-lots`."""
 BIDS_LIMIT = 256
-"""Open bids in all."""
+"""The most open bids of one bidder, for all issuers together."""
 REMEMBERED_BIDS_LIMIT = 1024
-"""Open and recently closed bids; the oldest closed ones are forgotten first."""
+"""The most open and settled bids that a bidder remembers. It forgets the oldest settled first."""
 SEEN_UNITS_LIMIT = 1024
-"""Units of others' schedules that one bid remembers until its award."""
+"""The most units of other bidders' reveals that one bid remembers until its award."""
 GRANTS_LIMIT = 4096
-"""Lots whose slots a bidder provides at one time."""
+"""The most lots for which a bidder provides slots at one time."""
 WAITING_LIMIT = 512
-"""Issuers that were told `busy` and will be told of a vacancy."""
+"""The most issuers that a bidder has declined as `busy`, and will notify of a vacancy."""
 VACANCIES_PER_STEP = 8
 CLAIM_NS = 100 * MILLISECOND_NS
-"""How long slots that were given back are kept for whom they were called back."""
+"""How long a bidder keeps recalled slots for the issuer for which it recalled them."""
 AVOID_NS = SECOND_NS
-"""How long the peers that `SlotsWanted` avoids are not invited, while others are there."""
+"""How long an issuer does not invite the peers in `SlotsWanted.avoid`, if it has others."""
 WAITED_NS = 3 * SECOND_NS
-"""An issuer that was turned away and does not ask again for so long waits no more."""
+"""A declined issuer that does not ask again within this time no longer counts as waiting."""
 TENURE_NS = 250 * MILLISECOND_NS
-"""How long an issuer is turned away before others, or tasks without slots, make room for it."""
+"""How long a bidder declines an issuer before other issuers, or slotless tasks, must make room."""
 USED_WITHIN_NS = 50 * MILLISECOND_NS
-"""Slots that were granted so lately are about to be used, though nothing runs there yet."""
+"""Slots that were granted within this time count as in use, although nothing runs in them yet."""
 IDLE_AGAIN_NS = 100 * MILLISECOND_NS
-"""How often holders are asked for idle slots while others wait."""
+"""How often a bidder recalls idle slots from their holders while other issuers wait."""
 IDLE_RECALLS_LIMIT = 64
-"""Grants whose idle slots one invitation recalls."""
+"""The most grants whose idle slots one invitation recalls."""
 DEMANDS_LIMIT = 1024
-"""Skills sought at one time."""
+"""The most demands for which an issuer seeks slots at one time."""
 LOTS_LIMIT = 1024
-"""Lots open, or awarded and not settled."""
+"""The most lots of one issuer that are open, or awarded and not yet settled."""
 CANDIDATES_LIMIT = 4096
 BARRED_LIMIT = 4096
-"""Peers that may not be invited for some skill; beyond, they are invited."""
+"""The most bars on inviting a peer for a skill. Further bars are ignored."""
 PRICES_LIMIT = 1024
-"""Skills whose agents ask a price of their own."""
+"""The most skills for which this peer's agents state a price."""
 WATCHERS_LIMIT = 4096
-"""Pairs of issuer and skill that are told of changed prices. The others learn by asking."""
+"""The most pairs of issuer and skill that are notified of changed prices. The others must ask."""
 HISTORY_LIMIT = 1024
-"""Stories of awarded lots that are kept, and survive a restart."""
+"""The most reports of awarded lots that are kept. They survive a restart."""
 FAILED_HISTORY_LIMIT = 64
-"""Stories of lots without award that are kept in memory."""
+"""The most reports of failed lots that are kept, in memory only."""
 REPUTATIONS_LIMIT = 4096
 
 WINDOW_MOST_NS = 1500 * MILLISECOND_NS
@@ -57,46 +57,48 @@ LEASE_LEAST_NS = 100 * MILLISECOND_NS
 LEASE_MOST_NS = 60 * SECOND_NS
 """The shortest and longest lease that a bidder honours."""
 RESERVATION_SLACK_NS = 250 * MILLISECOND_NS
-"""How long beyond both windows a bid waits for its award."""
+"""How long a bid waits for its award after the commit and reveal windows."""
 AFTERLIFE_NS = SECOND_NS
-"""How long a bid that was decided is remembered, at least."""
+"""The least time for which a bidder remembers a settled bid."""
 FORGOTTEN_EVERY_NS = 5 * SECOND_NS
-"""Such bids are forgotten so often, all together: each by itself would wake this peer."""
+"""Settled bids are forgotten together at this interval, so that each does not wake the peer."""
 ESTIMATE_UNKNOWN_US = 1_000
-"""What a task is taken to last when nobody has said or seen anything."""
+"""The assumed duration of a task for which there is no estimate and no measurement."""
 
 UNIT_BYTES_MOST = 24
 LINE_BYTES_MOST = 160
-"""Encoded sizes: one unit of a schedule; one bidder's share of an award beside its units."""
+"""The largest encoded sizes of a schedule's unit, and of the rest of a bidder's award entry."""
 
 
 class AuctionParameters(msgspec.Struct, frozen=True, kw_only=True):
-    """The numbers of an auction."""
+    """The sizes, windows, lease and retry pauses of an issuer's lots."""
 
     candidates: int = 8
-    """Invited to a lot."""
+    """The most peers that are invited to one lot."""
     units_per_lot: int = UNITS_PER_BID_LIMIT
     window_ns: int = 50 * MILLISECOND_NS
     reveal_window_ns: int = 50 * MILLISECOND_NS
-    """The longest wait for commitments, and for bids to be opened."""
+    """The longest wait for reveals, as `window_ns` is the longest wait for commitments."""
     lease_ns: int = 3 * SECOND_NS
-    """Renewed at a third of it."""
+    """The length of a lease on slots. The issuer renews it after a third of that time."""
     retry_first_ns: int = 20 * MILLISECOND_NS
     retry_most_ns: int = SECOND_NS
-    """The pause after a lot that fell short, doubling from the one to the other."""
+    """The longest pause after a lot that won too few slots. It doubles from `retry_first_ns`."""
     link_us: int = 500
-    """What the way to another peer and back is taken to cost a task."""
+    """The assumed round trip to another peer, which is added to that peer's bids."""
     request_us: int = 1_000
-    """What a workflow's step is taken to cost more at another peer than at its leader's. Beside
-    the way there and back, that is the processor time of both peers for two messages."""
+    """The assumed extra time of a workflow step that runs at another peer than its leader.
+
+    It covers the round trip, and both peers' processor time for two messages.
+    """
     pair_us: int = 4_000
-    """A single slot for tasks that last no longer is not worth more than one other bidder."""
+    """For tasks no longer than this, a lot for one slot invites only one other bidder (a pair)."""
     vacancy_pause_ns: int = 5 * MILLISECOND_NS
-    """The least pause where a vacancy is announced."""
+    """The least pause between a lot that won too few slots and the next, after a `Vacancy`."""
     award_retry_ns: int = 250 * MILLISECOND_NS
 
     def __post_init__(self) -> None:
-        """Refuses what cannot work.
+        """Validate the parameters.
 
         Raises:
             ConfigurationError: a number is out of its range, and the message says which.

@@ -1,4 +1,4 @@
-"""Tells issuers the standing prices of the skills that are hosted here.
+"""Sends issuers the standing prices of the skills that this bidder hosts.
 
 An issuer that asks is also told of every change for `PRICES_VALID_NS`. One that has not asked is
 told when it wants or holds slots that have a price. Skills without a price cause no messages.
@@ -22,14 +22,14 @@ LIST_BYTES = MESSAGE_LIMIT - 2048
 
 
 class Watcher(msgspec.Struct):
-    """Until when an issuer is told of a skill's changes, and the last list that it was sent."""
+    """An issuer's subscription to a skill's prices: when it ends, and the last list it was sent."""
 
     until: Instant
     listed: messages.PriceList | None = None
 
 
 class PriceLists:
-    """The issuers that watch this bidder's prices."""
+    """Sends this bidder's price lists to issuers, and tracks which of them watch for changes."""
 
     def __init__(
         self, boot: int, supply: Supply, grants: Grants, version: ActiveVersion, outbox: Outbox
@@ -43,7 +43,7 @@ class PriceLists:
         self._watchers: dict[tuple[bytes, str, str], Watcher] = {}
 
     def asked(self, issuer: bytes, message: messages.AskPrices, now: Instant) -> None:
-        """Answer an issuer, and remember to tell it of changes."""
+        """Answer an issuer's `AskPrices`, and subscribe the issuer to changes of that list."""
         key = (issuer, message.skill, message.version)
         before = self._watchers.pop(key, None)
         last = None if before is None else before.listed
@@ -58,14 +58,14 @@ class PriceLists:
             self._send([issuer], skill, version)
 
     def mention(self, issuer: bytes, groups: list[HostedSkill]) -> None:
-        """Tell an issuer that has not chosen by price that these groups have one, if they do."""
+        """Send the price list to an issuer without a shortlist, if any of `groups` has a price."""
         for hosted in groups:
             if hosted.is_priced:
                 self._send([issuer], hosted.skill, hosted.version)
                 return
 
     def changed(self, skill: str, version: str, now: Instant) -> None:
-        """Tell the watchers of a skill, and the holders of its slots, that its sellers changed."""
+        """Send a skill's changed price list to its watchers, and to holders of its priced slots."""
         issuers = [
             key[0]
             for key, watcher in self._watchers.items()
@@ -76,7 +76,7 @@ class PriceLists:
         self._send(issuers, skill, version)
 
     def forget(self, issuer: bytes) -> None:
-        """Drop an issuer that is gone."""
+        """End all subscriptions of an issuer that is down."""
         self._watchers = {key: it for key, it in self._watchers.items() if key[0] != issuer}
 
     def _send(self, issuers: list[bytes], skill: str, version: str) -> None:

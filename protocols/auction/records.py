@@ -1,4 +1,4 @@
-"""The stories of past lots, for `mesh why`: each award's is on disk before the award leaves."""
+"""The history of past lots, for `mesh why`. A lot's report is stored before its award is sent."""
 
 from collections.abc import Iterator
 
@@ -10,7 +10,7 @@ from protocols.auction.parameters import FAILED_HISTORY_LIMIT, HISTORY_LIMIT
 
 
 class LotRecord(msgspec.Struct, frozen=True, array_like=True, tag="auction.lot-record"):
-    """The story of a lot. A later record of the same lot replaces it."""
+    """The stored report of an awarded lot. A later record of the same lot replaces it."""
 
     story: LotCleared
 
@@ -28,9 +28,10 @@ def _decode(encoded: bytes) -> LotCleared:
 
 
 class History:
-    """Keeps the latest awarded lots and, apart, failed ones, which must not push out the others.
+    """Keeps the reports of the latest awarded lots and, separately, of the latest failed lots.
 
-    The stories are seldom read, so they are kept encoded, in a third of the memory.
+    Failed lots therefore never evict awarded ones. The reports are seldom read, so they are kept
+    encoded, in a third of the memory.
     """
 
     def __init__(self) -> None:
@@ -41,7 +42,7 @@ class History:
         return len(self._awarded) + len(self._failed)
 
     def put(self, story: LotCleared) -> None:
-        """Adds a story, or replaces the same lot's in place."""
+        """Add or replace a lot's report, and evict the oldest of its kind if over the limit."""
         if story.awarded or story.lot in self._awarded:
             shelf, limit = self._awarded, HISTORY_LIMIT
         else:
@@ -51,20 +52,20 @@ class History:
         shelf[story.lot] = _encode(story)
 
     def get(self, lot: str) -> LotCleared | None:
-        """The story of a lot, or None if it is unknown or forgotten."""
+        """Return the report of a lot, or None if it is unknown or was evicted."""
         encoded = self._awarded.get(lot) or self._failed.get(lot)
         return None if encoded is None else _decode(encoded)
 
     def awarded(self) -> Iterator[LotCleared]:
-        """The stories that last, oldest first."""
+        """Return the reports of awarded lots, which survive a restart, oldest first."""
         return map(_decode, self._awarded.values())
 
     def recent(self) -> Iterator[LotCleared]:
-        """All stories, those without award first, each kind oldest first."""
+        """Yield the reports of failed lots and then those of awarded lots, each oldest first."""
         yield from map(_decode, self._failed.values())
         yield from self.awarded()
 
     def check(self) -> None:
-        """Asserts the limits."""
+        """Assert that both histories are within their limits."""
         assert len(self._awarded) <= HISTORY_LIMIT, "bounded-auction-tables: history"
         assert len(self._failed) <= FAILED_HISTORY_LIMIT, "bounded-auction-tables: failed history"

@@ -1,7 +1,7 @@
-"""Local reputation: what a peer's words have been worth to this one.
+"""Local reputation: how well other peers have kept their promises to this one.
 
-Nothing here is gossiped, and nothing is for ever: each kept promise takes a
-lapse back, and a new boot starts clean.
+Reputations are not gossiped, and no penalty is permanent. A broken promise is a *lapse*. Each kept
+promise cancels one lapse, and a peer's restart cancels all of them.
 
 In a lot for slots, the issuer multiplies a peer's claimed duration by its *multiplier*, which is
 the moving average of actual over claimed duration, between ½ and 4. Missing answers, unrevealed
@@ -15,30 +15,30 @@ from protocols.auction.parameters import ESTIMATE_UNKNOWN_US, REPUTATIONS_LIMIT
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant
 
 Skill = tuple[str, str]
-"""Name and version."""
+"""A skill's name and version."""
 RATIO_LEAST = MILLION // 2
 RATIO_MOST = 4 * MILLION
 RATIO_WEIGHT = 8
-"""An observation moves the ratio by one part in so many."""
+"""Each observation has a weight of 1 / `RATIO_WEIGHT` in the moving average."""
 RATIOS_LIMIT = 64
-"""Skills of one peer whose ratio is remembered; the one least lately seen makes room."""
+"""The most skills of one peer whose ratio is kept. The least recently observed is evicted."""
 LAPSES_LIMIT = 8
 SHUN_FIRST_NS = 50 * MILLISECOND_NS
 SHUN_MOST_NS = 5 * SECOND_NS
 
 
 class Reputation:
-    """What is remembered of one peer.
+    """What this peer has observed of one other peer's speed and reliability.
 
     Attributes:
-        ratios: actual over claimed duration by skill and version, millionths. A peer may be
-            quick at one and slow at another, and says so of each.
-        lapses: promises not kept, less those kept since.
-        shunned_until: passed over before this instant, while there are others.
-        is_distant: its bids arrive after the usual window has closed.
+        ratios: the moving average of actual over claimed duration, in millionths. There is one for
+            each skill and version, as a peer may be quick at one and slow at another.
+        lapses: the number of broken promises, less those kept since.
+        shunned_until: before this instant, the peer is invited only if there is no other.
+        is_distant: whether its bids arrive after the usual window has closed.
         passed_over: the last lot that did not wait for it, and when its usual window ended.
-        omissions: awards of its that left out a reveal which was seen here. Loss
-            looks the same, so they are shown, and have no consequence.
+        omissions: how many of its awards left out a reveal that this peer had witnessed. A lost
+            message looks the same, so they are only shown, and have no consequence.
     """
 
     __slots__ = ("is_distant", "lapses", "omissions", "passed_over", "ratios", "shunned_until")
@@ -52,16 +52,19 @@ class Reputation:
         self.passed_over: tuple[str, Instant] = ("", 0)
 
     def multiplier(self, skill: Skill) -> int:
-        """What this peer's claims for a skill are multiplied by, millionths."""
+        """Return the factor, in millionths, by which the peer's claimed durations are scaled.
+
+        It is the observed ratio for the skill, raised by a quarter for each lapse.
+        """
         return self.ratios.get(skill, MILLION) * (4 + self.lapses) // 4
 
     def shunned(self, now: Instant) -> bool:
-        """Whether the peer is to be passed over."""
+        """Return whether the peer is still in the penalty period that follows a lapse."""
         return self.shunned_until is not None and now < self.shunned_until
 
 
 class Reputations:
-    """The reputation of every peer that has one; the oldest are forgotten first."""
+    """The reputations of other peers, in a bounded table that evicts the oldest first."""
 
     def __init__(self) -> None:
         self._of: dict[bytes, Reputation] = {}
@@ -71,25 +74,28 @@ class Reputations:
         return len(self._of)
 
     def of(self, peer: bytes) -> Reputation:
-        """The reputation of a peer, to read."""
+        """Return a peer's reputation, or a neutral one if it has none.
+
+        Callers must not change it.
+        """
         return self._of.get(peer, self._neutral)
 
     def lapse(self, peer: bytes, now: Instant) -> None:
-        """The peer did not do what it had undertaken."""
-        reputation = self._own(peer)
+        """Record a broken promise, and shun the peer for a time that doubles with each lapse."""
+        reputation = self._get_or_create(peer)
         pause = min(SHUN_FIRST_NS << reputation.lapses, SHUN_MOST_NS)
         reputation.lapses = min(reputation.lapses + 1, LAPSES_LIMIT)
         reputation.shunned_until = now + pause
 
     def keep(self, peer: bytes) -> None:
-        """The peer did what it had undertaken."""
+        """Record a kept promise, which cancels one of the peer's lapses and ends its shunning."""
         reputation = self._of.get(peer)
         if reputation is not None:
             reputation.lapses = max(0, reputation.lapses - 1)
             reputation.shunned_until = None
 
     def answer(self, peer: bytes) -> None:
-        """The peer is there after all, if late: it may be asked again."""
+        """Stop shunning a peer that has answered, even if late. Its lapses remain."""
         reputation = self._of.get(peer)
         if reputation is not None:
             reputation.shunned_until = None
@@ -97,26 +103,26 @@ class Reputations:
     def set_distant(self, peer: bytes, is_distant: bool) -> None:
         """Record whether a lot has to be extended for the peer's bid to arrive."""
         if self.of(peer).is_distant != is_distant:
-            self._own(peer).is_distant = is_distant
+            self._get_or_create(peer).is_distant = is_distant
 
     def pass_over(self, peer: bytes, lot: str, window_ends: Instant) -> None:
-        """A lot has closed early, without waiting for this distant peer."""
-        self._own(peer).passed_over = (lot, window_ends)
+        """Record that `lot` closed before `window_ends`, without waiting for this distant peer."""
+        self._get_or_create(peer).passed_over = (lot, window_ends)
 
     def came_late(self, peer: bytes, lot: str, now: Instant) -> None:
-        """A bid has missed its lot. The peer is distant, unless that lot only closed early."""
+        """Mark a peer whose bid missed its lot as distant, unless the lot had only closed early."""
         passed_lot, window_ends = self.of(peer).passed_over
         self.set_distant(peer, lot != passed_lot or now > window_ends)
 
     def omit(self, peer: bytes) -> None:
-        """An award of the peer's left out a reveal that was seen here."""
-        self._own(peer).omissions += 1
+        """Count an award by `peer` that left out a reveal which this peer had witnessed."""
+        self._get_or_create(peer).omissions += 1
 
     def observe(self, peer: bytes, skill: Skill, claimed_us: int, actual_us: int) -> None:
-        """A task took so long where so much had been claimed."""
+        """Update a peer's moving average of actual over claimed duration with one finished task."""
         if claimed_us <= 0 or actual_us < 0:
             return
-        reputation = self._own(peer)
+        reputation = self._get_or_create(peer)
         seen = min(max(actual_us * MILLION // claimed_us, RATIO_LEAST), RATIO_MOST)
         if claimed_us == ESTIMATE_UNKNOWN_US and skill not in reputation.ratios:
             seen = MILLION  # Nobody knew the duration yet, so this bid was no claim.
@@ -128,7 +134,7 @@ class Reputations:
         reputation.ratios[skill] = ratio
 
     def renew(self, peer: bytes) -> None:
-        """The peer has a new boot: its lapses are forgiven, its speed is remembered."""
+        """Forgive the lapses of a peer that has restarted, but keep its duration ratios."""
         reputation = self._of.get(peer)
         if reputation is not None:
             reputation.lapses = 0
@@ -138,7 +144,7 @@ class Reputations:
         """Drop the reputation of a peer that gossip has forgotten."""
         self._of.pop(peer, None)
 
-    def _own(self, peer: bytes) -> Reputation:
+    def _get_or_create(self, peer: bytes) -> Reputation:
         reputation = self._of.get(peer)
         if reputation is None:
             if len(self._of) >= REPUTATIONS_LIMIT:

@@ -9,7 +9,7 @@ B = TypeVar("B")
 
 
 class Phase(enum.Enum):
-    """Where a lot stands; see docs/design/market.md#the-auction."""
+    """The phase of a lot; see docs/design/market.md#the-auction."""
 
     COMMITTING = enum.auto()
     REVEALING = enum.auto()
@@ -17,11 +17,13 @@ class Phase(enum.Enum):
 
 
 COMMITTING, REVEALING, AWARDED = Phase
-"""By themselves: Python 3.11 takes ten times as long to find one in its class."""
+"""Aliases of the phases, because Python 3.11 takes ten times as long to look one up in `Phase`."""
 
 
 class SealedBids(Generic[B]):
-    """The bids of one lot. `B` is a revealed bid.
+    """The commitments, declines and reveals that an issuer has received for one lot.
+
+    `B` is the type of a revealed bid.
 
     Attributes:
         commitments, declines, opened: By bidder, in order of arrival.
@@ -55,14 +57,14 @@ class SealedBids(Generic[B]):
         return self.phase is REVEALING and peer in self.commitments and not has_revealed
 
     def all_answered(self) -> bool:
-        """Return whether nobody is left to wait for before the book."""
+        """Return whether every invited peer has committed or declined."""
         return len(self.commitments) + len(self.declines) == len(self.invited)
 
     def close_book(self) -> None:
-        """End the bidding."""
+        """Fix the book of commitments, sorted by bidder, and enter the reveal phase."""
         self.sealed = tuple([Sealed(*line) for line in sorted(self.commitments.items())])
         self.phase = REVEALING
 
     def all_revealed(self) -> bool:
-        """Return whether nobody is left to wait for before clearing."""
+        """Return whether every bidder in the book has revealed, or is known to have failed to."""
         return len(self.opened) + len(self.mismatched) == len(self.sealed)

@@ -1,8 +1,8 @@
-"""What a bidder has to give: the slots of each skill hosted here, granted, reserved or free.
+"""A bidder's supply: the slots of each skill that it hosts, which are granted, reserved or free.
 
 A skill has separate slots for the peer's own agents and for each group of remote workers.
 
-Invariant, of every skill at all times: granted + reserved <= slots.
+For every skill and at all times, granted + reserved <= slots.
 
 A peer also bids for its workers. Those with the same labels form a *group* with its own capacity
 and queue, and the peer bids with the cheapest suitable group that has room. Gossip carries only the
@@ -44,19 +44,19 @@ def schedule(
     cost: int,
     confidence: int,
 ) -> tuple[Unit, ...]:
-    """The supply schedule of `offered` units; scores never fall along it.
+    """Build the supply schedule for `offered` slots. Its scores never decrease.
 
-    With q tasks queued, C slots and m microseconds a task, the i-th further task
-    has q + i others before it, so it ends in round (q + i) // C + 1.
+    With q queued tasks and C slots, the i-th further task has q + i others before it, so it ends in
+    round (q + i) // C + 1. Each round takes the mean duration of a task.
 
     Args:
         offered: how many slots are offered.
-        slots: how many the skill has in all, at least `offered`.
+        slots: how many slots the skill has in all, which is at least `offered`.
         queued: tasks assigned here and not finished.
-        mean_us: duration of a task, as its agent says or as observed; 0 where neither is known.
+        mean_us: a task's duration, as its agent states it or as observed; 0 if it is unknown.
         estimate_us: the issuer's expectation, used without an observation; 0 if it has none.
-        cost: of one task, millionths of the unit of account.
-        confidence: millionths.
+        cost: the cost of one task, in millionths of the unit of account.
+        confidence: the chance that a task succeeds, in millionths.
     """
     assert 0 < offered <= slots, "a bid offers some of the slots that there are"
     mean = mean_us or estimate_us or ESTIMATE_UNKNOWN_US
@@ -72,16 +72,16 @@ def schedule(
 
 
 class HostedSkill:
-    """One skill hosted here, in one group.
+    """The slots, load and prices of one skill at this peer, in one group of workers.
 
     Attributes:
-        slots: in all.
-        granted: promised to issuers under leases.
-        reserved: offered in bids that are not decided.
-        queued, mean_us, waiting_priority: what bids are made from (`WorkObserved`).
+        slots: the total number of slots.
+        granted: the slots that issuers hold under leases.
+        reserved: the slots that are offered in open bids.
+        queued, mean_us, waiting_priority: the load from which bids are made (`WorkObserved`).
         direct: places taken by tasks that hold no slot (`WorkObserved`).
-        price: what the skill's agent asks, where it asks for anything.
-        prices: what the remote workers of its group ask instead, the cheapest first.
+        price: the price that the skill's agent states, if any.
+        prices: the prices that the group's remote workers state instead, the cheapest first.
         sold: the granted and reserved slots of each seller that was on a shortlist.
     """
 
@@ -120,23 +120,23 @@ class HostedSkill:
 
     @property
     def unpromised(self) -> int:
-        """Slots neither granted nor reserved."""
+        """The number of slots that are neither granted nor reserved."""
         return self.slots - self.granted - self.reserved
 
     @property
     def free(self) -> int:
-        """Slots that can be offered: neither promised nor taken by tasks without a slot."""
+        """The number of slots that can be offered: unpromised, and not used by slotless tasks."""
         return max(0, self.unpromised - self.direct)
 
     @property
     def is_priced(self) -> bool:
-        """Whether any of its agents states a price."""
+        """Whether any agent or worker that runs the skill in this group states a price."""
         own = self.price
         return bool(self.prices) or (own.duration_us, own.cost, own.confidence, own.usd) != NO_PRICE
 
     @property
     def sellers(self) -> tuple[Seller, ...]:
-        """Its slots by price, the cheapest first."""
+        """The skill's slots as sellers, each with one standing price, the cheapest first."""
         if self.group is None and not self.price.sellers:
             own = self.price
             price = (own.duration_us, own.cost, own.confidence, own.is_unknown)
@@ -152,12 +152,16 @@ class HostedSkill:
         return listed or (unpriced,)
 
     def sell(self, seller: str | None, slots: int) -> None:
-        """Count slots of a seller as promised, or with a negative number as free again."""
+        """Add `slots` to a seller's count of promised slots. A negative number frees them."""
         if seller is not None and (sold := self.sold.pop(seller, 0) + slots):
             self.sold[seller] = sold
 
     def first_with_room(self, wanted: Sellers, free: int) -> Seller | None:
-        """Return the first wanted seller that has room, with that room and corrected confidence."""
+        """Return the first seller in `wanted` that has free slots, or None if none has.
+
+        In the result, `slots` is the number of free ones, and `confidence` has the issuer's
+        correction.
+        """
         rooms: dict[str, tuple[Seller, int]] = {}
         # Jobs that are not bound to a seller go to the cheapest ones.
         unbound = max(0, self.slots - free - sum(self.sold.values()))
@@ -176,11 +180,12 @@ class HostedSkill:
     def offer(
         self, invite: Invite, waited_ns: int, kept: int = 0
     ) -> tuple[tuple[Unit, ...], str | None]:
-        """The schedule for an issuer that was turned away so long ago, and its seller if any.
+        """Return the schedule to bid for an invitation, and its seller if there is a shortlist.
 
-        Empty where nothing is free beside what is kept for others. A stream of tasks
-        without slots does not shut out an issuer for ever: once those before it should
-        have ended, and as long again, its tasks queue beside theirs. More urgent ones do at once.
+        The schedule is empty if no slot is free beyond the `kept` ones, which are withheld for
+        other issuers. Tasks without a slot cannot shut an issuer out for ever: once `waited_ns` is
+        twice the time that the queue should take, their places are offered too. They are offered at
+        once to an issuer of higher priority.
         """
         turn_ns = 2 * self.mean_us * MICROSECOND_NS * (self.queued // self.slots + 1)
         is_its_turn = turn_ns and waited_ns >= max(turn_ns, TENURE_NS)
@@ -220,31 +225,31 @@ class HostedSkill:
 
 
 class Supply:
-    """All skills hosted here, found by name and version, or by name alone."""
+    """All skills that this peer hosts, by name, version and group of workers."""
 
     def __init__(self) -> None:
         self.own_labels: Labels = ()
         self._hosts: dict[str, dict[tuple[str, Group], HostedSkill]] = {}
         self._prices: dict[tuple[str, str], SetPrice] = {}
-        """Kept while a skill has no slots for a while, as when its backend is down."""
+        """The agents' prices. They are kept while a skill has no slots, as during an outage."""
 
     def __iter__(self) -> Iterator[HostedSkill]:
         for versions in self._hosts.values():
             yield from versions.values()
 
     def exact(self, skill: str, version: str, group: Group = None) -> HostedSkill | None:
-        """The skill in exactly this version and group."""
+        """Return the hosted skill with exactly this version and group, or None."""
         return self._hosts.get(skill, {}).get((version, group))
 
     def add(self, skill: str, version: str, group: Group = None) -> HostedSkill:
-        """The skill in exactly this version and group, made where there was none."""
+        """Return the hosted skill with exactly this version and group, creating it if necessary."""
         price = self._prices.get((skill, version)) if group is None else None
         return self._hosts.setdefault(skill, {}).setdefault(
             (version, group), HostedSkill(skill, version, price, group)
         )
 
     def price(self, command: SetPrice) -> None:
-        """Takes what an agent asks. Numbers out of range are brought into it.
+        """Record an agent's price for a skill, with its numbers clamped to their ranges.
 
         Raises:
             Refused: too many skills have a price.
@@ -269,7 +274,7 @@ class Supply:
             hosted.price = price
 
     def withdraw(self, hosted: HostedSkill) -> None:
-        """Forgets a skill that has nothing granted or reserved."""
+        """Remove a hosted skill, which must have no granted or reserved slots."""
         assert hosted.granted + hosted.reserved == 0, "a skill is withdrawn when nobody uses it"
         versions = self._hosts[hosted.skill]
         del versions[hosted.version, hosted.group]
@@ -281,7 +286,7 @@ class Supply:
         return self.own_labels if hosted.group is None else hosted.group
 
     def fitting(self, skill: str, version: str, requires: Labels = ()) -> list[HostedSkill]:
-        """Return the groups that can serve a lot: those with most room first, then the latest."""
+        """Return the groups that can serve a lot, by most free slots, then by highest version."""
         found = [
             hosted
             for hosted in self._hosts.get(skill, {}).values()
@@ -293,12 +298,12 @@ class Supply:
         return found
 
     def hosts(self, skill: str, version: str, requires: Labels = ()) -> bool:
-        """Whether a skill for such a lot is hosted here."""
+        """Return whether this peer hosts the skill in a group that has the required labels."""
         return bool(self.fitting(skill, version, requires))
 
 
 class Grant:
-    """Slots of one lot that an issuer may fill, under a lease."""
+    """The slots that this bidder has leased to an issuer in one lot."""
 
     __slots__ = (
         "asked_at",
@@ -324,7 +329,7 @@ class Grant:
         self.seller: str | None = None
         self.given_at = 0
         self.asked_at = 0
-        """When its issuer was asked last for what idles."""
+        """When the issuer was last asked to return idle slots."""
         self.priority = 0
         """The priority of the tasks that its issuer puts into the slots."""
         self.recalled = self.recalled_at = 0
@@ -333,7 +338,10 @@ class Grant:
 
 
 class Grants:
-    """Every grant of this bidder, by lot. A grant's skill counts it; events say what is left."""
+    """All grants of this bidder by lot, with their leases.
+
+    Each change updates the hosted skill's count of granted slots, and emits `SlotsGranted`.
+    """
 
     def __init__(self, outbox: Outbox) -> None:
         self._outbox = outbox
@@ -350,12 +358,12 @@ class Grants:
         return lot in self._grants
 
     def of(self, lot: str, issuer: bytes) -> Grant | None:
-        """The grant of a lot, if it is this issuer's."""
+        """Return the grant of a lot if it belongs to `issuer`, and otherwise None."""
         grant = self._grants.get(lot)
         return grant if grant is not None and grant.issuer == issuer else None
 
     def has_room(self) -> bool:
-        """Whether another lot can be served."""
+        """Return whether the number of grants is below its limit."""
         return len(self._grants) < GRANTS_LIMIT
 
     def give(
@@ -370,7 +378,7 @@ class Grants:
         band: int = 0,
         seller: str | None = None,
     ) -> None:
-        """Grants slots, beside those of the same lot that are granted already."""
+        """Grant an issuer slots of a lot, adding to any earlier ones, and restart the lease."""
         grant = self._grants.get(lot)
         if grant is None:
             grant = self._grants[lot] = Grant(lot, (issuer, requires, band), hosted, lease_ns)
@@ -380,14 +388,14 @@ class Grants:
         grant.seller = seller
         hosted.sell(seller, slots)
         self.extend(grant, now)
-        self._tell(grant)
+        self._report(grant)
 
     def extend(self, grant: Grant, now: Now) -> None:
-        """The lease starts again."""
+        """Restart a grant's lease from now."""
         self._leases.put(grant.lot, now.monotonic_ns + grant.lease_ns)
 
     def keep(self, grant: Grant, slots: int) -> int:
-        """Cuts a grant to at most so many slots; how many that took away."""
+        """Reduce a grant to at most `slots` slots, and return how many it has lost."""
         lost = grant.slots - min(grant.slots, slots)
         if not lost:
             return 0
@@ -398,19 +406,19 @@ class Grants:
         if not grant.slots:
             del self._grants[grant.lot]
             self._leases.drop(grant.lot)
-        self._tell(grant)
+        self._report(grant)
         return lost
 
     def expired(self, now: Now) -> Iterator[Grant]:
-        """The grants whose lease has run out."""
+        """Yield the grants whose leases have expired."""
         for lot in self._leases.due(now.monotonic_ns):
             yield self._grants[lot]
 
     def deadline(self) -> Instant | None:
-        """When the next lease runs out."""
+        """Return when the next lease expires, or None if there is no grant."""
         return self._leases.next()
 
-    def _tell(self, grant: Grant) -> None:
+    def _report(self, grant: Grant) -> None:
         hosted = grant.hosted
         self._outbox.emit(
             SlotsGranted(
@@ -425,7 +433,7 @@ class Grants:
         )
 
     def check(self) -> None:
-        """Asserts that every grant has slots and a lease."""
+        """Assert that every grant has slots and a lease."""
         assert len(self._grants) <= GRANTS_LIMIT, "bounded-auction-tables: grants"
         assert len(self._leases) == len(self._grants), "grants-are-leased: leases differ"
         for lot, grant in self._grants.items():

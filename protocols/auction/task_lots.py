@@ -51,7 +51,7 @@ from protocols.signals import Group
 from protocols.versions import ActiveVersion
 
 TRAVEL_NS = SECOND_NS
-"""What each phase allows for its messages, in addition to the time of the quote handlers."""
+"""The time that each phase allows for its messages, in addition to that for the quote handlers."""
 REPEAT_NS = 300 * MILLISECOND_NS
 """The first pause before a silent peer gets the invitation or the book again. It doubles."""
 REPEATED_BYTES = 16 * 1024
@@ -63,7 +63,7 @@ REVEALED_LIMIT = 256
 
 
 class TaskLot(SealedBids[tuple[Quote, ...]]):
-    """One lot for a task, until its quotes are revealed."""
+    """The issuer's state of a lot for one task, until its quotes are revealed."""
 
     def __init__(self, name: str, wanted: QuotesWanted) -> None:
         super().__init__()
@@ -73,7 +73,7 @@ class TaskLot(SealedBids[tuple[Quote, ...]]):
         self.ends_at = self.pause_ns = 0
 
     def answer_of(self, peer: bytes) -> tuple[Quote, ...] | str:
-        """Return a peer's quotes, or why there are none."""
+        """Return a peer's revealed quotes, or a sentence that says why there are none."""
         if peer in self.declines:
             return self.declines[peer] or "it declined"
         if peer in self.commitments:
@@ -82,7 +82,10 @@ class TaskLot(SealedBids[tuple[Quote, ...]]):
 
 
 class TaskIssuer:
-    """The lots that this peer has opened for its tasks. The leader limits their number."""
+    """Runs the lots in which this peer collects quotes for tasks.
+
+    The leader limits their number.
+    """
 
     def __init__(self, me: bytes, boot: int, outbox: Outbox) -> None:
         self._me = me
@@ -92,7 +95,7 @@ class TaskIssuer:
         self.timers: Timers[str] = Timers()
 
     def open(self, wanted: QuotesWanted, now: Now) -> None:
-        """Invite the peers that the leader has chosen."""
+        """Open a lot for one task, and invite the peers that the task's leader has chosen."""
         name = messages.lot_id(self._me, self._boot, wanted.number) + messages.TASK_LOT
         sending_ns = BYTE_NS * sum([len(request.inputs) for _, request in wanted.requests])
         window_ms = min(wanted.timeout_ms + sending_ns // MILLISECOND_NS, QUOTE_TIMEOUT_LIMIT_MS)
@@ -100,7 +103,7 @@ class TaskIssuer:
         self._begin_phase(lot, window_ms * MILLISECOND_NS, now.monotonic_ns)
 
     def receive(self, link: bytes, message: messages.ToTaskIssuer, now: Now) -> None:
-        """Handle a bidder's message, unless its lot has ended."""
+        """Record a bidder's commitment, decline or reveal, and advance its lot if that is open."""
         if (lot := self.lots.get(message.lot)) is None:
             return
         if isinstance(message, messages.RevealQuotes):
@@ -129,7 +132,7 @@ class TaskIssuer:
             self._advance(lot, now.monotonic_ns)
 
     def wake(self, now: Now) -> None:
-        """Repeat what has not been answered, and end the phases whose time is up."""
+        """Resend unanswered invitations and books, and end the phases whose time is up."""
         mono = now.monotonic_ns
         for name in self.timers.due(mono):
             lot = self.lots[name]
@@ -143,6 +146,7 @@ class TaskIssuer:
         self._ask(lot, now)
 
     def _ask(self, lot: TaskLot, now: Instant) -> None:
+        """Send the invitation or the book to each peer that has yet to answer, and set a retry."""
         is_first = lot.pause_ns == REPEAT_NS
         for peer, request in lot.wanted.requests:
             if lot.awaits_reveal(peer):
@@ -156,6 +160,7 @@ class TaskIssuer:
         lot.pause_ns *= 2
 
     def _advance(self, lot: TaskLot, now: Instant, is_over: bool = False) -> None:
+        """Close the book, or report the quotes, once all have answered or the phase `is_over`."""
         if lot.phase is COMMITTING and (is_over or lot.all_answered()):
             lot.close_book()
             self._begin_phase(lot, TRAVEL_NS // 2, now)  # A round trip may take all of that.
@@ -173,7 +178,7 @@ class TaskIssuer:
 
 @dataclass(slots=True)
 class _Sealed:
-    """This peer's part in one lot. It has no `reveal` while the agents are being asked."""
+    """This bidder's quotes in one lot. `reveal` is None until its agents have answered."""
 
     issuer: bytes
     skill: tuple[str, str]
@@ -203,7 +208,7 @@ class TaskBidder:
         self.timers: Timers[str] = Timers()
 
     def on_invite(self, link: bytes, message: messages.InviteQuotes, now: Now) -> None:
-        """Have the agents asked, or repeat the commitment."""
+        """Ask this peer's agents for quotes. For a repeated invitation, resend the commitment."""
         lot, request, count = message.lot, message.request, self._by_issuer.get(link, 0)
         if messages.lot_boot(lot.removesuffix(messages.TASK_LOT), link) is None:
             return
@@ -220,7 +225,10 @@ class TaskBidder:
             self._outbox.emit(QuotesAsked(lot, link, request))
 
     def seal(self, made: QuotesMade) -> None:
-        """Commit to the agents' answers. An abstention is sealed like a bid."""
+        """Send the issuer a commitment to the agents' quotes.
+
+        An abstention is sealed like a bid.
+        """
         sealed = self.sealed.get(made.lot)
         if sealed is None or sealed.commitment:
             return
@@ -236,7 +244,10 @@ class TaskBidder:
         self._outbox.send(sealed.issuer, messages.Commit(made.lot, sealed.commitment))
 
     def _priced(self, sealed: _Sealed, group: Group, quote: Quote) -> Quote:
-        """Give a group without a quote handler its dearest price, as any worker may get the job."""
+        """Fill in the quote of a group that has no quote handler with its workers' worst price.
+
+        Any of those workers may get the task.
+        """
         hosted = None if quote.agent else self._supply.exact(*sealed.skill, group)
         if hosted is None:
             return quote
@@ -252,7 +263,7 @@ class TaskBidder:
         )
 
     def on_book(self, link: bytes, message: messages.Book) -> None:
-        """Reveal the quotes, if the book has their commitment."""
+        """Reveal this bidder's quotes to the issuer, if the book has their commitment."""
         sealed = self.sealed.get(message.lot) or self._revealed.get(message.lot)
         if sealed is None or sealed.issuer != link or sealed.reveal is None:
             return
@@ -268,7 +279,7 @@ class TaskBidder:
         self._revealed = {lot: it for lot, it in self._revealed.items() if it.issuer != issuer}
 
     def wake(self, now: Now) -> None:
-        """Forget the lots whose books have not come."""
+        """Drop the sealed quotes of the lots whose books have not arrived in time."""
         for lot in self.timers.due(now.monotonic_ns):
             self._drop(lot)
 

@@ -1,4 +1,4 @@
-"""What is due when: one instant per key, the least first."""
+"""A priority queue of deadlines, with at most one deadline for each key."""
 
 import heapq
 from collections.abc import Iterator
@@ -12,10 +12,10 @@ SLACK = 64
 
 
 class Timers(Generic[K]):
-    """Deadlines by key. Keys due at the same instant come in the order they were set.
+    """Deadlines by key. Keys that are due at the same instant fire in the order they were set.
 
-    Entries that were moved or cleared stay in the heap until they surface, or
-    until they are the greater part of it.
+    An entry that was moved or dropped stays in the heap until it reaches the top, or until such
+    entries are the greater part of the heap.
     """
 
     def __init__(self) -> None:
@@ -30,7 +30,7 @@ class Timers(Generic[K]):
         return key in self._instants
 
     def put(self, key: K, instant: Instant) -> None:
-        """Makes `key` due at `instant`, and no longer when it was due before."""
+        """Set the deadline of `key` to `instant`, replacing any earlier setting."""
         self._serial += 1
         self._instants[key] = (instant, self._serial)
         heapq.heappush(self._heap, (instant, self._serial, key))
@@ -39,11 +39,11 @@ class Timers(Generic[K]):
             heapq.heapify(self._heap)
 
     def drop(self, key: K) -> None:
-        """Makes `key` due no more."""
+        """Cancel the deadline of `key`, if it has one."""
         self._instants.pop(key, None)
 
     def next(self) -> Instant | None:
-        """The least instant, or None when nothing is due at all."""
+        """Return the earliest deadline, or None if there is none."""
         heap, instants = self._heap, self._instants
         while heap:
             instant, serial, key = heap[0]
@@ -54,7 +54,7 @@ class Timers(Generic[K]):
         return None
 
     def due(self, now: Instant) -> Iterator[K]:
-        """Takes off and yields what is due by `now`; what is put meanwhile counts too."""
+        """Remove and yield the keys that are due by `now`, including any set while iterating."""
         while (instant := self.next()) is not None and instant <= now:
             key = heapq.heappop(self._heap)[2]
             del self._instants[key]

@@ -1,9 +1,10 @@
 """Gives a bidder's slots to the issuers with the most urgent work.
 
-An issuer states the highest priority in its queue when it invites, and when it renews a lease.
-For one that finds no room, the bidder recalls slots from lower priorities, and keeps free slots
-from them. So that those do not starve, they have a *turn* now and then, which amounts to about one
-part in `AGEING` of the slots' time. Issuers of equal priority are left to `waiting.py`.
+An issuer states the highest priority in its queue when it invites, and when it renews a lease. If
+an issuer finds no free slot, the bidder recalls slots from lower priorities, and withholds free
+slots from them. So that the lower priorities do not starve, they have a *turn* now and then, which
+amounts to about one part in `AGEING` of the slots' time. `waiting.py` shares slots between issuers
+of equal priority.
 
 Bidders believe the priority that an issuer states. Every busy bidder recalls slots for an urgent
 issuer, although the issuer may need only one slot. Once its lot is filled, the issuer sends the
@@ -22,17 +23,20 @@ from protocols.signals import AGEING
 
 
 class Need:
-    """The slots that an issuer lacks, since when it is outranked, and when the need expires."""
+    """One waiting issuer's need for slots: how many, at which priority, and until when.
+
+    `since` is when a higher priority began to outrank the issuer.
+    """
 
     __slots__ = ("lot", "priority", "sellers", "since", "slots", "until")
 
     def __init__(self, since: Instant) -> None:
         self.since = since
         self.lot = ""
-        """The last lot in which it asked."""
+        """The last lot in which the issuer asked for the slots."""
         self.priority = self.slots = self.until = 0
         self.sellers: messages.Sellers | None = None
-        """The only sellers whose slots it takes, if it has a shortlist."""
+        """The only sellers whose slots the issuer takes, if it has a shortlist."""
 
     def room_in(self, hosted: HostedSkill) -> int:
         """Return how many of the free slots the issuer could be offered."""
@@ -46,8 +50,8 @@ class Contest:
     """The issuers that wait for the slots of one hosted skill.
 
     Attributes:
-        needs: By issuer, the longest wait first.
-        turn_of: The issuer whose turn has come, until it is served.
+        needs: Each issuer's need, the longest wait first.
+        turn_of: The low-priority issuer whose turn has come, until it is offered slots.
         spared, turn_at: The issuer that had the last turn, and when that began.
     """
 
@@ -60,17 +64,17 @@ class Contest:
         self.turn_at = 0
 
     def drop(self, issuer: Holder) -> None:
-        """Forget that an issuer waits."""
+        """Remove an issuer's need, and cancel its turn if it has one."""
         self.needs.pop(issuer, None)
         if self.turn_of == issuer:
             self.turn_of = None
 
 
 class Urgency:
-    """The contests at one bidder.
+    """Recalls and withholds a bidder's slots for high priorities, and gives low ones turns.
 
     Attributes:
-        due: When `wake` is wanted.
+        due: When `wake` must next be called.
     """
 
     def __init__(self, grants: Grants, outbox: Outbox) -> None:
@@ -80,6 +84,7 @@ class Urgency:
         self.due = NEVER
 
     def _contest(self, hosted: HostedSkill, now: Instant) -> Contest:
+        """Return the contest for a hosted skill, after dropping the needs that have expired."""
         contest = self._contests.get(hosted) or self._contests.setdefault(hosted, Contest())
         for issuer in [issuer for issuer, need in contest.needs.items() if need.until <= now]:
             contest.drop(issuer)
@@ -93,7 +98,7 @@ class Urgency:
         return grants if sellers is None else [each for each in grants if each.seller in names]
 
     def outranks_any(self, hosted: HostedSkill, priority: int, now: Instant) -> bool:
-        """Return whether a lower priority holds slots or waits for them."""
+        """Return whether an issuer below `priority` holds or waits for slots of this skill."""
         needs = self._contest(hosted, now).needs.values()
         return any(need.priority < priority for need in needs) or any(
             grant.priority < priority for grant in self._grants_of(hosted)
@@ -102,7 +107,7 @@ class Urgency:
     def lacks(
         self, hosted: HostedSkill, issuer: Holder, invite: messages.Invite, slots: int, now: Instant
     ) -> None:
-        """Note that an issuer waits for slots, and recall those that are due to it."""
+        """Record that an issuer lacks `slots` slots, and recall slots for it if it is entitled."""
         contest = self._contest(hosted, now)
         if slots <= 0:
             contest.drop(issuer)
@@ -114,15 +119,15 @@ class Urgency:
             self._give_turn(hosted, contest, issuer, now)
 
     def recall(self, hosted: HostedSkill, now: Instant) -> None:
-        """Recall slots from lower priorities for the highest one that waits."""
+        """Recall slots from lower-priority holders for the waiting issuers of highest priority."""
         contest = self._contest(hosted, now)
         rivals: dict[messages.Sellers | None, dict[Holder, Need]] = {}
         for issuer, need in contest.needs.items():
             rivals.setdefault(need.sellers, {})[issuer] = need
         for needs in rivals.values():
-            self._recall_for(hosted, contest, needs, now)
+            self._recall_for_highest(hosted, contest, needs, now)
 
-    def _recall_for(
+    def _recall_for_highest(
         self, hosted: HostedSkill, contest: Contest, needs: dict[Holder, Need], now: Instant
     ) -> None:
         top = max(needs.values(), key=lambda need: need.priority)
@@ -156,7 +161,8 @@ class Urgency:
         period_ns = AGEING * max(TENURE_NS, hosted.mean_us * MICROSECOND_NS) * size // hosted.slots
         if lacking <= 0 or now - max(need.since, contest.turn_at) < period_ns:
             return
-        # Of those that hold nothing here, the one that has waited longest comes first.
+        # Of the outranked issuers that hold no slot here, the one that has waited longest comes
+        # first.
         holders = {grant.holder for grant in self._grants_of(hosted)} - {issuer}
         outranked = (who for who, each in contest.needs.items() if each.priority < top)
         if issuer == next((who for who in outranked if who not in holders), None):
@@ -167,7 +173,11 @@ class Urgency:
     def _recall_from(
         self, grants: list[Grant], count: int, priority: int, now: Instant, is_turn: bool = False
     ) -> None:
-        """Have this many slots recalled in all. If they do not come soon, others are recalled."""
+        """Send recalls until `count` slots of these grants are recalled, counting earlier recalls.
+
+        A recall that is not honoured within `TENURE_NS` stops counting, so other slots are
+        recalled.
+        """
         for grant in grants:
             if now >= grant.recalled_at + TENURE_NS:
                 grant.recalled = 0
@@ -185,7 +195,7 @@ class Urgency:
                 self._outbox.send(grant.issuer, recall)
 
     def kept_from(self, hosted: HostedSkill, issuer: Holder, priority: int, now: Instant) -> int:
-        """Return how many free slots are kept for higher priorities, or for somebody's turn."""
+        """Return how many free slots are withheld from `issuer` for higher priorities or turns."""
         contest = self._contest(hosted, now)
         kept, size = 0, _turn_slots(hosted)
         for who, need in contest.needs.items():
@@ -199,11 +209,11 @@ class Urgency:
         return min(kept, max(0, hosted.free - size)) if issuer == contest.turn_of else kept
 
     def has_turn(self, hosted: HostedSkill, issuer: Holder, now: Instant) -> bool:
-        """Return whether an issuer comes before all others now."""
+        """Return whether it is this low-priority issuer's turn, which puts it before all others."""
         return self._contest(hosted, now).turn_of == issuer
 
     def told(self, hosted: HostedSkill, issuer: Holder, now: Instant) -> None:
-        """Note that an issuer has been told of room. It has a moment to come for it."""
+        """Let an issuer's need expire within `CLAIM_NS`, because it was just sent a `Vacancy`."""
         needs = self._contest(hosted, now).needs
         if (need := needs.get(issuer)) is not None:
             need.until = min(need.until, now + CLAIM_NS)
@@ -211,31 +221,31 @@ class Urgency:
                 self.due = min(self.due, need.until)
 
     def served(self, hosted: HostedSkill, issuer: Holder, now: Instant) -> None:
-        """Note that an issuer has been offered slots."""
+        """Remove the need of an issuer that was offered slots, and start its turn if it is due."""
         contest = self._contest(hosted, now)
         if contest.turn_of == issuer:
             contest.spared, contest.turn_at = issuer, now
         contest.drop(issuer)
 
     def filled(self, peer: bytes, lot: str) -> None:
-        """Forget the need behind a lot that other bidders have filled."""
+        """Remove the need that `peer` stated in `lot`, as other bidders have filled the lot."""
         for contest in self._contests.values():
             for issuer, need in tuple(contest.needs.items()):
                 if need.lot == lot and issuer[0] == peer:
                     contest.drop(issuer)
 
     def forget(self, peer: bytes) -> None:
-        """Forget the needs of a peer that is gone."""
+        """Remove all needs of a peer that is down or has restarted."""
         for contest in self._contests.values():
             for issuer in [issuer for issuer in contest.needs if issuer[0] == peer]:
                 contest.drop(issuer)
 
     def withdrawn(self, hosted: HostedSkill) -> None:
-        """Forget a skill that is no longer hosted."""
+        """Drop the contest for a skill that this peer no longer hosts."""
         self._contests.pop(hosted, None)
 
     def wake(self, now: Instant) -> None:
-        """End the turns and the needs whose time is over."""
+        """Expire the needs and turns whose time is over, and recall slots again where needed."""
         if self.due <= now:
             self.due = NEVER
             for hosted in self._contests:

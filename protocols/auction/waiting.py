@@ -1,9 +1,9 @@
-"""Issuers that a bidder turned away: who hears of room, and what others give back for them.
+"""Notifies the issuers that a busy bidder has declined of vacancies, and recalls slots for them.
 
-An issuer that was turned away as busy for `TENURE_NS`, and still asks, makes the bidder
-ask whoever holds most here to give some back (`Recall`). What falls free then is kept
-for the one that waited, for a moment. Slots in which nothing runs go back at once.
-This shares slots between issuers of equal priority; `urgency.py` decides between the others.
+If an issuer has been declined as busy for `TENURE_NS` and still asks, the bidder sends a `Recall`
+to the issuer that holds most of its slots. The slots that become free are kept for the waiting
+issuer for a moment. Idle slots are recalled at once. This shares slots between issuers of equal
+priority; `urgency.py` decides between different priorities.
 
 The bidder recalls half of the difference between the two issuers, and gets those slots back as
 their tasks end. An issuer gives up its last slot only to one that has none.
@@ -33,7 +33,10 @@ Ask = tuple[Holder, str, str]
 
 
 class Claim:
-    """Slots of a skill that were called back for an issuer, which comes first until then."""
+    """A waiting issuer's first claim on the slots that were recalled for it, until `until`.
+
+    `asked` is the holder from which they were recalled.
+    """
 
     __slots__ = ("again_at", "asked", "held", "issuer", "priority", "slots", "until")
 
@@ -49,35 +52,41 @@ class Claim:
         self.again_at = now + TENURE_NS
 
     def delays(self, invite: messages.Invite, now: Instant) -> bool:
-        """Return whether another recall must wait. An issuer without any slot comes first."""
+        """Return whether this claim is so recent that another recall for the skill must wait.
+
+        An issuer that has tasks and no slot need not wait for the claim of one that holds slots.
+        """
         return now < self.again_at and not (self.held and invite.urgent and not invite.held)
 
 
 class Waiting:
-    """Issuers that were told `busy`, and what was called back for them; one claim a skill."""
+    """The issuers that this bidder has declined as busy, and the slots recalled for them.
+
+    Each hosted skill has at most one `Claim`.
+    """
 
     def __init__(self, supply: Supply, grants: Grants, outbox: Outbox) -> None:
         self._supply = supply
         self._grants = grants
         self._outbox = outbox
         self.urgency = Urgency(grants, outbox)
-        self._untold: dict[Ask, int] = {}
-        """Those that have not heard of room yet, with their priorities."""
+        self._unnotified: dict[Ask, int] = {}
+        """The waiting issuers that have not been sent a `Vacancy` yet, with their priorities."""
         self._spans: dict[Ask, tuple[Instant, Instant]] = {}
-        """When each was turned away first, and last, since it was served."""
+        """When each issuer was first and last declined, since it was last offered slots."""
         self._sellers: dict[Ask, messages.Sellers] = {}
-        """The only sellers that each one waits for, if it has a shortlist."""
+        """The only sellers that each issuer waits for, if it has a shortlist."""
         self._claims: dict[HostedSkill, Claim] = {}
-        self._look_at = NEVER
-        """When to look again for slots that idle."""
+        self._idle_check_at = NEVER
+        """When to check for idle slots again."""
 
     def waited(self, ask: Ask, now: Instant) -> int:
-        """Nanoseconds since the issuer was turned away first, as long as it goes on asking."""
+        """Return how many nanoseconds an issuer has waited, or 0 if it has stopped asking."""
         first, last = self._spans.get(ask, (now, now))
         return now - first if now - last <= WAITED_NS else 0
 
     def kept_from(self, hosted: HostedSkill, issuer: Holder, priority: int, now: Instant) -> int:
-        """How many slots are kept for somebody else."""
+        """Return how many free slots are withheld from `issuer` for other waiting issuers."""
         claim = self._claims.get(hosted)
         kept = self.urgency.kept_from(hosted, issuer, priority, now)
         if claim is None or claim.issuer == issuer or now >= claim.until:
@@ -88,7 +97,7 @@ class Waiting:
     def turned_away(
         self, groups: list[HostedSkill], ask: Ask, invite: messages.Invite, now: Instant
     ) -> None:
-        """An issuer finds no room: it waits, and others may have to give some back."""
+        """Record that an issuer was declined as busy, and recall slots for it if it is due any."""
         self._add(ask, invite, now)
         urgent = min(invite.urgent, invite.units)
         for hosted in groups:
@@ -105,7 +114,7 @@ class Waiting:
     def _is_shut_out(
         self, groups: list[HostedSkill], invite: messages.Invite, now: Instant
     ) -> bool:
-        """Return whether an issuer has tasks and no slot, while others have long had theirs."""
+        """Return whether an issuer has tasks but no slot, while a grant here is `TENURE_NS` old."""
         if invite.held or not invite.urgent:
             return False
         return any(
@@ -120,7 +129,7 @@ class Waiting:
         offered: int,
         now: Instant,
     ) -> None:
-        """Note that an issuer is to hear of room beyond what has been offered to it."""
+        """Keep an issuer waiting for a `Vacancy`, as it was offered fewer slots than it wants."""
         self._add(ask, invite, now)
         self._recall_shortlisted(groups, ask[0], invite, invite.units - offered)
 
@@ -129,12 +138,12 @@ class Waiting:
     ) -> None:
         """Recall idle slots at once for an issuer that would otherwise buy worse ones."""
         if invite.sellers is not None:
-            others = [it for it in self._wanted(groups, invite) if it.holder != issuer]
+            others = [it for it in self._usable_grants(groups, invite) if it.holder != issuer]
             for grant in others[-IDLE_RECALLS_LIMIT:]:
                 recall = messages.Recall(grant.lot, min(grant.slots, lacking), 0, if_idle=True)
                 self._outbox.send(grant.issuer, recall)
 
-    def _wanted(self, groups: list[HostedSkill], invite: messages.Invite) -> list[Grant]:
+    def _usable_grants(self, groups: list[HostedSkill], invite: messages.Invite) -> list[Grant]:
         """Return the grants whose slots an issuer would take."""
         grants = [grant for grant in self._grants if grant.hosted in groups]
         if invite.sellers is None:
@@ -143,11 +152,11 @@ class Waiting:
         return [grant for grant in grants if grant.seller is None or grant.seller in names]
 
     def _add(self, ask: Ask, invite: messages.Invite, now: Instant) -> None:
-        """Remembers who was turned away; the longest wait is forgotten when there are too many."""
+        """Add an issuer to the waiting list, and evict the longest wait if the list is full."""
         first = now - self.waited(ask, now)
         if ask not in self._spans and len(self._spans) >= WAITING_LIMIT:
             self._forget_ask(next(iter(self._spans)))
-        self._untold[ask] = invite.priority
+        self._unnotified[ask] = invite.priority
         self._sellers.pop(ask, None)
         if invite.sellers is not None:
             self._sellers[ask] = invite.sellers
@@ -156,15 +165,19 @@ class Waiting:
     def _recall(
         self, groups: list[HostedSkill], issuer: Holder, invite: messages.Invite, now: Instant
     ) -> None:
-        """Have whoever holds most in these groups give some back."""
+        """Recall slots for `issuer` from the holder of equal priority that has most of them.
+
+        The recall is for half of the difference between the two.
+        """
         if any(self._claims[each].delays(invite, now) for each in groups if each in self._claims):
             return
         held = {issuer: 0}
-        grants = self._wanted(groups, invite)
+        grants = self._usable_grants(groups, invite)
         grants = [g for g in grants if g.priority == invite.priority or g.holder == issuer]
         for grant in grants:
             held[grant.holder] = held.get(grant.holder, 0) + grant.slots
-        # Among equals another one is asked each time, because the last may have none to spare.
+        # Among equal holders, a different one is asked each time, because the last may have had
+        # none to spare.
         asked = {self._claims[each].asked for each in groups if each in self._claims}
         most = max(held, key=lambda holder: (held[holder], holder == issuer, holder not in asked))
         surplus = held[most] - held[issuer]
@@ -181,12 +194,13 @@ class Waiting:
                 self._outbox.send(grant.issuer, recall)
 
     def recall_idle(self, hosted: HostedSkill, now: Instant) -> None:
-        """Whoever holds slots that nothing runs in gives them back at once, where others wait.
+        """Ask the holders of a skill's slots to return idle ones, if other issuers are waiting.
 
-        Slots that were granted just now are about to be used. Only the holder knows which
-        are idle; that little is to do here is a hint, and may be old.
+        Slots that were only just granted are not recalled, because they are about to be used. Only
+        the holder knows which slots are idle. The bidder's empty queue is a hint, and may be
+        outdated.
         """
-        if not self._untold or hosted.queued or not hosted.granted:
+        if not self._unnotified or hosted.queued or not hosted.granted:
             return
         for grant in self._grants:
             if grant.hosted is not hosted or not self._others_wait(hosted, grant.holder):
@@ -195,25 +209,25 @@ class Waiting:
             if grant.asked_at:
                 due = max(due, grant.asked_at + IDLE_AGAIN_NS)
             if now < due:
-                self._look_at = min(self._look_at, due)
+                self._idle_check_at = min(self._idle_check_at, due)
             else:
                 grant.asked_at = now
-                self._look_at = min(self._look_at, now + IDLE_AGAIN_NS)
+                self._idle_check_at = min(self._idle_check_at, now + IDLE_AGAIN_NS)
                 recall = messages.Recall(grant.lot, grant.slots, 0, if_idle=True)
                 self._outbox.send(grant.issuer, recall)
 
     def _others_wait(self, hosted: HostedSkill, issuer: Holder) -> bool:
-        """Whether somebody else than this issuer waits for room at a skill."""
+        """Return whether an issuer other than `issuer` waits for slots of this hosted skill."""
         return any(
             ask[0] != issuer
             and ask[1] == hosted.skill
             and ask[2] in ("", hosted.version)
             and set(ask[0][1]).issubset(self._supply.labels_of(hosted))
-            for ask in self._untold
+            for ask in self._unnotified
         )
 
     def served(self, hosted: HostedSkill, ask: Ask) -> None:
-        """The issuer has asked again, and is offered something: nothing is kept for it now."""
+        """Take an issuer that is being offered slots off the waiting list, and end its claim."""
         self._forget_ask(ask)
         claim = self._claims.get(hosted)
         if claim is not None and claim.issuer == ask[0]:
@@ -222,7 +236,7 @@ class Waiting:
     def offered(
         self, groups: list[HostedSkill], ask: Ask, invite: messages.Invite, slots: int, now: Instant
     ) -> None:
-        """Let an issuer that was offered slots wait for more, if lower priorities compete."""
+        """Keep an issuer waiting for the urgent slots not offered, if lower priorities compete."""
         lacking = min(invite.urgent, invite.units) - slots
         for hosted in groups:
             self.urgency.served(hosted, ask[0], now)
@@ -231,25 +245,25 @@ class Waiting:
                 self.urgency.lacks(hosted, ask[0], invite, lacking, now)
 
     def _forget_ask(self, ask: Ask) -> None:
-        self._untold.pop(ask, None)
+        self._unnotified.pop(ask, None)
         self._spans.pop(ask, None)
         self._sellers.pop(ask, None)
 
     def forget(self, issuer: bytes) -> None:
-        """The issuer is gone."""
+        """Remove a peer that is down or has restarted from the waiting list."""
         self.urgency.forget(issuer)
         for ask in [ask for ask in self._spans if ask[0][0] == issuer]:
             self._forget_ask(ask)
 
     def withdrawn(self, hosted: HostedSkill) -> None:
-        """The skill is not hosted any more."""
+        """Drop the claim and the contest for a skill that this peer no longer hosts."""
         self._claims.pop(hosted, None)
         self.urgency.withdrawn(hosted)
 
     def tell(self, now: Instant) -> None:
-        """Tells those who waited longest that there is room, where there is."""
+        """Send a `Vacancy` to the longest-waiting issuers for which there is now a free slot."""
         told = []
-        for ask, priority in self._untold.items():
+        for ask, priority in self._unnotified.items():
             issuer, skill, version = ask
             groups = self._supply.fitting(skill, version, issuer[1])
             free = [group for group in groups if group.free]
@@ -260,7 +274,7 @@ class Waiting:
             )
             if hosted is not None:
                 told.append(ask)
-                self._told(hosted, issuer, now)
+                self._shorten_claim(hosted, issuer, now)
                 for group in groups:
                     self.urgency.told(group, issuer, now)
                 vacancy = messages.Vacancy(skill, version, hosted.free)
@@ -268,33 +282,33 @@ class Waiting:
                 if len(told) == VACANCIES_PER_STEP:
                     break
         for ask in told:
-            del self._untold[ask]
+            del self._unnotified[ask]
 
-    def _told(self, hosted: HostedSkill, issuer: Holder, now: Instant) -> None:
-        """The one that waits hears of room: it has a moment to come for it."""
+    def _shorten_claim(self, hosted: HostedSkill, issuer: Holder, now: Instant) -> None:
+        """Let an issuer's claim expire within `CLAIM_NS`, because it is being sent a `Vacancy`."""
         claim = self._claims.get(hosted)
         if claim is not None and claim.issuer == issuer:
             claim.until = min(claim.until, now + CLAIM_NS)
 
     def deadline(self) -> Instant | None:
-        """When slots are kept for somebody no longer, or may idle: others are to have them."""
+        """Return when a claim, a need or a turn next expires, or idle slots are next checked."""
         dues = [each.until for each in self._claims.values() if each.until] if self._claims else ()
-        least = min(self._look_at, self.urgency.due, *dues)
+        least = min(self._idle_check_at, self.urgency.due, *dues)
         return least if least < NEVER else None
 
     def wake(self, now: Instant) -> None:
-        """Whoever has not come by now has lost its claim."""
+        """Expire the claims that were not taken up, announce vacancies, and recall idle slots."""
         for claim in self._claims.values():
             if claim.until <= now:
                 claim.until = 0
         self.urgency.wake(now)
         self.tell(now)
-        if self._look_at <= now:
-            self._look_at = NEVER
+        if self._idle_check_at <= now:
+            self._idle_check_at = NEVER
             for hosted in self._supply:
                 self.recall_idle(hosted, now)
 
     def check(self) -> None:
-        """Asserts the limit."""
+        """Assert that the waiting list is bounded."""
         assert len(self._spans) <= WAITING_LIMIT, "bounded-auction-tables: waiting"
-        assert self._untold.keys() <= self._spans.keys(), "bounded-auction-tables: told nobody"
+        assert self._unnotified.keys() <= self._spans.keys(), "bounded-auction-tables: told nobody"

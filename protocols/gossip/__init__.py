@@ -1,6 +1,7 @@
 """Membership and failure detection by gossip: SWIM, with Lifeguard's extensions.
 
 `docs/design/membership.md#gossip` gives the design. Read the files in this order:
+
 - `messages.py` and `members.py`: what peers send, and the roster of members with their states.
 - `failure_detector.py`: probes, accusations, suspicion timers and the rule that declares a death.
 - `own_record.py`: this peer's signed record, its incarnations and its refutations.

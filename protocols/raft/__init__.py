@@ -1,6 +1,7 @@
 """Raft for one replica of one group, free of I/O.
 
 Read the files in this order:
+
 - `storage.py`, `messages.py` and `events.py`: what a replica stores, sends and reports.
 - `configuration.py` and `quorum.py`: the members, joint consensus and majorities.
 - `replica.py`: the state machine, with elections, replication, membership changes and reads.
