@@ -69,6 +69,7 @@ INTRODUCED: dict[str, int] = {
     "protocols.signals.QuoteTerms": 9,
     "protocols.signals.SkillAdvert:quote": 9,
     "protocols.tasks.bounds.Account:quoted": 9,
+    "protocols.tasks.messages.Outcome:accepts_gaps": 13,
     "sources of answers": 12,
     "voting.request-3": 12,
     "protocols.quotes.QuoteRequest:is_kept": 12,

@@ -113,7 +113,7 @@ class Count(msgspec.Struct, frozen=True, kw_only=True):
     """The votes for one answer in a `Tally`.
 
     Attributes:
-        answer: The answer, as its first voter spelled it.
+        answer: The answer, as most of its voters spelled it.
         votes: The number of members that gave it.
         weight: The sum of their weights, which is `votes` if the vote is not weighted.
         by: The names of those members.

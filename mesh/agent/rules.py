@@ -10,6 +10,8 @@ from typing import Generic, TypeVar
 
 import msgspec
 
+from mesh.agent.context.counting import SPELLING_SINCE, keys_among
+from mesh.agent.current import current_context
 from mesh.definitions import equal_answers
 from mesh.local.ipc import value_encoding
 
@@ -67,7 +69,10 @@ def same_answer(one: object, other: object) -> bool:
     Raises:
         TypeError: A value could not be the result of a skill.
     """
-    first, second = map(equal_answers.answer_key, map(value_encoding.made_plain, (one, other)))
+    ctx = current_context()
+    plain = [value_encoding.made_plain(each) for each in (one, other)]
+    is_earlier = ctx is not None and ctx._counting_rules < SPELLING_SINCE  # noqa: SLF001
+    first, second = map(equal_answers.answer_key, plain) if is_earlier else keys_among(plain)
     return first == second
 
 

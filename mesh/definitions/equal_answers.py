@@ -24,7 +24,7 @@ Invariants:
 import re
 import string
 import unicodedata
-from collections.abc import Hashable, Mapping
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 
 STOPS = ".。।۔።"
 """Full stops, in the forms that are left here."""
@@ -45,6 +45,12 @@ one matches too, or a long list of numbers would take quadratic time."""
 _NO_STOP_BEHIND = f"{STOPS}…/\\"
 _CAPITALISED = re.compile(r"(?<![^\W\d_])(?!M[a-z]\b|[A-Z]b\b)[A-Z][a-z]{1,2}\b")
 """A short word whose first capital tells no units apart, as in 3 May and 5 Kg, but not Mg or Gb."""
+_KNOWN_UNITS = frozenset(
+    prefix + unit
+    for prefix in ("", *"pnμmckMGTP")
+    for unit in (*"mgsthAVWJNFHSTMGLΩbB", "Hz", "Pa", "Wh", "eV", "Sv")
+) - {"b", "B"}
+"""The units whose case a tally respects. A bare b or B after a number is seldom one."""
 
 
 def answer_key(answer: object) -> Hashable:
@@ -55,21 +61,49 @@ def answer_key(answer: object) -> Hashable:
     Straße and 3 May is 3 may. A value that a ballot refuses, such as a long draft, has a key too.
     """
     if not isinstance(answer, str):
-        return _form(answer)
+        return _form(answer, same_text)
     words = _CAPITALISED.sub(lambda word: word[0].lower(), " ".join(same_text(answer).split()))
     if not words.isascii():
         words = unicodedata.normalize("NFC", "".join(map(_folded_in_full, words)))
     return words
 
 
-def _form(value: object) -> Hashable:
+def caseless_key(answer: object) -> Hashable:
+    """Return a key like `answer_key`, which also ignores the case of the letters after a number."""
+    if isinstance(answer, str):
+        return "".join(map(_small, str(answer_key(answer))))
+    return _form(answer, lambda text: "".join(map(_small, same_text(text))))
+
+
+def have_different_units(answers: Iterable[object]) -> bool:
+    """Return whether answers with one `caseless_key` name different units, as 5 mW and 5 MW do."""
+    units: dict[int, str] = {}
+    for answer in answers:
+        numbers = (number for text in _texts(answer) for number in _UNIT.finditer(_plain(text)))
+        for place, number in enumerate(numbers):
+            if number[2] in _KNOWN_UNITS and units.setdefault(place, number[2]) != number[2]:
+                return True
+    return False
+
+
+def _texts(value: object) -> Iterator[str]:
     if isinstance(value, str):
-        return same_text(value)
+        yield value
+    elif isinstance(value, Mapping):
+        yield from _texts([value[key] for key in sorted(value, key=str)])
+    elif isinstance(value, list | tuple):
+        for part in value:
+            yield from _texts(part)
+
+
+def _form(value: object, form_of_text: Callable[[str], str]) -> Hashable:
+    if isinstance(value, str):
+        return form_of_text(value)
     if isinstance(value, Mapping):
         # Keys name fields and are never folded.
-        return frozenset((str(key), _form(part)) for key, part in value.items())
+        return frozenset((str(key), _form(part, form_of_text)) for key, part in value.items())
     if isinstance(value, list | tuple):
-        return "list", *map(_form, value)
+        return "list", *[_form(part, form_of_text) for part in value]
     if isinstance(value, int | float) and not isinstance(value, bool) and value == value:
         return value
     return "other", repr(value)
@@ -97,14 +131,18 @@ def is_blank(answer: object) -> bool:
 
 def same_text(text: str) -> str:
     """Return the one form of all texts that are the same."""
-    plain = unicodedata.normalize("NFC", text)
-    if not plain.isascii():
-        plain = "".join(map(_usual_width, plain)).translate(_SIGNS)
-    lines = [_spaced(line) for line in plain.splitlines()]
-    plain = _without_case("\n".join(lines).strip())
+    plain = _without_case(_plain(text))
     if len(plain) > 1 and plain[-1] in STOPS and not _is_no_end(plain[-2]):
         plain = plain[:-1]
     return unicodedata.normalize("NFC", plain)
+
+
+def _plain(text: str) -> str:
+    """Return a text with the usual characters and blanks."""
+    plain = unicodedata.normalize("NFC", text)
+    if not plain.isascii():
+        plain = "".join(map(_usual_width, plain)).translate(_SIGNS)
+    return "\n".join([_spaced(line) for line in plain.splitlines()]).strip()
 
 
 def _says_something(text: str) -> bool:

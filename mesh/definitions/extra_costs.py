@@ -49,6 +49,7 @@ class Extras(NamedTuple):
         spent: The tokens and dollars that are billed, and that no limit counts.
         unpriced: What is missing from the bill's dollars, because its price is not known.
         repeated: For one attempt, the part of `spent` that its handler has also reported itself.
+            A report may state more, which is then all that the handler has reported.
     """
 
     spent: _Amounts = _NOTHING

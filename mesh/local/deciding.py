@@ -1,7 +1,7 @@
 """The arguments and the result of `Client.decide`, in which peers vote on a skill's result."""
 
 import os
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cached_property
 from pathlib import Path
 from typing import Any, TypedDict
@@ -23,6 +23,8 @@ QUEUE_S = 24 * 3600.0
 """How long a vote without a deadline may wait for its turn."""
 LACKS_PROVIDER, LACKS_ANSWERS = "provider", "answers"
 """The values of ``lacks`` in a peer's answer, if the silent voters could have certified it."""
+NOTES = "notes"
+"""The key of a peer's answer for what its own voter was warned of, which casts no doubt on it."""
 PRINCIPAL_PREFIX, UNKNOWN_PARTIES = "principal:", "unknown parties"
 """How a decision names the sources that are no peers."""
 _ADDED = {
@@ -215,6 +217,13 @@ class Decision(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 def decision_of(answer: Any) -> Decision:
     """Return the decision in a peer's answer."""
     return msgspec.convert(answer, Decision)
+
+
+def read_decision(answer: Any, warn: Callable[[str], None] = changed_meanings.warn) -> Decision:
+    """Return the decision in a peer's answer, and pass on the warnings that came with it."""
+    for text in answer.get(NOTES, ()):
+        warn(text)
+    return decision_of(answer)
 
 
 def warn_of_uncounted(decision: Decision) -> None:

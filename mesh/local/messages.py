@@ -568,6 +568,8 @@ class JobEnd(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """The handler has read its principal, so its result may be for that principal alone."""
     extras: Extras | None = None
     """Its costs that no limit counts, and what it has used without a price."""
+    accepts_gaps: bool = False
+    """The handler has made up for what is missing from the results of its calls."""
 
 
 class Ended(LocalMessage, frozen=True, tag="ended"):

@@ -53,6 +53,8 @@ class SubmitTasks(msgspec.Struct, frozen=True):
     """The only actors that it may call, if its caller has a token."""
     voting_ms: int = 0
     """If the task is this peer's answer in a ballot, the time that its voter has."""
+    is_independent: bool = False
+    """That ballot counts equal answers only once if they share a source."""
 
 
 class CancelTasks(msgspec.Struct, frozen=True):

@@ -318,6 +318,9 @@ class Rejected(Message, frozen=True, array_like=True, tag="tasks.rejected"):
         return self.reason in (SUSPECT, LEASE_OVER, TOO_LATE, RETURNED, BEHIND, REPLACED)
 
 
+ACCEPTS_GAPS = "protocols.tasks.messages.Outcome:accepts_gaps"
+
+
 class Outcome(msgspec.Struct, frozen=True, array_like=True):
     """How one attempt ended.
 
@@ -369,6 +372,8 @@ class Outcome(msgspec.Struct, frozen=True, array_like=True):
     parts: WrittenParts = ()
     """In a posted chain, what it has written of the entries in `written` and `more_written`."""
     messaged: Messaged = ()
+    accepts_gaps: bool = False
+    """The handler has made up for what is missing from the results of its calls."""
 
     @property
     def size(self) -> int:

@@ -203,8 +203,8 @@ class TaskLeader:
         self.quoted = QuotedTasks(
             context, pools, gate, absent, self.attempts, outcomes, rng, self.records
         )
-        self.kept_calls = KeptCalls(context, local, pools, gate, self.quoted)
         price_book = PriceBook(context, absent, self.records)
+        self.kept_calls = KeptCalls(context, local, pools, gate, outcomes, self.quoted, price_book)
         self.prices = StandingPrices(price_book, pools, self.attempts, outcomes)
         self.dispatcher = Dispatcher(
             context, timers, breakers, pools, gate, self.attempts, direct, self.quoted,

@@ -561,6 +561,15 @@ class Tasks:
         """Return the tasks with an attempt at this peer that no longer waits for a slot."""
         return self._worker.started()
 
+    def waiting_calls(self) -> list[tuple[str, tuple[str, str]]]:
+        """Return the independent voters whose calls wait here, each with a call's skill."""
+        waiting = self._leader.kept_calls.waiting(self._worker.started())
+        return [(voter.id, (call.pool.skill, call.pool.version)) for voter, call in waiting]
+
+    def passed_over(self, voter: str) -> list[str]:
+        """Return a voter's warnings about the calls that have not used the market."""
+        return self._leader.kept_calls.warnings_of(voter)
+
     def held_voters(self) -> dict[str, str]:
         """Return by id the keys of the voters that wait for their ballots after a restart."""
         return {task.id: task.key for task in self._leader.interrupted.held_voters()}
@@ -641,6 +650,7 @@ class Tasks:
 
     def _on_prices_listed(self, command: PricesListed, now: Now) -> None:
         self._leader.prices.listed(command, now)
+        self._leader.kept_calls.prices_listed()
 
     def _on_slots_gone(self, command: SlotsLost, now: Now) -> None:
         self._leader.pools.gone(command)

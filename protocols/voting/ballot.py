@@ -415,11 +415,12 @@ class Ballot:
             left_ms = max(1, (self.closes - now.monotonic_ns) // MILLISECOND_NS)
             request, question = self.request, self.asked.question
             times = left_ms, self._extension_ns // MILLISECOND_NS
-            self._out.perform(
-                commands.AskVoter(
-                    self.id, request.skill, request.version, question, *times, self.asked.origin
-                )
-            )
+            is_independent = isinstance(request, requests.Request3) and request.is_independent
+            job = commands.AskVoter(
+                self.id, request.skill, request.version, question, *times, self.asked.origin,
+                is_independent,
+            )  # fmt: skip
+            self._out.perform(job)
 
     def cast(self, command: commands.CastAnswer, now: Now) -> None:
         """Casts this voter's answer from its agents: first to disk, and then to all electors."""

@@ -92,6 +92,7 @@ class AskVoter(msgspec.Struct, frozen=True, gc=False):
     timeout_ms: int
     extension_ms: int = 0
     origin: bytes = b""
+    is_independent: bool = False
 
 
 class AdoptElectorate(msgspec.Struct, frozen=True):

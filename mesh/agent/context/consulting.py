@@ -28,8 +28,8 @@ class Caller(Protocol):
         """A random number generator that a replay repeats."""
 
     @property
-    def _counts_as_earlier(self) -> bool:
-        """Whether this run's history began before `counting.TALLY_SINCE`."""
+    def _counting_rules(self) -> int:
+        """The mesh version by whose rules this handler counts answers."""
 
     @property
     def _sees_confidence(self) -> bool:

@@ -43,7 +43,7 @@ import msgspec
 from mesh.agent.combining import ALL, Answer, Best, Deliberate, How, Tally, Vote
 from mesh.agent.context.consulting import consult, require_confidence
 from mesh.agent.context.contributing import Contributing
-from mesh.agent.context.counting import TALLY_SINCE
+from mesh.agent.context.counting import SPELLING_SINCE
 from mesh.agent.context.own_entry import OwnEntry
 from mesh.agent.context.shared import Asking, VoteAsked
 from mesh.agent.context.spending import Meter
@@ -64,8 +64,8 @@ from mesh.definitions.topic_format import parts_in_words
 from mesh.local.deciding import (
     Choices,
     Decision,
-    decision_of,
     in_form_of,
+    read_decision,
     timing,
     wanted,
     warn_of_uncounted,
@@ -266,7 +266,8 @@ class Context(Contributing):
         if job.event is not None and (change := job.event.change) is not None and change.lacks:
             self.missing.append(parts_in_words(change.missing, change.lacks))
         self._gaps: dict[str, dict[str, Gap]] = {}
-        self._is_rated = [False]  # It is shared with the copies that `options` makes.
+        # These are shared with the copies that `options` makes.
+        self._is_rated, self._accepts_gaps = [False], [False]
         confidence.begin_attempt()
         self.task = job.task
         self.attempt = job.attempt
@@ -341,9 +342,17 @@ class Context(Contributing):
 
         Such a call gives a workflow a warning, or a plain skill a line in its log, and keeps this
         task's result out of the cache. That result is not marked incomplete, because the handler
-        may have made up for the gap. If it has not, add a line to `missing`.
+        may have made up for the gap. If it has, call `accept_gaps`. If it has not, add a line to
+        `missing`.
         """
         return [gap for by_task in self._gaps.values() for gap in by_task.values()]
+
+    def accept_gaps(self) -> None:
+        """Declares that this handler makes up for whatever is missing from its calls' results.
+
+        Its own result may then be cached, and later gaps give no warning. So call it first.
+        """
+        self._accepts_gaps[0] = True
 
     @property
     def deadline(self) -> float | None:
@@ -563,9 +572,8 @@ class Context(Contributing):
         try:
             retry = of_ballot(deadline, escalates=when is not None)
             limit = deadline or optional_seconds("close", choices.get("close") or None)
-            asked = VoteAsked(
-                "decide", ballot, decision_of, timing=times, escalate=when, limit_s=limit
-            )
+            read = partial(read_decision, warn=self._warn_of_change)
+            asked = VoteAsked("decide", ballot, read, timing=times, escalate=when, limit_s=limit)
             held = await self._asked(asked, retry)
         except Refused as refused:
             held = refused
@@ -1179,7 +1187,7 @@ class Context(Contributing):
     def _value_or_error(self, child: "Child") -> Any:
         """Returns the end of a child, and notes a gap in its result. Each skill warns once."""
         if (missing := child.missing) is not None:
-            if child.skill not in self._gaps:
+            if child.skill not in self._gaps and not self._accepts_gaps[0]:
                 self._warn(
                     f"a result of {child.skill} is incomplete: ctx.gaps and `mesh why {child.id}` "
                     "tell what is missing"
@@ -1199,9 +1207,9 @@ class Context(Contributing):
             self._step_runner.history.warn(text)
 
     @property
-    def _counts_as_earlier(self) -> bool:
-        """Whether this run's history began under the earlier rules of counting answers."""
-        return self._step_runner is not None and self._step_runner.mesh_version < TALLY_SINCE
+    def _counting_rules(self) -> int:
+        """The mesh version by whose rules this handler counts answers."""
+        return SPELLING_SINCE if self._step_runner is None else self._step_runner.mesh_version
 
     @property
     def _sees_confidence(self) -> bool:

@@ -1,12 +1,13 @@
 """Sorts what the members of a jury have said, and counts their answers.
 
 Which answers are equal, who abstains and who is missing decide a winner, and so which steps follow.
-A history that began before `TALLY_SINCE` therefore keeps the earlier rules, and replays as it ran.
+A history therefore keeps the rules of the mesh version in which it began, and replays as it ran.
 """
 
 import json
 import math
 from collections.abc import Hashable, Iterable, Mapping, Sequence
+from functools import cached_property
 from typing import Any
 from weakref import WeakValueDictionary
 
@@ -14,13 +15,15 @@ import msgspec
 
 from mesh.agent.combining import Answer, Count, DecidedBy, Tally
 from mesh.agent.outcome import Result
-from mesh.definitions.equal_answers import answer_key, is_blank
+from mesh.definitions.equal_answers import answer_key, caseless_key, have_different_units, is_blank
 from mesh.local.ipc.value_encoding import made_plain
 from mesh.local.values.conversion import GIVEN
 from mesh.local.values.plain import Style
 
 TALLY_SINCE = 12
 """The mesh version from which histories count answers as the electors do."""
+SPELLING_SINCE = 13
+"""The one from which the commonest spelling wins, and case only tells known units apart."""
 NAMED_LIMIT = 5
 """How many members a warning names. It quotes no answer, because that may be erased."""
 _KEYS = Answer.__struct_fields__
@@ -65,6 +68,17 @@ def earlier_key(value: Any) -> str:
     return json.dumps(plain, sort_keys=True, default=str)
 
 
+def keys_among(answers: Sequence[Any]) -> list[Hashable]:
+    """Returns a key for each plain value. Case counts only among those that differ in a unit."""
+    keys = [caseless_key(each) for each in answers]
+    groups: dict[Hashable, list[Any]] = {}
+    for key, answer in zip(keys, answers, strict=True):
+        groups.setdefault(key, []).append(answer)
+    split = {key for key, group in groups.items() if group[1:] and have_different_units(group)}
+    pairs = zip(keys, answers, strict=True)
+    return [answer_key(answer) if key in split else key for key, answer in pairs]
+
+
 def name_of(author: str, index: int) -> str:
     """Returns the name of a member, which is its position if it has no author."""
     return author or f"member {index}"
@@ -95,17 +109,22 @@ class Poll:
         answers: The answers as judges and debaters see them.
         votes: The same with the authors that `gather` and `map` know of.
         warnings: What the caller should know about the last `tally`.
+        rules: The mesh version whose rules of counting apply.
     """
 
-    def __init__(self, members: Sequence[Member], missing: list[str], *, is_earlier: bool) -> None:
+    def __init__(
+        self, members: Sequence[Member], missing: list[str], rules: int = SPELLING_SINCE
+    ) -> None:
         """Takes the members that have returned something, and the names of the others."""
+        self.rules, is_earlier = rules, rules < TALLY_SINCE
         given = [(each.answer, each) for each in members if each.answer is not None]
         voting = [pair for pair in given if not abstains(pair[0])]
         counted = given if is_earlier or not voting else voting
         self._is_silent = not voting
         self._is_earlier = is_earlier
         self._names = [member.name for _, member in counted]
-        self._keys: list[Hashable] = []
+        self._left_out = [] if counted is given else [m for it, m in given if abstains(it)]
+        self._first_index = counted[0][1].index if counted else 0
         self._abstentions = [each.name for each in members if abstains(each.answer)]
         self.missing = missing
         self.answers = [answer for answer, _ in counted]
@@ -114,13 +133,20 @@ class Poll:
 
     def key(self, value: Any) -> Hashable:
         """Returns the key by which a value is compared."""
-        return earlier_key(value) if self._is_earlier else answer_key(made_plain(value))
+        return self._keys_of([*[each.value for each in self.answers], value])[-1]
 
-    @property
+    @cached_property
     def keys(self) -> list[Hashable]:
         """The key of each answer."""
-        self._keys = self._keys or [self.key(each.value) for each in self.answers]
-        return self._keys
+        return self._keys_of([each.value for each in self.answers])
+
+    def _keys_of(self, values: Sequence[Any]) -> list[Hashable]:
+        if self._is_earlier:
+            return [earlier_key(each) for each in values]
+        plain = [made_plain(each) for each in values]
+        if self.rules < SPELLING_SINCE:
+            return [answer_key(each) for each in plain]
+        return keys_among(plain)
 
     @property
     def is_agreed(self) -> bool:
@@ -133,14 +159,22 @@ class Poll:
         Raises:
             ValueError: Answers that differ have their confidence on different scales.
         """
-        stated = [each.confidence for each in self.answers]
-        has_fraction = any(0 < each < 1 for each in stated)
-        if has_fraction and self._overconfident and not (self._is_earlier or self.is_agreed):
+        if self.has_mixed_scales and not (self._is_earlier or self.is_agreed):
             raise ValueError(
                 f"{self._overconfident}, while others are between 0 and 1, so it would outvote "
                 "them: state every confidence from 0 to 1, such as 0.85 for 85 %"
             )
-        return stated
+        return [each.confidence for each in self.answers]
+
+    @property
+    def has_mixed_scales(self) -> bool:
+        """Whether one confidence is above 1, and another is a fraction."""
+        return any(0 < each.confidence < 1 for each in self.answers) and bool(self._overconfident)
+
+    @property
+    def agreed_answer(self) -> Any:
+        """The answer that stands for all, if they are equal."""
+        return self._spelled(range(len(self.answers)), [1.0] * len(self.answers))
 
     @property
     def _overconfident(self) -> str:
@@ -179,6 +213,11 @@ class Poll:
         rival = max((each.weight for key, each in counts.items() if key != chosen), default=0.0)
         margin = _rounded((counts[chosen].weight if chosen in counts else 0.0) - rival)
         self.warnings = self._doubts(choice)
+        if decided_by in ("vote", "agreement") and self._outnumber(counts[chosen].votes):
+            self.warnings.append(
+                f"{_named([each.name for each in self._left_out])} returned None and so abstained, "
+                "but None would have won: if None is their answer, return Answer(None)"
+            )
         return Tally(
             choice=choice,
             decided_by=decided_by,
@@ -192,6 +231,20 @@ class Poll:
             rounds=rounds,
         )
 
+    def _outnumber(self, votes: int) -> bool:
+        """Returns whether the skills that returned None would have beaten so many votes."""
+        is_first = bool(self._left_out) and self._left_out[0].index < self._first_index
+        return len(self._left_out) + is_first > votes
+
+    def _spelled(self, places: Sequence[int], weights: Sequence[float]) -> Any:
+        """Returns the heaviest spelling among equal answers, and the earliest of several."""
+        for form in (earlier_key, _spelling) if self.rules >= SPELLING_SINCE and places[1:] else ():
+            groups: dict[str, list[int]] = {}
+            for place in places:
+                groups.setdefault(form(self.answers[place].value), []).append(place)
+            places = max(groups.values(), key=lambda it: _rounded(sum(weights[at] for at in it)))
+        return self.answers[places[0]].value
+
     def _counts(self, keys: Sequence[Hashable], weights: Sequence[float]) -> dict[Hashable, Count]:
         places: dict[Hashable, list[int]] = {}
         sums: dict[Hashable, float] = {}
@@ -200,7 +253,7 @@ class Poll:
             sums[key] = sums.get(key, 0.0) + weight
         return {
             key: Count(
-                answer=self.answers[found[0]].value,
+                answer=self._spelled(found, weights),
                 votes=len(found),
                 weight=sums[key] if self._is_earlier else _rounded(sums[key]),
                 by=[self._names[place] for place in found],
@@ -215,12 +268,16 @@ class Poll:
         if self._is_silent and choice is None:
             names = _named(self._names)
             doubts.append(f"nobody has answered, so the choice is None: {names} abstained")
-        elif choice is None or (isinstance(choice, str) and is_blank(choice)):
+        elif isinstance(choice, str) and is_blank(choice):
             doubts.append(
                 "an empty answer has won: a member without an answer should return a bare None, "
                 "which abstains"
             )
         return doubts
+
+
+def _spelling(value: Any) -> str:
+    return json.dumps(made_plain(value), sort_keys=True, default=str)
 
 
 def _is_above_1(confidence: Any) -> bool:

@@ -6,7 +6,7 @@ import msgspec
 
 from mesh.agent.combining import Answer, DecidedBy, Deliberate, Tally
 from mesh.agent.context.consulting import Caller, consult, require_confidence
-from mesh.agent.context.counting import Member, Poll, answer_of, earlier_key, told
+from mesh.agent.context.counting import SPELLING_SINCE, Member, Poll, answer_of, earlier_key, told
 from mesh.agent.jobs import confidence
 from mesh.agent.outcome import Result
 from mesh.local.errors import TaskFailed
@@ -75,7 +75,7 @@ class Debate:
             ctx.missing.append(f"the debater {name} from round {self._rounds}: {reason}")
         self._agents = [agent for agent, _ in left]
         members = [Member(answer, index) for index, (_, answer) in enumerate(left)]
-        self._poll = Poll(members, missing, is_earlier=ctx._counts_as_earlier)  # noqa: SLF001
+        self._poll = Poll(members, missing, self._poll.rules)
 
     async def _verdict(self) -> Tally | None:
         """Returns the tally if the last round ends the debate."""
@@ -100,7 +100,7 @@ class Debate:
             return None
         if doubt := self._doubt(answers[0].value):
             return await self._escalated(answers, doubt)
-        return self._tally(answers[0].value, "agreement")
+        return self._tally(self._poll.agreed_answer, "agreement")
 
     async def _without_agreement(self) -> Tally:
         poll = self._poll
@@ -128,7 +128,12 @@ class Debate:
         chosen, pairs = poll.key(agreed), zip(poll.answers, poll.keys, strict=True)
         # A judge may put the agreement in its own words.
         backers = [each for each, key in pairs if key == chosen] or poll.answers
-        sure = round(sum(each.confidence for each in backers) / len(backers), 6)
+        stated = [each.confidence for each in backers]
+        is_off_scale = poll.rules >= SPELLING_SINCE and not all(each <= 1 for each in stated)
+        is_high = not poll.has_mixed_scales and all(each / 100 >= when.below for each in stated)
+        if when.below and is_off_scale and not is_high:  # High percentages pass on either scale.
+            return "the agents' confidence is not between 0 and 1"
+        sure = round(sum(stated) / len(stated), 6)
         return f"the agents are only {sure:.0%} sure" if sure < when.below else ""
 
     def _offered(self, answers: list[Answer]) -> tuple[list[str], dict[str, Any]]:

@@ -28,7 +28,7 @@ from mesh.agent.records.step_records import (
 from mesh.agent.workflow.history import Request
 from mesh.agent.workflow.step_positions import LANE, STEP, Wait
 from mesh.definitions.extra_costs import NO_EXTRAS, Extras
-from mesh.definitions.limits import AMOUNT_LIMIT, UNITS
+from mesh.definitions.limits import AMOUNT_LIMIT, UNITS, USD
 from mesh.local.amounts import REQUESTS, amounts_of, by_unit, rate_of
 from mesh.local.errors import BudgetExceeded, Refused
 from mesh.local.ipc.codec import encode_value
@@ -51,8 +51,8 @@ OPEN_LIMIT = 1024
 """Reservations that an attempt has or asks for: the custodian's `HOLDS_LIMIT`."""
 NOTHING = (0,) * len(UNITS)
 INCLUDED = (
-    "the costs that this attempt reports with `ctx.spend` are taken to include its embeddings, "
-    "hosted tools and models without a set price, so its bill has the larger amount and not the sum"
+    "the dollars that this attempt reports with `ctx.spend` replace the list prices of its "
+    "embeddings, hosted tools and models without a set price: if they are other costs, add those"
 )
 
 Amounts = tuple[int, ...]
@@ -80,6 +80,7 @@ class Meter:
         open: The reservations that are not settled yet, by their number.
         under_way: What settles each unfinished model request for its cost so far.
         extras: Its costs that no limit counts and what has no price, or None if it has neither.
+        logged: The level at which its log has said that a report includes the extras, or "".
     """
 
     def __init__(self, allowed: Amounts | None = None) -> None:
@@ -91,6 +92,7 @@ class Meter:
         self.open: dict[int, Reservation] = {}
         self.under_way: dict[Reservation, Callable[[], None]] = {}
         self.extras: Extras | None = None
+        self.logged = ""
         self._number = 0
         self._by_hand = NOTHING
 
@@ -113,7 +115,8 @@ class Meter:
         With an `estimate`, limits count `more`, and the bill gets only the estimate.
 
         A handler may report the cost of its extras itself, so that a limit counts them. What it
-        reports `is_by_hand` is therefore taken to include them, and they are not billed twice.
+        reports `is_by_hand` is therefore taken to include them, and they are not billed twice. Its
+        dollars replace theirs, which are only an estimate by the list.
         """
         with _lock:
             self._number += 1
@@ -132,11 +135,20 @@ class Meter:
             totals = (self._number, self.spent or NOTHING, list(self.open), most)
             is_apart = wanted is not None and wanted.is_apart
             fields = (*totals, None, b"", self.unbilled, is_apart)
-            if self.extras is None:
+            if self.extras is None and not self._by_hand[USD]:
                 return encode_value(fields)
-            repeated = tuple(map(min, self.extras.spent, self._by_hand))
-            self.extras = self.extras._replace(repeated=repeated)
-            return encode_value((*fields, tuple(self.extras)))
+            if self.extras is not None:
+                repeated = list(map(min, self.extras.spent, self._by_hand))
+                repeated[USD] = self.extras.spent[USD] if self._by_hand[USD] else 0
+                self.extras = self.extras._replace(repeated=tuple(repeated))
+            extras = self.extras or NO_EXTRAS
+            stated = tuple(map(max, extras.repeated, self._by_hand))
+            return encode_value((*fields, tuple(extras._replace(repeated=stated))))
+
+    @property
+    def has_lowered_bill(self) -> bool:
+        """Whether the handler has reported fewer dollars than the list prices that they replace."""
+        return self.extras is not None and 0 < self._by_hand[USD] < self.extras.spent[USD]
 
     def answered(self, step: KeptStep) -> None:
         """Takes the leader's answer to a report, which says how much may be spent in all."""
@@ -345,10 +357,12 @@ class Spending(StreamingSteps):
         is_by_hand: bool = False,
     ) -> None:
         """Reports a cost to the peer that manages this task, without awaiting a reply."""
-        job, meter, before = self._job, self._meter, self._meter.extras
+        job, meter = self._job, self._meter
         report = meter.report(spent, closed=reservation, estimate=estimate, is_by_hand=is_by_hand)
-        if before and meter.extras and not any(before.repeated) and any(meter.extras.repeated):
-            self._port.send(Log(job=job.job, level="info", text=INCLUDED, fields=NIL))
+        level = "warning" if meter.has_lowered_bill else "info"
+        if meter.extras and any(meter.extras.repeated) and meter.logged not in (level, "warning"):
+            meter.logged = level
+            self._port.send(Log(job=job.job, level=level, text=INCLUDED, fields=NIL))
         number = UNAWAITED
         if job.left is not None:
             number -= job.job

@@ -243,6 +243,8 @@ def metered(end: JobEnd, context: Context | None) -> JobEnd:
     spent = context._meter.total()  # noqa: SLF001
     if context._has_read_principal:  # noqa: SLF001
         end = msgspec.structs.replace(end, is_personal=True)
+    if context._accepts_gaps[0]:  # noqa: SLF001
+        end = msgspec.structs.replace(end, accepts_gaps=True)
     if end.job >= 0 and any(unbilled := context._meter.unbilled):  # noqa: SLF001
         end = msgspec.structs.replace(end, spent=spent, unbilled=unbilled)
     if end.job >= 0 and (extras := context._meter.extras) is not None:  # noqa: SLF001

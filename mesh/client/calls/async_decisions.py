@@ -6,7 +6,7 @@ from typing import Any
 from mesh.client.calls.async_submitting import AsyncSubmittingCalls
 from mesh.local.deciding import (
     Decision,
-    decision_of,
+    read_decision,
     rejects_timing,
     timing,
     wanted,
@@ -103,6 +103,6 @@ class AsyncDecisionCalls(AsyncSubmittingCalls):
             told = await self._request_patiently(
                 ask, busy_s, "Busy", patience, is_repeatable=may_repeat("decide", arguments)
             )
-            return decision_of(told)
+            return read_decision(told)
         except Refused as refused:
             return refused

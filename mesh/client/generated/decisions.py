@@ -7,7 +7,7 @@ from typing import Any
 from mesh.client.generated.submitting import SubmittingCalls
 from mesh.local.deciding import (
     Decision,
-    decision_of,
+    read_decision,
     rejects_timing,
     timing,
     wanted,
@@ -104,6 +104,6 @@ class DecisionCalls(SubmittingCalls):
             told = self._request_patiently(
                 ask, busy_s, "Busy", patience, is_repeatable=may_repeat("decide", arguments)
             )
-            return decision_of(told)
+            return read_decision(told)
         except Refused as refused:
             return refused

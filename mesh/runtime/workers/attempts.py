@@ -268,6 +268,7 @@ def outcome_of(job: RunningJob, end: JobEnd) -> Outcome:
         unbilled=end.unbilled,
         extras=end.extras,
         is_personal=end.is_personal,
+        accepts_gaps=end.accepts_gaps,
         subtracted=min(max(0, end.subtracted), 2**62) if end.subtracted else 0,
     )
 

@@ -3,11 +3,17 @@
 A kept call waits in the pool for this peer instead of its envelope's, and its attempts are marked,
 so that no remote worker gets them. Nothing of that is stored: the gate decides it for each attempt.
 
-    undecided ──the own agents host it──► kept ──┬─ it has waited too long ──► out, for good
-        ▲                                  │     ├─ they decline it, or it fails
-        └────its workflow is suspended─────┘     └─ its run moves into a partition
+    undecided ──the own agents host it──► kept ──┬─ they decline it, or are gone ──► out, for good
+        ▲                                  │     ├─ its run moves into a partition
+        └────its workflow is suspended─────┘     └─ unless its vote is independent: it has waited
+                                                    too long, it fails, or their bid is over its
+                                                    budget or the voting time
 
-A call that is out is placed like any other, and its result names the parties that gave it.
+A call that is out is placed like any other, and its result names the parties that gave it. That
+would cost an independent vote an answer, so its calls wait, and the ballot waits for them.
+
+Other votes may not want what staying costs. So their voters get a warning if a kept call passes
+over the bids or the cached results of other hosts.
 
 Invariants:
     kept-in-time: a kept call that has not begun has a timer, or is on its way out.
@@ -16,8 +22,11 @@ Invariants:
 import heapq
 from collections.abc import Iterable
 
-from protocols.machine import MILLISECOND_NS, Now
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.signals import NO_PRICE, PRICES_VALID_NS, Seller
+from protocols.tasks.awards import ScoredBid
 from protocols.tasks.context import LeaderContext
+from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.quoted_tasks import QuotedTasks
 from protocols.tasks.messages import JobKey, ReclaimJobs
 from protocols.tasks.options import QUEUE
@@ -25,14 +34,21 @@ from protocols.tasks.parameters import JOBS_PER_CUSTODIAN_LIMIT, NEVER
 from protocols.tasks.parts import Part, WorkLists
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
+from protocols.tasks.placement.price_book import PriceBook
+from protocols.tasks.placement.quote_ranking import is_beyond_vote
+from protocols.tasks.placement.ranking import cost_of
 from protocols.tasks.placement.scheduler import pool_of
 from protocols.tasks.state.local_store import LocalStore
-from protocols.tasks.state.task import ACCEPTED, GONE_OUT, UNFINISHED, Task
+from protocols.tasks.state.task import ACCEPTED, GONE_OUT, RUNNING, UNFINISHED, Task, steps_of
 
 VOTING_MS = 60_000
 """The voting time that is assumed after a restart, until the ballot has asked its voter again."""
 PATIENCE_SHARE = 4
 """A call waits for this share of the voting time, or of a shorter limit of its own."""
+LOOK_NS = 5 * SECOND_NS
+"""How often a call of an independent vote checks that the own agents still host it."""
+PASSED_OVER = "a voter's call of "
+"""How the warning begins that a kept call has not used the market."""
 
 
 class KeptCalls(Part):
@@ -44,7 +60,9 @@ class KeptCalls(Part):
         local: LocalStore,
         pools: Pools,
         gate: Gate,
+        outcomes: Outcomes,
         quoted: QuotedTasks,
+        book: PriceBook,
     ) -> None:
         self._me = context.me
         self._store = context.store
@@ -53,28 +71,126 @@ class KeptCalls(Part):
         self._local = local
         self._pools = pools
         self._gate = gate
+        self._outcomes = outcomes
         self._quoted = quoted
+        quoted.on_kept_bid = self._quoted_for
+        self._book = book
         self._timers: list[tuple[int, int, Task]] = []
         """When each kept call goes out, in a heap with lazy deletion."""
         self._order = 0
+        self._unpriced: dict[Task, None] = {}
+        """The calls that wait at the gate for standing prices, until `_priced_by`."""
+        self._priced_by = NEVER
 
-    def place(self, task: Task, now: Now) -> None:
-        """Put a voter's call that is at the gate into the pool in which it is to wait."""
+    def place(self, task: Task, now: Now) -> bool:
+        """Put a voter's call that is at the gate into its pool. Return whether it may go on."""
         envelope, voter = task.envelope, self._local.voter_of(task)
-        slots = self._catalogue.own_slots(envelope.skill, envelope.version, envelope.requires)
-        if voter is None or not slots or not _may_stay(task):
+        slots = self._own_slots(task)
+        if voter is not None:
+            task.voting_ms, task.is_independent = voter.voting_ms or VOTING_MS, voter.is_independent
+        stays = voter is not None and slots and _may_stay(task)
+        if stays and not (task.is_independent or task.kept_until) and self._rivals(task):
+            if self._awaits_prices(task, now.monotonic_ns):
+                return False
+            own = self._sellers(task, self._me)
+            if own and all(is_beyond_vote(task, it.usd, it.duration_us) for it in own):
+                task.kept_until, stays = GONE_OUT, False
+        if not stays:
             if task.is_kept:
                 self._pools.transfer(task, self._pools.of(envelope))
-            return
+            return True
         pool = self._pools.get(envelope.skill, envelope.version, self._me, envelope.requires)
         pool.known = pool.known or task.pool.known
         self._pools.transfer(task, pool)
+        task.avoid = ()
         if (lacking := min(slots, JOBS_PER_CUSTODIAN_LIMIT) - pool.total) > 0:
             pool.hold("", self._me, lacking, 0)
         if not task.kept_until:
-            task.kept_until = now.monotonic_ns + _patience_ns(task, voter, now)
-            self._order += 1
-            heapq.heappush(self._timers, (task.kept_until, self._order, task))
+            self._look_at(task, now.monotonic_ns + _patience_ns(task, now))
+        return True
+
+    def _own_slots(self, task: Task) -> int:
+        envelope = task.envelope
+        return self._catalogue.own_slots(envelope.skill, envelope.version, envelope.requires)
+
+    def _look_at(self, task: Task, due: int) -> None:
+        task.kept_until = due
+        self._order += 1
+        heapq.heappush(self._timers, (due, self._order, task))
+
+    # What staying costs.
+
+    def _rivals(self, task: Task) -> list[bytes]:
+        envelope = task.envelope
+        able = self._catalogue.able(envelope.skill, envelope.version, envelope.requires)
+        return [peer for peer in able if peer != self._me]
+
+    def _sellers(self, task: Task, peer: bytes) -> list[Seller]:
+        """Return a host's standing prices for a call, which count only if nobody quotes."""
+        skill = (task.envelope.skill, task.envelope.version)
+        market = None if skill in self._catalogue.quoted else self._book.markets.get(skill)
+        return [] if market is None else [*market.sellers(peer, task.envelope.requires)]
+
+    def _awaits_prices(self, task: Task, now: int) -> bool:
+        """Return whether the own standing price is still to come, or its rivals' if it has one."""
+        skill = (task.envelope.skill, task.envelope.version)
+        if skill in self._catalogue.quoted:
+            return False
+        market = self._book.market(skill)
+        is_free = all(it.price == NO_PRICE for it in self._sellers(task, self._me))
+        if is_free and market.knows(self._me, now - PRICES_VALID_NS):
+            return False
+        if (until := self._book.ask(market, task.pool, now)) <= now:
+            return False
+        self._unpriced[task], self._priced_by = None, min(self._priced_by, until)
+        return True
+
+    def prices_listed(self) -> None:
+        """Send the calls that wait for standing prices through the gate again."""
+        self._gate.recheck(self._unpriced)
+        self._unpriced.clear()
+        self._priced_by = NEVER
+
+    def admitted(self, task: Task, now: Now) -> None:
+        """Warn the voter of a call that is about to run here, if it forgoes anything by that."""
+        if not task.is_kept or task.is_independent or not self._rivals(task):
+            return
+        own = [cost_of(it.cost, it.usd) for it in self._sellers(task, self._me)]
+        others = (it for peer in self._rivals(task) for it in self._sellers(task, peer))
+        if task.bounds.skill.cache_ms:
+            self._warn(task, "use the results that are cached for other callers", now)
+        elif own and any(cost_of(it.cost, it.usd) < min(own) for it in others if not it.is_unknown):
+            self._warn(task, "go to the host that bids less", now)
+
+    def _quoted_for(self, task: Task, bid: ScoredBid, now: Now) -> None:
+        if cost_of(bid.cost, bid.usd) and not task.is_independent and self._rivals(task):
+            self._warn(task, "ask whether other hosts bid less", now)
+
+    def _warn(self, task: Task, forgone: str, now: Now) -> None:
+        text = (
+            f"{PASSED_OVER}{task.envelope.skill} runs at each elector's own agents, and does not "
+            f"{forgone}: call it with `ctx.options(max_cost=…)` to place it like any other call, "
+            "or vote with independent=True to keep it there"
+        )
+        voter = self._local.voter_of(task)
+        if voter is not None and text not in steps_of(voter).status.warnings:
+            self._outcomes.warn(voter, (text,), now)
+
+    def warnings_of(self, voter: str) -> list[str]:
+        """Return the warnings that `admitted` has given a voter."""
+        task = self._store.tasks.get(voter)
+        known = () if task is None or task.steps is None else task.steps.status.warnings
+        return [text for text in known if text.startswith(PASSED_OVER)]
+
+    # Waiting and leaving.
+
+    def waiting(self, started: set[str]) -> Iterable[tuple[Task, Task]]:
+        """Yield each call of an independent vote that has no slot yet, after its voter."""
+        for due, _, task in self._timers:
+            is_kept = task.kept_until == due and task.is_kept and task.is_independent
+            is_queued = task.state in (ACCEPTED, RUNNING) and task.id not in started
+            if is_kept and is_queued and (voter := self._local.voter_of(task)) is not None:
+                yield voter, task
 
     def let_out(self, tasks: Iterable[Task]) -> None:
         """Send the kept ones of these tasks back through the gate, unless they have begun."""
@@ -94,21 +210,27 @@ class KeptCalls(Part):
 
     def wake(self, now: Now) -> None:
         """Let out the calls that have waited for long enough."""
+        if self._priced_by <= now.monotonic_ns:
+            self.prices_listed()
         while self.deadline() <= now.monotonic_ns:
-            self.let_out((heapq.heappop(self._timers)[2],))
+            task = heapq.heappop(self._timers)[2]
+            if task.is_independent and task.is_kept and self._own_slots(task):
+                self._look_at(task, now.monotonic_ns + LOOK_NS)
+            else:
+                self.let_out((task,))
 
     def work_lists(self) -> WorkLists:
-        """Return the timers."""
-        return (self._timers,)
+        """Return the timers, and the calls that wait for prices."""
+        return self._timers, self._unpriced
 
     def deadline(self) -> int:
         """Return when the next call goes out."""
         while self._timers:
             due, _, task = self._timers[0]
             if task.kept_until == due and task.state in UNFINISHED:
-                return due
+                return min(due, self._priced_by)
             heapq.heappop(self._timers)
-        return NEVER
+        return self._priced_by
 
     def check(self) -> None:
         """Check the invariant in the module docstring."""
@@ -121,9 +243,10 @@ class KeptCalls(Part):
 def _may_stay(task: Task) -> bool:
     """Return whether a call needs neither a partition, nor another peer, nor the market."""
     envelope, bounds = task.envelope, task.bounds
-    # As for any call, the attempt after a failure prefers another peer.
-    if task.kept_until == GONE_OUT or task.failures or task.losses or task.avoid:
+    if task.kept_until == GONE_OUT:
         return False
+    if (task.failures or task.losses or task.avoid) and not task.is_independent:
+        return False  # As for any call, the attempt after a failure prefers another peer.
     if envelope.to or envelope.stands_for or envelope.exclusive is not None:
         return False
     if envelope.strategy == QUEUE:
@@ -131,8 +254,10 @@ def _may_stay(task: Task) -> bool:
     return envelope.bid_limits is None and not bounds.skill.concurrency
 
 
-def _patience_ns(task: Task, voter: Task, now: Now) -> int:
-    limits = [(voter.voting_ms or VOTING_MS) * MILLISECOND_NS]
+def _patience_ns(task: Task, now: Now) -> int:
+    if task.is_independent:
+        return LOOK_NS
+    limits = [task.voting_ms * MILLISECOND_NS]
     limits += [wall - now.wall_ns for wall in (task.expires_wall, task.start_by_wall) if wall]
     delay_ns = max(0, task.bounds.not_before_wall_ns - now.wall_ns)
     return delay_ns + max(1, min(limits) // PATIENCE_SHARE)

@@ -128,6 +128,10 @@ from protocols.versions import INTRODUCED
 MESSAGE_LIMIT = 4096
 """Characters of an error's message that are kept."""
 GAPS = "protocols.tasks.bounds.Account:has_gap"
+NOT_CACHED = (
+    "its result is not cached, because it rests on an incomplete one: if its handler makes up for "
+    "the gap, call `ctx.accept_gaps()` there"
+)
 WARNED_CALL = "at least one of its calls has a result with a warning: "
 SHARED_KEY = (
     "two principals have used this idempotency key, so both get the result of the first, who pays "
@@ -247,6 +251,10 @@ class Outcomes:
 
     def done(self, task: Task, attempt: Attempt, outcome: Outcome, now: Now) -> None:
         """End a task with a valid result."""
+        if task.account.has_gap and outcome.accepts_gaps:
+            self._gate.note(task, has_gap=False)
+        elif task.account.has_gap and task.bounds.skill.cache_ms and not outcome.incomplete:
+            self.warn(task, (NOT_CACHED,), now)
         self.leave(task)
         task.move(DONE)
         attempt.status = outcome.status

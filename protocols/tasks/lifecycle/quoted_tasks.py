@@ -26,6 +26,7 @@ Invariants:
 """
 
 import random
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Protocol
 
@@ -43,7 +44,7 @@ from protocols.quotes import (
     named_inputs,
     share_of,
 )
-from protocols.tasks.awards import BIDS_LIMIT, NO_BIDDER, QUOTE, Award, no_bidder_text
+from protocols.tasks.awards import BIDS_LIMIT, NO_BIDDER, QUOTE, Award, ScoredBid, no_bidder_text
 from protocols.tasks.bounds import HOLDS_LIMIT, Amounts
 from protocols.tasks.causes import owner_in
 from protocols.tasks.context import LeaderContext
@@ -61,7 +62,13 @@ from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.invitees import FILLED_LIMIT, Invitees
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.quote_holds import QuoteHold, hold_number
-from protocols.tasks.placement.quote_ranking import Answers, Bidder, Bidders, Ranking
+from protocols.tasks.placement.quote_ranking import (
+    Answers,
+    Bidder,
+    Bidders,
+    Ranking,
+    is_beyond_vote,
+)
 from protocols.tasks.placement.scheduler import Pace, Pool, pool_of
 from protocols.tasks.state.task import ACCEPTED, DEAD, GONE_OUT, OK, Attempt, Task
 
@@ -169,6 +176,8 @@ class QuotedTasks(TimedPart):
 
     budgets: QuoteBudgets
     """An upcall: budgets in turn stop attempts."""
+    on_kept_bid: Callable[[Task, ScoredBid, Now], None]
+    """An upcall: this bid of the own agents has won a voter's call, without asking other hosts."""
 
     def __init__(
         self,
@@ -367,8 +376,13 @@ class QuotedTasks(TimedPart):
             self._rank(bidding, now)
             if bidding.ranking.winner is None:
                 self._without_bid(bidding, now)
+            elif task.is_kept and _is_beyond_vote(bidding):
+                task.kept_until = GONE_OUT
+                self.take_back(task)
             else:
                 _drop_abstentions(bidding)
+                if task.is_kept:
+                    self.on_kept_bid(task, bidding.ranking.bids[0], now)
 
     def _lacks_agent(self, bidding: _Bidding) -> bool:
         """Return whether an agent's host was silent, and another of its hosts can be asked."""
@@ -652,6 +666,12 @@ class QuotedTasks(TimedPart):
                 assert max(bidding.ask_at, self.due) < NEVER, "quoted-aside: it is forgotten"
         for bidder, count in lined.items():
             assert count == len(bidder.line) == sum(bidder.lined.values()), "quoted-aside: lines"
+
+
+def _is_beyond_vote(bidding: _Bidding) -> bool:
+    """Return whether all bids for a kept call are over its budget or the voting time."""
+    bids = [bid for bid in bidding.ranking.bids if bid.score >= 0]
+    return all(is_beyond_vote(bidding.task, it.expected_usd, it.expected_us) for it in bids)
 
 
 def _winner_of(bidding: _Bidding) -> Bidder | None:

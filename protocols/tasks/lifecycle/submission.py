@@ -330,7 +330,7 @@ class Submissions:
                 else:
                     self._outcomes.joined(there, spec.principal, now)
                     task, entry = there, self._joined(there, spec)
-                task.voting_ms = command.voting_ms
+                task.voting_ms, task.is_independent = command.voting_ms, command.is_independent
                 ids.append(task.id)
                 entries.append((task, entry))
                 partitions.add(task.partition)

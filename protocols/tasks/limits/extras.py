@@ -27,6 +27,10 @@ UNPRICED = (
     "its budget in usd does not cover all that it has used, because some of that has no known "
     "price: `mesh task` names it, and `set_price` gives a model a price"
 )
+REPORTED_TWICE = (
+    "it reports dollars with `ctx.spend`, and its bill also has the list prices of what its calls "
+    "have used without a set price: if that is the same cost, report it in the call instead"
+)
 
 
 class ExtraCosts:
@@ -51,6 +55,10 @@ class ExtraCosts:
         """Bill what is new in an attempt's totals, and warn if a budget no longer holds."""
         if totals is not None and self._version.allows(EXTRAS):
             self._enter(task, attempt, totals)
+            may_be_twice = totals.repeated[USD] and task.account.extra.run.spent[USD]
+            is_new = may_be_twice and REPORTED_TWICE not in steps_of(task).status.warnings
+            if is_new and task.state in UNFINISHED and self._has_listed_price_below(task):
+                self._outcomes.warn(task, (REPORTED_TWICE,), now)
         for budget in task.bounds.budgets:
             run = self._store.tasks.get(budget.payer or task.id)
             if run is None or run.account.extras is None or run.state not in UNFINISHED:
@@ -58,6 +66,18 @@ class ExtraCosts:
             known = steps_of(run).status.warnings
             if new := [each for each in self._warnings(budget, run) if each not in known]:
                 self._outcomes.warn(run, new, now)
+
+    def _has_listed_price_below(self, task: Task) -> bool:
+        """Return whether a descendant is billed dollars that it has not reported itself."""
+        left = [task]
+        while left:
+            for child in map(self._store.tasks.get, self._store.children.get(left.pop().id, ())):
+                if child is None or not child.account.extra.run.spent[USD]:
+                    continue
+                if any(it.spent[USD] > it.repeated[USD] for _, it in child.account.extra.attempts):
+                    return True
+                left.append(child)
+        return False
 
     def _enter(self, task: Task, attempt: int, totals: Extras) -> None:
         has = task.account.extra

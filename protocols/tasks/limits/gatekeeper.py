@@ -186,6 +186,8 @@ class Gatekeeper(TimedPart):
             self._gate.note(task, digest=b"")
             self._gate.touch(task)
         else:
+            if task.kept_until:
+                self._kept_calls.admitted(task, now)
             self._gate.open(task)
 
     def finish_input(self, now: Now) -> None:
@@ -263,10 +265,11 @@ class Gatekeeper(TimedPart):
     def _is_ready(self, task: Task, now: Now) -> bool:
         """Return whether nothing but its limits keeps a task from starting."""
         bounds, envelope = task.bounds, task.envelope
-        if envelope.principal == VOTER_PRINCIPAL and envelope.depth:
-            self._place_voters_call(task, now)
         if reason := self._local.holds_back(task):
             task.waits_for = reason
+            return False
+        is_for_voter = envelope.principal == VOTER_PRINCIPAL and envelope.depth
+        if is_for_voter and not self._place_voters_call(task, now):
             return False
         if envelope.skill == SCHEDULE:
             # A new schedule has to claim its name in time, even during a pause.
@@ -314,11 +317,12 @@ class Gatekeeper(TimedPart):
             not bounds.skill.cache_ms or self._is_to_compute(task, now)
         )
 
-    def _place_voters_call(self, task: Task, now: Now) -> None:
+    def _place_voters_call(self, task: Task, now: Now) -> bool:
         before = key_of(task)
-        self._kept_calls.place(task, now)
+        is_placed = self._kept_calls.place(task, now)
         if key_of(task) != before:
             self._cache.leave(before, task, now.monotonic_ns)
+        return is_placed
 
     def _is_within_limits(self, task: Task, now: Now) -> bool:
         if task.redriven_wall and task.bounds.budgets:

@@ -171,6 +171,8 @@ def _of_retry(task: Task, now: Now) -> str:
 def _of_queued(task: Task, now: Now) -> str:
     """Return why a queued task may be passed over although a slot is free."""
     pool = pool_of(task)
+    if task.is_kept and task.is_independent:
+        return "a free slot at its elector's own agents, because its vote is independent"
     if task.is_kept:
         return "a free slot at its elector's own agents, for at most a quarter of the voting time"
     if pool.is_saturated and pool.queue.holds(task):

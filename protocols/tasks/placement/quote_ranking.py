@@ -211,13 +211,21 @@ class Bidders:
 
 def _bounded(terms: Terms, task: Task, now: Now) -> Terms:
     """Add the time until a task's deadline, and the smallest of its budgets that nobody raises."""
-    budgets = [
-        each.limit(USD, task.account.raised) for each in task.bounds.budgets if not each.asks
-    ]
     return terms._replace(
         left_us=(task.expires_wall - now.wall_ns) / 1000 if task.expires_wall else inf,
-        budget_usd=min(filter(None, budgets), default=inf),
+        budget_usd=_budget_usd(task),
     )
+
+
+def _budget_usd(task: Task) -> float:
+    budgets = [it.limit(USD, task.account.raised) for it in task.bounds.budgets if not it.asks]
+    return min(filter(None, budgets), default=inf)
+
+
+def is_beyond_vote(task: Task, usd: int, duration_us: int) -> bool:
+    """Return whether a voter's call leaves the own agents because they have bid this much."""
+    is_too_slow = duration_us > task.voting_ms * 1000
+    return not task.is_independent and (is_too_slow or usd > _budget_usd(task))
 
 
 def _barred(task: Task, quote: Quote, is_there: bool) -> str:

@@ -311,6 +311,7 @@ class Task:
         "is_aside",
         "is_awaited",
         "is_fresh",
+        "is_independent",
         "is_unasked",
         "is_watched",
         "kept_until",
@@ -405,7 +406,9 @@ class Task:
         self.window: LaneSection | None = None
         """Its part of its lane of the queue, while it waits there in memory."""
         self.voting_ms = 0
-        """For a voter's task, the time that its ballot has given it, if this process knows that."""
+        """For a voter's task and its kept calls, the time that the ballot has given the voter."""
+        self.is_independent = False
+        """For the same tasks, whether the vote is independent. Neither of the two is stored."""
         self.kept_until = 0
         """For a voter's call, until when it waits for the own agents, or 0 if that is undecided."""
 

@@ -51,6 +51,7 @@ from protocols.tasks.events import (
     StopJobs,
 )
 from protocols.tasks.messages import (
+    ACCEPTS_GAPS,
     BATCH_LIMIT,
     BEHIND,
     DISOWNED,
@@ -690,6 +691,8 @@ class Worker(Part):
                 outcome = msgspec.structs.replace(outcome, unbilled=None, is_personal=False)
             if outcome.extras is not None and not self._version.allows(EXTRAS):
                 outcome = msgspec.structs.replace(outcome, extras=None)
+            if outcome.accepts_gaps and not self._version.allows(ACCEPTS_GAPS):
+                outcome = msgspec.structs.replace(outcome, accepts_gaps=False)
             if outcome.has_written and not self._version.allows(HAS_WRITTEN):
                 outcome = msgspec.structs.replace(outcome, has_written=False)
             if outcome.subtracted and not self._version.allows(SUBTRACTED):

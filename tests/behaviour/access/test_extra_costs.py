@@ -162,6 +162,33 @@ def test_a_handler_that_reports_them_itself_is_limited_and_pays_once(mesh, reser
 
 
 @agent.skill
+async def at_contract_price(ctx: Context, is_first: bool = False) -> None:
+    ctx.spend(usd=USD / 2 * is_first)
+    embed(PRICED)
+    ctx.spend(usd=USD / 2 * (not is_first))
+
+
+@pytest.mark.parametrize("is_first", [False, True])
+def test_a_reported_price_replaces_the_listed_one(mesh, is_first):
+    mesh.client.options(principal="ada").call(at_contract_price, is_first=is_first)
+    mesh.run(1)
+    assert mesh.client.budget("ada")["spent"]["usd"] == pytest.approx(USD / 2)
+    assert [it.level for it in mesh.logs if "replace the list" in it.text] == ["warning"]
+
+
+@agent.workflow
+async def reports_for(ctx: Context, child: str) -> None:
+    await ctx.call(child)
+    ctx.spend(usd=USD)
+
+
+@pytest.mark.parametrize(("child", "warns"), [("index", True), ("at_contract_price", False)])
+def test_a_parent_that_may_report_its_childs_listed_price_is_warned(mesh, child, warns):
+    warnings = mesh.client.submit(reports_for, child=child).outcome().warnings
+    assert ["the same cost" in each for each in warnings] == [True] * warns
+
+
+@agent.skill
 async def many_models(ctx: Context) -> None:
     for number in range(40):
         embed(f"{number}-{'long' * 50}")

@@ -106,6 +106,23 @@ def test_nothing_above_a_gap_is_cached(mesh, page, times):
     assert (runs["chapter", page], runs["volume", page]) == (times, min(times, 2))
 
 
+@agent.skill(cache=600)
+async def summary(ctx: Context, accepts: bool) -> None:
+    runs["summary", accepts] += 1
+    if accepts:
+        ctx.options(retries=0).accept_gaps()
+    await ctx.call(between, page=13)
+
+
+@pytest.mark.parametrize(("accepts", "times"), [(False, 2), (True, 1)])
+def test_a_handler_that_accepts_gaps_is_cached_and_any_other_is_told_why_not(mesh, accepts, times):
+    first = mesh.client.submit("summary", accepts=accepts)
+    first.result()
+    mesh.client.call("summary", accepts=accepts)
+    told = ["accept_gaps" in each for each in mesh.client.task(first.id)["warnings"]]
+    assert (runs["summary", accepts], told) == (times, [] if accepts else [True])
+
+
 def test_a_report_lists_the_reactions_and_deliveries_that_are_incomplete(mesh, capsys):
     report = mesh.client.board.post({f"scans/{page}": page for page in (1, 2, 3)}).wait(timeout=60)
     listed = sorted((each.name, each.key) for each in report.incomplete)

@@ -4,9 +4,12 @@ from typing import Any
 
 import pytest
 
-from mesh import Agent, Answer, Best, Bid, Context, Deliberate, NoRetry, TaskFailed, Vote
+from mesh import Agent, Answer, Best, Bid, Context, Deliberate, Escalate, NoRetry, TaskFailed, Vote
 from mesh.agent.jobs.authors import MAPPED_LIMIT
+from mesh.agent.rules import same_answer
+from mesh.core.settings import CoreSettings
 from mesh.testing import LocalMesh, replay
+from protocols.versions import Software
 
 agent = Agent("jury")
 shown = []
@@ -102,11 +105,14 @@ def ended(mesh, skill, **inputs):
         ("no", ["Yes", "yes.", " YES"]),
         (7, [12, 12.0, 12]),
         (1, [True, True, True]),
+        ("none", ["seat 12A", "seat 12a", "Seat 12A"]),
+        (["none"], [["2 PRs"], ["2 prs"], ["2 Prs"]]),
+        ("5 W", ["5 mW", "5 mw", "5 mW"]),
         ({"is": "hold"}, [{"is": "Ship"}, {"is": "ship"}, {"is": "ship."}]),
         ("Weg", ["Straße", "STRASSE", "strasse"]),
         ("short", ["a\n  b" * 9000, "a b" * 9000, "A B" * 9000]),
     ],
-    ids=range(6),
+    ids=range(9),
 )
 def test_several_spellings_are_one_answer(mesh, minority, majority):
     end = ended(mesh, "mapped", said=[minority, minority, *majority])
@@ -122,7 +128,76 @@ def test_a_tally_names_who_abstained_and_who_failed(mesh, way):
     tally = end.value
     assert (tally["choice"], tally["decided_by"], tally["rounds"]) == ("right", "vote", 0)
     assert (tally["abstentions"], tally["missing"]) == (["silent"] * 2, ["broken"])
-    assert (end.incomplete, end.warnings) == (True, ())
+    assert end.incomplete
+    assert ["None would have won" in each for each in end.warnings] == [True] * (way == "consult")
+
+
+@pytest.mark.parametrize(
+    ("members", "warns"),
+    [
+        (["silent", "sound"], True),
+        (["sound", "silent"], False),
+        (["sound"], False),
+    ],
+)
+def test_a_vote_warns_if_none_would_have_won(mesh, members, warns):
+    end = ended(mesh, "gathered", members=members, way="consult")
+    assert (end.value["choice"], len(end.warnings)) == ("right", warns)
+
+
+def test_none_wins_without_a_warning_as_an_answer(mesh):
+    end = ended(mesh, "mapped", said=["fraud", {"value": None}, {"value": None}])
+    assert (end.value["choice"], end.warnings) == (None, ())
+
+
+@pytest.mark.parametrize(
+    ("one", "two"),
+    [
+        ({"file": "readme.md"}, {"file": "README.md"}),
+        (["userid"], ["userId"]),
+        ("print(\u201chi\u201d)", 'print("hi")'),
+        ("readme.md", "README.md"),
+    ],
+)
+def test_the_commonest_spelling_is_the_choice(mesh, one, two):
+    assert ended(mesh, "mapped", said=[one, two, two]).value["choice"] == two
+    assert ended(mesh, "mapped", **sure((one, 0.2), (one, 0.2), (two, 0.9))).value["choice"] == two
+
+
+@agent.workflow(strict=True)
+async def compared(ctx: Context) -> list:
+    units = [same_answer("5 mW", other) for other in ("5 mw", "5 MW")]
+    return [await ctx.combine(["a", "A", "A"], Vote()), *units]
+
+
+@pytest.mark.parametrize(("version", "told"), [(12, ["a", False, False]), (13, ["A", True, False])])
+def test_a_run_counts_by_the_rules_of_the_version_in_which_it_began(version, told):
+    settings = CoreSettings(software=Software(active=version))
+    with LocalMesh(peers=1, agents=agent, settings=settings) as mesh:
+        assert mesh.client.call("compared") == told
+
+
+@agent.workflow(strict=True)
+async def doubted(ctx: Context, stated: list[float]) -> str:
+    how = Deliberate(agents=["echo_0", "echo_1"], question=stated, escalate=Escalate(below=0.7))
+    return await ctx.combine([], how)
+
+
+for place in (0, 1):
+    agent.skill(name=f"echo_{place}")(
+        (lambda at: lambda question, answers: Answer("pay", confidence=question[at]))(place)
+    )
+
+
+@pytest.mark.parametrize(
+    ("stated", "asks"), [([30, 0.3], True), ([30, 30], True), ([90, 85], False), ([1, 0.9], False)]
+)
+def test_a_percentage_does_not_keep_a_debate_from_asking_a_person(mesh, stated, asks):
+    run = mesh.client.submit("doubted", stated=stated)
+    mesh.run(5)
+    asked = [it["about"]["why"] for it in mesh.questions()]
+    run.cancel()
+    assert ["not between 0 and 1" in why for why in asked] == [True] * asks
 
 
 def test_an_exception_is_a_missing_member_however_often_it_is_counted(mesh):
@@ -153,7 +228,6 @@ def sure(*pairs):
         ({"said": ["b", "a", "a", "b"]}, "b", "was a tie"),
         (sure(("b", 0.3), ("a", 0.1), ("a", 0.2)), "b", "was a tie"),
         ({"said": [" ", "", "a"]}, " ", "an empty answer has won"),
-        ({"said": [{"value": None}, {"value": None}, "a"]}, None, "an empty answer has won"),
         (sure(("a", 40), ("b", 85)), "b", "the confidence of says (40), says (85)"),
         (sure(("a", 0.9), ("a", 85)), "a", "the confidence of says (85)"),
         (sure(("a", 0.9), ("a", 1), ("b", 85)) | {"weigh": ""}, "a", "the confidence of says (85)"),
@@ -189,11 +263,8 @@ def test_a_debater_that_abstains_is_not_shown_and_is_asked_again(mesh):
 
 def test_abstentions_win_a_debate_only_if_nobody_answers(mesh):
     end = ended(mesh, "debate", how={"agents": ["silent", "silent", "sound"]})
-    assert (end.value["choice"], end.value["decided_by"], end.warnings) == (
-        "right",
-        "agreement",
-        (),
-    )
+    assert (end.value["choice"], end.value["decided_by"]) == ("right", "agreement")
+    assert ["None would have won" in each for each in end.warnings] == [True]
     end = ended(mesh, "debate", how={"agents": ["silent", "silent"]})
     assert end.value["choice"] is None
     assert ["nobody has answered" in each for each in end.warnings] == [True]

@@ -8,7 +8,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from mesh.agent.combining import Answer
-from mesh.agent.context.counting import Member, Poll
+from mesh.agent.context.counting import TALLY_SINCE, Member, Poll
 from mesh.definitions.equal_answers import answer_key, same_text
 from protocols.voting.normalising import normalised
 
@@ -45,7 +45,7 @@ def respelled(value):
 def in_one_count(values):
     """Yields each two values, and whether a tally counts them as one answer."""
     members = [Member(Answer(each), index) for index, each in enumerate(values)]
-    counts = Poll(members, [], is_earlier=False).vote([1] * len(values)).counts
+    counts = Poll(members, [], TALLY_SINCE).vote([1] * len(values)).counts
     place = {name: index for index, count in enumerate(counts) for name in count.by}
     for one, other in combinations(members, 2):
         yield one.answer.value, other.answer.value, place[one.name] == place[other.name]

@@ -19,6 +19,7 @@ import msgspec
 
 from mesh.core.peer import PeerCore
 from mesh.definitions.limits import DRAWN_MARK, OUTAGE_LINE, VOTER_PRINCIPAL
+from mesh.local.deciding import NOTES
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.data.ballot_queue import Line
@@ -204,6 +205,7 @@ class BallotService:
         self._lines: dict[str, Line] = {}
         self._waiting: dict[int, _Waiting] = {}
         self._reasons: dict[bytes, str] = {}
+        self._warnings: dict[bytes, list[str]] = {}
         self._decided: deque[tuple[bytes, float]] = deque(maxlen=REMEMBERED_LIMIT)
 
     @property
@@ -288,6 +290,11 @@ class BallotService:
             told["lacks"] = lacks
         if lacking is not None and len(decision.electors) < lacking.expected:
             told["warning"] = "; ".join(filter(None, (lacking.text, told.get("warning"))))
+        for task, answering in self._tasks.items():
+            if answering.job.ballot == decision.ballot:
+                self._note_warnings(decision.ballot, task)
+        if notes := self._warnings.get(decision.ballot):
+            told[NOTES] = notes
         return told | {"certificate": end.certificate}
 
     async def _vote(
@@ -539,9 +546,10 @@ class BallotService:
             # Nobody else can answer in this voter's name, so it must not wait for a partition.
             self._driver.submit(
                 SubmitTasks(
-                    number, (task,), is_awaited=True, is_local=True, voting_ms=job.timeout_ms
+                    number, (task,), is_awaited=True, is_local=True, voting_ms=job.timeout_ms,
+                    is_independent=job.is_independent,
                 )
-            )
+            )  # fmt: skip
         except Refused as error:
             self._no_answer(number, error.kind, error.message)
         return True
@@ -585,11 +593,19 @@ class BallotService:
         new = of_peers(*self._core.tasks.replicas_for(task))
         answering.replicas = tuple(dict.fromkeys(answering.replicas + new))
 
+    def _note_warnings(self, ballot: bytes, task: str) -> None:
+        """Keep what a voter has been warned of for the ballot's caller, who may be at this peer."""
+        if warnings := self._core.tasks.passed_over(task):
+            self._warnings[ballot] = warnings
+            if len(self._warnings) > REASONS_KEPT:
+                del self._warnings[next(iter(self._warnings))]
+
     def _settled(self, end: Settled, *, is_from_here: bool) -> None:
         answering = self._tasks.pop(end.task, None)
         if answering is None:
             return
         ballot, sources = answering.job.ballot, end.sources or (UNKNOWN,)
+        self._note_warnings(ballot, end.task)
         # As a leader, this peer has named the present replicas if the task was in its partition.
         replicas = of_peers(*self._core.tasks.replicas_for(end.task))
         if not is_from_here or {*replicas} <= {*sources}:
@@ -637,13 +653,14 @@ class BallotService:
                     self._cancel(task, "no answer before voting closed")
 
     def _queued_tasks(self) -> set[str]:
-        """Return the tasks that have not started while every slot of their skill is taken."""
+        """Return the voters that wait for a slot, also for that of an independent vote's call."""
         tasks = self._core.tasks
         full = {each[:2] for each in tasks.occupancy if 0 < each.slots <= each.running}
         waiting = {
             task for task, each in self._tasks.items() if (each.job.skill, each.job.version) in full
         }
-        return waiting and waiting - tasks.started_here()
+        callers = {voter for voter, skill in tasks.waiting_calls() if skill in full}
+        return (waiting and waiting - tasks.started_here()) | callers
 
     def _cancel(self, task: str, reason: str) -> None:
         self._number -= 1
