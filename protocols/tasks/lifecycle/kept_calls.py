@@ -140,7 +140,7 @@ class KeptCalls(Part):
         is_free = all(it.price == NO_PRICE for it in self._sellers(task, self._me))
         if is_free and market.knows(self._me, now - PRICES_VALID_NS):
             return False
-        if (until := self._book.ask(market, task.pool, now)) <= now:
+        if (until := self._book.ask(market, pool_of(task), now)) <= now:
             return False
         self._unpriced[task], self._priced_by = None, min(self._priced_by, until)
         return True
