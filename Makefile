@@ -11,6 +11,7 @@ PYTEST_WORKERS ?= 3
 JOBS ?= 2
 DEMO_ARGS ?=
 BENCH_ARGS ?=
+CHECK_ARGS ?=
 FIGURES_ARGS ?=
 MUTANTS_ARGS ?=
 PYTEST_ARGS ?=
@@ -80,8 +81,8 @@ durations: $(STAMP) ## record the durations that decide the tiers; PYTEST_ARGS m
 	$(QUICK_TESTS) --record-durations $(PYTEST_ARGS)
 
 .PHONY: check
-check: lint ## lint, then run every test, including the slow ones
-	$(BIN)/python -m pytest -n $(PYTEST_WORKERS) $(PYTEST_ARGS)
+check: lint ## lint, then run every test, also the slow ones; a rerun resumes; CHECK_ARGS=--help
+	@$(BIN)/python -m tests.check --jobs $(PYTEST_WORKERS) $(CHECK_ARGS) $(PYTEST_ARGS)
 
 .PHONY: browser
 browser: $(STAMP) ## test the web UI in a headless Chromium, which has to be installed
@@ -157,7 +158,7 @@ torture: $(STAMP) ## test five real hosts under faults, as root; TORTURE_ARGS=--
 	@$(BIN)/python -m tests.verification.torture $(TORTURE_ARGS)
 
 .PHONY: released
-released: $(STAMP) ## run the last release's own tests on today's code; RELEASED_ARGS=--help
+released: $(STAMP) ## run the last release's own tests on today's code; a rerun resumes; RELEASED_ARGS=--help
 	@$(BIN)/python -m tests.compatibility.old_suites --jobs $(JOBS) $(RELEASED_ARGS)
 
 .PHONY: newest

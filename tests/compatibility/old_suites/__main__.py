@@ -2,105 +2,146 @@
 
 The area `swarms` plays generated applications on both, and compares what they saw.
 
-The status is 0 if exactly the tests in differences.toml fail and no swarm differs, 1 if not, and 2
-if the tests could not be run. Progress and tracebacks go to stderr.
+Running it again resumes it, and repeats the failures that are not listed, unless the code has
+changed. The status is 0 if exactly the tests in differences.toml fail and no swarm differs, 1 if
+not or if some are left, and 2 if they could not be run. Progress and tracebacks go to stderr.
 """
 
 import argparse
 import json
+import os
 import sys
 import tempfile
+import time
 import tomllib
 from pathlib import Path
 
 import msgspec
 
 from tests.compatibility.old_suites import swarms
-from tests.compatibility.old_suites.differences import LIST, read_differences, verdict
-from tests.compatibility.old_suites.suite import CannotRunError, Suite
+from tests.compatibility.old_suites.differences import LIST, covers, read_differences, verdict
+from tests.compatibility.old_suites.suite import Suite
 from tests.support.releases.release import LATEST, RELEASES
+from tests.support.resuming.progress import CannotRunError, Progress, folder_for, summary_lines
+from tests.support.tree import PACKAGES
 
 BY_COMMIT = {release.commit: release for release in RELEASES}
+TESTED = (*PACKAGES, "pyproject.toml", "requirements.lock", "tests/support/swarms")
+"""A change in one of these begins a new run. One in the list of differences does not."""
 
 
 def parse(words):
     parser = argparse.ArgumentParser(f"python -m {__package__}", description=__doc__)
     add = parser.add_argument
     add("areas", nargs="*", help="areas, or any folders, files or tests of the release")
-    add("--release", choices=BY_COMMIT, default=LATEST.commit, help="default: the latest")
+    add("--release", choices=[*BY_COMMIT, "all"], default=LATEST.commit, help="default: the latest")
     add("--list", action="store_true", help="print the release's areas, and run nothing")
     add("-k", default="", metavar="EXPRESSION", help="select tests by name, as in pytest")
     add("--slow", action="store_true", help="also run the tests that the release marks as slow")
     add("--jobs", type=int, default=1, help="the number of processes (default: 1)")
     add("--swarms", type=int, default=60, metavar="N", help="how many to play (default: 60)")
     add("--seed", type=int, default=0, help="draws the swarms (default: 0)")
-    add("--json", action="store_true", help="print the result as one JSON object")
+    add("--status", action="store_true", help="say what is done and what is left, and run nothing")
+    add("--fresh", action="store_true", help="forget what is done")
+    add("--json", action="store_true", help="print one JSON object for each release")
     options = parser.parse_intermixed_args(words)
     if options.swarms < 1:
         parser.error("--swarms must be at least 1. To play none, name the other areas")
     return options
 
 
-def run(options, folder):
+def run(options, release, folder):
+    """Run what is left of one release's tests, and return the result of all of them."""
     try:
-        differences = read_differences().get(options.release, [])
+        differences = read_differences().get(release.commit, [])
     except (tomllib.TOMLDecodeError, msgspec.ValidationError) as error:
         raise CannotRunError(f"{LIST} is not valid: {error}") from None
     rigs = [rig for each in differences for rig in each.rigs]
-    print(f"Exporting the tests of {options.release}", file=sys.stderr)
-    release = BY_COMMIT[options.release]
+    print(f"Exporting the tests of {release.commit}", file=sys.stderr)
     suite = Suite(release, folder, rigs)
     generated = {swarms.AREA: swarms.PACKAGE} if swarms.has_swarms(release) else {}
     if options.list:
-        areas = suite.areas() | generated
-        print(json.dumps(areas) if options.json else "\n".join(areas))
-        return 0
+        return suite.areas() | generated
     own = [area for area in options.areas if area not in generated]
     paths = suite.paths(own) if own or not options.areas else []
+    wants_swarms = swarms.AREA in options.areas or not (options.areas or options.k)
+    played = f"{options.swarms} swarms of seed {options.seed}" if generated and wants_swarms else ""
     arguments = ["-k", options.k, "-m", "" if options.slow else "not slow"]
-    arguments += ["-n", str(options.jobs)] if options.jobs > 1 else []
-    result = {"release": options.release, "paths": paths, "rigs": rigs}
-    result |= verdict(suite.run(paths, arguments) if paths else {}, differences, paths)
-    if generated and (swarms.AREA in options.areas or not (options.areas or options.k)):
-        programs = swarms.programs_for(release, options.swarms, options.seed)
-        pythons = release.installed(), suite.python
-        outcomes = (swarms.played(each, programs, folder / "swarms") for each in pythons)
-        result["swarms"], problems = swarms.compared(programs, *outcomes)
-        result["problems"] += problems
-        result["ok"] = not result["problems"]
-    print(json.dumps(result) if options.json else "\n".join(described(result)))
-    return 0 if result["ok"] else 1
+    listed = [name for each in differences for name in each.tests]
+    settings = arguments, os.environ.get("MESH_SEED")
+    progress = Progress(
+        folder_for(f"released-{release.commit}", [*TESTED, *rigs], settings),
+        is_excused=lambda test: any(covers(name, test) for name in listed),
+    )
+    if not options.status:
+        if options.fresh:
+            progress.forget()
+        arguments += ["-n", str(options.jobs)] if options.jobs > 1 else []
+        suite.run(paths, arguments, progress)
+        if played and not progress.noted(played):
+            progress.note(played, play_swarms(options, release, suite, folder))
+    result = {"release": release.commit, "paths": paths, "rigs": rigs}
+    return result | judged(progress, paths, played, differences)
+
+
+def play_swarms(options, release, suite, folder):
+    begun = time.monotonic()
+    programs = swarms.programs_for(release, options.swarms, options.seed)
+    pythons = release.installed(), suite.python
+    outcomes = (swarms.played(each, programs, folder / "swarms") for each in pythons)
+    counts, problems = swarms.compared(programs, *outcomes)
+    seconds = time.monotonic() - begun
+    return {"has_ended": True, "seconds": seconds, "counts": counts, "problems": problems}
+
+
+def judged(progress, paths, played, differences):
+    outcomes = {test: it for test, it in progress.outcomes(*paths).items() if it[0] != "unfinished"}
+    result = verdict(outcomes, differences, [path for path in paths if progress.has_ended(path)])
+    result |= progress.summary([*paths, played] if played else paths)
+    if paths and not (result["left"] or {"passed", "failed"} & set(result["counts"])):
+        raise CannotRunError("no test has run. Slow ones need --slow")
+    if found := played and progress.noted(played):
+        result["swarms"] = found["counts"]
+        result["problems"] += found["problems"]
+    return result | {"ok": not (result["problems"] or result["left"])}
 
 
 def described(result):
+    yield f"Release {result['release']}, of whose tests {len(result['listed'])} fail as listed:"
     for each in result["problems"]:
         yield f"{each['problem']}: {each['test']}\n    {each['message']}".rstrip()
     for rig in result["rigs"]:
         yield f"Today's {rig} was used."
-    counts = ", ".join(f"{count} {outcome}" for outcome, count in result["counts"].items())
-    if counts:
-        yield f"{result['release']}: {counts}. Listed failures: {len(result['listed'])}."
     if "swarms" in result:
         yield (
             "{programs} swarms with {facts} facts: {different} differ, and {corrected} break a "
             "rule only on the release."
         ).format_map(result["swarms"])
-    if not result["ok"]:
+    yield from summary_lines(result)
+    if result["problems"]:
         yield f"Fix the code, or correct the list in {LIST}."
 
 
 def main(words=None):
     options = parse(words)
+    releases = RELEASES[::-1] if options.release == "all" else [BY_COMMIT[options.release]]
+    results = []
     try:
-        with tempfile.TemporaryDirectory(prefix="suite-") as folder:
-            return run(options, Path(folder))
+        for release in releases:
+            with tempfile.TemporaryDirectory(prefix="suite-") as folder:
+                results.append(run(options, release, Path(folder)))
     except (CannotRunError, OSError) as error:
         print(f"The tests could not be run: {error}", file=sys.stderr)
         if options.json:
             print(json.dumps({"ok": False, "error": str(error)}))
         return 2
     except KeyboardInterrupt:
+        print("\nInterrupted. Run it again to resume, or with --status.", file=sys.stderr)
         return 130
+    for result in results:
+        lines = result if options.list else described(result)
+        print(json.dumps(result) if options.json else "\n".join(lines))
+    return 0 if options.list or all(result["ok"] for result in results) else 1
 
 
 if __name__ == "__main__":

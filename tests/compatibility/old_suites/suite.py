@@ -4,29 +4,17 @@ The release's packages are never exported, and the tree has an environment of it
 of a test can import the release's code or today's tests, and edits during a run do not affect it.
 """
 
-import json
 import os
 import shutil
-import subprocess
-import sys
-from pathlib import Path
-
-import pytest
 
 from tests.support.paths import ROOT
 from tests.support.releases.environments import inherited_variables, make_environment
+from tests.support.resuming import recorder
+from tests.support.resuming.progress import CannotRunError
 from tests.support.tree import PACKAGES
 
 EARLY_AREAS = ("tests/testing", "tests/bounds", "tests/access", "tests/tokens")
 """Where the behaviour tests were before there was `tests/behaviour`."""
-OUTCOMES = ("deselected", "unfinished", "skipped", "passed", "failed")
-"""If several are recorded for a test, the last of these counts."""
-PASSING = (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED)
-FAILING = (pytest.ExitCode.TESTS_FAILED, pytest.ExitCode.USAGE_ERROR)
-
-
-class CannotRunError(Exception):
-    """The tests could not be run, so there is no verdict."""
 
 
 class Suite:
@@ -40,7 +28,7 @@ class Suite:
             shutil.copytree(ROOT / package, self.tree / package)
         for rig in rigs:
             shutil.copy(ROOT / rig, self.tree / rig)
-        shutil.copy(Path(__file__).with_name("recorder.py"), self.tree / "outcome_recorder.py")
+        shutil.copy(recorder.__file__, self.tree / "outcome_recorder.py")
         self.python = make_environment(folder / "environment", self.tree, ROOT)
 
     def areas(self):
@@ -61,31 +49,10 @@ class Suite:
                 )
         return paths
 
-    def run(self, paths, options):
-        """Run pytest, with its progress on stderr, and return each test's outcome and message.
-
-        Each path gets its own run, because a `conftest.py` that cannot be imported ends a run.
-        """
-        outcomes = {}
-        for number, path in enumerate(paths, 1):
-            print(f"[{number}/{len(paths)}] {path}", file=sys.stderr, flush=True)
-            outcomes |= self._run_pytest([*options, path])
-        if all(outcome in ("deselected", "skipped") for outcome, _ in outcomes.values()):
-            raise CannotRunError("no test has run. Slow ones need --slow")
-        return outcomes
-
-    def _run_pytest(self, arguments):
-        recorded = self.tree / "outcomes.jsonl"
-        recorded.write_text("")
+    def run(self, paths, options, progress):
+        """Run what is left of some paths, with these options of pytest."""
         variables = {"MESH_SEED": "1", **inherited_variables()}
         variables = {name: it for name, it in variables.items() if not name.startswith("PYTEST_")}
         variables["PATH"] = f"{self.python.parent}{os.pathsep}{variables['PATH']}"
         command = [self.python, "-m", "pytest", "-p", "outcome_recorder", "--tb=short", "-rN"]
-        command += ["--continue-on-collection-errors", *arguments]
-        ended = subprocess.run(command, cwd=self.tree, env=variables, stdout=2, check=False)
-        rows = [json.loads(line) for line in recorded.read_text().splitlines()]
-        rows.sort(key=lambda row: OUTCOMES.index(row[1]))
-        has_failed = any(outcome == "failed" for _, outcome, _ in rows)
-        if ended.returncode not in (FAILING if has_failed else PASSING):
-            raise CannotRunError(f"pytest ended with status {ended.returncode}; see its output")
-        return {test: (outcome, message) for test, outcome, message in rows}
+        progress.run(paths, [*command, *options], cwd=self.tree, env=variables)

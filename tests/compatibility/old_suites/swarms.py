@@ -11,9 +11,9 @@ import sys
 from collections import Counter
 from itertools import count
 
-from tests.compatibility.old_suites.suite import CannotRunError
 from tests.support.paths import ROOT
 from tests.support.releases.release import FIFTH, FOURTH, Version
+from tests.support.resuming.progress import CannotRunError
 from tests.support.swarms.programs import LATER
 from tests.support.swarms.search import search
 

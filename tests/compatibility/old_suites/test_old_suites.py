@@ -9,9 +9,10 @@ from mesh import Context
 from tests.compatibility.old_suites import swarms
 from tests.compatibility.old_suites.__main__ import BY_COMMIT, main
 from tests.compatibility.old_suites.differences import Difference, read_differences, verdict
-from tests.compatibility.old_suites.suite import CannotRunError, Suite
+from tests.compatibility.old_suites.suite import Suite
 from tests.support.paths import ROOT
 from tests.support.releases.release import FIFTH, FOURTH
+from tests.support.resuming.progress import CannotRunError, Progress
 from tests.support.swarms.facts import course_of, outcome_of
 from tests.support.swarms.judge import Version
 from tests.support.swarms.programs import Edit, Program, Reaction
@@ -57,8 +58,9 @@ def broken(tmp_path_factory):
 
 
 @needs_history
-def test_a_broken_program_is_noticed(broken):
-    found = verdict(broken.run([FILE], ["-k", "PeerGone-False"]), [], [FILE])
+def test_a_broken_program_is_noticed(broken, tmp_path):
+    broken.run([FILE], ["-k", "PeerGone-False"], progress := Progress(tmp_path))
+    found = verdict(progress.outcomes(FILE), [], [FILE])
     (problem,) = found["problems"]
     assert problem["message"].endswith("assert [] == ['unbook']")
 
@@ -83,7 +85,7 @@ def test_an_unknown_area_is_refused(broken, area):
 @pytest.mark.slow
 @pytest.mark.parametrize(("selected", "status"), [("PeerGone-False", 0), ("no_such_test", 2)])
 def test_the_command_succeeds_only_if_tests_have_run(selected, status, capsys):
-    assert main([FILE, "-k", selected, "--json"]) == status
+    assert main([FILE, "-k", selected, "--fresh", "--json"]) == status
     assert json.loads(capsys.readouterr().out)["ok"] == (status == 0)
 
 

@@ -9,13 +9,21 @@ from tests.compatibility.released.journeys import journeys, travel
 from tests.compatibility.released.json_keys import missing, shapes
 from tests.compatibility.released.studies import STUDIES, Studies
 from tests.support.processes.rig import until
-from tests.support.releases.release import FIFTH, PROGRAMS, SIXTH, at_hand, mesh_folder, socket_of
+from tests.support.releases.release import (
+    FIFTH,
+    PROGRAMS,
+    SEVENTH,
+    SIXTH,
+    at_hand,
+    mesh_folder,
+    socket_of,
+)
 
 pytestmark = pytest.mark.processes
 LOOKING = ("chain show {open}", "chain trace {done}", "board status", "budget acme", "agents")
 
 
-@pytest.fixture(scope="module", params=journeys(FIFTH, SIXTH))
+@pytest.fixture(scope="module", params=journeys(FIFTH, SIXTH, SEVENTH))
 def left(request):
     def begin(version):
         studies = Studies(version)

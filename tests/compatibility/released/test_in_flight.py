@@ -24,6 +24,7 @@ from tests.support.releases.release import (
     FOURTH,
     LAST_WITH_SHARDS,
     SECOND,
+    SEVENTH,
     SIXTH,
     THIRD,
     at_hand,
@@ -94,6 +95,7 @@ class Upgraded:
         pytest.param((FOURTH, 3, "kill -9"), id="a242b26d-kill -9"),
         pytest.param((FIFTH, 3, "kill -9"), id="effe9f6c-kill -9"),
         pytest.param((SIXTH, 3, "kill -9"), id="200ed6fa-kill -9"),
+        pytest.param((SEVENTH, 3, "kill -9"), id="73ea6d8a-kill -9"),
         pytest.param((LAST_WITH_SHARDS, 3, "down"), id="110ff7c1-down"),
     ],
 )

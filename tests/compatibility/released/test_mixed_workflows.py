@@ -20,12 +20,9 @@ from tests.support.processes.fleet import first_line
 from tests.support.processes.gates import TENANTS, Call
 from tests.support.processes.rig import AGENTS, until
 from tests.support.releases.release import (
-    FIFTH,
-    FOURTH,
     PROGRAMS,
     ROLLING,
     SECOND,
-    SIXTH,
     THIRD,
     at_hand,
     mesh_folder,
@@ -138,7 +135,7 @@ def test_no_effect_is_repeated_when_runs_meet_released_and_new_workers():
 
 
 @pytest.mark.parametrize("is_peer_older", [True, False])
-@pytest.mark.parametrize("release", [FOURTH, FIFTH, SIXTH], ids=lambda release: release.commit)
+@pytest.mark.parametrize("release", ROLLING[1:], ids=lambda release: release.commit)
 def test_a_worker_votes_through_a_peer_of_the_other_release(release, is_peer_older):
     with mesh_folder() as folder:
         older, newer = release.at(folder), at_hand(folder)

@@ -6,12 +6,20 @@ from mesh import Client
 from tests.compatibility.released.claims import CLAIMS, CLAIMS_COMMANDS, Claims
 from tests.compatibility.released.journeys import journeys, travel
 from tests.compatibility.released.json_keys import missing, shapes
-from tests.support.releases.release import FIFTH, FOURTH, SIXTH, at_hand, mesh_folder, socket_of
+from tests.support.releases.release import (
+    FIFTH,
+    FOURTH,
+    SEVENTH,
+    SIXTH,
+    at_hand,
+    mesh_folder,
+    socket_of,
+)
 
 pytestmark = [pytest.mark.slow, pytest.mark.processes]
 
 
-@pytest.mark.parametrize("trip", journeys(FOURTH, FIFTH, SIXTH))
+@pytest.mark.parametrize("trip", journeys(FOURTH, FIFTH, SIXTH, SEVENTH))
 def test_each_state_is_handled_once_and_commands_print_the_same_keys(trip):
     release, journey = trip
     with mesh_folder() as folder:

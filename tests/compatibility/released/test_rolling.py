@@ -22,6 +22,7 @@ from tests.support.releases.release import (
     FIFTH,
     FOURTH,
     ROLLING,
+    SEVENTH,
     SIXTH,
     THIRD,
     at_hand,
@@ -33,6 +34,7 @@ from tests.support.releases.rolling_work import result_of
 pytestmark = [pytest.mark.slow, pytest.mark.processes]
 AGENTS = {THIRD: [BANK], FOURTH: [BANK, CLAIMS], FIFTH: [BANK, CLAIMS, STUDIES]}
 AGENTS[SIXTH] = [*AGENTS[FIFTH], ORDERS]
+AGENTS[SEVENTH] = AGENTS[SIXTH]
 PANEL = str(rig.AGENTS / "panel.py")
 
 

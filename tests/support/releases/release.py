@@ -97,7 +97,9 @@ FIFTH = Release("effe9f6c", mesh_version=10)
 """The first release with posted chains, scores and search spaces."""
 SIXTH = Release("200ed6fa", mesh_version=11)
 """The first release with the ledger, claims and kept states."""
-ROLLING = (THIRD, FOURTH, FIFTH, SIXTH)
+SEVENTH = Release("73ea6d8a", mesh_version=12)
+"""The first release with queues, commands, joins, the sources of votes and encrypted backups."""
+ROLLING = (THIRD, FOURTH, FIFTH, SIXTH, SEVENTH)
 """The releases from which upgrades roll."""
 RELEASES = (FIRST, SECOND, *ROLLING)
 LATEST = RELEASES[-1]

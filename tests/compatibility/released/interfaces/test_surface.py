@@ -11,6 +11,7 @@ from tests.support.releases.release import (
     LATEST,
     RELEASES,
     SECOND,
+    SEVENTH,
     SIXTH,
     THIRD,
     at_hand,
@@ -80,6 +81,7 @@ MODULES[FIFTH] = (
     "mesh.local.requests.strong_requests:Transaction",
 )
 MODULES[SIXTH] = (*MODULES[FIFTH], "mesh.local.changed_meanings:ChangedMeaning")
+MODULES[SEVENTH] = MODULES[SIXTH]
 
 
 @pytest.fixture(scope="module")

@@ -1,0 +1,1 @@
+"""Long runs of pytest that go on where they were stopped."""
