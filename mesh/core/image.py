@@ -31,14 +31,14 @@ from typing import Any
 
 import msgspec
 
+import mesh.topic_format
 from mesh.core.peer import PeerCore
 from mesh.core.schemas import compile_schema
-from mesh.definitions import topic_format
 from protocols.errors import MeshError
 
 DIGEST_BYTES = 16
 PICKLE_PROTOCOL = 5
-PACKAGES = ("protocols.", "mesh.core.", "mesh.definitions.", topic_format.__name__)
+PACKAGES = ("protocols.", "mesh.core.", "mesh.definitions.", mesh.topic_format.__name__)
 """The last two have the plain values of events, reactions and their filters."""
 
 
