@@ -1,23 +1,27 @@
-"""Causal delivery: an op is applied once all that its context names is known here.
+"""Causal delivery: a peer applies an op only once it knows every op in its causal context.
 
-Until then it is held back, to a bound. What a context names and nobody brings was left out by
-whoever told of that chain, for another op supersedes it; or it is lost:
+Until then the peer *holds the op back*, in a bounded buffer. A missing dependency may never arrive:
+either the member that sent its chain omitted it because another op supersedes it, or it is lost. So
+the wait for a missing dependency goes one of three ways:
 
-    named, unknown --somebody says what supersedes it--> left out: waited for no longer
-        |--its writer is known to have signed so far, rounds pass--> given up: nor this
-        '--it is not--> beyond: waited for without an end
+    omitted    a member names the op that supersedes it             the wait ends
+    given up   it was signed, and `HELD_TICKS` rounds have passed   the wait ends
+    beyond     no known header shows that its writer signed it      the wait goes on
 
-What is given up and comes late all the same is dropped then, for what supersedes it is here.
-Whoever names what is not signed yet lies, for it would supersede what it cannot have seen; or
-was faster than what shows that it does not. No writer's ops may crowd out what others wait
-for. An op whose missing number is signed later has seen less than it says.
+If a dependency that was given up arrives after all, it is dropped, because the op that supersedes
+it has been applied.
+
+An op that depends on a number beyond the signed ones has either overtaken the header that covers
+that number, or has a dishonest writer, who claims to supersede an op that it cannot have seen. If
+that number is signed later, the dishonest op has seen less than it claims. So each writer gets only
+a share of the buffer, and cannot crowd out the ops of other writers.
 
 Invariants:
-    board-held-is-uncovered: what is held back waits for an op that is not known.
-    board-held-bounded: ops and bytes held back have a limit, and one writer's are never more
-        than what is left for the others when they are taken; a part of that may wait for
-        what nobody is known to have signed.
-    board-given-up-is-signed: what is given up is within what its writer signed.
+    board-held-is-uncovered: Every held op waits for an op that this peer does not know.
+    board-held-bounded: The number and the bytes of held ops are limited. A writer's ops are
+        accepted only if they then take no more room than is left for other writers, and only a part
+        of them may wait for ops that are not known to be signed.
+    board-given-up-is-signed: A peer gives up only on ops that their writer is known to have signed.
 """
 
 from bisect import bisect_left, bisect_right, insort
@@ -28,21 +32,21 @@ from protocols.blackboard.log.ops import Op
 from protocols.blackboard.log.version_vectors import Chain, IntervalSet
 
 HELD_LIMIT = 65_536
-"""Ops that are kept back."""
+"""The most ops that are held back at once."""
 HELD_TICKS = 8
-"""After so many rounds of anti-entropy an op waits no longer for what nobody has."""
+"""The rounds of anti-entropy after which a held op stops waiting for a lost dependency."""
 HELD_BYTES_LIMIT = 64 * 1024 * 1024
 BEYOND_PART = 4
-"""One part in so many is the most of one writer's that waits for what nobody may ever sign."""
+"""One writer's ops that wait for unsigned numbers may fill 1 / `BEYOND_PART` of the buffer."""
 _NONE = IntervalSet()
 Key = tuple[Chain, int, bytes]
-"""Of a held op: its chain, number and bytes."""
+"""Identifies a held op by its chain, its sequence number and its bytes."""
 
 
 class HeldOp:
-    """An op that waits until the op `until` of `chain` is known.
+    """An op that is held back until this peer knows the op numbered `until` in `chain`.
 
-    `is_beyond`: nobody was known to have signed that one when the waiting began.
+    `is_beyond` is true if no known header covered that dependency when the wait began.
     """
 
     __slots__ = ("chain", "encoded", "is_beyond", "op", "ticks", "until")
@@ -57,17 +61,17 @@ class HeldOp:
 
 
 class _Waiting:
-    """Held ops that wait for numbers of one chain."""
+    """The held ops that wait for ops of one chain, by the sequence number that they wait for."""
 
     __slots__ = ("held", "numbers")
 
     def __init__(self) -> None:
         self.held: dict[int, dict[Key, HeldOp]] = {}
         self.numbers: list[int] = []
-        """Those numbers, in order: a chain that is caught up with releases a few at a time."""
+        """The keys of `held`, sorted, because catching up releases a few of them at a time."""
 
     def take(self, key: Key, held: HeldOp) -> None:
-        """Removes one."""
+        """Remove one held op."""
         at_number = self.held[held.until]
         del at_number[key]
         if not at_number:
@@ -75,31 +79,32 @@ class _Waiting:
             del self.numbers[bisect_left(self.numbers, held.until)]
 
     def within(self, first: int, last: int) -> list[tuple[Key, HeldOp]]:
-        """The ops that wait for numbers from `first` to `last`."""
+        """Return the held ops that wait for a sequence number from `first` to `last`."""
         low, high = bisect_left(self.numbers, first), bisect_right(self.numbers, last)
         return [each for number in self.numbers[low:high] for each in self.held[number].items()]
 
 
 class HeldOps:
-    """The ops that are held back, by what they wait for."""
+    """The buffer of ops that wait for causal delivery, indexed by the op that each waits for."""
 
     def __init__(self) -> None:
         self._waiting: dict[Chain, _Waiting] = {}
         self._count = 0
         self._bytes = 0
         self._by_writer: dict[bytes, tuple[int, int]] = {}
-        """Ops of each writer, and their bytes."""
+        """For each writer, the number and the total bytes of its held ops."""
         self._beyond: dict[bytes, tuple[int, int]] = {}
-        """Those of them that began to wait for what nobody is known to have signed."""
+        """The same figures for only those held ops that have `is_beyond` set."""
 
     def __len__(self) -> int:
         return self._count
 
     def has_room(self, writer: bytes, count: int, size: int, beyond: int, beyond_size: int) -> bool:
-        """Whether so many more of a writer fit, and it leaves as much as it takes.
+        """Return whether the buffer can hold `count` more ops of a writer, with `size` bytes.
 
-        So k writers that fill it leave one part in k + 1 free. `beyond` of them would wait for
-        what nobody is known to have signed.
+        A writer must leave at least as much room free as it occupies, so k writers that fill the
+        buffer leave 1 / (k + 1) of it free. `beyond` and `beyond_size` count those of the new ops
+        that would wait for an op that is not known to be signed.
         """
         ops, held_bytes = self._by_writer.get(writer, (0, 0))
         guesses, guessed_bytes = self._beyond.get(writer, (0, 0))
@@ -111,7 +116,7 @@ class HeldOps:
         )
 
     def add(self, held: HeldOp) -> None:
-        """Holds an op back."""
+        """Put an op into the buffer, unless it is there already."""
         op = held.op
         key = (op.chain, op.sequence, held.encoded)
         waiting = self._waiting.get(held.chain)
@@ -125,19 +130,20 @@ class HeldOps:
             at_number[key] = held
             self._count += 1
             self._bytes += len(held.encoded)
-            _tally(self._by_writer, held, 1)
+            _count_for_writer(self._by_writer, held, 1)
             if held.is_beyond:
-                _tally(self._beyond, held, 1)
+                _count_for_writer(self._beyond, held, 1)
 
     def release(self, chain: Chain, first: int, last: int) -> list[HeldOp]:
-        """Removes and returns the ops that waited for these numbers of a chain."""
+        """Remove and return the ops that wait for the numbers `first` to `last` of a chain."""
         waiting = self._waiting.get(chain)
         return [] if waiting is None else self._take(chain, waiting.within(first, last))
 
     def overdue(self, is_beyond: Callable[[Chain, int], bool]) -> list[HeldOp]:
-        """The ops that have waited for more than `HELD_TICKS` calls of this.
+        """Count one round of waiting, and return the ops that have waited over `HELD_TICKS` rounds.
 
-        `is_beyond`: whether an op is not known to be signed; that is waited for without an end.
+        The ops stay in the buffer. `is_beyond` says whether a dependency is not known to be signed,
+        and an op that waits for such a dependency never becomes overdue.
         """
         found: list[HeldOp] = []
         for chain, waiting in self._waiting.items():
@@ -151,7 +157,7 @@ class HeldOps:
         return found
 
     def ends(self, is_beyond: Callable[[Chain, int], bool]) -> bool:
-        """Whether some held op will be overdue; `is_beyond` as in `overdue`."""
+        """Return whether any held op can become overdue. `is_beyond` is as in `overdue`."""
         return any(
             not is_beyond(chain, waiting.numbers[0]) for chain, waiting in self._waiting.items()
         )
@@ -162,20 +168,20 @@ class HeldOps:
             waiting.take(key, held)
             self._count -= 1
             self._bytes -= len(held.encoded)
-            _tally(self._by_writer, held, -1)
+            _count_for_writer(self._by_writer, held, -1)
             if held.is_beyond:
-                _tally(self._beyond, held, -1)
+                _count_for_writer(self._beyond, held, -1)
         if not waiting.numbers:
             del self._waiting[chain]
         return [held for _, held in free]
 
     @property
     def chains(self) -> list[Chain]:
-        """The chains of which something is waited for."""
+        """The chains that contain the dependencies for which held ops wait."""
         return list(self._waiting)
 
     def check(self, known: Mapping[Chain, IntervalSet]) -> None:
-        """Asserts the invariants."""
+        """Assert the invariants listed in the module docstring."""
         assert self._count <= HELD_LIMIT, "board-held-bounded"
         assert self._bytes <= HELD_BYTES_LIMIT, "board-held-bounded: bytes"
         for chain, waiting in self._waiting.items():
@@ -184,7 +190,7 @@ class HeldOps:
             assert all(number not in told for number in waiting.numbers), "board-held-is-uncovered"
 
 
-def _tally(by_writer: dict[bytes, tuple[int, int]], held: HeldOp, sign: int) -> None:
+def _count_for_writer(by_writer: dict[bytes, tuple[int, int]], held: HeldOp, sign: int) -> None:
     ops, size = by_writer.get(held.op.writer, (0, 0))
     if ops + sign:
         by_writer[held.op.writer] = (ops + sign, size + sign * len(held.encoded))
@@ -193,16 +199,17 @@ def _tally(by_writer: dict[bytes, tuple[int, int]], held: HeldOp, sign: int) -> 
 
 
 class Gaps:
-    """The numbers that are waited for, and those that nobody waits for any more."""
+    """Finds the missing dependencies of ops, and records those that this peer has given up on."""
 
     def __init__(self, chains: Chains) -> None:
         self._chains = chains
         self._given_up: dict[Chain, IntervalSet] = {}
 
     def missing(self, op: Op, own_from: int | None = None) -> tuple[Chain, int] | None:
-        """What an op waits for of what its context names: first what nobody may have signed.
+        """Return a dependency that an op must wait for, as (chain, number), or None.
 
-        `own_from`: of its own chain it waits for nothing from this number on.
+        A dependency that is not known to be signed is returned in preference to others.
+        Dependencies in the op's own chain are ignored from the sequence number `own_from` on.
         """
         missing: tuple[Chain, int] | None = None
         for writer, generation, sequence in op.context:
@@ -213,7 +220,7 @@ class Gaps:
             if state is None:
                 if self._chains.has_room_for(writer):
                     return chain, sequence
-                continue  # What shows that it was signed could not be taken.
+                continue  # There is no room for this chain, so its header could never be stored.
             if sequence in state.told:
                 continue
             if sequence > state.head_last:
@@ -223,14 +230,17 @@ class Gaps:
         return missing
 
     def is_beyond(self, chain: Chain, sequence: int) -> bool:
-        """Whether nobody has shown that the writer ever signed so far."""
+        """Return whether no known header shows that the writer has signed this sequence number.
+
+        It is false for an unknown chain that this peer has no room for, so that no op waits for it.
+        """
         state = self._chains.get(chain)
         if state is None:
             return self._chains.has_room_for(chain[0])
         return sequence > state.head_last
 
     def lost_to(self, late: Iterable[HeldOp]) -> list[tuple[Chain, int]]:
-        """The numbers that overdue ops waited for, and that nobody seems to have."""
+        """Return the signed dependencies that these overdue ops still lack, which seem lost."""
         lost: dict[tuple[Chain, int], None] = {}
         for held in late:
             lost[held.chain, held.until] = None
@@ -242,29 +252,29 @@ class Gaps:
         return list(lost)
 
     def give_up(self, chain: Chain, first: int, last: int) -> None:
-        """Ops wait no longer for these numbers."""
+        """Record that ops need no longer wait for the numbers `first` to `last` of a chain."""
         state = self._chains.get(chain)
         if state is None:
             return
         given_up = self._given_up.setdefault(chain, IntervalSet())
         if given_up.is_full:
-            given_up = self._given_up[chain] = _unknown(state.known, given_up)
+            given_up = self._given_up[chain] = _still_missing(state.known, given_up)
         given_up.add(first, last)
 
     def given_up(self, chain: Chain) -> tuple[tuple[int, int], ...]:
-        """The numbers of a chain that were given up, as intervals."""
+        """Return the intervals of a chain's sequence numbers that this peer has given up on."""
         return tuple(self._given_up.get(chain, _NONE).stretches)
 
     def check(self) -> None:
-        """Asserts the invariants."""
+        """Assert the invariants listed in the module docstring."""
         for chain, spans in self._given_up.items():
             state = self._chains.get(chain)
             assert state is not None, "board-given-up-is-signed"
             assert spans.last <= state.head_last, "board-given-up-is-signed"
 
 
-def _unknown(known: IntervalSet, spans: IntervalSet) -> IntervalSet:
-    """Those of some numbers that have not come since; none, where they are too many still."""
+def _still_missing(known: IntervalSet, spans: IntervalSet) -> IntervalSet:
+    """Return the numbers in `spans` that are not `known`, or none if there are too many gaps."""
     found = IntervalSet()
     for first, last in spans.stretches:
         for span in known.missing(first, last):
@@ -273,7 +283,7 @@ def _unknown(known: IntervalSet, spans: IntervalSet) -> IntervalSet:
 
 
 class Omission:
-    """A stretch of a chain that a member left out, and the op that supersedes it, as it says."""
+    """A range of a chain that a member left out of a delta, claiming that `by` supersedes it."""
 
     __slots__ = ("by", "chain", "first", "last")
 
@@ -285,20 +295,20 @@ class Omission:
 
 
 class Omissions:
-    """Stretches that were left out, until what is here supersedes them.
+    """Tracks the omitted ranges until an op that this peer has applied confirms each claim.
 
-        waiting  its superseder is not here
-        ready    it is, or contexts reach further in the stretch's chain than they did
-        short    it is, and what is here names less than the stretch: a lie, or more is to come
+        waiting  the superseding op has not arrived
+        ready    it has arrived, or a causal context has since reached further into the chain
+        short    it has arrived, but no context covers the whole range: a lie, or more is to come
 
-    Looking at one costs nothing while nothing happened to it: a peer that catches up has
-    thousands, and takes ops all the time.
+    An omission costs nothing until an event moves it to `ready`. That matters because a peer that
+    is catching up has thousands of them, and receives ops all the time.
     """
 
     def __init__(self) -> None:
         self._count: dict[Chain, int] = {}
         self._waiting: dict[Chain, dict[int, list[Omission]]] = {}
-        """By the chain and the number of the superseder."""
+        """The omissions by the chain and the sequence number of their superseding op."""
         self._ready: list[Omission] = []
         self._short: dict[Chain, list[Omission]] = {}
 
@@ -309,7 +319,7 @@ class Omissions:
         return chain in self._count
 
     def add(self, omission: Omission, is_here: bool) -> None:
-        """Takes one; `is_here`: whether its superseder is."""
+        """Track an omission. `is_here` says whether this peer knows its superseding op already."""
         self._count[omission.chain] = self._count.get(omission.chain, 0) + 1
         if is_here:
             self._ready.append(omission)
@@ -319,11 +329,11 @@ class Omissions:
         waiting.setdefault(sequence, []).append(omission)
 
     def trust(self, chain: Chain) -> None:
-        """Counts something that was left out of a chain, and that no op need supersede."""
+        """Count an omission in a chain that is taken on trust, and needs no superseding op."""
         self._count[chain] = self._count.get(chain, 0) + 1
 
     def came(self, chain: Chain, first: int, last: int) -> None:
-        """These ops of a chain have come: omissions that name them can be settled."""
+        """Mark as ready the omissions whose superseding op is among these newly known ops."""
         waiting = self._waiting.get(chain)
         if waiting is None:
             return
@@ -335,11 +345,14 @@ class Omissions:
             del self._waiting[chain]
 
     def reached(self, chain: Chain) -> None:
-        """Contexts reach further in a chain: omissions that fell short can be looked at again."""
+        """Mark a chain's short omissions as ready, because a new context reaches into the chain."""
         self._ready += self._short.pop(chain, ())
 
     def take(self, reach: Callable[[Chain], int]) -> list[Omission]:
-        """Removes and returns those of which all is superseded by what is here."""
+        """Remove and return the ready omissions that applied ops supersede completely.
+
+        `reach` gives the highest sequence number of a chain that any applied op's context covers.
+        """
         ready, self._ready = self._ready, []
         good: list[Omission] = []
         for omission in ready:
@@ -353,7 +366,7 @@ class Omissions:
         return good
 
     def clear(self) -> list[Chain]:
-        """Forgets all of them; returns their chains."""
+        """Forget all omissions, and return the chains that had any."""
         chains = list(self._count)
         self._count.clear()
         self._waiting.clear()

@@ -1,13 +1,17 @@
-"""Chains: the signed log of each writer, as far as it is kept, and how a fork in one shows.
+"""Chains, which are the signed logs of the writers, and the detection of forks in them.
 
-Per chain: how far it is known, the segments of which some op is still kept, and the
-newest header, which stays even when none of its ops does. An honest writer signs one
-header for a number, and each names the hash of the one before; two headers of one
-chain that overlap, or meet without one naming the other, are a fork, and prove it.
+A chain is the log of one writer in one generation. For each chain, a peer stores the sequence
+numbers that it knows, the segments that still contain a stored op, and the newest header (the
+*head*). The head stays even when all its ops are gone.
+
+An honest writer signs only one header for each sequence number, and each header contains the hash
+of the previous one. So two headers of one chain prove a *fork* (equivocation) if their ranges
+overlap, or if they are adjacent and the later one lacks the hash of the earlier one.
 
 Invariants:
-    board-one-segment-per-number: the segments kept of a chain do not overlap, unless its
-        writer forked. Of an op that several of a forked writer's hold, one keeps it.
+    board-one-segment-per-number: The stored segments of a chain do not overlap, unless its writer
+        has forked. If several segments of a forked writer contain the same op, only one of them
+        stores it.
 """
 
 import itertools
@@ -34,40 +38,40 @@ from protocols.errors import Malformed
 
 
 class ChainState:
-    """One writer's generation, as far as it is known here."""
+    """What this peer knows and stores of one chain, which is one writer's log in one generation."""
 
     __slots__ = ("head", "head_header", "kept", "known", "told")
 
     def __init__(self, kept: KeptSegments) -> None:
         self.kept = kept
         self.known = IntervalSet()
-        """The numbers that are applied, or superseded by what is applied."""
+        """The sequence numbers of the ops that are applied, or superseded by applied ops."""
         self.told = self.known
-        """Those, and the ones that are said to be superseded by what may come still.
+        """`known`, plus the numbers that a member claims are superseded by ops still to arrive.
 
-        The same object, while there are none of them.
+        It is the same object as `known` while there are no such claims.
         """
         self.head: SignedHeader | None = None
         self.head_header: Header | None = None
 
     def know(self, first: int, last: int) -> None:
-        """Marks numbers as applied, or superseded."""
+        """Record that the ops numbered `first` to `last` are applied or superseded."""
         self.known.add(first, last)
         if self.told is not self.known:
             self.told.add(first, last)
 
     def note_header(self, header: Header, signed: SignedHeader) -> None:
-        """Remembers the newest header."""
+        """Make a header the chain's head, if it reaches further than the current head."""
         if self.head_header is None or header.last > self.head_header.last:
             self.head, self.head_header = signed, header
 
     @property
     def head_last(self) -> int:
-        """The greatest number that the writer is known to have signed."""
+        """The highest sequence number that the writer is known to have signed, or 0."""
         return 0 if self.head_header is None else self.head_header.last
 
     def find_fork(self, header: Header, signed: SignedHeader) -> SignedHeader | None:
-        """A known header of this chain that proves a fork, together with this one."""
+        """Return a stored header that conflicts with this one, and so proves a fork, or None."""
         if self.head is None or self.head_header is None:
             return None
         known: Iterable[tuple[Header, SignedHeader]] = [(self.head_header, self.head)]
@@ -80,7 +84,7 @@ class ChainState:
 
 
 def is_fork(one: Header, signed_one: SignedHeader, other: Header, signed: SignedHeader) -> bool:
-    """Whether no honest writer signs both of two different headers."""
+    """Return whether two headers conflict, so that no honest writer would have signed both."""
     if one.chain != other.chain or signed_one.body == signed.body:
         return False
     if one.first <= other.last and other.first <= one.last:
@@ -93,10 +97,10 @@ def is_fork(one: Header, signed_one: SignedHeader, other: Header, signed: Signed
 
 
 def read_fork(one: SignedHeader, other: SignedHeader) -> tuple[Header, Header]:
-    """The headers of an alleged fork; their signatures are not looked at.
+    """Decode the two headers of an alleged fork, without verifying their signatures.
 
     Raises:
-        Malformed: they prove nothing.
+        Malformed: A header is invalid, or the two headers do not conflict.
     """
     first, second = decode_header(one.body), decode_header(other.body)
     if not is_fork(first, one, second, other):
@@ -107,27 +111,27 @@ def read_fork(one: SignedHeader, other: SignedHeader) -> tuple[Header, Header]:
 
 
 def is_linked(header: Header) -> bool:
-    """Whether a header names a predecessor if, and only if, it is not the first."""
+    """Return whether a header has a predecessor's hash exactly if it is not its chain's first."""
     return (header.first == 1) == (header.previous == NO_HEADER)
 
 
 class Chains:
-    """The chains of all writers."""
+    """The state of every chain that this peer has heard of, for all writers."""
 
     def __init__(self, rows: Rows) -> None:
         self._rows = rows
         self._numbered: list[Chain] = []
-        """Rows name a chain by its place in this list, which is also its place in `states`."""
+        """Rows refer to a chain by its index in this list, which has the order of `states`."""
         self.states: dict[Chain, ChainState] = {}
         self.generations: dict[bytes, int] = {}
         """How many chains each writer has."""
 
     def get(self, chain: Chain) -> ChainState | None:
-        """What is known of a chain."""
+        """Return the state of a chain, or None if this peer has not heard of the chain."""
         return self.states.get(chain)
 
     def make(self, chain: Chain) -> ChainState:
-        """What is known of a chain; a new state where nothing is."""
+        """Return the state of a chain, and create an empty state first if there is none."""
         state = self.states.get(chain)
         if state is None:
             state = self.states[chain] = ChainState(KeptSegments(self._rows, len(self._numbered)))
@@ -136,34 +140,34 @@ class Chains:
         return state
 
     def has_room_for(self, writer: bytes) -> bool:
-        """Whether one more generation of a writer fits."""
+        """Return whether the limits on chains allow one more generation of this writer."""
         return (
             len(self.states) < CHAINS_LIMIT and self.generations.get(writer, 0) < GENERATIONS_LIMIT
         )
 
     def known(self) -> dict[Chain, IntervalSet]:
-        """All that is known of each chain."""
+        """Return, for each chain, the sequence numbers that are applied or superseded here."""
         return {chain: state.known for chain, state in self.states.items()}
 
     def prefixes(self) -> dict[Chain, int]:
-        """How far each chain is known without a gap."""
+        """Return, for each chain, the sequence number up to which this peer knows every op."""
         return {chain: state.known.prefix for chain, state in self.states.items()}
 
     def knows(self, writer: bytes, generation: int, sequence: int) -> bool:
-        """Whether an op is applied, or superseded by one that is."""
+        """Return whether this peer has applied the op with this dot, or one that supersedes it."""
         state = self.states.get((writer, generation))
         return state is not None and sequence in state.known
 
     def dot_of(self, op_id: bytes) -> tuple[bytes, int, int]:
-        """Return the writer, the generation and the number in an op's id."""
+        """Return the dot (writer, generation and sequence number) of the op with this id."""
         chain = self._numbered[int.from_bytes(op_id[:CHAIN_BYTES])]
         return *chain, int.from_bytes(op_id[CHAIN_BYTES:DOT_BYTES])
 
     def segments(self, rows: Rows | None = None) -> Iterator[Segment]:
-        """Yield every segment that is kept, or that was when a copy of the rows was made."""
+        """Yield the stored segments of all chains, reading them from `rows` if that is given."""
         for number in range(len(self._numbered)):
             yield from KeptSegments(rows or self._rows, number).from_number(1)
 
     def check(self) -> None:
-        """Asserts the invariants."""
+        """Assert the invariants listed in the module docstring."""
         check_segments(self._rows)

@@ -1,10 +1,11 @@
-"""The signed segments of one chain of which some op is still kept, as rows.
+"""Stores the signed segments of a chain as rows, for as long as any of their ops is stored.
 
-A segment has a row for its header, one for each kept op, and one for each pruned subtree of its
-Merkle tree. So dropping an op costs the same however large its segment is. The row of an op only
-says in which cell its bytes are.
+A segment has one row for its header, one for each stored op, and one for each pruned subtree of its
+Merkle tree. So dropping an op costs the same however large its segment is. An op's row does not
+contain the op's bytes, but names the cell that does.
 
-A writer that forks may sign one op under two headers. It is kept under the one that came first.
+A writer that forks may sign one op under two headers. The op is stored under the header that
+arrived first.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -28,15 +29,15 @@ from protocols.wire import encode
 CHAIN_BYTES, NUMBER_BYTES, HEADER_HASH_BYTES = 4, 8, 16
 SEEN_CELLS_LIMIT = 16
 DOT_BYTES = CHAIN_BYTES + NUMBER_BYTES
-"""The ids of ops and segments begin with a chain and a number."""
+"""The id of an op or a segment begins with a chain's number and a sequence number."""
 
 _decode_leaf = msgspec.msgpack.Decoder(tuple[bytes, int, int, bytes]).decode
-"""A leaf has its segment's id, its place there, the segment's length, and the name of its cell."""
+"""Decodes an op's row: its segment's id, its index there, the segment's length and its cell."""
 _decode_signed = msgspec.msgpack.Decoder(SignedHeader).decode
 
 
 def read_op(rows: Rows, op_id: bytes) -> bytes | None:
-    """Return the bytes of an op, or None if it is not kept."""
+    """Return the signed bytes of the op with this id, or None if the op is not stored."""
     leaf = rows.get(LEAVES + op_id)
     return None if leaf is None else _bytes_of(rows, op_id, _decode_leaf(leaf)[3], {})
 
@@ -44,7 +45,10 @@ def read_op(rows: Rows, op_id: bytes) -> bytes | None:
 def _bytes_of(
     rows: Rows, op_id: bytes, cell: bytes, seen: dict[bytes, dict[bytes, bytes]]
 ) -> bytes:
-    """`seen` has the ops of crowded cells by their hashes, so that those are read only once."""
+    """Return a stored op's bytes from its cell, or from the tables of held and set-aside ops.
+
+    `seen` caches the ops of cells that have several, by hash, so that each cell is read only once.
+    """
     if (ops := seen.get(cell)) is None:
         ops = {op_hash(encoded): encoded for encoded in read_cell(rows, cell)}
         if len(ops) > 1:
@@ -57,7 +61,7 @@ def _bytes_of(
 
 
 def drop_ops(rows: Rows, op_ids: list[bytes]) -> None:
-    """Keep only the hashes of some ops. A segment goes with its last op."""
+    """Prune ops from their segments, leaving their hashes. Delete a segment that has no op left."""
     if len(op_ids) > FEW_ROWS:
         rows.read_ahead(LEAVES + op_id for op_id in op_ids)
     segments: dict[tuple[bytes, int], dict[int, bytes]] = {}
@@ -71,7 +75,10 @@ def drop_ops(rows: Rows, op_ids: list[bytes]) -> None:
 
 
 def _prune(rows: Rows, segment_id: bytes, count: int, hashes: dict[int, bytes]) -> bool:
-    """Join dropped leaves with their pruned neighbours. Return whether that reaches the root."""
+    """Merge the hashes of dropped leaves with their pruned siblings, and store the results.
+
+    Return whether the merging reached the root, which means that the segment has no op left.
+    """
     for level, width in enumerate(widths(count)[:-1]):
         if len(hashes) > FEW_ROWS:
             lone = (at for at in hashes if at ^ 1 not in hashes)
@@ -94,7 +101,7 @@ def _prune(rows: Rows, segment_id: bytes, count: int, hashes: dict[int, bytes]) 
 
 
 def check_segments(rows: Rows) -> None:
-    """Assert that each segment keeps an op, and has a hash for exactly those that it does not."""
+    """Assert that each stored segment has an op, and pruned hashes for exactly its dropped ops."""
     held: dict[tuple[bytes, int], list[int]] = {}
     for _, leaf in rows.under(LEAVES):
         segment_id, at, count, _ = _decode_leaf(leaf)
@@ -107,10 +114,11 @@ def check_segments(rows: Rows) -> None:
 
 
 class KeptSegments:
-    """The kept segments of one chain. Each `Segment` that it returns is a copy.
+    """The stored segments of one chain. Each `Segment` that a method returns is a copy.
 
     Attributes:
-        last: No segment that was ever kept goes beyond this number, so new ones need no reads.
+        last: The highest sequence number of any segment that was ever stored. A segment beyond it
+            is certainly new, so storing that segment needs no reads.
     """
 
     __slots__ = ("_chain", "_rows", "last")
@@ -121,11 +129,11 @@ class KeptSegments:
         self.last = 0
 
     def id_of(self, sequence: int, identity: bytes = b"") -> bytes:
-        """Return the id of the op with this number and hash."""
+        """Return the id of this chain's op with this sequence number and the hash `identity`."""
         return self._chain + sequence.to_bytes(NUMBER_BYTES) + identity
 
     def from_number(self, first: int, last: int = 2**62) -> Iterator[Segment]:
-        """Yield the segments that keep an op with one of these numbers, in order."""
+        """Yield, in order, the segments that store an op numbered from `first` to `last`."""
         ahead: dict[bytes, None] = {}
         seen: dict[bytes, dict[bytes, bytes]] = {}
         for key, leaf in self.leaves(first, last):
@@ -136,7 +144,7 @@ class KeptSegments:
                 yield self._load(segment_id, seen)
 
     def unkept(self, segment: Segment) -> list[int]:
-        """Return the numbers of those ops of a segment that are not kept, in order."""
+        """Return the sorted sequence numbers of the ops in `segment` that are not stored here."""
         first = segment.header.first
         return [
             first + at
@@ -146,7 +154,10 @@ class KeptSegments:
         ]
 
     def headers_in(self, first: int, last: int) -> Iterator[tuple[Header, SignedHeader]]:
-        """Yield the kept headers that cover any of these numbers. After a fork, some of them."""
+        """Yield the stored headers that cover any sequence number from `first` to `last`.
+
+        If the writer has forked, some of those headers may be missed.
+        """
         start = SEGMENTS + self.id_of(first)
         for _, row in self._rows.under(SEGMENTS + self._chain, start):
             signed = _decode_signed(row)
@@ -156,7 +167,7 @@ class KeptSegments:
             yield other, signed
 
     def keep(self, segment: Segment, cells: Mapping[bytes, bytes]) -> None:
-        """Keep some new ops of a segment, which are given as their ids and their cells' names."""
+        """Store new ops of a segment. `cells` maps the id of each such op to its cell's name."""
         rows, header = self._rows, segment.header
         segment_id = self.id_of(header.last, header_hash(segment.signed)[:HEADER_HASH_BYTES])
         numbers = {int.from_bytes(each[CHAIN_BYTES:DOT_BYTES]): each for each in cells}
@@ -177,7 +188,7 @@ class KeptSegments:
         self.last = max(self.last, header.last)
 
     def leaves(self, first: int, last: int) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the rows of the kept ops with these numbers."""
+        """Yield the rows in the table `LEAVES` of the stored ops numbered `first` to `last`."""
         return self._rows.scan(LEAVES + self.id_of(first), LEAVES + self.id_of(last + 1))
 
     def _load(self, segment_id: bytes, seen: dict[bytes, dict[bytes, bytes]]) -> Segment:

@@ -1,15 +1,16 @@
-"""Pruned Merkle trees: some of the leaves, and a hash for each subtree without any of them.
+"""Pruned Merkle trees, which keep some leaves and replace each other subtree with its hash.
 
-The root of n leaves: level 0 holds the leaves' hashes in order; a node of the next
-level hashes two neighbours, and a last one without a neighbour moves up as it is. A
-pruned tree holds the leaves that are wanted, and of the others the hashes of the
-largest subtrees without any: at most one a level beside each wanted leaf. The same
-form proves single leaves to others, and lets what is no longer wanted fall away: its
-hash joins its neighbour's where that is pruned too.
+Level 0 holds the hashes of the leaves, in order. Each node of the next level is the hash of two
+siblings, and a last node without a sibling moves up unchanged.
+
+A pruned tree holds the wanted leaves, and the hash of each maximal subtree that contains none of
+them. That is at most one hash per level for each wanted leaf. The same form serves as a Merkle
+proof for other peers, and as storage from which leaves can be dropped: a dropped leaf's hash is
+merged with its sibling's if that is pruned too.
 
 Invariant:
-    board-tree-is-whole: the leaves held, and the leaves under the hashes held, are all
-        leaves, each once; so the root can be worked out at any time.
+    board-tree-is-whole: Every leaf is either held or lies under exactly one pruned hash, so the
+        root can be computed at any time.
 """
 
 import hashlib
@@ -21,19 +22,19 @@ from protocols.errors import Malformed
 
 HASH_BYTES = 32
 LEAVES_LIMIT = 16_384
-"""Leaves of one tree."""
+"""The most leaves in one tree."""
 
 Place = tuple[int, int]
-"""A level, and the position in it."""
+"""Names a node by its level (0 for leaves) and its index in that level."""
 
 
 def joined(left: bytes, right: bytes) -> bytes:
-    """The hash of a node; no leaf's hash is made in this way."""
+    """Return the hash of an inner node from its children, in another domain than leaf hashes."""
     return hashlib.blake2b(left + right, digest_size=HASH_BYTES, person=b"board-node").digest()
 
 
 def widths(leaves: int) -> list[int]:
-    """How many nodes each level has, the root's included."""
+    """Return the number of nodes at each level of a tree, from the leaves up to the root."""
     found = [leaves]
     while found[-1] > 1:
         found.append((found[-1] + 1) // 2)
@@ -41,7 +42,7 @@ def widths(leaves: int) -> list[int]:
 
 
 def root_of(leaves: list[bytes]) -> bytes:
-    """The root of all leaves' hashes; at least one."""
+    """Return the Merkle root of a non-empty list of leaf hashes."""
     level = leaves
     while len(level) > 1:
         pairs = [joined(level[i], level[i + 1]) for i in range(0, len(level) - 1, 2)]
@@ -52,9 +53,9 @@ def root_of(leaves: list[bytes]) -> bytes:
 
 
 def pruned_places(leaves: int, wanted: Iterable[int]) -> list[Place]:
-    """Where the largest subtrees are that hold none of the wanted leaves, in their order.
+    """Return the places of the maximal subtrees that contain none of the wanted leaves.
 
-    The order is that of their first leaves, so that hashes alone can travel.
+    They are sorted by their first leaves, so a proof can list their hashes without their places.
     """
     level_wanted = sorted(wanted)
     if len(level_wanted) == leaves:
@@ -74,10 +75,12 @@ def pruned_places(leaves: int, wanted: Iterable[int]) -> list[Place]:
 
 
 def root_from(leaves: int, held: Mapping[int, bytes], hashes: list[bytes]) -> bytes:
-    """The root, from some leaves' hashes and those of the pruned rest in their order.
+    """Return the Merkle root from the hashes of the `held` leaves and of the pruned subtrees.
+
+    `hashes` must be in the order of `pruned_places`.
 
     Raises:
-        Malformed: a leaf is out of range, or there are too few or too many hashes.
+        Malformed: The size or a leaf is out of range, or there are too few or too many hashes.
     """
     if not 0 < leaves <= LEAVES_LIMIT or any(not 0 <= at < leaves for at in held):
         raise Malformed("a Merkle tree's size or a leaf's index is out of range")
@@ -113,48 +116,48 @@ def _climb(leaves: int, known: dict[Place, bytes]) -> bytes:
 
 
 class PrunedTree(msgspec.Struct, eq=False, gc=False):
-    """The hashes that stand for leaves that are not held, by their places."""
+    """The hashes of a Merkle tree's pruned subtrees, by their places. It holds no leaves."""
 
     _sizes: tuple[int, ...]
-    _absent: dict[Place, bytes]
+    _pruned_hashes: dict[Place, bytes]
 
     @classmethod
     def of(cls, leaves: int, held: Iterable[int], hashes: Iterable[bytes]) -> "PrunedTree":
-        """Return the tree of leaves and hashes that `root_from` has accepted."""
+        """Build a tree from the indexes of held leaves and the hashes that `root_from` accepted."""
         places = pruned_places(leaves, held)
         return cls(tuple(widths(leaves)), dict(zip(places, hashes, strict=True)))
 
     @property
     def size(self) -> int:
-        """How many hashes are held."""
-        return len(self._absent)
+        """The number of pruned subtrees, each of which has one hash."""
+        return len(self._pruned_hashes)
 
     def hashes(self) -> list[bytes]:
-        """The hashes in the order in which they travel."""
-        ordered = sorted(self._absent.items(), key=lambda item: item[0][1] << item[0][0])
+        """Return the hashes of the pruned subtrees from left to right, as a proof lists them."""
+        ordered = sorted(self._pruned_hashes.items(), key=lambda item: item[0][1] << item[0][0])
         return [value for _, value in ordered]
 
     def drop(self, at: int, leaf: bytes) -> None:
-        """Puts the hash of a held leaf in its place."""
+        """Prune the leaf at index `at`, whose hash is `leaf`."""
         self._put((0, at), leaf)
 
     def covers(self, at: int) -> Place | None:
-        """The pruned subtree that a leaf is in; None where the leaf is held."""
+        """Return the place of the pruned subtree that contains a leaf, or None if it is held."""
         for level in range(len(self._sizes)):
             place = (level, at >> level)
-            if place in self._absent:
+            if place in self._pruned_hashes:
                 return place
         return None
 
     def refine(self, place: Place, finer: "PrunedTree", leaves: Mapping[int, bytes]) -> None:
-        """Replaces a subtree by what another pruning of the same tree knows within it.
+        """Expand the pruned subtree at `place`, using a `finer` pruning of the same tree.
 
-        `leaves` are the hashes of the leaves within it that the other holds and this
-        one is not to.
+        `leaves` has the hashes of the leaves in that subtree that `finer` holds, but that are to
+        stay pruned in this tree.
         """
         level, position = place
-        del self._absent[place]
-        for (low, where), value in finer._absent.items():  # noqa: SLF001  # of this class
+        del self._pruned_hashes[place]
+        for (low, where), value in finer._pruned_hashes.items():  # noqa: SLF001  # of this class
             if low <= level and where >> (level - low) == position:
                 self._put((low, where), value)
         for at, leaf in leaves.items():
@@ -164,18 +167,18 @@ class PrunedTree(msgspec.Struct, eq=False, gc=False):
         level, position = place
         while level + 1 < len(self._sizes):
             if position ^ 1 < self._sizes[level]:
-                beside = self._absent.pop((level, position ^ 1), None)
+                beside = self._pruned_hashes.pop((level, position ^ 1), None)
                 if beside is None:
                     break
                 value = joined(beside, value) if position & 1 else joined(value, beside)
             level, position = level + 1, position >> 1
-        self._absent[level, position] = value
+        self._pruned_hashes[level, position] = value
 
     def pruned(self) -> Iterable[tuple[Place, bytes]]:
-        """Return the hashes with their places."""
-        return self._absent.items()
+        """Return the place and the hash of each pruned subtree."""
+        return self._pruned_hashes.items()
 
     def check(self, leaves: int, held: Iterable[int]) -> None:
-        """Asserts the invariant."""
+        """Assert the invariant stated in the module docstring."""
         expected = sorted(pruned_places(leaves, held))
-        assert sorted(self._absent) == expected, "board-tree-is-whole"
+        assert sorted(self._pruned_hashes) == expected, "board-tree-is-whole"

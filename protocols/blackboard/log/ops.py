@@ -1,11 +1,13 @@
-"""Ops: what writers do to cells, as they are signed and stored.
+"""Ops (operations): the changes that writers sign, and that replicas store and exchange.
 
-    cell         (key, type, field): what one op replaces
-    put          a value for a cell
-    delete       nothing more in a cell
+    cell     the unit that one op replaces, named by (key, type, field)
+    put      an op that gives a cell a value
+    delete   an op that leaves a cell empty, also called a tombstone
+    dot      the name of an op: (writer, generation, sequence number)
 
-An op names what it supersedes in its cell: its *causal context*, made of the ops that its
-writer saw and of all that those superseded. Live ops are those that no other supersedes.
+Each op lists the ops that it supersedes in its cell. This list is its *causal context*, and covers
+the ops that its writer had seen there, and all that those ops had superseded. An op is *live* while
+no other op supersedes it.
 """
 
 import math
@@ -33,36 +35,36 @@ from protocols.wire import CountField, PeerIdField, decode_as
 OP_BYTES_LIMIT = 128 * 1024
 CONTEXT_LIMIT = 1024
 NAMED_LIMIT = CONTEXT_LIMIT // 2
-"""What names more than so many chains puts nothing, so that whatever is put can be named."""
+"""The most chains in a put's causal context, so that a later op has room to supersede any put."""
 EARLIER_TURNS_LIMIT = 4
-"""How many other sources an op remembers (`turns`)."""
+"""The most turns of other sources that an op inherits from the ops it supersedes (`turns`)."""
 STEP_MARKS_LIMIT = 3
-"""How many workflows' steps it remembers beside them."""
+"""The most marks of workflow steps that an op carries in addition to those turns."""
 RETRIES_LIMIT = 4
-"""How many other tasks' retries it remembers (`attempts`)."""
+"""The most retries of other tasks that an op inherits from the ops it supersedes (`attempts`)."""
 
 PUT, DELETE = "put", "delete"
 
 Context = tuple[tuple[PeerIdField, GenerationField, SequenceField], ...]
-"""The highest superseded sequence of each writer and generation, in order of those.
+"""A causal context: the highest superseded sequence number of each chain, sorted by chain.
 
-Of the writer's own chain it is one before the op's own.
+The entry for the op's own chain must be lower than the op's own sequence number.
 """
 
 
 class Op(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One change of one cell.
+    """One change to one cell.
 
     Attributes:
-        writer, generation, sequence: the dot, which names it.
-        key, type, field: the cell.
-        action: put; delete, or any other word, removes.
-        value: MessagePack; empty where it only removes.
-        context: what it supersedes, with all that those superseded.
-        stamp: hybrid logical clock, milliseconds << 16 | counter; decides between ops that
-            did not know of each other, and nothing else.
-        expires_ms: wall clock from which it reads as absent; 0 for never.
-        embedding: float32, little-endian.
+        writer, generation, sequence: The op's dot.
+        key, type, field: The cell that the op changes.
+        action: "put" stores a value. "delete", or any other word, removes the cell's value.
+        value: The value in MessagePack, or empty if the op only removes.
+        context: The ops that this op supersedes, directly or transitively.
+        stamp: A hybrid logical clock's timestamp, `milliseconds << 16 | counter`. It only decides
+            between concurrent ops, and never makes one op supersede another.
+        expires_ms: The wall time from which the op reads as absent, or 0 for never.
+        embedding: A vector of little-endian float32 numbers.
     """
 
     writer: PeerIdField
@@ -80,29 +82,29 @@ class Op(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def chain(self) -> tuple[bytes, int]:
-        """Writer and generation."""
+        """The writer and the generation, which name the log that this op belongs to."""
         return self.writer, self.generation
 
     @property
     def dot(self) -> tuple[bytes, int, int]:
-        """Writer, generation and number."""
+        """The writer, the generation and the sequence number, which together name this op."""
         return self.writer, self.generation, self.sequence
 
     @property
     def is_tombstone(self) -> bool:
-        """Whether it only removes."""
+        """Whether this op removes its cell's value instead of putting one."""
         return self.action != PUT
 
     @property
     def is_lasting(self) -> bool:
-        """Whether nothing but another op ever ends it."""
+        """Whether this op is a put that never expires."""
         return self.action == PUT and not self.expires_ms
 
     @property
     def order(self) -> tuple[int | str | bytes, ...]:
-        """Which of two ops that did not know of each other reads as the later one.
+        """The sort key by which the last writer wins among concurrent ops.
 
-        Of two that a forked writer signed under one number, what they say decides.
+        If a forked writer has signed two ops with the same dot, their contents break the tie.
         """
         return (
             self.stamp, self.writer, self.generation, self.sequence,
@@ -111,20 +113,20 @@ class Op(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class CausedOp(Op, frozen=True, array_like=True, gc=False):
-    """An op that a reaction or a delivery has led to. The blackboard does not read its cause.
+    """An op that results from a reaction or a delivery, and carries that cause as opaque bytes.
 
-    It is a type of its own so that every other op is encoded without the field.
+    This is a separate type so that all other ops are encoded without the field.
     """
 
     cause: Annotated[bytes, msgspec.Meta(max_length=CAUSE_BYTES)] = b""
 
 
 class Turn(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
-    """The place of a write among those of its source (`turns`).
+    """The sequence number that a source has given to one of its writes (`turns`).
 
     Attributes:
-        source: Names a client, or a reaction and its key.
-        number: Greater for each later turn of that source.
+        source: Identifies a client, or a reaction together with its key.
+        number: Increases with each later turn of that source.
         is_one_write: Whether all writes with this number are tries of one request.
     """
 
@@ -134,7 +136,7 @@ class Turn(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=T
 
 
 class OrderedOp(CausedOp, frozen=True, array_like=True, gc=False):
-    """An op that has a turn, or has superseded ops with the turns `earlier`."""
+    """An op that carries its own turn, or in `earlier` the turns of the ops that it superseded."""
 
     turn: Turn | None = None
     earlier: Annotated[
@@ -146,7 +148,7 @@ class Ancestry(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
     """The ordinary write from which a write-back derives (`write_backs`).
 
     Attributes:
-        stamp, dot: Those of that write, or 0 and None if the cell was empty.
+        stamp, dot: The timestamp and the dot of that write, or 0 and None if the cell was empty.
         depth: How many write-backs have changed the value since, including this one.
     """
 
@@ -156,7 +158,7 @@ class Ancestry(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
 
 
 class WriteBackOp(OrderedOp, frozen=True, array_like=True, gc=False):
-    """A reaction's put or delete of its own key."""
+    """A reaction's put or delete of the key that started the reaction."""
 
     ancestry: Ancestry = Ancestry()
 
@@ -173,14 +175,14 @@ Retries = Annotated[tuple[Attempt, ...], msgspec.Meta(max_length=RETRIES_LIMIT)]
 
 
 class AttemptOp(OrderedOp, frozen=True, array_like=True, gc=False):
-    """An op that an attempt has made, or that has superseded those of `retries` (`attempts`)."""
+    """An op that names the attempt that made it, and the retries it superseded (`attempts`)."""
 
     attempt: Attempt | None = None
     retries: Retries = ()
 
 
 class AttemptWriteBackOp(WriteBackOp, frozen=True, array_like=True, gc=False):
-    """The same for a write-back."""
+    """A write-back that names the attempt that made it, and the retries it superseded."""
 
     attempt: Attempt | None = None
     retries: Retries = ()
@@ -199,23 +201,23 @@ _LONGER_DECODERS: dict[int, msgspec.msgpack.Decoder[Op]] = {
     len(kind.__struct_fields__): msgspec.msgpack.Decoder(kind)
     for kind in (CausedOp, OrderedOp, WriteBackOp, AttemptOp, AttemptWriteBackOp)
 }
-"""By the number of their fields."""
+"""The decoders of the subclasses of `Op`, by the number of their fields."""
 _ARRAY_16, _FIXED_ARRAY = 0xDC, 0x90
 
 
 def _longer_decoder(encoded: bytes | memoryview) -> msgspec.msgpack.Decoder[Op] | None:
     if encoded[0] != _ARRAY_16:
         return _LONGER_DECODERS.get(encoded[0] - _FIXED_ARRAY)
-    # Like older releases, this takes any other such array for a write-back.
+    # As in older releases, an array16 of any other length is decoded as a write-back.
     count, least = encoded[1] << 8 | encoded[2], len(WriteBackOp.__struct_fields__)
     return _LONGER_DECODERS.get(max(count, least), _LONGER_DECODERS[least])
 
 
 def decode_op(encoded: bytes | msgspec.Raw) -> Op:
-    """An op from the bytes that its writer signed.
+    """Decode and validate an op from the bytes that its writer signed.
 
     Raises:
-        Malformed: it is no op.
+        Malformed: The bytes are not a valid op.
     """
     if len(encoded) > OP_BYTES_LIMIT:
         raise Malformed("a blackboard operation is too long")
@@ -235,12 +237,12 @@ def decode_op(encoded: bytes | msgspec.Raw) -> Op:
 
 
 def decode_stored(encoded: bytes) -> Op:
-    """Return the op that `decode_op` has returned for these bytes, without checking it again."""
+    """Decode bytes that `decode_op` has accepted before, without validating them again."""
     if longer := _longer_decoder(encoded):
         try:
             return decode_as(longer, encoded, "an op")
         except Malformed:
-            pass  # It counts without its further fields.
+            pass  # The op is still valid, and its extra fields are ignored.
     try:
         return _decoder.decode(encoded)
     except RecursionError:
@@ -248,7 +250,11 @@ def decode_stored(encoded: bytes) -> Op:
 
 
 def _known_fields(encoded: bytes) -> bytes:
-    """Cut off an op's extra fields. A liar can nest one so that only some callers can skip it."""
+    """Return an op's bytes without the fields that follow those of `Op`.
+
+    A dishonest writer can nest an extra field so deeply that skipping it exceeds the recursion
+    limit for some callers and not for others.
+    """
     header_bytes = {0xDC: 3, 0xDD: 5}.get(encoded[0], 1)
     short = bytes((0x90 + len(Op.__struct_fields__),)) + encoded[header_bytes:]
 
@@ -263,10 +269,10 @@ def _known_fields(encoded: bytes) -> bytes:
 
 
 def decode_ops(segment: Segment, wanted: list[int]) -> list[EncodedOp]:
-    """The ops of a segment with these numbers; each says its own number.
+    """Decode the ops of a segment that have the sequence numbers in `wanted`.
 
     Raises:
-        Malformed: one is not.
+        Malformed: An op is invalid, or its dot does not match its place in the segment.
     """
     header = segment.header
     found = []
@@ -293,10 +299,10 @@ def _check_context(op: Op) -> None:
 
 
 def is_value(encoded: bytes) -> bool:
-    """Whether bytes are one value in MessagePack, and nothing more.
+    """Return whether the bytes are exactly one MessagePack value.
 
-    Local writers are refused what is nested beyond the limit (`edits`). Of others it is
-    taken, for there are entries that are older than the limit.
+    `edits` refuses a local write that is nested too deeply. This function accepts such a value from
+    other peers, because some entries are older than that limit.
     """
     try:
         check_value(encoded)
@@ -309,7 +315,10 @@ def is_value(encoded: bytes) -> bool:
 
 
 def is_vector(embedding: bytes) -> bool:
-    """Whether an embedding has a direction, without which no search finds it."""
+    """Return whether an embedding has a valid size, and is finite and not all zeros.
+
+    A search compares directions, so it could never find any other embedding.
+    """
     count, rest = divmod(len(embedding), 4)
     if rest or not 0 < len(embedding) <= EMBEDDING_BYTES_LIMIT:
         return False
@@ -317,7 +326,7 @@ def is_vector(embedding: bytes) -> bool:
 
 
 def context_of(sources: Collection[Op]) -> Context:
-    """The context of an op that supersedes these: they, and all that they superseded."""
+    """Return the causal context that covers these ops and everything that they supersede."""
     if not sources:
         return ()
     context: dict[tuple[bytes, int], int] = {}
@@ -331,7 +340,7 @@ def context_of(sources: Collection[Op]) -> Context:
 
 
 def parted(sources: Iterable[Op]) -> list[list[Op]]:
-    """Ops in groups that one context can name each; the first is small enough for a put."""
+    """Split ops into groups that each fit one causal context. The first fits that of a put."""
     groups: list[list[Op]] = [[]]
     limit = NAMED_LIMIT
     for op in sorted(sources, key=lambda op: (len(op.context), op.order)):
@@ -343,12 +352,12 @@ def parted(sources: Iterable[Op]) -> list[list[Op]]:
 
 
 def names(context: Context, op: Op) -> bool:
-    """Whether a context names an op, and all that the op names."""
-    return _reaches(context, (op.dot,)) and (not op.context or _reaches(context, op.context))
+    """Return whether a causal context covers both an op's dot and the op's own context."""
+    return _dominates(context, (op.dot,)) and (not op.context or _dominates(context, op.context))
 
 
-def _reaches(context: Context, named: Context) -> bool:
-    """Whether a context reaches as far as another in each chain of that; both are sorted."""
+def _dominates(context: Context, named: Context) -> bool:
+    """Return whether `context` is at least `named` in every chain. Both must be sorted."""
     further = iter(context)
     for writer, generation, sequence in named:
         for each in further:

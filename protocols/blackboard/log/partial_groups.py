@@ -1,8 +1,9 @@
-"""Finds a group of edits of which this replica has applied only a part.
+"""Finds an atomic group of edits of which this replica has applied only a part.
 
-A group is one segment, and is normally applied in one input. But a replica that has missed earlier
-writes holds back the ops that name them. And one that catches up gets old segments without their
-superseded ops, before it gets what supersedes those. Either way a gap begins or ends in a segment.
+A group is one segment, which a replica normally applies in one step. There are two exceptions. A
+replica that has missed earlier writes holds back the ops that depend on them. And a replica that is
+catching up gets old segments without their superseded ops, before it gets the superseding ops. In
+both cases, a gap in the known sequence numbers begins or ends inside a segment.
 """
 
 from protocols.blackboard.log.chains import Chains
@@ -12,11 +13,11 @@ GAPS_LIMIT = 32
 """How many gaps are examined. A further one is assumed to divide a group."""
 
 Group = tuple[Chain, int]
-"""A chain, and the first number of the gap."""
+"""Identifies a partly applied group by its chain and the first sequence number of the gap."""
 
 
 def partial_group(chains: Chains) -> Group | None:
-    """Returns one group that is applied in part, or None if all are whole."""
+    """Return one group of edits that this replica has applied only in part, or None."""
     left = GAPS_LIMIT
     for chain, state in chains.states.items():
         if state.known.is_full:

@@ -1,12 +1,14 @@
-"""Segments: the ops that a writer signed at once, kept and sent whole or in part.
+"""Segments: batches of ops that a writer signs together, and that peers may prune and relay.
 
-One signature covers a header: writer, generation, the numbers of its ops, the hash of
-the header before, and the Merkle root of the ops' hashes. A *part* is a header with
-some of the ops and the hashes that stand for the others: what a peer keeps once some of
-them are superseded, what it relays, and what anybody can verify alone.
+The writer signs only a header. It contains the writer, the generation, the range of sequence
+numbers, the hash of the previous header, and the Merkle root of the ops' hashes.
+
+A *part* is a header with some of its ops, and the Merkle hashes that stand for the others. A peer
+stores and relays a part once some of the ops are superseded, and any peer can verify a part without
+further data.
 
 Invariants:
-    board-op-is-signed: an op that is kept is under a root that its writer signed.
+    board-op-is-signed: Every stored op is a leaf of a Merkle root that its writer has signed.
 """
 
 import hashlib
@@ -30,7 +32,7 @@ from protocols.wire import PeerIdField, SignatureField, decode_as, encode
 SEGMENT_DOMAIN = "board.segment"
 HEADER_LIMIT = 256
 SEGMENT_BYTES_LIMIT = 4 * 1024 * 1024
-"""Bytes of the ops of one segment: one message, and one step of whoever takes it."""
+"""The most bytes of ops in one segment, which is sent as one message and applied in one step."""
 NO_HEADER = bytes(HASH_BYTES)
 
 HashField = Annotated[bytes, msgspec.Meta(min_length=HASH_BYTES, max_length=HASH_BYTES)]
@@ -39,39 +41,40 @@ GenerationField = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 
 
 class Header(msgspec.Struct, frozen=True, array_like=True, tag="board.segment", gc=False):
-    """What a writer signs: ops `first` to `first + count - 1` of one of its generations."""
+    """The signed description of a segment, which has `count` ops of one chain from `first` on."""
 
     writer: PeerIdField
     generation: GenerationField
     first: SequenceField
     count: Annotated[int, msgspec.Meta(ge=1, le=LEAVES_LIMIT)]
     previous: HashField
-    """The hash of the header before in this generation; zeros in its first."""
+    """The hash of the previous header of this chain, or zeros in the chain's first header."""
     root: HashField
 
     @property
     def last(self) -> int:
-        """The number of its last op."""
+        """The sequence number of the segment's last op."""
         return self.first + self.count - 1
 
     @property
     def chain(self) -> tuple[bytes, int]:
-        """Writer and generation."""
+        """The writer and the generation, which name the log that this segment belongs to."""
         return self.writer, self.generation
 
 
 class SignedHeader(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A header as it was signed. The bytes are kept and relayed, never encoded again."""
+    """An encoded header with its signature. Peers store and relay these bytes unchanged."""
 
     body: Annotated[bytes, msgspec.Meta(max_length=HEADER_LIMIT)]
     signature: SignatureField
 
 
 class SegmentPart(msgspec.Struct, frozen=True, array_like=True):
-    """A header and some of its ops.
+    """A segment as it is sent and journalled: its header, some of its ops and a Merkle proof.
 
-    `at` are the places of the ops within the segment; empty where all are there.
-    `hashes` are those of the pruned subtrees, one after the other (`merkle`).
+    Attributes:
+        at: The index of each op within the segment, or empty if all ops are present.
+        hashes: The concatenated hashes of the pruned subtrees (`merkle`).
     """
 
     header: SignedHeader
@@ -84,33 +87,33 @@ _header_decoder = msgspec.msgpack.Decoder(Header)
 
 
 def op_hash(op: bytes | msgspec.Raw) -> bytes:
-    """The identity of an op: the hash of its bytes."""
+    """Return the hash of an op's signed bytes, which identifies the op and is its Merkle leaf."""
     return hashlib.blake2b(op, digest_size=HASH_BYTES).digest()
 
 
 def header_hash(signed: SignedHeader) -> bytes:
-    """What the next header names as `previous`."""
+    """Return the hash of a header, which the chain's next header carries as `previous`."""
     return hashlib.blake2b(signed.body, digest_size=HASH_BYTES, person=b"board-header").digest()
 
 
 def decode_header(body: bytes) -> Header:
-    """A header from the bytes that its writer signed.
+    """Decode a header from the bytes that its writer signed.
 
     Raises:
-        Malformed: it is no header.
+        Malformed: The bytes are not a header.
     """
     return decode_as(_header_decoder, body, "a segment's header")
 
 
 def is_signed(keyring: Keyring, header: Header, signed: SignedHeader) -> bool:
-    """Whether the writer signed it."""
+    """Return whether a header has a valid signature of the writer that it names."""
     return keyring.verify(SEGMENT_DOMAIN, header.writer, signed.body, signed.signature)
 
 
 def write_segment(
     keyring: Keyring, generation: int, first: int, previous: bytes, ops: list[bytes]
 ) -> "Segment":
-    """Signs new ops of this peer as one segment."""
+    """Sign encoded ops of this peer as one segment, whose sequence numbers begin at `first`."""
     ids = [op_hash(op) for op in ops]
     header = Header(keyring.peer, generation, first, len(ops), previous, root_of(ids))
     body = encode(header)
@@ -120,10 +123,12 @@ def write_segment(
 
 
 def read_part(part: SegmentPart) -> "Segment":
-    """A part as a segment, checked against the root in its header, not yet by signature.
+    """Check a part's ops against the Merkle root in its header, and return it as a segment.
+
+    This does not verify the header's signature.
 
     Raises:
-        Malformed: it does not fit together.
+        Malformed: The header is invalid, or the ops and hashes do not match it.
     """
     header = decode_header(part.header.body)
     places = part.at or range(header.count)
@@ -142,38 +147,38 @@ def read_part(part: SegmentPart) -> "Segment":
 
 
 class Segment(msgspec.Struct, eq=False, gc=False):
-    """A segment as it is kept: its ops that are live or held back, and hashes of the rest."""
+    """A segment in memory, with the ops that are still present and Merkle hashes for the rest."""
 
     header: Header
     signed: SignedHeader
     ops: dict[int, bytes]
-    """Encoded ops by their place in the segment."""
+    """The encoded ops, by their index in the segment."""
     _tree: PrunedTree
     _leaves: dict[int, bytes] = {}
-    """The hashes of its ops, as far as they are at hand."""
+    """The hashes of those ops for which they have been computed already."""
 
     def hash_at(self, at: int) -> bytes:
-        """Return the hash of the op at a place."""
+        """Return the hash of the op at index `at` of the segment."""
         return self._leaves.get(at) or op_hash(self.ops[at])
 
     @property
     def hashes(self) -> int:
-        """How many hashes it keeps in place of ops."""
+        """The number of Merkle hashes that stand for this segment's dropped ops."""
         return self._tree.size
 
     def pruned(self) -> Iterable[tuple[Place, bytes]]:
-        """Return those hashes with their places in the tree."""
+        """Return the place and the hash of each pruned subtree of the segment's Merkle tree."""
         return self._tree.pruned()
 
     def drop(self, sequence: int) -> None:
-        """Drops an op; its hash stays."""
+        """Remove the op with this sequence number, and keep its hash in the Merkle tree."""
         at = sequence - self.header.first
         op = self.ops.pop(at, None)
         if op is not None:
             self._tree.drop(at, op_hash(op))
 
     def merge(self, other: "Segment", wanted: Iterable[int]) -> None:
-        """Takes ops, by their numbers, from another part of the same segment."""
+        """Copy the ops with the `wanted` sequence numbers from another part of the same segment."""
         first = self.header.first
         chosen = dict.fromkeys(sequence - first for sequence in wanted)
         for at in chosen:
@@ -189,7 +194,7 @@ class Segment(msgspec.Struct, eq=False, gc=False):
                     self.ops[each] = other.ops[each]
 
     def part(self, wanted: Mapping[int, None] | None = None) -> SegmentPart:
-        """The segment as it travels: with all ops that are kept, or with these alone."""
+        """Return the segment's wire form, with all present ops or only the `wanted` numbers."""
         if wanted is not None:
             first = self.header.first
             apart = [at for at in self.ops if at + first not in wanted]
@@ -205,6 +210,6 @@ class Segment(msgspec.Struct, eq=False, gc=False):
         return SegmentPart(self.signed, ops, tuple(places), b"".join(self._tree.hashes()))
 
     def copy(self) -> "Segment":
-        """A copy that can be pruned on its own."""
+        """Return a copy that can be pruned without affecting this segment."""
         tree = PrunedTree.of(self.header.count, self.ops, self._tree.hashes())
         return Segment(self.header, self.signed, dict(self.ops), tree)

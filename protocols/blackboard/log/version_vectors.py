@@ -1,13 +1,15 @@
-"""Version vectors: how far each writer is known, and which numbers beyond that.
+"""Version vectors, which record the ops of each writer that a peer knows.
 
-Per chain (a writer and one of its generations) a peer knows a *prefix*, every op up to
-which it has applied or knows to be superseded by one that it has applied, and intervals of
-further numbers that came out of order. A vector tells both: where a writer's disk lost
-an op that nobody else had, the gap stays, and what comes after it must spread all the same.
+A *chain* is the log of one writer in one of its generations. A peer *knows* an op if it has applied
+that op, or one that supersedes it. For each chain, a peer records a *prefix*, up to which it knows
+every op, and the intervals of later sequence numbers that arrived out of order.
+
+A version vector carries both. If a writer's disk has lost an op that no other peer had, that gap
+never closes, and the ops after it must still spread.
 
 Invariants:
-    board-prefix-grows: a prefix never goes back, whatever is dropped: so nothing that
-        was superseded once is ever taken again.
+    board-prefix-grows: A prefix never shrinks, even when ops are dropped. So a peer never accepts a
+        superseded op again.
 """
 
 from bisect import bisect_left, bisect_right
@@ -23,18 +25,20 @@ Chain = tuple[bytes, int]
 """A writer, and one of its generations."""
 
 CHAINS_LIMIT = 8192
-"""Chains of a vector, of all writers together."""
+"""The most chains in one version vector, counting all writers."""
 INTERVALS_LIMIT = 256
-"""Intervals of one chain beyond its prefix that a vector tells of; what is known in more pieces is
-known all the same, and told when gaps before it have closed."""
+"""The most intervals beyond a chain's prefix that a version vector lists.
+
+A peer still knows any further intervals, and lists them once earlier gaps have closed.
+"""
 
 
 Interval = tuple[SequenceField, SequenceField]
-"""The first number and the last, both counted."""
+"""A range of sequence numbers, as its first and its last number, both inclusive."""
 
 
 class Reach(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """How far one chain is known."""
+    """One entry of a version vector: the sequence numbers of one chain that a peer knows."""
 
     writer: PeerIdField
     generation: GenerationField
@@ -43,7 +47,7 @@ class Reach(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def chain(self) -> tuple[bytes, int]:
-        """Writer and generation."""
+        """The writer and the generation that this entry describes."""
         return self.writer, self.generation
 
 
@@ -53,7 +57,7 @@ _decoder = msgspec.msgpack.Decoder(Vector)
 
 
 def vector_of(prefixes: Mapping[Chain, int]) -> tuple[Reach, ...]:
-    """A version vector of prefixes alone, sorted by chain."""
+    """Return a version vector that lists only the non-zero prefixes, sorted by chain."""
     return tuple(
         Reach(writer, generation, prefixes[writer, generation])
         for writer, generation in sorted(prefixes)
@@ -62,12 +66,15 @@ def vector_of(prefixes: Mapping[Chain, int]) -> tuple[Reach, ...]:
 
 
 def prefixes_of(vector: Iterable[Reach]) -> dict[Chain, int]:
-    """The prefix of each chain in a version vector."""
+    """Return the prefix of each chain in a version vector, ignoring the intervals beyond it."""
     return {each.chain: each.prefix for each in vector}
 
 
 def reaches_of(known: Mapping[Chain, "IntervalSet"]) -> tuple[Reach, ...]:
-    """A version vector of all that is known, sorted by chain; see `IntervalSet.told`."""
+    """Return a version vector with each chain's prefix and later intervals, sorted by chain.
+
+    It lists at most `INTERVALS_LIMIT` intervals of a chain.
+    """
     return tuple(
         Reach(*chain, known[chain].prefix, known[chain].told)
         for chain in sorted(known)
@@ -76,12 +83,12 @@ def reaches_of(known: Mapping[Chain, "IntervalSet"]) -> tuple[Reach, ...]:
 
 
 def is_all_told(known: Mapping[Chain, "IntervalSet"]) -> bool:
-    """Whether a version vector can say all that is known."""
+    """Return whether every chain has so few gaps that a version vector lists all it knows."""
     return not any(spans.is_full for spans in known.values())
 
 
 def lacks(mine: Mapping[Chain, "IntervalSet"], theirs: Reach) -> bool:
-    """Whether another peer knows numbers of a chain that this one does not."""
+    """Return whether the entry `theirs` has any sequence number that `mine` does not have."""
     known = mine.get(theirs.chain)
     if known is None:
         return bool(theirs.prefix or theirs.beyond)
@@ -91,27 +98,27 @@ def lacks(mine: Mapping[Chain, "IntervalSet"], theirs: Reach) -> bool:
 
 
 def encode_vector(prefixes: Mapping[Chain, int]) -> bytes:
-    """A vector as bytes, the same at every peer that knows as much."""
+    """Encode prefixes as a version vector. Equal prefixes give equal bytes at every peer."""
     return encode(vector_of(prefixes))
 
 
 def decode_vector(data: bytes) -> dict[Chain, int]:
-    """A vector from such bytes.
+    """Decode a version vector, and return the prefix of each chain.
 
     Raises:
-        Malformed: it is none.
+        Malformed: The bytes are not a version vector.
     """
     vector = decode_as(_decoder, data, "a version vector")
     return prefixes_of(vector)
 
 
 def covers(mine: Mapping[Chain, int], theirs: Mapping[Chain, int]) -> bool:
-    """Whether one vector knows all that another does."""
+    """Return whether `mine` dominates `theirs`: its prefix is at least as long in every chain."""
     return all(mine.get(chain, 0) >= prefix for chain, prefix in theirs.items())
 
 
 def least(vectors: Iterable[Mapping[Chain, int]]) -> dict[Chain, int]:
-    """The greatest vector that all of some vectors cover."""
+    """Return the pointwise minimum of version vectors, which is what all of them have seen."""
     found: dict[Chain, int] | None = None
     for vector in vectors:
         if found is None:
@@ -126,7 +133,7 @@ def least(vectors: Iterable[Mapping[Chain, int]]) -> dict[Chain, int]:
 
 
 def held_by(vectors: Iterable[Iterable[Reach]], count: int) -> list[tuple[Chain, int, int]]:
-    """The stretches of chains that at least `count` of some vectors know."""
+    """Return the ranges of ops that at least `count` vectors know, as (chain, first, last)."""
     edges: dict[Chain, list[tuple[int, int]]] = {}
     for vector in vectors:
         # A dishonest member must not count twice by naming a chain twice.
@@ -146,7 +153,7 @@ def held_by(vectors: Iterable[Iterable[Reach]], count: int) -> list[tuple[Chain,
 
 
 class IntervalSet:
-    """A growing set of numbers from 1: a prefix, and intervals beyond it."""
+    """A grow-only set of positive integers, stored as a prefix from 1 and intervals beyond it."""
 
     __slots__ = ("_firsts", "_lasts", "prefix")
 
@@ -163,12 +170,12 @@ class IntervalSet:
 
     @property
     def last(self) -> int:
-        """The greatest number within."""
+        """The greatest number in the set, or 0 if the set is empty."""
         return self._lasts[-1] if self._lasts else self.prefix
 
     @property
     def is_full(self) -> bool:
-        """Whether there are as many intervals as a vector tells of, or more."""
+        """Whether the set has at least as many intervals as a version vector can list."""
         return len(self._firsts) >= INTERVALS_LIMIT
 
     @property
@@ -178,18 +185,18 @@ class IntervalSet:
 
     @property
     def told(self) -> tuple[tuple[int, int], ...]:
-        """The first intervals beyond the prefix, as many as a version vector has room for."""
+        """The first intervals beyond the prefix, as many as a version vector can list."""
         return tuple(
             zip(self._firsts[:INTERVALS_LIMIT], self._lasts[:INTERVALS_LIMIT], strict=True)
         )
 
     def adjoins(self, first: int) -> bool:
-        """Whether an interval from here on lengthens one that there is."""
+        """Return whether an interval starting at `first` would extend an existing one."""
         return first <= self.prefix + 1 or first - 1 in self or first in self
 
     @staticmethod
     def of(reach: Reach) -> "IntervalSet":
-        """The numbers of one chain that a version vector tells of."""
+        """Return the set of sequence numbers that one entry of a version vector lists."""
         made = IntervalSet(reach.prefix)
         for first, last in reach.beyond:
             if first <= last:
@@ -198,17 +205,17 @@ class IntervalSet:
 
     @property
     def stretches(self) -> list[tuple[int, int]]:
-        """All intervals, that of the prefix first."""
+        """All intervals of the set in order, beginning with the prefix if there is one."""
         return [(1, self.prefix), *self.beyond] if self.prefix else self.beyond
 
     def copy(self) -> "IntervalSet":
-        """A copy."""
+        """Return an independent copy of the set."""
         made = IntervalSet(self.prefix)
         made._firsts, made._lasts = list(self._firsts), list(self._lasts)
         return made
 
     def add(self, first: int, last: int) -> None:
-        """Adds the numbers from `first` to `last`."""
+        """Add the numbers from `first` to `last`, both inclusive."""
         if first <= self.prefix + 1:
             if last > self.prefix:
                 self.prefix = last
@@ -225,7 +232,7 @@ class IntervalSet:
         self._lasts[low:high] = [last]
 
     def missing(self, first: int, last: int) -> list[tuple[int, int]]:
-        """The intervals from `first` to `last` that are not in the set."""
+        """Return the intervals between `first` and `last`, inclusive, that the set lacks."""
         found = []
         at = max(first, self.prefix + 1)
         start = bisect_left(self._lasts, at)

@@ -8,7 +8,7 @@ from protocols.blackboard.storage.rows import Rows
 from protocols.blackboard.storage.tables import DELETES, PUTS
 
 PLAIN_FIELD_BYTES = 64
-"""A longer field is named by its hash, because the keys of rows have a limit."""
+"""A cell's name contains a longer field as a hash, because row keys are limited in length."""
 
 decode_cell = msgspec.msgpack.Decoder(list[bytes]).decode
 
@@ -22,6 +22,6 @@ def cell_name(key: bytes, type_: str, field: bytes) -> bytes:
 
 
 def read_cell(rows: Rows, name: bytes) -> list[bytes]:
-    """Return the live ops of a cell as they were signed."""
+    """Return the live ops of the named cell, each as the bytes that its writer signed."""
     row = rows.get(PUTS + name) or rows.get(DELETES + name)
     return decode_cell(row) if row else []

@@ -4,11 +4,12 @@
     writing   changes that are being written; the store may or may not show them
     store     everything else
 
-Until a first write has ended, the store is never read. So the same code holds a blackboard in
-memory if it has no store, or may not use one yet.
+The store is not read until a first write to it has finished. So the same code holds a blackboard
+in memory if it has no store, or may not use one yet.
 
-Reading changes nothing outside the blackboard's own steps, because a flight recording repeats the
-steps and not the queries between them. The cache of rows is SQLite's and the operating system's.
+A query between two steps of the state machine must not change any state, because a flight
+recording replays the steps and not the queries. So this module caches rows only within one step,
+and leaves all other caching to SQLite and the operating system.
 """
 
 from bisect import bisect_left, bisect_right, insort
@@ -17,16 +18,16 @@ from itertools import islice
 from typing import Protocol
 
 SPACE = 0
-"""The store's only space."""
+"""The number of the only key space that the blackboard uses in its `RowStore`."""
 FIRST_PAGE_ROWS, PAGE_ROWS, PAGE_BYTES = 4, 256, 256 * 1024
-"""Most scans end early, so their pages begin small."""
+"""The sizes of a scan's pages. The first page is small, because most scans stop early."""
 ROW_BYTES = 150
 """About how much memory a changed row takes beside its value."""
 CHUNK_KEYS = 512
 REMEMBERED_BYTES = 8 * 1024 * 1024
-"""How much one step remembers of the rows that it has read, so that it need not read them twice."""
+"""The size of the cache that saves one step from reading a row twice."""
 FEW_ROWS, AHEAD_ROWS = 8, 64
-"""Reading ahead pays for more than a few rows, and takes so many at a time."""
+"""Rows are prefetched only if more than `FEW_ROWS` are needed, `AHEAD_ROWS` at a time."""
 
 
 class StoredRow(Protocol):
@@ -34,21 +35,21 @@ class StoredRow(Protocol):
 
     @property
     def key(self) -> bytes:
-        """Its key."""
+        """The row's key."""
 
     @property
     def value(self) -> bytes:
-        """Its value."""
+        """The row's value."""
 
 
 class RowStore(Protocol):
-    """The reading side of a store that keeps the rules of `protocols.partitions.storage.store`."""
+    """The read methods of a store that follows `protocols.partitions.storage.store`."""
 
     def get(self, space: int, key: bytes) -> bytes | None:
         """Return the value of one row, or None if there is no such row."""
 
     def get_many(self, space: int, keys: Sequence[bytes]) -> list[bytes | None]:
-        """Return what `get` would for each of a few keys."""
+        """Return the value of each key's row, in order, with None for a row that does not exist."""
 
     def scan(
         self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int
@@ -57,7 +58,7 @@ class RowStore(Protocol):
 
 
 class Layer:
-    """Changed rows in the order of their keys. None stands for a deleted row."""
+    """A sorted map of changed rows in memory. The value None marks a deleted row."""
 
     def __init__(self) -> None:
         self.values: dict[bytes, bytes | None] = {}
@@ -67,7 +68,7 @@ class Layer:
         self._bounds: list[bytes] = []
 
     def set(self, key: bytes, value: bytes | None) -> None:
-        """Note a change."""
+        """Record a row's new value, or its deletion if `value` is None."""
         values = self.values
         if key in values:
             self.size += len(value or b"") - len(values[key] or b"")
@@ -82,7 +83,7 @@ class Layer:
         values[key] = value
 
     def forget(self, key: bytes) -> None:
-        """Take back a change."""
+        """Remove a row's change from this layer, without marking the row as deleted."""
         self.size -= len(self.values.pop(key) or b"") + ROW_BYTES
         at = bisect_right(self._bounds, key)
         chunk = self._chunks[at]
@@ -91,7 +92,7 @@ class Layer:
             del self._chunks[at], self._bounds[at - 1]
 
     def keys_in(self, start: bytes, end: bytes, limit: int) -> list[bytes]:
-        """Return the first keys with `start <= key < end`."""
+        """Return the first `limit` keys with `start <= key < end`, in order."""
         found: list[bytes] = []
         for chunk in islice(self._chunks, bisect_right(self._bounds, start), None):
             low = bisect_left(chunk, start)
@@ -102,7 +103,7 @@ class Layer:
         return found
 
     def copy(self) -> "Layer":
-        """Return a layer that later changes do not affect."""
+        """Return a copy that later changes to this layer do not affect."""
         copy = Layer()
         chunks = [chunk[:] for chunk in self._chunks]
         vars(copy).update(values=self.values.copy(), _chunks=chunks, _bounds=self._bounds[:])
@@ -110,10 +111,10 @@ class Layer:
 
 
 class Rows:
-    """An ordered map of bytes.
+    """An ordered map from bytes to bytes, made of two layers of changes over a store on disk.
 
     Attributes:
-        store: What lies below the two layers, or None if nothing does.
+        store: The rows on disk, or None while all rows are in memory.
     """
 
     def __init__(self) -> None:
@@ -121,17 +122,17 @@ class Rows:
         self.recent = Layer()
         self.writing = Layer()
         self._new: dict[bytes, None] = {}
-        """The recent rows that hide no older one, so that deleting them leaves nothing to write."""
-        self._remembered: dict[bytes, bytes | None] | None = None
-        self._room = 0
-        """How many more bytes may be remembered."""
+        """The recent rows that exist in no lower layer, so deleting one needs no write to disk."""
+        self._cache: dict[bytes, bytes | None] | None = None
+        self._cache_room = 0
+        """How many more bytes the cache may take in this step."""
 
     def __enter__(self) -> None:
-        """Remember what is read from the store until the block ends."""
-        self._remembered, self._room = {}, REMEMBERED_BYTES
+        """Cache the rows that are read from the store until the `with` block ends."""
+        self._cache, self._cache_room = {}, REMEMBERED_BYTES
 
     def __exit__(self, *_: object) -> None:
-        self._remembered, self._room = None, 0
+        self._cache, self._cache_room = None, 0
 
     def get(self, key: bytes) -> bytes | None:
         """Return the value of a row, or None if there is no such row."""
@@ -139,40 +140,40 @@ class Rows:
             return values[key]
         if self.store is None:
             return None
-        remembered = self._remembered
+        remembered = self._cache
         if remembered is not None and key in remembered:
             return remembered[key]
         value = self.store.get(SPACE, key)
-        if remembered is not None and self._room > 0:
+        if remembered is not None and self._cache_room > 0:
             remembered[key] = value
-            self._room -= ROW_BYTES + len(value or b"")
+            self._cache_room -= ROW_BYTES + len(value or b"")
         return value
 
     def read_ahead(self, keys: Iterable[bytes]) -> None:
-        """Remember rows that this step will need, because reading them together is faster."""
-        remembered, recent, writing = self._remembered, self.recent.values, self.writing.values
-        if remembered is None or self.store is None or self._room <= 0:
+        """Prefetch rows into this step's cache, because reading them together is faster."""
+        remembered, recent, writing = self._cache, self.recent.values, self.writing.values
+        if remembered is None or self.store is None or self._cache_room <= 0:
             return
         wanted = [key for key in keys if not (key in remembered or key in recent or key in writing)]
         for start in range(0, len(wanted) - FEW_ROWS, AHEAD_ROWS):
-            if self._room > 0:
+            if self._cache_room > 0:
                 some = wanted[start : start + AHEAD_ROWS]
                 values = self.store.get_many(SPACE, some)
                 remembered.update(zip(some, values, strict=True))
-                self._room -= ROW_BYTES * len(some) + sum(map(len, filter(None, values)))
+                self._cache_room -= ROW_BYTES * len(some) + sum(map(len, filter(None, values)))
 
     def put(self, key: bytes, value: bytes) -> None:
-        """Set a row that may exist."""
+        """Set the value of a row, whether or not the row exists."""
         self.recent.set(key, value)
 
     def add(self, key: bytes, value: bytes) -> None:
-        """Set a row that does not exist."""
+        """Insert a row that the caller knows does not exist yet."""
         if self.store is not None and key not in self.recent.values:
             self._new[key] = None
         self.recent.set(key, value)
 
     def delete(self, key: bytes) -> None:
-        """Delete a row that exists."""
+        """Delete a row that the caller knows to exist."""
         if key in self._new or (self.store is None and key not in self.writing.values):
             self._new.pop(key, None)
             self.recent.forget(key)
@@ -191,7 +192,7 @@ class Rows:
         return self.scan(max(prefix, start), end_of(prefix))
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the rows with `start <= key < end`. Changes in the meantime may be missed."""
+        """Yield the rows with `start <= key < end`. Changes made during the scan may be missed."""
         limit = FIRST_PAGE_ROWS
         while start < end:
             page, start = self._page(start, end, limit)
@@ -203,7 +204,7 @@ class Rows:
     def _page(
         self, start: bytes, end: bytes, limit: int
     ) -> tuple[dict[bytes, bytes | None], bytes]:
-        """Return the first rows of a range, and the key before which none is missing."""
+        """Return the first rows of a range, and the key up to which that page is complete."""
         page: dict[bytes, bytes | None] = {}
         if self.store is not None:
             stored = self.store.scan(SPACE, start, end, limit, PAGE_BYTES)
@@ -221,16 +222,16 @@ class Rows:
         return page, end
 
     def begin_write(self) -> None:
-        """Make the recent changes those that are being written."""
+        """Move the recent changes into the `writing` layer, and start an empty `recent` layer."""
         assert not self.writing.values, "a second write while one is under way"
         self.writing, self.recent, self._new = self.recent, Layer(), {}
 
     def end_write(self, store: RowStore) -> None:
-        """Note that the store has the changes that were being written."""
-        self.store, self.writing, self._remembered = store, Layer(), None
+        """Discard the `writing` layer, because `store` now contains its changes."""
+        self.store, self.writing, self._cache = store, Layer(), None
 
     def copy_onto(self, snapshot: RowStore | None) -> "Rows":
-        """Return the rows as they are now, given a snapshot of the store that was taken now."""
+        """Return a frozen copy of all rows, given a snapshot of the store taken at this moment."""
         copy = Rows()
         copy.recent, copy.writing = self.recent.copy(), self.writing
         if self.store is not None:
@@ -240,6 +241,6 @@ class Rows:
 
 
 def end_of(prefix: bytes) -> bytes:
-    """Return the least key that sorts after all keys with a prefix."""
+    """Return the smallest key that sorts after every key that begins with `prefix`."""
     stem = prefix.rstrip(b"\xff")
     return stem[:-1] + bytes((stem[-1] + 1,))
