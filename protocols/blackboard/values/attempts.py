@@ -1,18 +1,18 @@
-"""Keeps the put of a task's attempt from taking effect after that of a later attempt.
+"""Keeps a put by a task's attempt from taking effect after a put by a later attempt.
 
-A cut-off attempt goes on writing after its leader has replaced it. So an op names the attempt that
-has made it, and the retries whose ops it has superseded. As with `turns`, a peer that knows of a
-later attempt in a cell leaves the cell alone, and readers leave out an op that was made without
-knowing. The leader in turn takes no result from a replaced attempt that has put anything.
+An attempt that is cut off goes on writing after its leader has replaced it. So an op in a register,
+a multivalue or a map names the attempt that made it, and inherits the last four retries of other
+tasks from the ops that it supersedes. The op is *late* if its cell shows an attempt at the same
+task with a higher number and no earlier start.
 
-An op in a register, a multivalue or a map names the attempt that has made it, and inherits the last
-four retries of other tasks. It is late in a cell that shows an attempt at the same task with a
-higher number and no earlier start.
+As with `turns`, a peer that knows of the later attempt skips the write to that cell, and readers
+ignore a late op whose peer did not know. The leader, for its part, accepts no result from a
+replaced attempt that has put anything.
 
-When a leader hears of a replaced attempt, it tells that attempt's peer, which then refuses its
-`put` and `set` as `Superseded`, and any `delete` or `unset` that would remove what others have
-written. All other writes still count, so that a handler can remove its own marks and take back an
-increment in a `finally` block.
+When a leader hears from a replaced attempt, it notifies that attempt's peer. That peer then refuses
+the attempt's `put` and `set` as `Superseded`, and also any `delete` or `unset` that would remove
+what others have written. All other writes still take effect, so that a handler can remove its own
+entries and take back an increment in a `finally` block.
 """
 
 from collections.abc import Iterable
@@ -34,13 +34,13 @@ ORDERED_TYPES = (*WHOLE_VALUES, MAP)
 """The types in which one write replaces another's value."""
 REMOVING = ("delete", "unset")
 REPLACING = ("put", "set", *REMOVING)
-"""The actions that do so."""
+"""The actions that replace or remove the value of a cell of those types."""
 
 _WITH_ATTEMPTS = (AttemptOp, AttemptWriteBackOp)
 
 
 def attempt_of(op: Op) -> Attempt | None:
-    """Return the attempt that has made an op, if it names one."""
+    """Return the task attempt that made an op, or None if the op names none."""
     return op.attempt if isinstance(op, _WITH_ATTEMPTS) else None
 
 
@@ -51,10 +51,10 @@ def _attempts_in(op: Op) -> tuple[Attempt, ...]:
 
 
 def shows_successor(op: Op, attempt: Attempt) -> bool:
-    """Return whether an op shows that a later attempt has written its cell.
+    """Return whether an op shows that a later attempt at the same task has written its cell.
 
-    Numbers begin again when an id is used again or a disk loses attempts, and clocks can be wrong.
-    A write that counts must never be hidden, so both have to agree.
+    Attempt numbers restart when a task's id is reused or a disk loses attempts, and clocks can be
+    wrong. A valid write must never be hidden, so both the number and the start time have to agree.
     """
     return any(
         it.task == attempt.task and it.number > attempt.number and it.began_ms >= attempt.began_ms
@@ -63,10 +63,11 @@ def shows_successor(op: Op, attempt: Attempt) -> bool:
 
 
 def may_remove(op: Op, attempt: Attempt, writer: bytes) -> bool:
-    """Return whether a replaced attempt at the peer `writer` may delete in the cell of an op.
+    """Return whether a replaced attempt, running at the peer `writer`, may delete an op.
 
-    It may if the op is its own or holds nothing, or if the delete loses to it anyway. An addition
-    names no attempt, so it counts as its own if its peer has made it since the attempt began.
+    It may if the op is its own or a tombstone, or if the delete would lose to the op anyway. An
+    addition names no attempt, so it counts as the attempt's own if `writer` has made it since the
+    attempt began.
     """
     if op.is_tombstone or shows_successor(op, attempt):
         return True
@@ -76,7 +77,7 @@ def may_remove(op: Op, attempt: Attempt, writer: bytes) -> bool:
 
 
 def superseded() -> Refused:
-    """Return the refusal of a write whose attempt no longer counts."""
+    """Return the error that refuses a write of an attempt that has ended or been replaced."""
     return Refused(
         "Superseded",
         "nothing was written, because this attempt has ended or another has taken over its task; "
@@ -85,7 +86,10 @@ def superseded() -> Refused:
 
 
 def with_attempts(op: Op, own: Attempt | None, superseded: Iterable[Op]) -> Op:
-    """Return an op that names its attempt and earlier retries, if there are any."""
+    """Return `op` with its `own` attempt and the retries it inherits from `superseded` ops.
+
+    If there are neither, the op is returned unchanged.
+    """
     latest: dict[bytes, Attempt] = {}
     for before in superseded:
         for each in _attempts_in(before):

@@ -1,10 +1,14 @@
-"""CRDTs: how the live ops of a key read as one value, the same wherever the same are live.
+"""The CRDTs, each of which is a pure function from a key's live ops to its value.
 
-A register, a set's element and a map's field are there while any put of them is live, and
-the put with the greatest stamp is read: a removal ends what it knew of and hides nothing
-else, so that it makes no difference who has dropped it already. Counters and pheromones
-add up what each writer has said of its own. What a value should not be (only a peer that
-lies writes it) reads as absent.
+Replicas with the same live ops therefore read the same value.
+
+A register, a set's element and a map's field are present while any put of them is live, and the put
+with the greatest timestamp wins. Removal is *observed-remove*: a delete supersedes only the puts
+that its writer had seen, and hides nothing else. So it makes no difference which replicas have
+already collected the tombstone.
+
+Counters and pheromones are *sums*: each writer keeps its own total in a cell, and readers add up
+the totals. An invalid value, which only a dishonest peer writes, reads as absent.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping
@@ -38,15 +42,15 @@ from protocols.wire import CountField
 
 COUNT_LIMIT = 2**62
 ENTRY_BYTES = 100
-"""About what an entry takes beside its value, embedding and key."""
+"""The approximate size of an entry, not counting its value, embedding and key."""
 
 Cells = Mapping[bytes, Iterable[Op]]
 """The live ops of one type, by field."""
 Deductions = dict[bytes, list[tuple[int, int, int]]]
-"""What a tally holds in surplus, by its field: the number of each op, its amount and its time."""
+"""The surplus in each tally (`receipts`), by field, as (sequence number, amount, time)."""
 
 Trace = tuple[Deposit, list[tuple[int, int]]]
-"""One writer's part of a pheromone, and the amounts in it that do not count, with their times."""
+"""One writer's total of a pheromone, and the (amount, time) pairs to subtract from it."""
 
 _order, _stamp, _end = attrgetter("order"), attrgetter("stamp"), attrgetter("expires_ms")
 _encoder = msgspec.msgpack.Encoder()
@@ -56,25 +60,26 @@ _count_decoder: msgspec.msgpack.Decoder[int | tuple[int, CountField]] = msgspec.
 
 
 class Entry(msgspec.Struct, frozen=True, gc=False):
-    """What a key reads as.
+    """The value of a key as a client reads it, with its metadata.
 
     Attributes:
-        key: in full.
-        type: see `keys.TYPES`.
-        value: MessagePack of the plain value: that of a register; of a multivalue register
-            the list of all that are in conflict; a whole number of a counter; a list of a
-            set or a log; a map; micro-units of a pheromone.
-        writer: whose op is the newest.
-        stamp_ms: when that was, by the writer's wall clock.
-        expires_ms: when the newest ends; 0 for never.
-        conflicts: how many values of a register were written at once, less one.
-        embedding: of the newest.
-        position: counts the changes at this peer; the last of this key.
-        half_life_ms: of the newest deposit; 0 for other types.
-        cause: of the newest; see `ops.cause_of`.
-        part_ends: when each item, element, field or concurrent value ends, in the order of
-            `value`. Except in a multivalue, it is empty if they all end together.
-        traces: of a pheromone, from which `level_of` gives it at other times of the shared clock.
+        key: The full key, including its space.
+        type: One of `keys.TYPES`.
+        value: The plain value in MessagePack. That is a register's value, a list of a multivalue's
+            concurrent values, a counter's integer, a list for a set or a log, a map, or a
+            pheromone's level in micro-units.
+        writer: The peer that wrote the newest op.
+        stamp_ms: When the newest op was written, by its writer's wall clock.
+        expires_ms: When the newest op expires, or 0 for never.
+        conflicts: The number of concurrent values of a register, minus one.
+        embedding: The embedding of the newest op.
+        position: The position of the key's last change in this peer's order of changes.
+        half_life_ms: The half-life of the newest deposit, or 0 for other types.
+        cause: The cause of the newest op (`ops.cause_of`).
+        part_ends: When each item, element, field or concurrent value expires, in the order of
+            `value`. Except in a multivalue, it is empty if they all expire together.
+        traces: A pheromone's deposits, from which `level_of` computes its level at other times of
+            the shared clock.
     """
 
     key: str
@@ -93,12 +98,12 @@ class Entry(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def size(self) -> int:
-        """About how many bytes it takes where it travels."""
+        """The approximate number of bytes that this entry takes in a message."""
         return len(self.value) + len(self.embedding) + len(self.key) + ENTRY_BYTES
 
 
 class Reading(msgspec.Struct, frozen=True, gc=False):
-    """A value, and the newest op that it comes from."""
+    """A value computed from live ops, with the newest of the ops that contribute to it."""
 
     value: bytes
     newest: Op
@@ -110,9 +115,9 @@ class Reading(msgspec.Struct, frozen=True, gc=False):
 def read(
     type_: str, cells: Cells, wall_ms: int, surplus: Collection[Receipt] = ()
 ) -> Reading | None:
-    """What cells of one type read as at a time; None where nothing is there.
+    """Return the value of a key's cells of one type at `wall_ms`, or None if there is none.
 
-    `surplus` are the tries in those cells that do not count (`receipts`).
+    `surplus` has the receipts of duplicate writes in those cells, which are left out (`receipts`).
     """
     if type_ in _SUMS:
         return _SUMS[type_](cells, wall_ms, _deductions(cells, wall_ms, surplus))
@@ -124,7 +129,10 @@ def read(
 
 
 def _deductions(cells: Cells, wall_ms: int, surplus: Collection[Receipt]) -> Deductions:
-    """Each surplus counts once, however many receipts and corrections state it."""
+    """Return the duplicate amounts to subtract from each tally of a sum.
+
+    Each one is listed once, however many receipts and corrections state it.
+    """
     stated = [(each.effect, (each.amount, each.at_ms)) for each in surplus]
     for field, ops in cells.items():
         corrections = (correction_in(op) for op in ops if is_there(op, wall_ms))
@@ -136,8 +144,10 @@ def _deductions(cells: Cells, wall_ms: int, surplus: Collection[Receipt]) -> Ded
     return found
 
 
-def _taken_from(op: Op, series: int, cells: Cells, deductions: Deductions) -> list[tuple[int, int]]:
-    """The amounts in a sum's op that do not count, each with its time."""
+def _subtracted_from(
+    op: Op, series: int, cells: Cells, deductions: Deductions
+) -> list[tuple[int, int]]:
+    """Return the (amount, time) pairs that resets and duplicates subtract from a sum's op."""
     resets = cells.get(op.field + RESET_SUFFIX)
     reset = furthest(resets, series) if resets else None
     taken = [] if reset is None else [(reset.amount, reset.at_ms)]
@@ -148,7 +158,7 @@ def _taken_from(op: Op, series: int, cells: Cells, deductions: Deductions) -> li
 
 
 def reset_of(op: Op) -> Reset | None:
-    """The reset that takes all of a sum's op away; None if the op adds nothing."""
+    """Return the reset that cancels the whole total in a sum's op, or None if the op has none."""
     if op.action == PUT and op.type == COUNTER and (count := count_in(op)) is not None:
         return Reset(op.sequence, count[1], count[0], 0)
     if op.action == PUT and op.type == PHEROMONE and (deposit := deposit_in(op)) is not None:
@@ -157,7 +167,7 @@ def reset_of(op: Op) -> Reset | None:
 
 
 def counts_from(op: Op, resets: Iterable[Op]) -> int:
-    """The number of the first op of a sum's series that can still count after its resets."""
+    """Return the sequence number of the first op in `op`'s series that no reset has cancelled."""
     series = whole.series if (whole := reset_of(op)) is not None else 0
     reset = furthest(resets, series)
     first = max(1, series, int.from_bytes(op.field[WRITER_FIELD_BYTES:TALLY_BYTES]))
@@ -165,7 +175,11 @@ def counts_from(op: Op, resets: Iterable[Op]) -> int:
 
 
 def resets_to_restate(sums: Iterable[Op], resets: Collection[Op]) -> list[Op]:
-    """Of a cell's resets, the tombstones that have to last, or else the puts that need not."""
+    """Return the resets of one cell that must be rewritten in their other form.
+
+    These are the tombstones that a surviving series in `sums` still needs, which must become puts.
+    If no reset is needed any more, they are the puts, which must become tombstones.
+    """
     needed = {furthest(resets, each.series) for each in map(reset_of, sums) if each is not None}
     needed.discard(None)
     lasting = [op for op in resets if op.is_lasting]
@@ -176,22 +190,22 @@ def resets_to_restate(sums: Iterable[Op], resets: Collection[Op]) -> list[Op]:
 
 
 def is_correction(op: Op) -> bool:
-    """Whether an op only takes something out of a sum: a surplus, or what was deleted."""
+    """Return whether an op only subtracts from a sum, as a reset or for a duplicate write."""
     return op.type in _SUMS and (is_reset(op) or correction_in(op) is not None)
 
 
 def is_there(op: Op, wall_ms: int) -> bool:
-    """Whether an op puts something, and its time has not run out."""
+    """Return whether an op is a put that has not expired at `wall_ms`."""
     return op.action == PUT and not 0 < op.expires_ms <= wall_ms
 
 
 def deciding(cell: Collection[Op], wall_ms: int) -> Op | None:
-    """The put that a register's cell reads as, or else its newest op."""
+    """Return a cell's newest unexpired put, or failing that its newest op, or None if empty."""
     return _newest([op for op in cell if is_there(op, wall_ms)] or cell)
 
 
 def count_in(op: Op) -> tuple[int, int] | None:
-    """What an op counts, and its series; None for a correction, or where a liar wrote it."""
+    """Return the total and the series in a counter's op, or None for a correction or bad value."""
     try:
         count = _count_decoder.decode(op.value)
     except (msgspec.MsgspecError, RecursionError):
@@ -202,7 +216,7 @@ def count_in(op: Op) -> tuple[int, int] | None:
 
 
 def deposit_in(op: Op) -> Deposit | None:
-    """What an op deposits; None where a liar wrote it."""
+    """Return the deposit in a pheromone's op, or None if the op is a reset or is invalid."""
     try:
         return None if is_reset(op) else deposit_of(msgspec.msgpack.decode(op.value))
     except (Malformed, msgspec.MsgspecError, ValueError, RecursionError):
@@ -236,7 +250,9 @@ def _counter(cells: Cells, wall_ms: int, deductions: Deductions) -> Reading | No
             count = count_in(op) if is_there(op, wall_ms) else None
             if count is not None:
                 added, series = count
-                total += added - sum(each for each, _ in _taken_from(op, series, cells, deductions))
+                total += added - sum(
+                    each for each, _ in _subtracted_from(op, series, cells, deductions)
+                )
                 newest = op if newest is None or op.order > newest.order else newest
     if newest is None:
         return None
@@ -249,7 +265,9 @@ def _pheromone(cells: Cells, wall_ms: int, deductions: Deductions) -> Reading | 
         for op in ops:
             deposit = deposit_in(op) if is_there(op, wall_ms) else None
             if deposit is not None:
-                traces.append((deposit, sorted(_taken_from(op, deposit.series, cells, deductions))))
+                traces.append(
+                    (deposit, sorted(_subtracted_from(op, deposit.series, cells, deductions)))
+                )
                 newest = op if newest is None or op.order > newest.order else newest
     if newest is None or not (level := level_of(traces, wall_ms)):
         return None
@@ -258,7 +276,7 @@ def _pheromone(cells: Cells, wall_ms: int, deductions: Deductions) -> Reading | 
 
 
 def level_of(traces: Iterable[Trace], wall_ms: int) -> int:
-    """The micro-units that are left of a pheromone at a time."""
+    """Return a pheromone's level at `wall_ms` in micro-units, after decay and deductions."""
     total = 0
     for deposit, taken in traces:
         left = deposit.left(wall_ms)
@@ -269,7 +287,7 @@ def level_of(traces: Iterable[Trace], wall_ms: int) -> int:
 
 
 def _winners(cells: Cells, wall_ms: int) -> dict[bytes, Op]:
-    """The newest put of each field that has one, in the order of fields."""
+    """Return the newest unexpired put of each field that has one, sorted by field."""
     found = {}
     for field in sorted(cells):
         there = [op for op in cells[field] if is_there(op, wall_ms)]
@@ -281,7 +299,11 @@ def _winners(cells: Cells, wall_ms: int) -> dict[bytes, Op]:
 def _set(cells: Cells, wall_ms: int) -> Reading | None:
     winners = _winners(cells, wall_ms)
     newest = _newest(winners.values())
-    return None if newest is None else Reading(_listed(winners), newest, 0, _ends(winners.values()))
+    return (
+        None
+        if newest is None
+        else Reading(_listed(winners), newest, 0, _part_expiries(winners.values()))
+    )
 
 
 def _map(cells: Cells, wall_ms: int) -> Reading | None:
@@ -290,16 +312,18 @@ def _map(cells: Cells, wall_ms: int) -> Reading | None:
     if newest is None:
         return None
     value = {field: msgspec.Raw(op.value) for field, op in winners.items()}
-    return Reading(_encoder.encode(value), newest, 0, _ends(winners.values()))
+    return Reading(_encoder.encode(value), newest, 0, _part_expiries(winners.values()))
 
 
 def _log(cells: Cells, wall_ms: int) -> Reading | None:
     ops = [op for each in cells.values() for op in each if is_there(op, wall_ms)]
     ops.sort(key=lambda op: op.order)
-    return Reading(_listed([op.value for op in ops]), ops[-1], 0, _ends(ops)) if ops else None
+    return (
+        Reading(_listed([op.value for op in ops]), ops[-1], 0, _part_expiries(ops)) if ops else None
+    )
 
 
-def _ends(parts: Iterable[Op]) -> tuple[int, ...]:
+def _part_expiries(parts: Iterable[Op]) -> tuple[int, ...]:
     ends = tuple(map(_end, parts))
     return ends if min(ends) != max(ends) else ()
 

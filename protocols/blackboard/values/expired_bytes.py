@@ -1,7 +1,7 @@
 """Counts the bytes of a writer's expired ops under a prefix, which no longer use its quota.
 
-They stay live until every member has them, which takes days if one is away. They are counted only
-when a write would not fit otherwise, and each is looked at once.
+Expired ops stay live until every member has them, which takes days if a member is away. They are
+counted only when a write would otherwise exceed the quota, and each op is examined once.
 """
 
 from collections.abc import Callable, Sequence
@@ -14,7 +14,7 @@ PORTION_ROWS = 512
 
 
 class ExpiredBytes:
-    """The count for one prefix and writer. It begins again after a restart.
+    """The running count of expired bytes for one prefix and writer. A restart resets it.
 
     Attributes:
         size: The bytes of the ops whose rows in the table `ENDS` come before `until`.
@@ -27,7 +27,11 @@ class ExpiredBytes:
     def advance(
         self, rows: Rows, wall_ms: int, metered_beside: Callable[[Op], Sequence[EncodedOp]]
     ) -> bool:
-        """Count the next portion of expired ops, and return whether it was the last."""
+        """Add the next portion of expired ops to `size`, and return whether all are counted now.
+
+        `metered_beside` returns the live ops in an op's cell, or none if this count excludes the
+        op.
+        """
         for count, (row, outline) in enumerate(rows.under(ENDS, self.until)):
             ended = decode_stored(outline)
             if ended.expires_ms > wall_ms:

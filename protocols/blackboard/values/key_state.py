@@ -1,4 +1,4 @@
-"""The live ops of one key, which are read from their rows only as far as somebody asks."""
+"""The live ops of one key, which are read lazily from their rows."""
 
 from collections.abc import Iterator, Sequence
 
@@ -12,32 +12,32 @@ from protocols.blackboard.values.receipts import is_receipt
 from protocols.wire import encode
 
 NO_KEY = b"\xff"
-"""Receipts are stored under this name, which is no text and sorts after every key."""
+"""The name under which receipts are stored. It is invalid UTF-8, and sorts after every key."""
 
 _decode = msgspec.msgpack.Decoder(tuple[int, int, int, int, int, str | None, bool]).decode
 
 
 def name_of(key: str) -> bytes:
-    """Return a key or a prefix as bytes, which sort as the text does."""
+    """Encode a key or a prefix as bytes that sort in the same order as the text."""
     return key.encode(errors="surrogatepass")
 
 
 def name_for(op: Op) -> bytes:
-    """Return the name of the key under which an op is stored."""
+    """Return the encoded key under which an op is stored, which is `NO_KEY` for a receipt."""
     return NO_KEY if is_receipt(op) else op.key.encode()
 
 
 class KeyState(msgspec.Struct, eq=False, gc=False):
-    """A view of one key. It is valid until the replica changes.
+    """A view of one key's live ops, which is valid until the replica next changes.
 
     Attributes:
-        ops: How many live ops it has.
-        puts: How many of them put something.
-        newest: The greatest stamp that was ever applied.
-        position: That of its last change, by the replica's count.
+        ops: The number of the key's live ops.
+        puts: How many of those ops are puts.
+        newest: The greatest timestamp of any op that was applied to the key.
+        position: The position of the key's last change in the replica's order of changes.
         mark: See `Replica.mark`.
-        type: That of its cells; empty if they are, or once were, of several.
-        has_fields: Whether any of its cells ever had a field.
+        type: The type of the key's cells, or "" if they have, or once had, different types.
+        has_fields: Whether any of the key's cells has ever had a field.
     """
 
     _rows: Rows
@@ -87,7 +87,7 @@ class KeyState(msgspec.Struct, eq=False, gc=False):
             self.has_fields = self.has_fields or bool(op.field)
 
     def _count(self, cell: Sequence[EncodedOp], sign: int) -> bytes:
-        """Count the ops of a cell in or out, and return its table."""
+        """Add a cell's ops to the counts, or subtract them, and return the cell's table."""
         table = DELETES
         for op, _ in cell:
             self.ops += sign
@@ -97,7 +97,7 @@ class KeyState(msgspec.Struct, eq=False, gc=False):
         return table
 
     def cells(self, with_deleted: bool = True) -> Iterator[list[EncodedOp]]:
-        """Yield the live ops of each cell. Without `with_deleted`, tombstones may be left out."""
+        """Yield each cell's live ops. If not `with_deleted`, cells without puts may be skipped."""
         if self.type and not self.has_fields:
             yield self.in_cell(self.type, b"")
             return
@@ -112,7 +112,7 @@ class KeyState(msgspec.Struct, eq=False, gc=False):
             yield from cell
 
     def putting(self) -> Iterator[Op]:
-        """Yield the ops that put something. Deleted cells cost nothing."""
+        """Yield the key's live puts, without reading the cells that hold only tombstones."""
         return (op for cell in self.cells(with_deleted=False) for op, _ in cell if op.action == PUT)
 
 

@@ -1,9 +1,9 @@
-"""Pheromones: deposits that evaporate by half-lives, to the same number at every peer.
+"""Pheromones: deposits that decay exponentially, to exactly the same level at every peer.
 
-A deposit with half-life h is worth amount / 2**(t/h) after t milliseconds. Whole
-half-lives are shifts. Of the rest, 2**-x is read from a table of 256 steps, with a
-straight line between two of them, off by less than one part in a million. It is all
-integers, rounded down, so that replicas agree to the last digit.
+A deposit with half-life h is worth amount / 2**(t/h) after t milliseconds. Whole half-lives are
+computed as bit shifts. For the remaining fraction x, 2**-x is interpolated linearly in a table of
+256 steps, with an error below one part in a million. All arithmetic is on integers and rounds down,
+so that replicas agree to the last digit.
 """
 
 from math import ceil, isqrt, log2
@@ -15,13 +15,13 @@ STEPS_BITS = 8
 STEPS = 1 << STEPS_BITS
 ONE_BITS = 32
 AMOUNT_LIMIT = 2**53
-"""Micro-units in one cell: exact in every language."""
+"""The most micro-units in one cell. Every language represents integers up to this exactly."""
 HALF_LIFE_LIMIT_MS = 100 * 365 * 24 * 3600 * 1000
 DEFAULT_HALF_LIFE_MS = 10 * 60 * 1000
 
 
 def _powers() -> tuple[int, ...]:
-    """2**(32 - k/256), rounded, for k from 0 to 256; by roots of whole numbers."""
+    """Return 2**(32 - k/256), rounded, for k from 0 to 256, using only integer square roots."""
     scale_bits = 128
     roots, root = [], 1 << (scale_bits - 1)
     for _ in range(STEPS_BITS):
@@ -41,7 +41,7 @@ _POWERS = _powers()
 
 
 def left_of(amount: int, elapsed_ms: int, half_life_ms: int) -> int:
-    """What is left of an amount; all of it where no time has passed."""
+    """Return what is left of `amount` after decaying for `elapsed_ms`, or all if that is <= 0."""
     if elapsed_ms <= 0:
         return amount
     halves, rest = divmod(elapsed_ms, half_life_ms)
@@ -53,13 +53,13 @@ def left_of(amount: int, elapsed_ms: int, half_life_ms: int) -> int:
 
 
 class Deposit(NamedTuple):
-    """What one writer has left at a key, in all.
+    """The total that one writer has deposited at a key.
 
     Attributes:
-        amount: micro-units, as of `at_ms`.
-        at_ms: wall clock, milliseconds.
-        half_life_ms: of the key, as this writer knew it.
-        series: the number of the op with which the writer began at zero; see `resets`.
+        amount: The total in micro-units, as it was at `at_ms`.
+        at_ms: A wall time in milliseconds.
+        half_life_ms: The key's half-life, as this writer knew it.
+        series: The sequence number of the op with which the writer began at zero (`resets`).
     """
 
     amount: int
@@ -68,19 +68,19 @@ class Deposit(NamedTuple):
     series: int = 0
 
     def left(self, wall_ms: int) -> int:
-        """Micro-units that are left at a time."""
+        """Return the micro-units that have not yet decayed at `wall_ms`."""
         return left_of(self.amount, wall_ms - self.at_ms, self.half_life_ms)
 
     @property
     def ends_ms(self) -> int:
-        """From which wall time on nothing is left."""
+        """The wall time from which this deposit has decayed to zero."""
         ends_ms = self.at_ms + ceil(log2(max(1, self.amount)) * self.half_life_ms)
         while self.left(ends_ms):
             ends_ms += 1 + (self.half_life_ms >> 16)
         return ends_ms
 
     def and_more(self, amount: int, wall_ms: int, half_life_ms: int) -> "Deposit":
-        """The same after another deposit."""
+        """Return the writer's new total after a further deposit of `amount` at `wall_ms`."""
         at_ms = max(wall_ms, self.at_ms)
         return Deposit(
             min(self.left(at_ms) + left_of(amount, at_ms - wall_ms, half_life_ms), AMOUNT_LIMIT),
@@ -91,10 +91,10 @@ class Deposit(NamedTuple):
 
 
 def deposit_of(value: object) -> Deposit:
-    """A deposit as it was decoded from an op.
+    """Validate the decoded value of a pheromone's op, and return it as a `Deposit`.
 
     Raises:
-        Malformed: it is none.
+        Malformed: The value is not a valid deposit.
     """
     if (
         isinstance(value, list)

@@ -1,12 +1,13 @@
 """Policies: who may write the keys under a prefix, how much, of which type, and how to search them.
 
-A policy is an entry itself, a map at ``mesh/policies/PREFIX``, so that it is everywhere
-without anybody's doing. Of the prefixes of a key the longest that has a policy counts,
-and only that one, except that it takes the settings for search that it leaves out from the
-policies around it. Prefixes end between slashes, with or without the slash. A policy is
-asked before ops are made, and what it says of roles also where they are read (`Rights`);
-never where they arrive, because replicas that refused what others took would differ for
-ever. A policy that is none counts as none.
+A policy is itself an entry, a map at ``mesh/policies/PREFIX``, so it replicates like any other.
+Only the policy of a key's longest prefix applies to the key, except that it inherits any search
+settings that it omits from the policies of shorter prefixes. A prefix consists of whole parts of a
+key, and may be written with or without its final slash.
+
+The writing peer checks a policy before it makes ops, and readers check the policy's roles again
+(`Rights`). A replica never checks a policy when an op arrives, because replicas would diverge for
+ever if some refused an op that others accepted. An invalid policy is ignored.
 """
 
 import json
@@ -26,7 +27,7 @@ from protocols.errors import Refused
 from protocols.versions import ActiveVersion
 
 HISTORY_LIMIT = 1000
-"""Items of a log that a policy may keep: each append looks at them all."""
+"""The most log items that a policy may retain, because each append reads all of them."""
 ROLES_LIMIT = 16
 TEXT_FIELDS_LIMIT = 32
 LANGUAGES = (
@@ -37,38 +38,38 @@ LANGUAGES = (
 MODEL_FIELD = "embedding_model"
 """The field in which a value names the model of its embedding."""
 SEARCH_SETTINGS = "blackboard search settings"
-"""The format of a policy that has any. An older release would ignore all of that policy."""
+"""The format of policies with search settings. Older releases ignore such a policy entirely."""
 INHERITED = frozenset(("text_fields", "language", "embedding"))
-"""The settings for search. They describe the entries, so a nested policy does not end them."""
+"""The search settings. They describe the entries, so a nested policy inherits them."""
 COMPILED_LIMIT = 256
-"""Policies that are kept decoded, with their schemas compiled."""
+"""The most policies that are cached in decoded form, with their schemas compiled."""
 
 Check = Callable[[object], str | None]
-"""Answers None for a valid value, else what is wrong with it."""
+"""Returns None for a valid value, and otherwise a description of what is wrong with it."""
 CompileSchema = Callable[[bytes], Check]
-"""Makes a check of a JSON Schema. Raises ValueError: it is none."""
+"""Compiles a JSON Schema into a `Check`. Raises `ValueError` if the schema is invalid."""
 
 
 class Embedding(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The length of the embeddings under a prefix, and their model; 0 and "" allow any."""
+    """The required length and model of the embeddings under a prefix. 0 and "" allow any."""
 
     dimensions: Annotated[int, msgspec.Meta(ge=0, le=4096)] = 0
     model: Annotated[str, msgspec.Meta(max_length=256)] = ""
 
 
 class Policy(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What an entry under `POLICIES_PREFIX` may say.
+    """The settings that an entry under `POLICIES_PREFIX` may contain.
 
     Attributes:
-        roles: who may write has one of these in its credential; anybody where there are none.
-        quota_bytes: of the live ops of one writer under the prefix; 0 for no bound.
-        type: of keys that are new, where the action leaves it open; one of `keys.TYPES`.
-        schema: a JSON Schema of values, elements and items, as text or as a map; or None.
-        history: how many items a log keeps; 0 for all.
-        half_life_ms: of deposits that do not say; 0 for the default.
-        text_fields: the fields whose words are searched, named as in a filter; None for all.
-        language: of those words; one of `LANGUAGES`, or empty for the default.
-        embedding: what new embeddings must be, and those that a search compares.
+        roles: A writer needs one of these roles in its credential. If empty, any peer may write.
+        quota_bytes: The most bytes of one writer's live ops under the prefix, or 0 for no limit.
+        type: The type of a new key if the action allows several; one of `keys.TYPES`.
+        schema: A JSON Schema for values, elements and items, as text or as a map, or None.
+        history: How many items a log retains, or 0 for all.
+        half_life_ms: The half-life of deposits that state none, or 0 for the default.
+        text_fields: The fields whose words are searched, named as in a filter, or None for all.
+        language: The language of those words; one of `LANGUAGES`, or empty for the default.
+        embedding: The length and model of new embeddings, and of those that a search compares.
     """
 
     roles: Annotated[tuple[str, ...], msgspec.Meta(max_length=ROLES_LIMIT)] = ()
@@ -85,11 +86,11 @@ class Policy(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 THE_POLICIES = Policy(roles=(ROLE_POLICIES,))
-"""Of the policies themselves, whatever any of them says."""
+"""The fixed policy for writing policies, which no stored policy can override."""
 
 
 class Rule:
-    """A policy, the prefix that it is of, and its schema compiled."""
+    """A parsed policy, with the prefix that it applies to and its compiled schema."""
 
     def __init__(
         self, prefix: str, policy: Policy, check: Check | None, stated: Iterable[str] = ()
@@ -101,7 +102,7 @@ class Rule:
         self.embedding_prefix = prefix
 
     def within(self, outer: "Rule") -> "Rule":
-        """Returns this rule with the settings for search that only an outer one states."""
+        """Return this rule with the search settings that it inherits from an `outer` rule."""
         taken = {name: getattr(outer.policy, name) for name in outer.stated - self.stated}
         if not taken:
             return self
@@ -111,7 +112,7 @@ class Rule:
         return rule
 
     def admit(self, key: str, roles: Iterable[str]) -> None:
-        """Asserts that a writer with these roles may write.
+        """Check that a writer with these roles may write `key` under this policy.
 
         Raises:
             Refused: NotAllowed.
@@ -127,10 +128,10 @@ class Rule:
             )
 
     def new_type(self, action: str, types: tuple[str, ...]) -> str:
-        """Which of the types that an action makes a new key gets.
+        """Choose a new key's type from the `types` that its action allows, preferring the policy's.
 
         Raises:
-            Refused: WrongType: the action leaves the type open, and the policy's is none of them.
+            Refused: WrongType, if the action allows several types and the policy's is not one.
         """
         wanted = self.policy.type
         if wanted and wanted not in types and len(types) > 1:
@@ -143,7 +144,7 @@ class Rule:
         return wanted if wanted in types else types[0]
 
     def examine(self, key: str, value: bytes) -> None:
-        """Asserts that a value, an element or an item is as the schema wants it.
+        """Check a value, a set's element or a log's item against the policy's JSON Schema.
 
         Raises:
             Refused: SchemaMismatch.
@@ -158,7 +159,7 @@ class Rule:
             raise Refused("SchemaMismatch", f"{key}: {fault[:500]}")
 
     def examine_embedding(self, key: str, value: bytes, embedding: bytes) -> None:
-        """Asserts that an embedding is of the stated model.
+        """Check that an embedding has the length and the model that the policy requires.
 
         Raises:
             Refused: SchemaMismatch.
@@ -178,13 +179,13 @@ class Rule:
 
 
 class Policies:
-    """Finds the rule for a key.
+    """Finds the policy that applies to a key, and checks the writes of policies themselves.
 
     Args:
-        replica: holds the policies among all entries.
-        compile_schema: see `CompileSchema`.
-        roles: gives those of this peer's credential.
-        version: says which policies may be written; None allows all.
+        replica: Stores the policies, as ordinary entries.
+        compile_schema: See `CompileSchema`.
+        roles: Returns the roles in this peer's credential.
+        version: Says which formats of policies may be written. None allows all.
     """
 
     def __init__(
@@ -200,51 +201,53 @@ class Policies:
         self._compile = compile_schema
         self.roles = roles
         self._rules: dict[tuple[str, bytes], Rule | None] = {}
-        self._wanted: dict[str, tuple[str, ...]] = {}
-        """The roles that policies name, by their keys, as of the last look."""
+        self._required_roles: dict[str, tuple[str, ...]] = {}
+        """The roles that each policy requires, by the policy's key, as of `take_remasked`."""
 
     def take_remasked(
         self, changed: Mapping[str, object], wall_ms: int, is_rights_new: bool
     ) -> list[str]:
-        """The prefixes of which other writers' ops show than before, because policies changed.
+        """Return the prefixes whose visible writers may have changed since the last call.
 
-        `is_rights_new`: writers have more roles than before, so all that name roles count.
+        That happens if a policy among the `changed` keys now requires other roles. If
+        `is_rights_new`, a writer has gained a role, so every prefix that requires roles is
+        returned.
         """
-        names = [*self._wanted, *self._replica.policies] if is_rights_new else changed
+        names = [*self._required_roles, *self._replica.policies] if is_rights_new else changed
         moved = []
-        for name in dict.fromkeys(names) if self._wanted or self._replica.policies else ():
+        for name in dict.fromkeys(names) if self._required_roles or self._replica.policies else ():
             if name.startswith(POLICIES_PREFIX):
                 prefix = _prefix_in(name)
                 rule = self._rule_at(name, wall_ms)
                 wanted = rule.policy.roles if rule is not None else ()
-                if wanted != self._wanted.get(name, ()) or (is_rights_new and wanted):
+                if wanted != self._required_roles.get(name, ()) or (is_rights_new and wanted):
                     moved.append(prefix)
-                self._wanted[name] = wanted
+                self._required_roles[name] = wanted
                 if not wanted:
-                    del self._wanted[name]
+                    del self._required_roles[name]
         return moved
 
     def masks(self, writers: Collection[bytes]) -> dict[str, list[bytes]]:
-        """Return those of some writers whose ops show, for each prefix whose policy names roles."""
+        """Return, for each prefix whose policy requires a role, which `writers` are visible."""
         return {
             _prefix_in(name): sorted(filter(self._replica.rights.mask(roles), writers))
-            for name, roles in sorted(self._wanted.items(), reverse=True)
+            for name, roles in sorted(self._required_roles.items(), reverse=True)
         }
 
     @property
     def decoded(self) -> int:
-        """How many policies are kept decoded."""
+        """The number of decoded policies in the cache."""
         return len(self._rules)
 
     def rule_for(self, key: str, wall_ms: int) -> Rule | None:
-        """The rule of the longest prefix of a key that has a policy, with what it inherits."""
+        """Return the rule of a key's longest prefix that has one, plus inherited settings."""
         if not self._replica.policies:
             return None
         rules = list(self._rules_over(key, wall_ms))
         return reduce(Rule.within, rules) if rules else None
 
     def _rules_over(self, key: str, wall_ms: int) -> Iterator[Rule]:
-        """Yields the rules of a key's prefixes, the longest first."""
+        """Yield the rule of each prefix of a key that has a policy, the longest prefix first."""
         prefix = key
         while prefix:
             name = POLICIES_PREFIX + prefix
@@ -254,16 +257,19 @@ class Policies:
             prefix = prefix.rpartition("/")[0]
 
     def _rule_at(self, name: str, wall_ms: int) -> Rule | None:
-        """The rule of the policy at the key `name`, if there is one."""
+        """Return the rule of the policy that is stored at the key `name`, or None."""
         if name not in self._replica.policies:
             return None
         entry = self._replica.read(name, wall_ms)
         return self._read(_prefix_in(name), entry.value) if entry is not None else None
 
     def mask(self, key: str, wall_ms: int) -> Shown | None:
-        """Whose ops show at a key, at every replica alike; None for everybody's."""
+        """Return a test of whether a writer's ops are visible at a key, or None if all are.
+
+        The test depends only on replicated policies and credentials, so all replicas come to agree.
+        """
         if key.startswith(POLICIES_PREFIX):
-            # One policy more would bind itself: the reading of them all rests on roles alone.
+            # A policy about policies would apply to itself, so only a fixed role counts here.
             return self._replica.rights.mask(THE_POLICIES.roles)
         rule = next(self._rules_over(key, wall_ms), None) if self._replica.policies else None
         if rule is None or not rule.policy.roles:
@@ -271,7 +277,7 @@ class Policies:
         return self._replica.rights.mask(rule.policy.roles)
 
     def admit(self, key: str) -> None:
-        """Asserts that this peer sets policies, where a key is one's.
+        """If `key` is the key of a policy, check that this peer has the role to write policies.
 
         Raises:
             Refused: NotAllowed.
@@ -280,7 +286,7 @@ class Policies:
             Rule(POLICIES_PREFIX, THE_POLICIES, None).admit(key, self.roles())
 
     def examine(self, key: str, value: bytes) -> None:
-        """Asserts that what is put at a key is a policy, where it should be one.
+        """If `key` is the key of a policy, check that its prefix and `value` are valid.
 
         Raises:
             Refused: BadValue.
@@ -343,7 +349,7 @@ class Policies:
 
 
 def model_in(value: bytes) -> object:
-    """Returns the embedding model that an encoded value names, or None."""
+    """Return the embedding model that an encoded value names, or None."""
     try:
         decoded = msgspec.msgpack.decode(value)
     except (TypeError, *UNDECODABLE):
@@ -352,5 +358,5 @@ def model_in(value: bytes) -> object:
 
 
 def _prefix_in(name: str) -> str:
-    """The prefix that a policy binds, by the key of the policy."""
+    """Return the prefix that a policy applies to, given the key at which the policy is stored."""
     return name.removeprefix(POLICIES_PREFIX).removesuffix("/")

@@ -1,18 +1,19 @@
 """Receipts make an increment, an append or a deposit count once, however often it is tried.
 
-A write with an identity changes its cell as any write does. Beside each such op it signs a receipt,
-which says what it has added to which cell. A peer that has a write's receipts does not apply that
-write again. If two peers have applied it without knowing of each other, the highest attempt counts
-and every other try is *surplus*. Readers leave surplus out, so a value still depends only on the
-set of live ops.
+A write with an idempotency key (its *identity*) changes its cell as any write does. With each such
+op, the peer signs a *receipt*, which says what the write has added to which cell. A peer that has a
+write's receipts does not apply that write again. If two peers have applied it concurrently, the
+highest attempt counts, and every other try is a duplicate, called *surplus*. Readers leave surplus
+out, so a value still depends only on the set of live ops.
 
 Receipts are compacted in two ways. Once a step is known to have been tried only once, its writer's
-next receipt takes the same cell. Any other receipt expires. Before that, a lasting op takes over
-from the receipt of a surplus: a delete of the log's item, or a *correction* of the sum.
+next receipt takes the same cell. Any other receipt expires. Before the receipt of a surplus is
+collected, a peer cancels that surplus for good, by deleting the log's item or by writing a
+*correction* of the sum.
 
-Such sums are kept in a *tally*, a cell that is named after its first op like an item of a log. A
-writer begins a new tally when its previous one was deleted, so a receipt that outlives a delete
-never reduces what was added later.
+Writes with an identity add to a *tally*, which is a sum's cell that is named after its first op,
+like an item of a log. A writer begins a new tally when its previous one was deleted, so a receipt
+that outlives a delete never reduces what was added later.
 
 A workflow records the beginning of such a step before it writes. Without that, a new attempt could
 not tell a retry from a first try. Every receipt would then have to stay for a day, and a run that
@@ -40,24 +41,24 @@ from protocols.wire import CountField, encode
 RECEIPTS = "board.receipts"
 """The name of receipts, tallies and corrections in `protocols.versions.INTRODUCED`."""
 RECEIPT, RECEIPTS_KEY = "receipt", "mesh/receipts"
-"""The type and the key of a receipt's op. Such ops are no part of an entry at that key."""
+"""The type and the key of a receipt's op. Readers of that key do not see such ops."""
 REMEMBERED_MS = 24 * 3600 * 1000
-"""For how long after its step began a write may be tried."""
+"""How long after its step began a write may still be retried."""
 ADDING = ("increment", "append", "deposit")
 TALLY_BYTES, CORRECTION_BYTES = 48, 56
-"""The field of a tally is the dot of its first op. A correction's adds the surplus op's number."""
+"""A tally's field is the dot of its first op. A correction's appends the surplus op's number."""
 
 
 class Receipt(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The value of a receipt's op.
+    """The record that one try of an idempotent write has added to a cell. It is an op's value.
 
     Attributes:
         write: The digest of the write's identity.
-        index: The place of the edit in that write.
-        attempt: The attempt that tried it.
-        key, type, field: The cell that was added to.
-        sequence: The number of the op that did so.
-        amount, at_ms: What was added to a sum, and when.
+        index: The index of the edit in that write.
+        attempt: The number of the attempt that made this try.
+        key, type, field: The cell that the edit added to.
+        sequence: The sequence number of the op that made the addition.
+        amount, at_ms: How much was added to a sum, and when.
     """
 
     write: bytes
@@ -72,23 +73,23 @@ class Receipt(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def effect(self) -> bytes:
-        """What tells this try from others. It is also the field of its correction."""
+        """Bytes that identify this try's addition, and are also the field of its correction."""
         return self.field + self.sequence.to_bytes(8, "big")
 
     @property
     def correction(self) -> bytes:
-        """The value of its correction."""
+        """The encoded value of the op that would cancel this try's addition to a sum."""
         return encode((self.amount, self.at_ms))
 
 
 _receipt_decoder = msgspec.msgpack.Decoder(Receipt)
 _correction_decoder = msgspec.msgpack.Decoder(tuple[int, CountField])
 Tries = dict[Op, Receipt]
-"""The receipts of one edit."""
+"""The live receipts of one edit, by the op that stores each."""
 
 
 def digest_of(identity: str) -> bytes:
-    """Return the name of a write in its receipts."""
+    """Return the hash of a write's idempotency key, by which its receipts refer to the write."""
     return hashlib.sha256(identity.encode(errors="replace")).digest()[:16]
 
 
@@ -106,7 +107,7 @@ def receipt_in(op: Op) -> Receipt | None:
 
 
 def correction_in(op: Op) -> tuple[int, int] | None:
-    """Return the amount and the time of the surplus, if an op of a sum is a correction."""
+    """Return the amount and the time that a correction cancels, or None for any other op."""
     try:
         return _correction_decoder.decode(op.value) if len(op.field) == CORRECTION_BYTES else None
     except (msgspec.MsgspecError, ValueError, RecursionError):
@@ -119,17 +120,20 @@ class Receipts:
     def __init__(self, rows: Rows) -> None:
         self._rows = rows
         self.repeated: dict[str, dict[tuple[bytes, int], Tries]] = {}
-        """The edits that have several receipts, by their key. Only these are held in memory."""
+        """The receipts of the edits that have several, by key. Only these are held in memory."""
 
     def load(self) -> None:
-        """Find the repeated edits in the rows."""
+        """Rebuild `repeated` from the stored rows, after a restart."""
         for row, _ in self._rows.under(REPEATED):
             tries = self._read(row[1:])
             receipt = next(iter(tries.values()))
             self.repeated.setdefault(receipt.key, {})[receipt.write, receipt.index] = tries
 
     def update(self, op: Op, is_live: bool) -> str:
-        """Note that an op has come or gone. Return the key that may read differently now, or ""."""
+        """Add a receipt's op to the index, or remove it if it is no longer live.
+
+        Return the key whose value may have changed as a result, or "" if there is none.
+        """
         if (receipt := receipt_in(op)) is None:
             return ""
         write, index, key = receipt.write, receipt.index, receipt.key
@@ -156,12 +160,12 @@ class Receipts:
         return {op: _receipt_decoder.decode(op.value) for op in ops}
 
     def of_edit(self, write: bytes, index: int, key: str) -> Tries:
-        """Return the receipts of one edit of a write."""
+        """Return the live receipts of one edit of a write, of which each try leaves one."""
         repeated = self.repeated.get(key, {}).get((write, index))
         return repeated or self._read(_edit_name(write, index, key))
 
     def only_try(self, write: bytes) -> list[Op]:
-        """Return the receipts of those edits of a write that have just one."""
+        """Return the receipt ops of those edits of a write that were applied exactly once."""
         return [
             op
             for op, each in self._read(_short(write)).items()
@@ -169,7 +173,11 @@ class Receipts:
         ]
 
     def surplus(self, key: str, is_shown: Callable[[bytes], bool] | None) -> Iterator[Receipt]:
-        """Yield the tries at a key that do not count. A masked writer's receipts have no effect."""
+        """Yield the receipts of the duplicate tries at a key, which readers must leave out.
+
+        Of each edit, the try with the highest attempt counts. The receipts of writers that
+        `is_shown` rejects are ignored.
+        """
         for tries in self.repeated.get(key, {}).values():
             shown = [each for op, each in tries.items() if is_shown is None or is_shown(op.writer)]
             shown.sort(key=lambda each: (each.attempt, each.effect))

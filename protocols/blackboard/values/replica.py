@@ -1,24 +1,25 @@
-"""The replica: live ops by key and cell, which of them count, and what they read as.
+"""The replica: the live ops by key and cell, which of them are visible, and their values.
 
-Nothing is refused where it arrives, for replicas that held different things would differ
-for ever. Instead every replica judges alike, from ops, policies and credentials that all
-of them come to have:
+A replica never refuses an op for lack of rights, because replicas that stored different ops would
+diverge for ever. Instead, each one decides what is visible by the same rules, from ops, policies
+and credentials that all of them eventually have:
 
-    void     an op at ``mesh/policies/`` whose writer has not the role `policies`: it is kept
-             and passed on as any other, but shows nowhere, and supersedes its own writer's
-             ops alone; so nobody else sets, changes or deletes a policy
-    masked   an op at a key whose policy names roles, when its writer has none of them: it
-             shows nowhere; what it superseded is gone all the same
+    void     An op under ``mesh/policies/`` whose writer lacks the role `policies`. It is stored
+             and relayed like any other, but is invisible, and supersedes only its own writer's
+             ops. So a peer without that role cannot set, change or delete a policy.
+    masked   An op whose writer has none of the roles that its key's policy requires. It is
+             invisible, but the ops that it supersedes are still removed.
 
-A role that comes later gives force to what was void (`Store.reapply`).
+If a writer gains the role later, its void ops take effect (`Store.reapply`).
 
 Invariants:
-    board-live-is-not-superseded: no live op is in the cell and the context of another
-        that may supersede it (`Replica.supersedes`).
-    board-replica-bytes: the bytes counted are those of the live ops.
-    board-meters-bounded: so are those that are counted by prefix, and these have a limit.
-    board-cell-bounded: of one writer a cell has no more than `BESIDE_LIMIT` live ops.
-    board-order-is-complete: every key with live ops is in the order of changes, once.
+    board-live-is-not-superseded: No live op is superseded by another live op of its cell
+        (`Replica.supersedes`).
+    board-replica-bytes: The replica's count of bytes equals the size of its live ops.
+    board-meters-bounded: The number of meters is limited, and each one equals the size of the live
+        ops that it covers.
+    board-cell-bounded: A cell has at most `BESIDE_LIMIT` live ops of one writer.
+    board-order-is-complete: Every key with live ops appears exactly once in the order of changes.
 """
 
 from collections import Counter
@@ -44,55 +45,58 @@ from protocols.credentials import ROLE_POLICIES
 POLICIES_PREFIX = "mesh/policies/"
 
 Cell = tuple[str, bytes]
-"""Type and field, within a key."""
+"""Names a cell within a key, by its type and its field."""
 RolesOf = Callable[[bytes], tuple[str, ...]]
-"""The roles of a writer, of all its credentials that are known here."""
+"""Returns a writer's roles, from all its credentials that this peer knows."""
 Shown = Callable[[bytes], bool]
-"""Whether what a writer wrote shows."""
+"""Returns whether a writer's ops are visible to readers."""
 
 MESH_PREFIX = "mesh/"
 PORTION_OPS = 512
 """About how many ops one step looks at when it goes through all keys under a prefix."""
 POSITION_BYTES = 8
 METERS_LIMIT = 256
-"""Prefixes whose bytes are counted; the one that was begun first makes room for another."""
+"""The most meters, each of which counts a writer's bytes under a prefix. The oldest is evicted."""
 BESIDE_LIMIT = 64
-"""Live ops of one writer beside each other in a cell; the oldest numbers make room.
+"""The most concurrent live ops of one writer in a cell. The lowest numbers are set aside.
 
-An honest writer has one for each generation that did not know of the others. A liar's may name
-what they like, and each that comes is compared with all that are there.
+An honest writer has one for each of its generations that had not seen the others. A dishonest
+writer can make any number of concurrent ops, and each new op is compared with all live ones.
 """
 
 
 class Rights:
-    """What a writer's roles let its ops do."""
+    """Decides from a writer's roles whether its ops are void or masked."""
 
     def __init__(self, roles_of: RolesOf) -> None:
         self._roles_of = roles_of
 
     def is_void(self, op: Op) -> bool:
-        """Whether an op counts for nothing, whatever policies say."""
+        """Return whether an op writes a policy although its writer lacks the role `policies`."""
         return op.key.startswith(POLICIES_PREFIX) and not self.has_any(op.writer, (ROLE_POLICIES,))
 
     def has_any(self, writer: bytes, roles: Iterable[str]) -> bool:
-        """Whether a writer has one of some roles."""
+        """Return whether a writer has at least one of these roles."""
         of = self._roles_of(writer)
         return any(role in of for role in roles)
 
     def mask(self, roles: tuple[str, ...]) -> Shown:
-        """A test of writers: whether their ops show where one of these roles is wanted."""
+        """Return a test of whether a writer has one of `roles`, which makes its ops visible."""
         return lambda writer: self.has_any(writer, roles)
 
 
 def everybody(writer: bytes) -> tuple[str, ...]:
-    """Roles for a replica where every writer may do everything."""
+    """Return the role `policies` for any writer, for a replica that has no credentials."""
     return (ROLE_POLICIES,)
 
 
 class ApplyOutcome(msgspec.Struct):
-    """What became of an op, and of others by it.
+    """The result of applying one op.
 
-    `set_aside`: what is live no more though nothing supersedes it (`BESIDE_LIMIT`).
+    Attributes:
+        is_live: Whether the op has become live, being neither superseded nor a duplicate.
+        superseded: The live ops that it has superseded.
+        set_aside: The ops that nothing supersedes, but that `BESIDE_LIMIT` has pushed out.
     """
 
     is_live: bool
@@ -101,14 +105,14 @@ class ApplyOutcome(msgspec.Struct):
 
 
 class Totals(msgspec.Struct, array_like=True):
-    """What a replica knows without reading its rows.
+    """The counters that a replica keeps in memory, so that it need not read its rows for them.
 
     Attributes:
         size: The bytes of all live ops.
-        coordination_size: Those of the ops for which `is_coordination` holds.
-        meters: Those of one writer under a prefix, by prefix and writer.
-        unmetered: For each meter that is not complete yet, the last key that it includes.
-        untouched: For each prefix whose keys are being counted as changed, the last such key.
+        coordination_size: The bytes of the live ops for which `is_coordination` holds.
+        meters: The bytes of one writer's live ops under a prefix, by prefix and writer.
+        unmetered: For each meter that is still being measured, the last key that it includes.
+        untouched: For each prefix whose keys are being marked as changed, the last key so marked.
     """
 
     keys: int = 0
@@ -121,14 +125,14 @@ class Totals(msgspec.Struct, array_like=True):
 
 
 class Replica:
-    """All live ops, by key and cell.
+    """All live ops of this peer, by key and cell.
 
     Attributes:
-        rows: hold the ops, and the order of the keys and of their changes.
-        salt: a random number below 2**62 that is drawn at each start; see `mark`.
-        rights: what its writer's roles let an op do.
-        policies: the keys of policies that have live ops.
-        receipts: finds the live receipts, which belong to no key.
+        rows: Store the ops, the sorted keys, and the order in which the keys changed.
+        salt: A random number below 2**62 that is drawn at each start; see `mark`.
+        rights: Decides what a writer's roles allow its ops to do.
+        policies: The keys of the policies that have live ops.
+        receipts: The index of the live receipts, which belong to no key.
     """
 
     def __init__(self, rights: Rights | None = None) -> None:
@@ -140,12 +144,12 @@ class Replica:
         self.receipts = Receipts(self.rows)
         self.policies: dict[str, None] = {}
         self.mask: Callable[[str, int], Shown | None] = lambda key, wall_ms: None
-        """Whose ops show at a key at a time; None for everybody's."""
+        """Returns the test of which writers are visible at a key and time, or None if all are."""
         self.changed: dict[str, None] = {}
-        """Keys that changed since `take_changed`."""
+        """The keys that have changed since the last call of `take_changed`."""
 
     def load(self, totals: Totals) -> None:
-        """Go on from stored rows, and the totals that were stored with them."""
+        """Resume from stored rows, given the totals that were stored with them."""
         self.totals = totals
         self.policies = dict.fromkeys(self.keys(POLICIES_PREFIX))
         self.receipts.load()
@@ -153,7 +157,10 @@ class Replica:
     # Changing.
 
     def apply(self, op: Op, encoded: bytes) -> ApplyOutcome:
-        """Applies an op, all of whose context is known here."""
+        """Merge an op into its cell, and remove the ops that it supersedes.
+
+        The caller ensures causal delivery: this peer must already know the op's causal context.
+        """
         state = self._state(name_for(op))
         is_newest = op.stamp > state.newest
         if is_newest:
@@ -174,7 +181,7 @@ class Replica:
                 kept = [each for each in kept if each not in set_aside]
         if is_live or gone:
             state.replace(rivals, kept)
-            self._changed(op.key, state)
+            self._record_change(op.key, state)
         elif is_newest:
             state.save()
         for other, data in gone:
@@ -186,45 +193,48 @@ class Replica:
         return ApplyOutcome(is_live, gone, set_aside)
 
     def supersedes(self, one: Op, other: Op) -> bool:
-        """Whether an op takes the place of another of its cell.
+        """Return whether the op `one` supersedes `other`, which is in the same cell.
 
-        It does if it names that one, and all that that one names: whoever has seen an op does.
-        Of its own chain an op names only what came before it. So this is a strict order,
-        whatever liars name, and which ops are live depends on none in which they came.
+        It does if its causal context covers both the dot and the context of `other`, as that of any
+        honest writer who has seen `other` does. A void op supersedes only its own writer's ops.
+
+        In its own chain, an op's context covers only earlier ops. So this relation is a strict
+        partial order whatever dishonest writers claim, and the set of live ops does not depend on
+        the order of arrival.
         """
         if not one.context or not names(one.context, other):
             return False
         return one.writer == other.writer or not self.rights.is_void(one)
 
     def touch(self, key: str) -> None:
-        """Counts a key as changed although its ops have not."""
+        """Report a key as changed although its ops are the same, as when one of them expires."""
         if (state := self.state(key)) is not None:
-            self._changed(key, state)
+            self._record_change(key, state)
 
     def touch_under(self, prefix: str) -> None:
-        """Has `work` count all keys at a prefix and below it as changed: their policy has."""
+        """Schedule `work` to report all keys at or under a prefix as changed, as its policy has."""
         self.totals.untouched[prefix] = ""
 
     @property
     def has_work(self) -> bool:
-        """Whether `work` has anything to do."""
+        """Whether a prefix still has keys that `work` must report as changed, or measure."""
         return bool(self.totals.untouched or self.totals.unmetered)
 
     def work(self) -> None:
-        """Goes through the next portion of a prefix whose policy has changed."""
+        """Process one portion of keys: report them as changed, or else add them to a new meter."""
         untouched = self.totals.untouched
         if untouched:
             prefix = next(iter(untouched))
             states, last = self._portion(prefix, untouched.pop(prefix))
             for state in states:
-                self._changed(state.name.decode(), state)
+                self._record_change(state.name.decode(), state)
             if last:
                 untouched[prefix] = last
         elif self.totals.unmetered:
             self.measure(*next(iter(self.totals.unmetered)))
 
     def _portion(self, prefix: str, after: str) -> tuple[list[KeyState], str]:
-        """The next keys at a prefix and below it, and where to go on if there may be more."""
+        """Return the next keys at or under a prefix, and the key to resume after, or "" if done."""
         found, ops = [], 0
         for key, state in self.states(prefix, after):
             if is_under(key, prefix):
@@ -234,14 +244,14 @@ class Replica:
         return found, ""
 
     def remove(self, op: Op, encoded: bytes) -> bool:
-        """Drops an op that nothing supersedes; returns whether it was live."""
+        """Remove an op without superseding it, and return whether it was live."""
         state = self._state(name_for(op))
         cell = state.in_cell(op.type, op.field)
         kept = [each for each in cell if each[1] != encoded]
         if len(kept) == len(cell):
             return False
         state.replace(cell, kept)
-        self._changed(op.key, state)
+        self._record_change(op.key, state)
         self._count(op, -len(encoded))
         return True
 
@@ -249,11 +259,11 @@ class Replica:
         return KeyState.of(self.rows, name, self.rows.get(KEYS + name))
 
     def beside(self, op: Op) -> Sequence[EncodedOp]:
-        """The live ops in the cell of an op."""
+        """Return the live ops in the same cell as `op`, including `op` itself if it is live."""
         return self._state(name_for(op)).in_cell(op.type, op.field)
 
     def late_beside(self, op: Op, wall_ms: int) -> list[Op]:
-        """The ops in the cell of an op that do not count, because they were overtaken."""
+        """Return the visible writers' ops in `op`'s cell that readers ignore as late (`turns`)."""
         is_shown = self.mask(op.key, wall_ms)
         cell = [each for each, _ in self.beside(op) if is_shown is None or is_shown(each.writer)]
         counting = without_late(cell)
@@ -279,7 +289,7 @@ class Replica:
             and op.key <= self.totals.unmetered.get((prefix, writer), op.key)
         )
 
-    def _changed(self, key: str, state: KeyState) -> None:
+    def _record_change(self, key: str, state: KeyState) -> None:
         if state.name != NO_KEY:
             totals = self.totals
             if state.position:
@@ -298,7 +308,7 @@ class Replica:
         state.save()
 
     def take_changed(self) -> list[str]:
-        """The keys that changed since the last call."""
+        """Return the keys that have changed since the last call, and forget them."""
         keys = list(self.changed)
         self.changed.clear()
         return keys
@@ -306,17 +316,20 @@ class Replica:
     # Reading.
 
     def __len__(self) -> int:
-        """How many keys have live ops, tombstones too."""
+        """Return the number of keys with live ops, including keys with only tombstones."""
         return self.totals.keys
 
     def live(self) -> Iterator[EncodedOp]:
-        """All live ops."""
+        """Yield all live ops of the replica, including tombstones and receipts."""
         for _, state in self.states():
             yield from state.live()
         yield from self._state(NO_KEY).live()
 
     def uncorrected(self, wall_ms: int) -> Iterator[tuple[Receipt, Op]]:
-        """The surplus that only receipts keep out of a reading, each with the op that holds it."""
+        """Yield each duplicate write that has no correction yet, as its receipt and the sum's op.
+
+        Only receipts keep such a duplicate out of its key's value. For a log, the op is the item.
+        """
         for key in self.receipts.repeated:
             is_shown = self.mask(key, wall_ms)
             for each in self.receipts.surplus(key, is_shown):
@@ -337,13 +350,13 @@ class Replica:
         return None
 
     def state(self, key: str) -> KeyState | None:
-        """The live ops of a key."""
+        """Return a view of a key's live ops, or None if the key has none."""
         name = name_of(key)
         row = self.rows.get(KEYS + name)
         return None if row is None else KeyState.of(self.rows, name, row)
 
     def read_ahead(self, keys: Iterable[str]) -> None:
-        """Prepares for changes to many keys; see `Rows.read_ahead`."""
+        """Prefetch the rows of many keys that are about to change; see `Rows.read_ahead`."""
         rows, names = self.rows, dict.fromkeys(map(name_of, keys))
         rows.read_ahead(KEYS + name for name in names)
         states = (KeyState.of(rows, name, row) for name in names if (row := rows.get(KEYS + name)))
@@ -354,41 +367,42 @@ class Replica:
         )
 
     def states(self, prefix: str = "", after: str = "") -> Iterator[tuple[str, KeyState]]:
-        """The keys with live ops that begin with a prefix, in order, from after one on."""
+        """Yield, in order, each key with live ops that has `prefix` and sorts after `after`."""
         first = KEYS + name_of(prefix)
         for key, row in self.rows.scan(max(first, KEYS + name_of(after) + b"\0"), first + NO_KEY):
             yield key[1:].decode(), KeyState.of(self.rows, key[1:], row)
 
     def keys(self, prefix: str = "", after: str = "") -> Iterator[str]:
-        """The same keys, without their states."""
+        """Yield, in order, the keys with live ops that have `prefix` and sort after `after`."""
         return (key for key, _ in self.states(prefix, after))
 
     def keys_under(self, prefix: str, after: str, limit: int) -> list[str]:
-        """The first of those keys."""
+        """Return the first `limit` keys with live ops that have `prefix` and sort after `after`."""
         return list(islice(self.keys(prefix, after), limit))
 
     def mark(self, key: str) -> int:
-        """A number that changes with a key, or 0 if that has no ops.
+        """Return a version tag that changes whenever the key does, or 0 if the key has no ops.
 
-        Unlike a position, it does not come back for another state after a crash or a restore.
+        Unlike a position, a mark is not reused for another state after a crash or a restore.
         """
         return self._state(name_of(key)).mark
 
     def marks(self, after: str, limit: int, prefix: str = "") -> list[tuple[str, int]]:
-        """The next keys in order, each with its mark. No values are read."""
+        """Return the next `limit` keys after `after`, each with its `mark`, reading no values."""
         return [(key, state.mark) for key, state in islice(self.states(prefix, after), limit)]
 
     def changed_after(self, position: int) -> Iterator[tuple[str, int]]:
-        """The keys that changed after a position, in that order, each with that of its change."""
+        """Yield (key, position) for each key whose last change is after `position`, in order."""
         if position < self.position:
             start = CHANGES + (position + 1).to_bytes(POSITION_BYTES)
             for row, name in self.rows.under(CHANGES, start):
                 yield name.decode(), int.from_bytes(row[1:])
 
     def bytes_under(self, prefix: str, writer: bytes) -> int:
-        """Bytes of a writer's live ops at a prefix and below; counted along once it was asked.
+        """Return the bytes of a writer's live ops at or under a prefix.
 
-        If a prefix has many keys by then, the answer is too low until `work` has measured them.
+        The first call starts a *meter*, which is kept up to date from then on. If the prefix
+        already has many keys, the result is too low until `work` has measured all of them.
         """
         meter, totals = (prefix, writer), self.totals
         if meter not in totals.meters:
@@ -402,21 +416,26 @@ class Replica:
         return totals.meters[meter]
 
     def expired_under(self, prefix: str, writer: bytes, wall_ms: int) -> tuple[int, bool]:
-        """How many of `bytes_under` have expired, and whether all of those are counted yet."""
+        """Return how many of `bytes_under` have expired, and whether that count is complete yet."""
         expired = self._expired.setdefault((prefix, writer), ExpiredBytes())
         is_all = expired.advance(
-            self.rows, wall_ms, lambda op: self.beside(op) if _is_of(op, prefix, writer) else ()
+            self.rows,
+            wall_ms,
+            lambda op: self.beside(op) if _belongs_to_meter(op, prefix, writer) else (),
         )
         return expired.size, is_all
 
     def count_expiring(self, op: Op, row: bytes, size: int) -> None:
-        """Notes that an op with this row in `ENDS` has come or, with a negative size, gone."""
+        """Adjust the counts of expired bytes for an op that was added, or removed if `size` < 0.
+
+        `row` is the op's key in the table `ENDS`.
+        """
         for meter, expired in self._expired.items():
-            if row < expired.until and _is_of(op, *meter):
+            if row < expired.until and _belongs_to_meter(op, *meter):
                 expired.size += size
 
     def measure(self, prefix: str, writer: bytes) -> None:
-        """Adds the next portion of keys to a count of `bytes_under` that is not complete."""
+        """Add the next portion of keys to a meter of `bytes_under` that is still incomplete."""
         states, last = self._portion(prefix, self.totals.unmetered.pop((prefix, writer), ""))
         self.totals.meters[prefix, writer] += sum(
             len(encoded) for state in states for op, encoded in state.live() if op.writer == writer
@@ -425,10 +444,9 @@ class Replica:
             self.totals.unmetered[prefix, writer] = last
 
     def read(self, key: str, wall_ms: int) -> Entry | None:
-        """What a key reads as at a time; None where it is absent.
+        """Return a key's entry at the time `wall_ms`, or None if the key is absent.
 
-        Where writers that did not know of each other made it of two types, that of the
-        newest op shows.
+        If concurrent writers have given the key different types, the type of the newest op wins.
         """
         state = self.state(key)
         return None if state is None else self._read(key, state, wall_ms)
@@ -470,15 +488,15 @@ class Replica:
         )
 
     def readings(self, prefix: str, wall_ms: int, after: str) -> Iterator[tuple[str, Entry | None]]:
-        """The keys with live ops under a prefix, in order, each with what it reads as."""
+        """Yield each key with live ops under a prefix, in order, with its entry or None."""
         return ((key, self._read(key, state, wall_ms)) for key, state in self.states(prefix, after))
 
     def scan(
         self, prefix: str, wall_ms: int, after: str = "", limit: int = 1000, size: int = 0
     ) -> list[Entry]:
-        """What the keys under a prefix read as, in their order, from after a key on.
+        """Return up to `limit` entries under a prefix, in key order, starting after `after`.
 
-        `size`: about how many bytes they may have together; 0 for any.
+        The scan also stops once the entries have about `size` bytes, unless `size` is 0.
         """
         found: list[Entry] = []
         left = size
@@ -491,7 +509,7 @@ class Replica:
         return found
 
     def check(self) -> None:
-        """Asserts the invariants."""
+        """Assert the invariants listed in the module docstring."""
         totals, live = self.totals, list[EncodedOp]()
         for state in (*dict(self.states()).values(), self._state(NO_KEY)):
             assert state.ops or state.name == NO_KEY, "board-replica-bytes: an empty key"
@@ -512,14 +530,14 @@ class Replica:
             assert counted == sum(map(len, ops)), "board-meters-bounded: the count"
 
     def check_order(self) -> None:
-        """Asserts the invariant that readers of changes rest on."""
+        """Assert that the order of changes, which the change feed reads, has each key once."""
         positions = [(key, state.position) for key, state in self.states()]
         assert positions == sorted(self.changed_after(0)), "board-order-is-complete"
         assert len(positions) == len(self), "board-order-is-complete: the count"
 
     @property
     def position(self) -> int:
-        """How many changes there were."""
+        """The position of the latest change, which counts all changes of keys at this peer."""
         return self.totals.position
 
     @property
@@ -529,18 +547,21 @@ class Replica:
 
 
 def is_coordination(op: Op) -> bool:
-    """Whether an op may use the room that a full blackboard reserves (`quota`)."""
+    """Return whether an op may use the reserve of a full blackboard (`quota`).
+
+    That holds for counters, pheromones and the mesh's own keys outside `STORES_PREFIX`.
+    """
     return op.type in (COUNTER, PHEROMONE) or (
         op.key.startswith(MESH_PREFIX) and not op.key.startswith(STORES_PREFIX)
     )
 
 
 def is_under(key: str, prefix: str) -> bool:
-    """Whether a key is at a prefix, or below it; prefixes end between slashes."""
+    """Return whether a key equals a prefix, or continues it with a slash."""
     return key.startswith(prefix) and (len(key) == len(prefix) or key[len(prefix)] == "/")
 
 
-def _is_of(op: Op, prefix: str, writer: bytes) -> bool:
+def _belongs_to_meter(op: Op, prefix: str, writer: bytes) -> bool:
     return op.writer == writer and is_under(op.key, prefix) and not is_receipt(op)
 
 

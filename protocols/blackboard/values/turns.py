@@ -1,25 +1,25 @@
 """Turns keep an abandoned write from taking effect after a newer one.
 
-Peers order ops by when they apply them, which is too late for a request that a frozen peer finds in
-its socket, or for an attempt that has been replaced. So a *source* of writes numbers them itself:
-a client each request, and a reaction each task of a key. An op carries its own turn, and the latest
-turns of the other sources whose ops it has superseded.
+An op gets its timestamp when a peer applies the write. That is too late for a request that a frozen
+peer finds in its socket, or for an attempt that has been replaced. So each *source* of writes
+numbers them itself: a client numbers its requests, and a reaction numbers its tasks for each key.
+That number is the write's *turn*. An op carries its own turn, and the latest turns of the other
+sources whose ops it has superseded.
 
-A write is *late* in a cell that shows a later turn of its source. A peer that knows this leaves the
-cell alone. One that does not yet makes an op, which readers leave out wherever both are live, so a
-value still depends only on the set of live ops. An amount of a sum has no turn: it always counts.
+A write is *late* in a cell that shows a later turn of the same source, or in which another try of
+the same write has been superseded. A peer that knows this skips the write to that cell. A peer that
+does not know it yet makes an op, which readers ignore wherever both ops are live. So a value still
+depends only on the set of live ops. An addition to a sum has no turn, and always counts.
 
-A workflow's step has no number, so it leaves a *mark* among the earlier turns. That hides no op. It
-only lets a peer that has seen one try of the step leave the cell alone at the next.
+A workflow's step has no number, so it leaves a *mark* among the earlier turns. A mark hides no op.
+It only lets a peer that has seen one try of the step skip the next try.
 
-A forged number cannot mute a client, which continues as a new source, and it hides a reaction's
-writes for about a minute at most. The sources of a token are scoped to its principal. A dishonest
-peer that may write a key can forge a turn there, so writes do not yield to a number that their
-source cannot have reached.
+A dishonest peer that may write a key can forge a turn there, so a write does not yield to a number
+that its source cannot have reached. A forged number cannot silence a client, which continues as a
+new source, and it hides a reaction's writes for about a minute at most. The sources of a token are
+scoped to its principal.
 
 An op grows by about 20 bytes for each of up to five sources, and a write needs no further message.
-
-A write is also late in a cell in which another try of it has been superseded.
 
 Invariants:
     board-late-stays-hidden: An op is not collected while it hides a late put.
@@ -37,17 +37,17 @@ STEP_MARKS = "board.step-marks"
 
 
 def mark_of(step: bytes) -> Turn:
-    """Return what a workflow's step leaves in the cells that it writes."""
+    """Return the mark that a workflow's step leaves in the cells it writes, to detect retries."""
     return Turn(step, 0, True)
 
 
 def is_mark(turn: Turn) -> bool:
-    """Return whether an earlier turn is the mark of a step."""
+    """Return whether an inherited turn is a workflow step's mark, and not a numbered turn."""
     return turn.is_one_write and not turn.number
 
 
 def overtakes(op: Op, turn: Turn) -> bool:
-    """Return whether an op shows that a write with this turn is late."""
+    """Return whether an op shows a later turn of `turn`'s source, or has superseded that write."""
     if not isinstance(op, OrderedOp):
         return False
     if op.turn is not None and op.turn.source == turn.source:
@@ -59,7 +59,7 @@ def overtakes(op: Op, turn: Turn) -> bool:
 
 
 def number_in(op: Op, source: bytes) -> int:
-    """Return the number that an op shows for a source, or 0."""
+    """Return the turn number that an op carries or has inherited for a source, or 0."""
     turns = (op.turn, *op.earlier) if isinstance(op, OrderedOp) else ()
     return next((each.number for each in turns if each and each.source == source), 0)
 
@@ -70,12 +70,18 @@ def has_turn(op: Op, turn: Turn) -> bool:
 
 
 def without_late(cell: list[Op]) -> list[Op]:
-    """Return those of a cell's ops that count. If all have overtaken each other, all do."""
+    """Return a cell's ops without late writes and without write-backs that lose to an edit.
+
+    If every op is late with respect to another, none is treated as late.
+    """
     return without_yielded([op for op in cell if not _is_late(op, cell)] or cell)
 
 
 def _is_late(op: Op, cell: list[Op]) -> bool:
-    """Two requests that were tried at two peers in opposite orders do not hide each other."""
+    """Return whether another op of the cell comes after `op`, and not also before it.
+
+    Two requests that were tried at two peers in opposite orders must not hide each other.
+    """
     return any(_is_after(other, op) and not _is_after(op, other) for other in cell)
 
 
@@ -86,7 +92,11 @@ def _is_after(one: Op, other: Op) -> bool:
 
 
 def inherited(superseded: Iterable[Op], own: Turn | None, mark: Turn | None) -> tuple[Turn, ...]:
-    """Return the latest turns of a cell's other sources, and then its marks, each newest first."""
+    """Return the turns and marks that a new op inherits from the ops that it supersedes.
+
+    These are the latest turn of each source other than `own`'s, and then the steps' marks,
+    including `mark`. Each group is ordered newest first, and cut to its limit.
+    """
     latest: dict[bytes, Turn] = {mark.source: mark} if mark else {}
     for op in sorted(superseded, key=lambda op: -op.stamp):
         for turn in (op.turn, *op.earlier) if isinstance(op, OrderedOp) else ():

@@ -1,30 +1,32 @@
-"""Write-backs: what a reaction puts or deletes at its own key must not replace a newer edit.
+"""Write-backs: a reaction's put or delete of its own key must not replace a newer edit.
 
-The writing peer refuses a write-back if it knows of such an edit (`key_versions`). This module is
-for the edits that it does not know of yet. A write-back's op names the ordinary write that it
-derives from, and stands in for that write wherever it meets a concurrent op. So a reaction never
+The writing peer refuses a write-back if it knows of such an edit (`key_versions`). This module
+handles the edits that the peer does not know of yet. A write-back's op names the ordinary write
+that it derives from, and competes with concurrent ops as if it were that write. So a reaction never
 changes which edit wins. See docs/design/blackboard.md.
 
-In a register or a multivalue, readers leave a write-back out beside a concurrent op of these kinds:
+In a register or a multivalue, readers ignore a write-back if one of these is concurrent with it:
 
-- A later ordinary write, or a write-back of one.
-- Another task's write-back that is more steps from the same write, or as many and a delete.
+- A later ordinary write, or a write-back that derives from one.
+- Another task's write-back that derives from the same write through more write-backs, or through
+  equally many if it is a delete.
 
-A tombstone or an expiring put counts here only if it has replaced that ordinary write.
+A tombstone or an expiring put wins in this way only if it has superseded that ordinary write.
 
-An equal value keeps the timestamp and the cause of the one before, and so has the same digest. That
-brings several reactions on one key to rest too, and can still renew a time to live.
+A write-back of an equal value keeps the previous timestamp and cause, and so has the same digest.
+So several reactions on one key stop triggering each other, and can still renew a time to live.
 
-An embedding and the fields that a handler's type leaves out are parts of the edit that the handler
-never saw, so a write-back keeps them unless it states otherwise. The peer supplies the embedding.
-The worker supplies the fields, because only it knows the type. It does not do so inside a list that
-the handler has changed, because items have no identity, and a guess could give one item the price
-of another. Neither is among a step's arguments, so recorded runs replay. An expiry is not kept,
-because released programs confirm an expiring entry with a plain `put`, and would lose it.
+The handler never sees an entry's embedding, or the fields that its type leaves out, so a write-back
+keeps them unless it states otherwise. The peer supplies the embedding. The worker supplies the
+fields, because only it knows the type. It does not do so inside a list that the handler has
+changed, because items have no identity, and a guess could give one item the price of another.
+Neither the embedding nor those fields are among a step's arguments, so recorded runs replay. An
+expiry is not kept, because released programs confirm an expiring entry with a plain `put`, and
+would lose the entry.
 
-Each call carries the version that its caller has seen last, because the reaction's first version
-would make a child yield to an edit that its parent has read. A sum is deleted without yielding, or
-a busy one could never be reset.
+Each call of a task carries the version that its caller has seen last. With the reaction's first
+version, a child would yield to an edit that its parent has read. A delete of a sum never yields,
+because a busy sum could otherwise never be reset.
 """
 
 from protocols.blackboard.log.ops import Ancestry, Op, WriteBackOp
@@ -32,20 +34,23 @@ from protocols.blackboard.log.ops import Ancestry, Op, WriteBackOp
 WRITE_BACKS = "board.write-backs"
 """The entry in `protocols.versions.INTRODUCED`."""
 YIELDED = "Yielded"
-"""The kind of the refusal."""
+"""The kind of refusal of a write-back whose entry another writer has changed."""
 UNCLAIMED = "Unclaimed"
-"""The kind of the refusal of a write-back that lacks nothing but its claim."""
+"""The kind of refusal of a write-back that is valid, but has not claimed its version yet."""
 
 
 def ancestry_of(op: Op | None) -> Ancestry:
-    """Return the edit that an op derives from. An ordinary op is that edit itself."""
+    """Return the ordinary write that an op derives from, which for an ordinary op is itself."""
     if isinstance(op, WriteBackOp):
         return op.ancestry
     return Ancestry() if op is None else Ancestry(op.stamp, 0, op.dot)
 
 
 def without_yielded(cell: list[Op]) -> list[Op]:
-    """Return a cell's ops without the write-backs that lose. The op of the highest rank stays."""
+    """Return a cell's ops without the write-backs that lose to a concurrent op.
+
+    The op with the highest rank always stays.
+    """
     return [
         op
         for op in cell
@@ -60,12 +65,15 @@ def _yields(op: WriteBackOp, other: Op) -> bool:
         op.turn, op.ancestry.dot,
     ):  # fmt: skip
         return False  # One task has written both, and may have resumed at a peer that lagged.
-    # The writer may have collected an op that has ended, which then only looks concurrent.
+    # The writer may have collected a tombstone or an expired op, which then only looks concurrent.
     return other.is_lasting or _has_replaced(other, op.ancestry)
 
 
 def _rank(op: Op) -> tuple[int, bool, int, bool]:
-    """A later edit wins, then the write-back that has got further from it, and then a delete."""
+    """Return the key by which ops compete. The later original edit wins.
+
+    For the same edit, the ordinary write wins, then the deeper write-back, and then a delete.
+    """
     ancestry = ancestry_of(op)
     return ancestry.stamp, not isinstance(op, WriteBackOp), ancestry.depth, op.is_tombstone
 
