@@ -1,8 +1,10 @@
-"""From the edits of a local request to the ops that say so.
+"""Turns the edits of a client's request into ops.
 
-Edits of one request see those before them. What an op supersedes is all that is live in
-its cell, and all that those superseded. Sums (counters, pheromones) are a cell of each
-writer: an op of one holds all that its writer added so far, and supersedes the one before.
+Each edit sees the effects of the earlier edits in its request. A new op supersedes all live ops in
+its cell, and all that those had superseded.
+
+A sum (a counter or a pheromone) has one cell for each writer. The op in that cell holds the total
+that its writer has added so far, and supersedes that writer's previous op.
 """
 
 import msgspec
@@ -97,9 +99,9 @@ from protocols.machine import MILLISECOND_NS
 from protocols.wire import encode
 
 FUTURE_MS = 60_000
-"""A stamp that is further ahead of this peer's clock is not followed: only a liar's is."""
+"""The hybrid logical clock ignores timestamps further ahead than this, taking them for lies."""
 CELLS_LIMIT = 10_000
-"""Cells of one key: a set's elements, a map's fields, a log's items."""
+"""The most cells in one key, which are a set's elements, a map's fields or a log's items."""
 
 ACTIONS = {
     "put": (REGISTER, MULTIVALUE),
@@ -112,13 +114,13 @@ ACTIONS = {
     "append": (LOG,),
     "deposit": (PHEROMONE,),
 }
-"""The types that each action makes or changes, the usual one first; none where it is any."""
+"""The types that each action creates or changes, the default first. Empty means any type."""
 
 _deterministic = msgspec.msgpack.Encoder(order="deterministic")
 
 
 class OpBuilder:
-    """Builds the ops of one request, edit by edit; the replica stays as it is."""
+    """Builds the ops of one request, edit by edit, without changing the replica."""
 
     def __init__(
         self,
@@ -147,25 +149,25 @@ class OpBuilder:
         self._cause = cause
         self._tallies: dict[tuple[str, str], bytes] = {}  # their fields, by key and type
         self._replica = replica
-        self._emptied: dict[str, None] = {}  # keys of which this request left nothing
+        self._emptied: dict[str, None] = {}  # keys that this request has deleted
         self._parts: dict[str, dict[Cell, None]] = {}  # cells that hold a put, by key
         self._policies = policies
         self._rule: Rule | None = None
         self._state: KeyState | None = None  # of the key of the edit that is being made
-        self._grown: dict[str, int] = {}  # what a quota counts, by how many bytes larger
+        self._grown: dict[str, int] = {}  # bytes added under each prefix that has a quota
         self._writer = writer
         self._generation = generation
         self._next = first
         self._wall_ms = wall_ms
         self._made: dict[str, list[Op]] = {}
-        self._stamps: dict[str, int] = {}  # the last that was given out, by key
+        self._stamps: dict[str, int] = {}  # the last timestamp issued for each key
         self._made_in: dict[tuple[str, str, bytes], list[Op]] = {}  # by key, type and field
         self.ops: list[EncodedOp] = []
         self.later: list[Op] = []
-        """The ops because of which cells were skipped."""
+        """The newer ops, or earlier tries, that caused this request to skip a cell."""
 
     def make(self, edit: Edit) -> None:
-        """Makes the op of one edit.
+        """Check one edit against its key's policy and type, and append its ops to `ops`.
 
         Raises:
             Refused: BadKey, BadValue, TooLarge, WrongType, NotAllowed, OverQuota,
@@ -182,7 +184,7 @@ class OpBuilder:
         if types is None:
             raise Refused("BadValue", f"no action {edit.action!r}; there are: {', '.join(ACTIONS)}")
         self._state = self._replica.state(key)
-        if self._is_replaced and edit.action in REPLACING and not self._cleans_up(edit, key):
+        if self._is_replaced and edit.action in REPLACING and not self._removes_only_own(edit, key):
             raise superseded()
         if edit.action == "delete":
             self._delete(key)
@@ -208,8 +210,8 @@ class OpBuilder:
             case _:
                 self._deposit(edit, key)
 
-    def _cleans_up(self, edit: Edit, key: str) -> bool:
-        """Returns whether an edit of a replaced attempt removes nothing but its own writes."""
+    def _removes_only_own(self, edit: Edit, key: str) -> bool:
+        """Return whether an edit of a replaced attempt only removes that attempt's own writes."""
         if (attempt := self._attempt) is None or edit.action not in REMOVING:
             return False
         named = edit.field.encode(errors="replace")
@@ -221,7 +223,11 @@ class OpBuilder:
         )
 
     def add_receipts(self, once: Once, added: list[tuple[int, Edit, Op]]) -> None:
-        """Makes a receipt for each edit that has added something, given with its place and op."""
+        """Append a receipt op for each addition in `added`, given as (index, edit, op).
+
+        The receipts of the write `once.settled` are no longer needed, so their cells are reused or
+        deleted.
+        """
         settled = self._replica.receipts.only_try(digest_of(once.settled))
         spare = [op for op in settled if op.chain == (self._writer, self._generation)]
         write, ends_ms = digest_of(once.id), once.begun_ms + REMEMBERED_MS
@@ -233,34 +239,42 @@ class OpBuilder:
             )  # fmt: skip
             sources = [spare.pop()] if spare else []
             field = sources[0].field if sources else self._item_field()
-            self._note(RECEIPTS_KEY, RECEIPT, field, encode(receipt), sources, ends_ms)
+            self._append_internal(RECEIPTS_KEY, RECEIPT, field, encode(receipt), sources, ends_ms)
         for op in spare:
-            self._note(RECEIPTS_KEY, RECEIPT, op.field, b"", [op])
+            self._append_internal(RECEIPTS_KEY, RECEIPT, op.field, b"", [op])
 
     def correct(self, surplus: Receipt, holding: Op) -> None:
-        """Makes the op that keeps a surplus from counting once its receipt is gone."""
+        """Append the op that cancels a duplicate write for good, so that its receipt can expire.
+
+        `holding` is the op that contains the duplicate: a log's item, or a sum's total.
+        """
         if holding.type == LOG:
-            self._note(holding.key, LOG, holding.field, b"", [holding])
+            self._append_internal(holding.key, LOG, holding.field, b"", [holding])
             return
         ends_ms = 0
         if holding.type == PHEROMONE and (deposit := deposit_in(holding)) is not None:
             fades_ms = AMOUNT_LIMIT.bit_length() * deposit.half_life_ms
             ends_ms = self._wall_ms + max(fades_ms, 2 * REMEMBERED_MS)
-        self._note(holding.key, holding.type, surplus.effect, surplus.correction, [], ends_ms)
+        self._append_internal(
+            holding.key, holding.type, surplus.effect, surplus.correction, [], ends_ms
+        )
 
     def restate(self, reset: Op) -> None:
-        """Turns a reset that is a tombstone into a put, or the other way round."""
+        """Append an op that turns a reset's tombstone into a put, or its put into a tombstone."""
         action = PUT if reset.is_tombstone else DELETE
-        self._note(reset.key, reset.type, reset.field, reset.value, [reset], action=action)
+        self._append_internal(
+            reset.key, reset.type, reset.field, reset.value, [reset], action=action
+        )
 
     def discard(self, late: Op) -> None:
-        """Makes the op that removes a late put and nothing else (`turns`).
+        """Append a delete that supersedes one late put and nothing else (`turns`).
 
-        It is no edit, so it has the lowest stamp, and no write-back yields to it.
+        The delete is not a client's edit, so it has the lowest timestamp, and no write-back yields
+        to it.
         """
-        self._note(late.key, late.type, late.field, b"", [late], stamp=0)
+        self._append_internal(late.key, late.type, late.field, b"", [late], stamp=0)
 
-    def _note(
+    def _append_internal(
         self,
         key: str,
         type_: str,
@@ -271,7 +285,7 @@ class OpBuilder:
         action: str = PUT,
         stamp: int | None = None,
     ) -> None:
-        """Adds an op that is no client's edit, so no policy applies. Without a value it deletes."""
+        """Append an op of the blackboard's own, to which no policy applies. No value deletes."""
         op = Op(
             self._writer, self._generation, self._next, key, type_, field,
             action if value else DELETE, value, context_of(sources),
@@ -283,7 +297,7 @@ class OpBuilder:
         self.ops.append((op, encoded))
         self._next += 1
 
-    # What the key is now.
+    # The key's present type.
 
     def _present_type(self, key: str) -> str:
         state = self._state
@@ -293,7 +307,7 @@ class OpBuilder:
         if state is None:
             return ""
         if state.type and state.type != PHEROMONE:
-            # One put that is there makes it what it is; all of a long list need not be read.
+            # One visible put settles the type, so a long log need not be read in full.
             is_shown = self._replica.mask(key, self._wall_ms)
             for op in state.putting():
                 if (
@@ -324,10 +338,11 @@ class OpBuilder:
     # Kinds of ops.
 
     def _delete(self, key: str) -> None:
-        """Adds a delete for each of a key's cells that holds anything.
+        """Append a delete for each of a key's cells that holds a put.
 
-        One op for all of them would name all that a writer did up to a number. In a cell
-        whoever wrote that number knew the earlier ones; at the whole key nobody need have.
+        One op cannot delete all cells, because its causal context would cover all of a writer's ops
+        up to some number. Within one cell that is safe, since whoever has seen that op has seen the
+        earlier ones. Across a whole key, the deleting peer may have missed some of them.
         """
         cells = self._filled_cells(key)
         if not cells:
@@ -338,7 +353,7 @@ class OpBuilder:
             if (type_, field) in reset:
                 continue
             seen = self._shown_in(key, type_, field) if self._has_resets and type_ in SUMS else []
-            # A reset that is deleted goes on saying the same for as long as its tombstone lives.
+            # The tombstone of a deleted reset repeats its value, and so keeps it in force.
             earlier = furthest(filter(is_reset, seen))
             self._add(key, type_, field, DELETE, b"" if earlier is None else encode(earlier))
             if self._reset(seen):
@@ -351,7 +366,10 @@ class OpBuilder:
         return [op for op in ops if is_shown is None or is_shown(op.writer)]
 
     def _reset(self, deleted: list[Op]) -> bool:
-        """Makes the reset of a cell whose writer may be adding to it, and says whether it did."""
+        """Append a reset for a deleted total that another writer may still be adding to.
+
+        Return whether there was such a total among the `deleted` ops.
+        """
         for op in deleted:
             is_its_own = op.field.startswith(op.writer) and len(op.field) <= TALLY_BYTES
             is_foreign = op.chain != (self._writer, self._generation)
@@ -364,7 +382,7 @@ class OpBuilder:
         return False
 
     def _filled_cells(self, key: str) -> dict[Cell, None]:
-        """Returns the cells that hold a visible put, including this request's ops."""
+        """Return the cells that hold a visible put, including this request's ops."""
         state = self._state
         is_shown = self._replica.mask(key, self._wall_ms)
         cells: dict[Cell, None] = {}
@@ -372,7 +390,7 @@ class OpBuilder:
             if is_shown is None or is_shown(op.writer):
                 cells[op.type, op.field] = None
         for op in self._made.get(key, ()):
-            _update(cells, op)
+            _track_filled_cell(cells, op)
         return cells
 
     def _put(self, edit: Edit, key: str, type_: str, field: bytes) -> None:
@@ -414,7 +432,7 @@ class OpBuilder:
         self._add(key, type_, field, PUT, value, edit)
 
     def _deciding(self, key: str, type_: str, field: bytes) -> Op | None:
-        """Returns the op that decides a cell's value, including this request's ops."""
+        """Return the op that decides a cell's value, including this request's ops."""
         made = self._made_in.get((key, type_, field))
         counting = made[-1:] if made else without_late(self._shown_in(key, type_, field))
         return deciding(counting, self._wall_ms)
@@ -437,9 +455,9 @@ class OpBuilder:
         return puts + len(self._made.get(key, ())) >= CELLS_LIMIT
 
     def _count_cells(self, key: str) -> int:
-        """Counts a key's cells that hold a put, except from writers who may not write there.
+        """Return the number of a key's cells that hold a put, ignoring masked writers.
 
-        They are counted where there may be too many, and from then on counted along.
+        The cells are read once, when the key may be full, and the count is then kept up to date.
         """
         parts = self._parts.get(key)
         if parts is None:
@@ -447,7 +465,7 @@ class OpBuilder:
         return len(parts)
 
     def _trim(self, key: str) -> None:
-        """Removes the oldest items of a log that are beyond what its policy keeps."""
+        """Delete the oldest items of a log that exceed its policy's `history`."""
         state = self._state
         history = self._rule.policy.history if self._rule is not None else 0
         if not history:
@@ -463,7 +481,7 @@ class OpBuilder:
             self._add(key, LOG, op.field, DELETE, b"")
 
     def _increment(self, edit: Edit, key: str) -> None:
-        amount = _whole(edit.value, -COUNT_LIMIT, COUNT_LIMIT, "an amount to count by")
+        amount = _decode_integer(edit.value, -COUNT_LIMIT, COUNT_LIMIT, "an amount to count by")
         field = self._sum_field(key, COUNTER)
         before = self._own_sum(key, COUNTER, field)
         total, series = (count_in(before) if before is not None else None) or (0, self._series())
@@ -477,11 +495,11 @@ class OpBuilder:
         self._add(key, COUNTER, field, PUT, encode((total, series) if series else total), edit)
 
     def _series(self) -> int:
-        """Returns the number of a series that begins with the next op (`resets`)."""
+        """Return the number of a series that begins with the next op (`resets`), or 0 if unused."""
         return self._next if self._has_resets and not self._has_identity else 0
 
     def _deposit(self, edit: Edit, key: str) -> None:
-        amount = _whole(edit.value, 1, AMOUNT_LIMIT, "a deposit in micro-units")
+        amount = _decode_integer(edit.value, 1, AMOUNT_LIMIT, "a deposit in micro-units")
         if not 0 <= edit.half_life_ms <= HALF_LIFE_LIMIT_MS:
             raise Refused(
                 "BadValue",
@@ -498,7 +516,7 @@ class OpBuilder:
         self._add(key, PHEROMONE, field, PUT, value, edit)
 
     def _half_life_of(self, key: str) -> int:
-        """Returns the half-life of the key's newest deposit, or of its policy."""
+        """Return the half-life of the key's newest deposit, or else its policy's or the default."""
         state = self._state
         ops = [op for op in self._made.get(key, ()) if op.action == PUT]
         if state is not None:
@@ -518,7 +536,7 @@ class OpBuilder:
         return self._writer_field() + self._next.to_bytes(8, "big")
 
     def _sum_field(self, key: str, type_: str) -> bytes:
-        """Returns the cell to add to: a tally (`receipts`) for a write with an identity."""
+        """Return the field of this writer's cell in a sum: a tally if the write has an identity."""
         own = self._writer_field()
         if not self._has_identity:
             return own
@@ -534,7 +552,7 @@ class OpBuilder:
         return field
 
     def _own_sum(self, key: str, type_: str, field: bytes) -> Op | None:
-        """Returns the op with this writer's sum so far."""
+        """Return the unexpired op that holds this writer's total in a sum's cell, or None."""
         state = self._state
         made = self._made_in.get((key, type_, field))
         if made:
@@ -544,7 +562,7 @@ class OpBuilder:
         return next((op for op in mine if is_there(op, self._wall_ms)), None)
 
     def _to_supersede(self, key: str, type_: str, field: bytes) -> list[Op]:
-        """Returns the ops that a new one in a cell supersedes: live ones, and this request's."""
+        """Return the ops that a new op in a cell supersedes: the live ones, and this request's."""
         state = self._state
         made = self._made_in.get((key, type_, field), [])
         if state is None:
@@ -560,7 +578,11 @@ class OpBuilder:
         value: bytes,
         edit: Edit | None = None,
     ) -> None:
-        """Adds an op. Where its context would name too many chains, deletes come before it."""
+        """Append an op that supersedes its cell's ops, unless the write is late or repeated there.
+
+        If its causal context would have too many chains, extra deletes first supersede some of
+        them.
+        """
         sources = self._to_supersede(key, type_, field)
         if (mark := self._mark) is not None and (key, type_, field) not in self._made_in:
             for op in sources:
@@ -582,7 +604,7 @@ class OpBuilder:
         is_few = len(sources) == 1 and len(sources[0].context) < NAMED_LIMIT
         if not is_few and len(context_of(sources)) > NAMED_LIMIT:
             is_shown = self._replica.mask(key, self._wall_ms)
-            # What shows nothing may stay beside it: else a liar's many chains would swell it.
+            # Invisible ops may stay live. Otherwise a liar's many chains would bloat the request.
             sources, *others = parted(
                 each
                 for each in sources
@@ -594,7 +616,10 @@ class OpBuilder:
         self._append(key, type_, field, action, value, sources, edit)
 
     def _is_credible(self, op: Op, turn: Turn) -> bool:
-        """Checks a turn's number. A reaction's follow the clock, and a client checks its own."""
+        """Return whether the turn number that `op` shows for `turn`'s source may be genuine.
+
+        A reaction's numbers follow the clock, so they cannot be far ahead. A client checks its own.
+        """
         furthest_us = max(turn.number, self._wall_ms * 1000) + FUTURE_MS * 1000
         return turn.is_one_write or number_in(op, turn.source) <= furthest_us
 
@@ -630,7 +655,7 @@ class OpBuilder:
             self._rule.examine_embedding(key, value, embedding)
         ends_ms = self._wall_ms + ttl_ms if ttl_ms else 0
         if type_ == PHEROMONE and action == PUT:
-            # What has evaporated takes no memory, and whoever follows it hears of it.
+            # A fully decayed deposit expires, which frees its space and notifies watchers.
             gone_ms = deposit_of(msgspec.msgpack.decode(value)).ends_ms
             ends_ms = min(ends_ms or gone_ms, gone_ms)
         fields = (
@@ -646,7 +671,7 @@ class OpBuilder:
             op = CausedOp(*fields, self._cause) if self._cause else Op(*fields)
         is_whole_or_ordered = type_ in WHOLE_VALUES or isinstance(op, OrderedOp)
         if self._replaces is not None and self._replaces.key == key and is_whole_or_ordered:
-            op = self._written_back(op, sources, self._replaces)
+            op = self._as_write_back(op, sources, self._replaces)
         if (self._attempt or sources) and type_ in ORDERED_TYPES and not (edit and edit.is_beside):
             op = with_attempts(op, self._attempt, filter(self._is_shown, sources))
         encoded = encode(op)
@@ -659,14 +684,14 @@ class OpBuilder:
         if action == PUT:
             self._emptied.pop(key, None)
         if key in self._parts:
-            _update(self._parts[key], op)
+            _track_filled_cell(self._parts[key], op)
         self._next += 1
 
-    def _written_back(self, op: Op, sources: list[Op], seen: SeenVersion) -> Op:
-        """Marks a reaction's op at its own key (`write_backs`).
+    def _as_write_back(self, op: Op, sources: list[Op], seen: SeenVersion) -> Op:
+        """Return a reaction's op at its own key as a write-back, with its ancestry (`write_backs`).
 
-        An equal value keeps the stamp and the cause of the one before. It is then the same version
-        for all reactions, even if its expiry and its embedding are new.
+        An equal value keeps the previous timestamp and cause. All reactions then see the same
+        version, even if its expiry and its embedding are new.
         """
         made = self._made_in.get((op.key, op.type, op.field))
         counting = made[-1:] if made else without_late(list(filter(self._is_shown, sources)))
@@ -695,7 +720,7 @@ class OpBuilder:
             )
 
     def _charge(self, rule: Rule, op: Op, size: int, sources: list[Op]) -> None:
-        """Counts an op towards its writer's quota under a prefix."""
+        """Count an op towards its writer's quota under a prefix, or refuse it if over."""
         ours = (
             each
             for each in sources
@@ -719,7 +744,7 @@ class OpBuilder:
         totals = self._replica.totals
         may_exceed = not op.is_tombstone and totals.size + grown > rule.policy.quota_bytes
         if is_unmetered := may_exceed and (rule.prefix, self._writer) in totals.unmetered:
-            self._replica.measure(rule.prefix, self._writer)  # A refusal wakes no idle peer.
+            self._replica.measure(rule.prefix, self._writer)  # No step follows a refusal.
         if is_unmetered or is_over:
             raise Refused(
                 "Starting",
@@ -730,7 +755,10 @@ class OpBuilder:
         self._grown[rule.prefix] = grown
 
     def _stamp(self, key: str) -> int:
-        """Returns a stamp later than all at the key, unless those are far ahead of the clock."""
+        """Return the next hybrid logical timestamp for a key, which is later than all seen there.
+
+        A seen timestamp that is more than `FUTURE_MS` ahead of the clock is ignored.
+        """
         stamp = self._wall_ms << 16
         seen = self._stamps.get(key) or (self._state.newest if self._state is not None else 0)
         self._stamps[key] = seen + 1 if stamp <= seen <= stamp + (FUTURE_MS << 16) else stamp
@@ -738,7 +766,7 @@ class OpBuilder:
 
 
 def _is_equal(op: Op, put: Op) -> bool:
-    """Returns whether two ops put the same value, ignoring the order of their maps' keys."""
+    """Return whether two ops put the same value, ignoring the order of their maps' keys."""
     if op.action != PUT or bool(op.embedding) != bool(put.embedding):
         return False
     try:
@@ -748,10 +776,10 @@ def _is_equal(op: Op, put: Op) -> bool:
 
 
 def _canonical(value: bytes) -> bytes:
-    """Encodes an element canonically, so that equal elements are found.
+    """Encode a set's element canonically, so that equal elements get the same cell.
 
     Raises:
-        Refused: it is no value.
+        Refused: The bytes are not a valid element.
     """
     _check_value(value)
     try:
@@ -761,10 +789,10 @@ def _canonical(value: bytes) -> bytes:
 
 
 def _check_value(value: bytes) -> None:
-    """Asserts that a value can be written.
+    """Check that a client may write a value.
 
     Raises:
-        Refused: it is too large, nested too deep, or none.
+        Refused: The value is too large, is nested too deeply, or is not valid MessagePack.
     """
     if len(value) > VALUE_BYTES_LIMIT:
         raise Refused(
@@ -781,11 +809,11 @@ def _check_value(value: bytes) -> None:
         raise Refused("BadValue", "the value is not valid MessagePack")
 
 
-def _whole(value: bytes, least: int, most: int, what: str) -> int:
-    """Checks that a value is a whole number within bounds, and returns it.
+def _decode_integer(value: bytes, least: int, most: int, what: str) -> int:
+    """Decode an integer that must lie from `least` to `most`. `what` names it in errors.
 
     Raises:
-        Refused: it is none.
+        Refused: The value is not an integer, or is out of range.
     """
     try:
         number = msgspec.msgpack.decode(value, type=int)
@@ -797,7 +825,7 @@ def _whole(value: bytes, least: int, most: int, what: str) -> int:
 
 
 def _check_readable(encoded: bytes) -> None:
-    """Asserts that others take an op, and this peer too when it starts again.
+    """Check that an op passes `decode_op`, as it must at other peers and after a restart.
 
     Raises:
         Refused: BadValue.
@@ -810,7 +838,7 @@ def _check_readable(encoded: bytes) -> None:
         ) from None
 
 
-def _update(cells: dict[Cell, None], op: Op) -> None:
+def _track_filled_cell(cells: dict[Cell, None], op: Op) -> None:
     if op.action == PUT:
         cells[op.type, op.field] = None
     else:
@@ -835,12 +863,12 @@ def make_ops(
     attempt: Attempt | None = None,
     is_replaced: bool = False,
 ) -> list[EncodedOp]:
-    """Returns a local request's ops, numbered from `first`, or none if all of it is late.
+    """Return a request's ops, numbered from `first`, or no ops if all its edits are late.
 
-    The ops that have overtaken a part of it are added to `later`.
+    The ops that caused an edit to be skipped are appended to `later`.
 
     Raises:
-        Refused: nothing has changed.
+        Refused: An edit is not possible, and nothing has changed.
     """
     builder = OpBuilder(
         replica, writer, generation, first, wall_ms, policies, once is not None, cause, has_resets,

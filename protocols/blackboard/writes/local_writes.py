@@ -1,23 +1,26 @@
 """Local writes: this peer numbers, signs and journals them, and pushes them to all members.
 
-    begins --a disk without ops of its own, or all others answered--> writes
-       '--starting_ns passes unanswered, or somebody knows more--> writes, in a new generation
+    starting --it has never written, or all peers confirm that its disk is current--> writing
+        '--a member has seen more, or `starting_ns` passes first--> writing, in a new generation
 
-A peer that starts from an old copy of its disk would use numbers again that it used
-after the copy was made, and be taken for a forger. So it asks first, and where it
-cannot be sure it begins a new generation, which is always safe.
+A peer that starts from an old copy of its disk would reuse the sequence numbers that it used after
+the copy was made, and the members would treat that as a fork. So after a restart, it asks the
+members which of its ops they have seen, and refuses writes as `Starting` for up to two seconds. If
+it cannot be sure that its disk is current, it begins a new *generation* of sequence numbers, which
+is always safe.
 
-Ops are pushed before they are synced. After a power cut, a lost one may survive where nobody can be
-asked, such as in a backup. So a generation also ends with the epoch of the disk.
+It does so if a member has seen more or does not answer, if its store was lost, and on Linux also if
+its host has rebooted or its folder is a copy. It can still fork if its lost ops reached only a peer
+that it does not know of.
 
-After a restart, a writer asks the members which of its ops they have seen, and refuses writes as
-`Starting` for up to two seconds. It begins a new *generation* of op numbers if a member has seen
-more or does not answer, if its store was lost, and on Linux also if its host has rebooted or its
-folder is a copy. It can still fork if its lost ops reached only a peer that it does not know of.
+Ops are pushed before they are synced to disk. After a power cut, a lost op may survive where no
+member can report it, such as in a backup. That is why a generation also ends when the disk's epoch
+changes.
 
 Invariants:
-    board-number-once: a peer signs one op for each of its numbers.
-    board-written-when-stored: a write is told as replicated once another peer said so.
+    board-number-once: A peer signs only one op for each of its sequence numbers.
+    board-written-when-stored: A write is reported as replicated only after another peer has
+        confirmed that it has the write.
 """
 
 import random
@@ -66,13 +69,13 @@ from protocols.versions import ActiveVersion
 GENERATION_RANDOM_BITS = 16
 EDITS_LIMIT = 4096
 CORRECTIONS_LIMIT = 128
-"""The corrections that are written in one step."""
+"""The most corrections that are written in one step."""
 TOMBSTONES_LIMIT = 256
-"""The tombstones of a key among which an earlier try of its delete is looked for."""
+"""How many of a key's tombstones are searched for an earlier try of a delete."""
 
 
 class UnreplicatedWrite:
-    """A request of which no other peer has said yet that it stored the ops."""
+    """A client's write that waits for another peer to confirm that it has stored the ops."""
 
     __slots__ = ("began", "count", "first", "generation", "overtaken_by", "request")
 
@@ -88,15 +91,15 @@ class UnreplicatedWrite:
 
     @property
     def last(self) -> int:
-        """The number of its last op."""
+        """The sequence number of the write's last op."""
         return self.first + self.count - 1
 
 
 class LocalWrites:
-    """This peer as a writer: numbers, signs, journals and pushes what its clients write.
+    """This peer as a writer, which numbers, signs, journals and pushes its clients' writes.
 
     Attributes:
-        generation: under which it writes; 0 before it ever did.
+        generation: The generation in which this peer writes, or 0 if it has never written.
     """
 
     def __init__(
@@ -134,17 +137,18 @@ class LocalWrites:
         self._expected: dict[bytes, None] = {}
         self._answered: dict[bytes, None] = {}
         self._waiting: dict[tuple[int, int], UnreplicatedWrite] = {}
-        """By generation and last number, in the order of writing."""
-        self._is_answered = True  # or nobody stored what was given up last
+        """The unreplicated writes by generation and last sequence number, oldest first."""
+        self._members_respond = True  # False from a write's timeout until a member responds.
 
     # Starting.
 
     def resume(self, kept: records.GenerationKept, others: list[bytes], now: Now) -> None:
-        """Continues after a restart in the generation that the disk names, once that is safe.
+        """Resume writing after a restart, in the journalled generation if that proves safe.
 
-        The disk may be an old copy, so the `others` that wrote are asked what they have seen.
+        The disk may be an old copy. So unless this peer is the only writer, it refuses writes until
+        the members and the `others` that have written say which of its ops they have seen.
         """
-        self._continue(kept.generation)
+        self._resume_numbering(kept.generation)
         is_sole_writer = isinstance(kept, records.GenerationInEpoch) and not others
         if kept.generation and kept != self.record():
             self.begin_generation(0, now)
@@ -154,12 +158,12 @@ class LocalWrites:
             self._ready_at = now.monotonic_ns + self._parameters.starting_ns
 
     def record(self) -> records.GenerationKept:
-        """Return what `resume` needs at the next start."""
+        """Return the journal record of the current generation, for `resume` after a restart."""
         if self._disk_epoch and self._version.allows("board.generation-in-epoch"):
             return records.GenerationInEpoch(self.generation, self._disk_epoch)
         return records.GenerationKept(self.generation)
 
-    def _continue(self, generation: int) -> None:
+    def _resume_numbering(self, generation: int) -> None:
         self.generation = generation
         state = self._store.chains.get((self._keyring.peer, generation))
         self._previous, self._next = NO_HEADER, 1
@@ -168,19 +172,23 @@ class LocalWrites:
             self._next = state.head_header.last + 1
 
     def member_up(self, peer: bytes) -> None:
-        """Asks a new member what this peer wrote, where its own disk may not say."""
-        self._is_answered = True
+        """While this peer is starting, ask a new member which of this peer's ops it has seen."""
+        self._members_respond = True
         if not self._is_ready:
             self._outbox.send(peer, AskOwn(self.generation))
 
     def member_down(self, peer: bytes) -> None:
-        """Ends all requests that wait for a member's word, where the last one is gone."""
+        """Complete all waiting writes as not replicated, if no live member is left."""
         if not self._members:
             for waiting in list(self._waiting.values()):
-                self._end_write(waiting, is_replicated=False)
+                self._complete_write(waiting, is_replicated=False)
 
     def take_own(self, link: bytes, own: Own, now: Now) -> None:
-        """Takes a member's answer to `AskOwn`: the newest op of this peer that it has seen."""
+        """Handle a member's answer to `AskOwn`, which names the last op it has seen of this peer.
+
+        If this peer's disk lacks that op, begin a new generation. Otherwise resume writing once all
+        the awaited peers have answered.
+        """
         if own.generation != self.generation or self.generation == 0:
             return
         if own.last >= self._next:
@@ -192,19 +200,19 @@ class LocalWrites:
                 self._become_ready()
 
     def begin_generation(self, after: int, now: Now) -> None:
-        """Writes in a new generation from now on, of which nobody has ever seen an op.
+        """Switch to a new generation, whose sequence numbers no peer can have seen.
 
-        `after`: the newest number of the generation before that a member knew.
+        `after` is the highest sequence number of the previous generation that a member reported.
         """
         bits = GENERATION_RANDOM_BITS
         fresh = (now.wall_ns // MILLISECOND_NS << bits) + self._rng.getrandbits(bits)
-        self._continue(max(fresh, self.generation + 1))
+        self._resume_numbering(max(fresh, self.generation + 1))
         self._become_ready()
         self._outbox.persist(self.record())
         self._outbox.emit(GenerationBegun(self.generation, after))
 
     def avoid_used_numbers(self, now: Now) -> None:
-        """Begins a new generation where others brought ops of this peer that its disk had lost."""
+        """Begin a new generation if members have sent ops of this peer that its disk had lost."""
         state = self._store.chains.get((self._keyring.peer, self.generation))
         if state is not None and state.head_header is not None and self._is_ready:
             last = state.head_header.last
@@ -217,13 +225,15 @@ class LocalWrites:
         self._ready_at = None
         self._answered.clear()
 
-    # LocalWrites.
+    # Writing.
 
     def write(self, command: WriteBoard, now: Now) -> None:
-        """Makes the ops of a request, all or none.
+        """Turn a client's request into ops, then sign, journal, apply and push them atomically.
+
+        `BoardWritten` follows when a member has stored them, or the wait for that has ended.
 
         Raises:
-            Refused: nothing has changed.
+            Refused: The write is not possible, and nothing has changed.
         """
         if not self._is_ready:
             assert self._ready_at is not None, "board-number-once: unsure without an end"
@@ -284,7 +294,10 @@ class LocalWrites:
         self._replicate(command.request, header, part, now, overtaken_by)
 
     def _replaces_version(self, command: WriteBoard, key: str, ops: list[EncodedOp]) -> bool:
-        """Returns whether ops put or delete a key. An equal value keeps the stamp that is there."""
+        """Return whether a request's ops put or delete `key` in a way that makes a new version.
+
+        A write-back of an equal value keeps the existing timestamp, and so makes none.
+        """
         actions = {edit.action for edit in command.edits if full_key(edit.key) == key}
         own = [op for op, _ in ops if op.key == key and op.type not in SUMS]
         return not actions.isdisjoint(("put", "delete")) and not all(
@@ -296,7 +309,7 @@ class LocalWrites:
         )
 
     def rehearse(self, command: WriteBoard, wall_ms: int) -> None:
-        """Raises `Refused` if the edits of a request could not be made now. It changes nothing."""
+        """Check a request's edits without applying them, and raise `Refused` if they would fail."""
         generation = self.generation or wall_ms << GENERATION_RANDOM_BITS
         ops = make_ops(
             self._store.replica, command.edits, self._keyring.peer, generation, self._next, wall_ms,
@@ -315,9 +328,9 @@ class LocalWrites:
         self._quota.admit_local(ops)
 
     def _earlier_try(self, command: WriteBoard, once: Once, wall_ms: int) -> Op | None:
-        """Returns one receipt of a write if all of them are here.
+        """Return one receipt of an earlier try of a write, if all its receipts are here, or None.
 
-        If some are missing, the write is applied again, and the others mark what is surplus.
+        If some are missing, the write is applied again, and the other receipts mark the duplicates.
         """
         replica, write, found = self._store.replica, digest_of(once.id), None
         for index, edit in enumerate(command.edits):
@@ -333,7 +346,10 @@ class LocalWrites:
         return found
 
     def _earlier_delete(self, command: WriteBoard, wall_ms: int) -> Op | None:
-        """Returns a trace of another try of a delete, which must not take the parts added since."""
+        """Return an op that shows an earlier try of this delete, or None if there is none.
+
+        A repeated delete must not remove the parts of the key that were added since the first try.
+        """
         edit, turn, replica = command.edits[0], command.turn, self._store.replica
         if edit.action != "delete" or len(command.edits) > 1 or not (turn and turn.is_one_write):
             return None
@@ -347,7 +363,10 @@ class LocalWrites:
         return None
 
     def _confirm_again(self, command: WriteBoard, op: Op, now: Now, overtaken_by: int = 0) -> None:
-        """Ends a request that was applied or overtaken, once that is as durable as a new write."""
+        """Answer a duplicate or late request without new ops, once `op` is durable enough.
+
+        `op` is the earlier try or the later write, and is synced and replicated like a new write.
+        """
         segment = next(self._store.chains.make(op.chain).kept.from_number(op.sequence))
         header = segment.header
         if command.durability == "disk":
@@ -359,13 +378,13 @@ class LocalWrites:
             if not is_receipt(op):  # Somebody may still wait for the other request.
                 self._outbox.emit(BoardWritten(command.request, *op.dot, 1, False, overtaken_by))
                 return
-            self._end_write(earlier, is_replicated=False)
+            self._complete_write(earlier, is_replicated=False)
         self._replicate(command.request, header, segment.part(), now, overtaken_by)
 
     def correct_surplus(self, now: Now) -> None:
-        """Writes the ops that take over from the receipts of repeated writes.
+        """Write the corrections that cancel duplicate writes for good, so receipts can expire.
 
-        That is left to the peers that wrote those receipts until these have expired.
+        Only the peers that wrote the receipts do this, until one of the receipts has expired.
         """
         replica, me = self._store.replica, self._keyring.peer
         if not (replica.receipts.repeated and self._is_ready and self._version.allows(RECEIPTS)):
@@ -378,14 +397,14 @@ class LocalWrites:
             is_due = any(op.writer == me or op.expires_ms <= wall_ms for op in tries)
             is_shown = replica.mask(surplus.key, wall_ms)
             if is_due and (is_shown is None or is_shown(me)):
-                with suppress(Refused):  # Only a liar's op has a context that cannot be named.
+                with suppress(Refused):  # Only a dishonest op's context is too large to supersede.
                     builder.correct(surplus, holding)
             if len(builder.ops) >= CORRECTIONS_LIMIT:
                 break
         self._publish(generation, builder.ops, now)
 
     def rewrite(self, ops: list[Op], now: Now) -> None:
-        """Restates the resets and discards the late puts that hold up garbage collection."""
+        """Rewrite the resets, and delete the late puts, that block garbage collection."""
         if not (ops and self._is_ready and self._version.allows(RESETS)):
             return
         replica, me = self._store.replica, self._keyring.peer
@@ -396,26 +415,26 @@ class LocalWrites:
         for op in ops:
             is_shown = replica.mask(op.key, wall_ms)
             if (is_shown is None or is_shown(me)) and size < SEGMENT_BYTES_LIMIT // 2:
-                with suppress(Refused):  # Only a liar's op has a context that cannot be named.
+                with suppress(Refused):  # Only a dishonest op's context is too large to supersede.
                     (builder.restate if op.type in SUMS else builder.discard)(op)
                     size += len(builder.ops[-1][1])
         self._publish(generation, builder.ops, now)
 
     def _publish(self, generation: int, ops: list[EncodedOp], now: Now) -> None:
-        """Signs and pushes ops that no client waits for."""
+        """Sign and push ops of the blackboard's own, for which no client waits."""
         if ops:
             _, part = self._sign(generation, ops, sync=True)
             self._pushes.push(part, now.monotonic_ns, is_ack_wanted=False)
 
     def _generation_at(self, wall_ms: int) -> int:
-        """Returns the generation to write in, which is a new one if this peer has never written."""
+        """Return the generation to write in, drawing a new one if this peer has never written."""
         bits = GENERATION_RANDOM_BITS
         return self.generation or (wall_ms << bits) + self._rng.getrandbits(bits)
 
     def _sign(
         self, generation: int, ops: list[EncodedOp], sync: bool
     ) -> tuple[Header, SegmentPart]:
-        """Signs, journals and applies ops."""
+        """Sign ops as one segment, journal it, and apply it to this peer's replica."""
         if self.generation == 0:
             self.generation = generation
             self._outbox.persist(self.record())
@@ -432,31 +451,31 @@ class LocalWrites:
     def _replicate(
         self, request: int, header: Header, part: SegmentPart, now: Now, overtaken_by: int
     ) -> None:
-        """Pushes a segment to all members, and ends the request when one has stored it."""
+        """Push a segment to all members, and make the request wait for an acknowledgement."""
         waiting = UnreplicatedWrite(
             request, header.generation, header.first, header.count, now.monotonic_ns
         )
         waiting.overtaken_by = overtaken_by
         self._waiting[header.generation, header.last] = waiting
         if not self._members:
-            self._end_write(waiting, is_replicated=False)
+            self._complete_write(waiting, is_replicated=False)
         self._pushes.push(part, now.monotonic_ns, is_ack_wanted=True)
 
     def stored(self, generation: int, last: int) -> None:
-        """Notes that a member has stored a segment of this peer, up to the number `last`."""
-        self._is_answered = True
+        """Complete as replicated the write ending at `last`, which a member has acknowledged."""
+        self._members_respond = True
         waiting = self._waiting.get((generation, last))
         if waiting is not None:
-            self._end_write(waiting, is_replicated=True)
+            self._complete_write(waiting, is_replicated=True)
 
     def covered(self, generation: int, prefix: int) -> None:
-        """Notes that a member's version vector covers all ops of this peer up to `prefix`."""
+        """Complete as replicated all writes up to `prefix`, which a member's vector covers."""
         if self._waiting:
             for waiting in list(self._waiting.values()):
                 if waiting.generation == generation and waiting.last <= prefix:
-                    self._end_write(waiting, is_replicated=True)
+                    self._complete_write(waiting, is_replicated=True)
 
-    def _end_write(self, waiting: UnreplicatedWrite, is_replicated: bool) -> None:
+    def _complete_write(self, waiting: UnreplicatedWrite, is_replicated: bool) -> None:
         del self._waiting[waiting.generation, waiting.last]
         self._outbox.emit(
             BoardWritten(
@@ -473,33 +492,35 @@ class LocalWrites:
     # Time.
 
     def wake(self, now: Now) -> None:
-        """Ends requests that have waited for too long.
+        """Complete as not replicated the writes whose wait for an acknowledgement has timed out.
 
-        After a restart it begins a new generation where not all others answered in time.
+        After a restart, also begin a new generation if not all peers have answered in time.
         """
         if self._ready_at is not None and self._ready_at <= now.monotonic_ns:
-            # Whoever has not answered may know more, on the other side of a partition, say.
+            # A silent peer, perhaps across a network split, may have ops that this disk lacks.
             self.begin_generation(0, now)
-        while self._waiting and self._gives_up_at() <= now.monotonic_ns:
-            self._end_write(next(iter(self._waiting.values())), is_replicated=False)
-            # Who is cut off from all learns it late, and should not wait at each write till then.
-            self._is_answered = False
+        while self._waiting and self._replication_deadline() <= now.monotonic_ns:
+            self._complete_write(next(iter(self._waiting.values())), is_replicated=False)
+            # A peer learns late that it is cut off, so its next writes get a shorter timeout.
+            self._members_respond = False
 
-    def _gives_up_at(self) -> Instant:
-        """Returns when the oldest request ends as not replicated."""
+    def _replication_deadline(self) -> Instant:
+        """Return when the oldest waiting write times out, and is reported as not replicated."""
         parameters = self._parameters
-        patience = parameters.replication_ns if self._is_answered else parameters.unanswered_ns
-        return next(iter(self._waiting.values())).began + patience
+        timeout_ns = (
+            parameters.replication_ns if self._members_respond else parameters.unanswered_ns
+        )
+        return next(iter(self._waiting.values())).began + timeout_ns
 
     def deadline(self) -> Instant | None:
-        """Returns when `wake` is to be called next."""
+        """Return when `wake` must next be called, or None if nothing is pending."""
         dues = [self._ready_at] if self._ready_at is not None else []
         if self._waiting:
-            dues.append(self._gives_up_at())
+            dues.append(self._replication_deadline())
         return min(dues, default=None)
 
     def check(self) -> None:
-        """Asserts the invariants."""
+        """Assert the invariants listed in the module docstring."""
         state = self._store.chains.get((self._keyring.peer, self.generation))
         if state is not None and state.head_header is not None and self._is_ready:
             assert self._next > state.head_header.last, "board-number-once"

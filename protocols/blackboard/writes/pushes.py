@@ -11,11 +11,11 @@ The mesh is *busy* while its peers together write more than `BUSY_RATE` segments
 burst of a second's worth has been used up. A writer holds a segment only while it finds the mesh
 busy itself, and never for the members that it asks to confirm the write.
 
-The writer cannot choose instead. Each hop of a chain waits for all the writes that the previous
-hop's peer had, so a peer that takes part in the work must not be behind the others.
+The receiver has to choose, and not the writer. Each hop of a chain of reactions waits for all the
+writes that the previous hop's peer had, so a peer that takes part in the work must not lag.
 
 Invariants:
-    board-batches-bounded: a batch leaves within `BATCH_NS`, and before it exceeds `BATCH_BYTES`.
+    board-batches-bounded: A batch is sent within `BATCH_NS`, and before it exceeds `BATCH_BYTES`.
 """
 
 import random
@@ -33,16 +33,19 @@ BATCH_NS = 500 * MILLISECOND_NS
 BATCH_BYTES = 64 * 1024
 UNUSED_NS = 10 * SECOND_NS
 REQUEST_NS = 2 * UNUSED_NS
-"""How long a request for batches holds, so that a lost withdrawal does not matter for long."""
+"""How long a request for batches is valid, so that a lost withdrawal does little harm."""
 WAITS_LIMIT = 50
-"""More waits than this within `UNUSED_NS` count as a use, because each costs many messages."""
+"""More waits for a version vector within `UNUSED_NS` count as a use of the copy.
+
+Each wait costs many messages.
+"""
 
 
 class Pushes:
-    """Sends this peer's segments, and says how it wants those of the others.
+    """Pushes this peer's segments, and asks other writers to batch theirs while it reads none.
 
     Attributes:
-        is_used: Whether a use of this copy has been noted since it last considered batches.
+        is_used: Whether this copy has been used since the peer last considered asking for batches.
     """
 
     def __init__(
@@ -61,13 +64,13 @@ class Pushes:
         self._spent_until: Instant = 0
         """A leaky bucket of the writes of all peers: the instant at which it will be empty."""
         self._batched: dict[bytes, Instant] = {}
-        """The members that have asked for batches, and when their requests end."""
+        """The members that have asked for batches, and when each one's request expires."""
         self._held: list[SegmentPart] = []
         self._held_bytes = 0
-        self._behind: dict[bytes, int] = {}
-        """For each member that waits for the batch, the first of `_held` that it lacks."""
+        self._batch_start: dict[bytes, int] = {}
+        """For each member that waits for the batch, the index in `_held` from which it lacks."""
         self.due: Instant | None = None
-        """When the batch leaves."""
+        """When the pending batch must be sent, or None if there is none."""
         self.is_used = False
         self._waits = 0
         self._considers_at: Instant = 0
@@ -82,7 +85,10 @@ class Pushes:
     # As a writer.
 
     def push(self, part: SegmentPart, now: Instant, *, is_ack_wanted: bool) -> None:
-        """Send a segment to all members, and perhaps ask a few of them to confirm it."""
+        """Send a segment to all members, or batch it for those that have asked for batches.
+
+        If `is_ack_wanted`, `ACKS_WANTED` of the members are asked to acknowledge it.
+        """
         alive = list(self._members)
         if is_ack_wanted and alive:
             start = self._rng.randrange(len(alive))
@@ -109,44 +115,44 @@ class Pushes:
         for peer in alive[:count]:
             self._send_held(peer)
         for peer in alive[count:]:
-            self._behind.setdefault(peer, len(self._held))
-        if self._behind:
+            self._batch_start.setdefault(peer, len(self._held))
+        if self._batch_start:
             self._held.append(part)
             self._held_bytes += size
             self.due = now + BATCH_NS if self.due is None else self.due
         return alive[:count]
 
     def _send_held(self, peer: bytes) -> None:
-        if (first := self._behind.pop(peer, None)) is not None:
+        if (first := self._batch_start.pop(peer, None)) is not None:
             self._outbox.send(peer, Push(tuple(self._held[first:])))
 
     def send_batch(self) -> None:
-        """Send all that is held."""
+        """Send each member the segments that have been batched for it, and empty the batch."""
         whole = Push(tuple(self._held))  # The same message is encoded only once.
-        for peer, first in self._behind.items():
+        for peer, first in self._batch_start.items():
             self._outbox.send(peer, Push(whole.parts[first:]) if first else whole)
-        self._held, self._held_bytes, self._behind, self.due = [], 0, {}, None
+        self._held, self._held_bytes, self._batch_start, self.due = [], 0, {}, None
 
     def take_request(self, link: bytes, request: AskBatches, now: Instant) -> None:
-        """Send a member what is held for it, and note how it wants further segments."""
+        """Handle `AskBatches`: flush the member's batch, then start or stop batching for it."""
         self.end_batches(link)
         if request.is_wanted and link in self._members:
             self._batched[link] = now + REQUEST_NS
 
     def end_batches(self, peer: bytes) -> None:
-        """Send a member what is held for it, and push to it at once from now on."""
+        """Flush a member's batch, and push further segments to it at once."""
         self._batched.pop(peer, None)
         self._send_held(peer)
 
     def member_down(self, peer: bytes) -> None:
-        """Forget a member. If it returns, it compares version vectors."""
+        """Forget a member's batch. If the member returns, anti-entropy brings it up to date."""
         self._batched.pop(peer, None)
-        self._behind.pop(peer, None)
+        self._batch_start.pop(peer, None)
 
     # As a receiver.
 
     def received(self, segments: int, now: Instant) -> None:
-        """Count a member's segments, and ask for batches if that costs nobody here any time."""
+        """Count members' segments, and ask for batches if the mesh is busy and this copy idle."""
         if now < self._asked_until and self._is_leader():
             self.copy_used(now)
         if not self._count(segments, now) or now < self._considers_at:
@@ -158,14 +164,14 @@ class Pushes:
             self._ask(self._members, AskBatches(True))
 
     def copy_used(self, now: Instant) -> None:
-        """Have the writers send what they hold, and push at once from now on."""
+        """Record a use of this copy, and withdraw any request for batches from the writers."""
         self.is_used = True
         if now < self._asked_until:
             self._asked_until = 0
             self._ask(self._members, AskBatches(False))
 
     def awaited(self, writers: Iterable[bytes], now: Instant) -> None:
-        """Have some writers send what they hold, because something here waits for that."""
+        """Ask these writers to flush their batches, because a reader here waits for their ops."""
         self._waits += 1
         if self._waits > WAITS_LIMIT:
             self.copy_used(now)
@@ -179,6 +185,6 @@ class Pushes:
                 self._outbox.send(peer, request)
 
     def check(self) -> None:
-        """Assert the invariant."""
+        """Assert the invariant stated in the module docstring."""
         assert self._held_bytes <= BATCH_BYTES, "board-batches-bounded"
-        assert self.due is not None or not self._behind, "board-batches-bounded: no deadline"
+        assert self.due is not None or not self._batch_start, "board-batches-bounded: no deadline"

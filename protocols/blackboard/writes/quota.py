@@ -1,11 +1,12 @@
 """Decides whether the blackboard has room for a write.
 
 Local writes stop at the *limit*, which is the quota or what the disk has room for. Writes of other
-members are taken beyond the quota, because replicas must converge. They wait only while the disk is
-short of space or behind, and anti-entropy brings them later. Until then, the copy is stale.
+members are accepted beyond the quota, because replicas must converge. They are refused only while
+the disk is short of space or has a backlog, and anti-entropy fetches them later. Until then, the
+copy is stale.
 
 *Coordination* has a reserve that other entries cannot use. It consists of pheromones, counters and
-the mesh's own keys, such as offers and claims. A write that adds nothing always has room.
+the mesh's own keys, such as offers and claims. A write that adds no bytes always has room.
 """
 
 from mesh.definitions.quantities import size_text
@@ -18,7 +19,7 @@ from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS
 
 RESERVE_BYTES, RESERVE_SHARE = 32 * 1024 * 1024, 8
-"""The reserve has this size, or one part in this many of a small limit."""
+"""The reserve has `RESERVE_BYTES`, or 1 / `RESERVE_SHARE` of the limit if that is less."""
 WRITER_BYTES_LIMIT = 512 * 1024 * 1024
 """One member's live ops may take this much, or twice the quota if that is more."""
 REMEDIES = {
@@ -26,14 +27,14 @@ REMEDIES = {
     "quota": "restart the peers with a larger --board-quota",
     "disk": "free some space on this peer's disk",
 }
-"""What raises the limit, by what sets it."""
+"""Advice on how to raise the limit, for each thing that can set it."""
 
 
 class Quota:
-    """The limits on the bytes of live ops.
+    """Enforces the limits on the total bytes of live ops.
 
     Attributes:
-        disk_bytes: How many the disk has room for, as the driver last said.
+        disk_bytes: The bytes of live ops that the disk has room for, as the driver last measured.
     """
 
     def __init__(self, parameters: BoardParameters, replica: Replica, disk: WriteBehind) -> None:
@@ -43,7 +44,7 @@ class Quota:
         self.disk_bytes = 2**62
 
     def limit(self) -> tuple[int, str]:
-        """Return the limit for local writes, and its key in `REMEDIES`."""
+        """Return the limit for local writes in bytes, and the key in `REMEDIES` of what sets it."""
         quota = self._parameters.total_bytes, "quota"
         if self._disk.is_enabled:
             return min(quota, (self.disk_bytes, "disk"))
@@ -51,7 +52,7 @@ class Quota:
 
     @property
     def writer_bytes(self) -> int:
-        """The most that is kept of one other writer."""
+        """The most bytes of live ops that this peer stores for any one other writer."""
         return max(WRITER_BYTES_LIMIT, 2 * self._parameters.total_bytes * self._disk.is_enabled)
 
     def admit_local(self, ops: list[EncodedOp]) -> None:
@@ -71,7 +72,7 @@ class Quota:
             )
 
     def reason_against_remote(self, ops: list[EncodedOp]) -> str:
-        """Return why the disk cannot take a member's ops now, or ""."""
+        """Return why the disk cannot accept a member's ops now, or "" if it can."""
         if not self._disk.is_enabled:
             return ""
         if self._is_behind(ops):

@@ -9,7 +9,7 @@ from protocols.signals import BOARD_LACKS_ROOM, TroubleNoted
 
 
 class RefusedWrites:
-    """The refusals since the last round of `sync/freshness.py` reached its target.
+    """The members' ops that this peer has refused since its last round of catching up.
 
     Attributes:
         reason: Why writes were refused, or "" if this copy has caught up since.
@@ -22,7 +22,7 @@ class RefusedWrites:
         self._spans: dict[Chain, tuple[int, int]] = {}
 
     def note(self, chain: Chain, numbers: list[int], reason: str) -> None:
-        """Note that these ops of a chain were refused."""
+        """Record that this peer has refused these ops of a chain, which makes its copy stale."""
         if len(self._spans) < MEMBERS_LIMIT:
             known = (*numbers, *self._spans.get(chain, ()))
             self._spans[chain] = min(known), max(known)
@@ -32,9 +32,10 @@ class RefusedWrites:
                 self._outbox.emit(TroubleNoted(BOARD_LACKS_ROOM, f"{NO_ROOM} to the blackboard"))
 
     def round_ended(self) -> None:
-        """Clear `reason` if all refused ops have arrived. Otherwise another round has to follow.
+        """Clear `reason` if all refused ops have since arrived. Otherwise another round follows.
 
-        They are forgotten either way. That round's target has them unless they are lost.
+        The ops are forgotten in either case, because the next round's target includes them unless
+        they are lost.
         """
         spans, self._spans = self._spans, {}
         for chain, (first, last) in spans.items():

@@ -1,10 +1,11 @@
-"""Remote writes: this peer verifies what members send, looks for forks, and keeps the rest.
+"""Remote writes: this peer verifies the segments that members send, and stores the new ops.
 
-Nothing is kept that its writer did not sign, of whoever brings it. A writer that is
-known to have forked adds nothing any more: its ops are taken from others alone, which
-took them before they knew, so that both branches end up everywhere.
+An op is stored only if its writer has signed it, whichever member relays it. A writer that is known
+to have forked can add nothing more, because its own link is refused. Its ops are still accepted
+from other members, which stored them before they knew of the fork, so that both branches reach
+every replica.
 
-The two segments of a fork are evidence, which all members store.
+The two conflicting headers are the evidence of a fork, and all members store them.
 """
 
 from protocols.blackboard.events import WRITER_OVER_QUOTA, WriterForked
@@ -38,11 +39,11 @@ from protocols.outbox import Outbox
 
 
 class RemoteWrites:
-    """Verifies segments, headers and evidence of forks that members send, and keeps what is new.
+    """Verifies the segments, headers and evidence of forks from members, and stores what is new.
 
     Attributes:
-        forks: the writers that forked, and what shows it.
-        lacked_room: whether the last `take` left ops out because the disk is full or behind.
+        forks: The evidence against each writer that has forked.
+        lacked_room: Whether the last `take` refused ops because the disk is full or has a backlog.
     """
 
     def __init__(
@@ -67,15 +68,19 @@ class RemoteWrites:
         is_reconciled: bool = False,
         is_trusted: bool = False,
     ) -> list[Header]:
-        """Keeps what is new of some segments; returns the headers of those that are here whole.
+        """Verify segments from a member, and store their new ops.
 
         Args:
-            link: who brings them.
-            parts: unverified.
-            now: for the budget of signatures.
-            is_reconciled: these are live there and not here. So their numbers are known here by
-                mistake, or somebody's lie, unless what superseded them was collected.
-            is_trusted: ops count as new whatever is known of their numbers (`repair`).
+            link: The member that sent the segments, which need not be their writer.
+            parts: The unverified segments.
+            now: The time, for the rate limit on signature checks.
+            is_reconciled: Set reconciliation found these ops live at the member and not here. So an
+                op above the floor is accepted even if its number is known, because a mistake or a
+                lie must have made it known. Below the floor, its successor may have been collected.
+            is_trusted: Accept the ops whatever is known of their numbers, after a reset (`repair`).
+
+        Returns:
+            The headers of the parts of which this peer now lacks no op.
         """
         self.lacked_room = False
         kept: list[Header] = []
@@ -107,9 +112,9 @@ class RemoteWrites:
         return kept
 
     def take_heads(self, link: bytes, heads: tuple[SignedHeader, ...], now: Instant) -> None:
-        """Takes the newest headers of chains: how far their writers have signed.
+        """Verify and store the newest headers of chains, which show how far writers have signed.
 
-        Ops of theirs that are left out, and contexts, count for nothing beyond that.
+        This peer believes an omission or a causal context only up to a chain's newest header.
         """
         chains = self._store.chains
         for signed in heads:
@@ -137,24 +142,24 @@ class RemoteWrites:
             self._outbox.persist(HeadSeen(signed))
 
     def acknowledge(self, link: bytes, kept: list[Header]) -> None:
-        """Tells a writer which of its own segments this peer has stored."""
+        """Send `Stored` to a member for each of these stored segments that it wrote itself."""
         for header in kept:
             if header.writer == link:
                 self._outbox.send(link, Stored(header.generation, header.last))
 
     def show_forks(self, peer: bytes) -> None:
-        """Sends a new member the evidence of all forks."""
+        """Send a new member the evidence of all forks."""
         for shown in self.forks.values():
             self._outbox.send(peer, shown)
 
     def take_new_forks(self) -> list[bytes]:
-        """The writers whose fork was found since the last call; members are to be shown it."""
+        """Return the writers whose fork was found since the last call, to be shown to members."""
         news = list(self._new_forks)
         self._new_forks.clear()
         return news
 
     def take_fork(self, link: bytes, shown: ForkShown) -> None:
-        """Checks evidence of a fork; whoever sends some that proves nothing is blamed."""
+        """Verify and record evidence of a fork, and blame its sender if it proves nothing."""
         try:
             one, other = read_fork(shown.one, shown.other)
         except Malformed as error:
@@ -171,12 +176,12 @@ class RemoteWrites:
         self._record_fork(one, shown)
 
     def restore_fork(self, record: ForkKept) -> None:
-        """Takes back evidence from the disk; it was verified before it was written."""
+        """Load evidence of a fork from the journal. It was verified before it was written."""
         one, _ = read_fork(record.one, record.other)
         self.forks[one.writer] = ForkShown(record.one, record.other)
 
     def _is_repeated(self, segment: Segment) -> bool:
-        """Return whether a segment could add nothing, so that its signature need not be checked."""
+        """Return whether a segment is a known duplicate, whose signature need not be checked."""
         header = segment.header
         state = self._store.chains.states.get(header.chain)
         if state is None or header.last > state.known.prefix or header.writer in self.forks:
@@ -201,7 +206,7 @@ class RemoteWrites:
         return used < SIGNATURES_PER_SECOND
 
     def _keep(self, link: bytes, segment: Segment, is_reconciled: bool, is_trusted: bool) -> bool:
-        """Keeps what is new of a verified segment; returns whether all its ops are here now."""
+        """Store the new ops of a verified segment, and return whether this peer now lacks none."""
         header = segment.header
         if not is_linked(header):
             self._outbox.blame(
@@ -246,7 +251,7 @@ class RemoteWrites:
     def _look_for_fork(
         self, state: ChainState | None, header: Header, signed: SignedHeader
     ) -> None:
-        """Compares a verified header with the known ones of its chain."""
+        """Record a fork if a verified header conflicts with a stored header of its chain."""
         if state is not None and header.writer != self._keyring.peer:
             other = state.find_fork(header, signed)
             if other is not None:
@@ -277,9 +282,9 @@ def _evidence(signed: SignedHeader) -> tuple[bytes, bytes]:
 
 
 def _wanted(state: ChainState | None, segment: Segment, anew_from: int | None) -> list[int]:
-    """The numbers of a segment's ops that this peer lacks.
+    """Return the sequence numbers of a segment's ops that this peer lacks.
 
-    `anew_from`: from this number on they may be known, and the ops not here all the same.
+    From the number `anew_from` on, an op that is not stored is wanted even if its number is known.
     """
     if state is None:
         return [segment.header.first + at for at in sorted(segment.ops)]

@@ -1,20 +1,21 @@
-"""Writers: the credentials of all that ever wrote, and the roles that these give them.
+"""The credentials of all peers that have ever written, and the roles that those give them.
 
-A credential that has ended since is as good as before for what was written: when that
-was, nobody can tell. One that was revoked too: others took ops on its word, and
-replicas must agree; but nothing is taken from a revoked peer's own link (admission).
+An expired credential remains valid for its writer's ops, because no peer can prove when an op was
+written. So does a revoked one, because other replicas have accepted ops under it, and replicas must
+agree. Admission still refuses everything that comes over a revoked peer's own link.
 
-A writer has all roles that any credential ever gave it: a set that only grows, so that
-replicas that know the same credentials agree on what each op may do, whichever came first.
-The one that lasts longest is kept, too: it tells whether the writer may come back
+A writer has every role that any of its credentials ever gave it. That is a grow-only set, so
+replicas that know the same credentials agree on what each op may do, in whatever order they learned
+of them. The credential that expires last is kept too, because it says whether the writer may return
 (`garbage_collection`).
 
-Every member shows its credential, because it may write. If it leaves or is revoked without having
+Every member sends its credential, because it may write. If it leaves or is revoked without having
 written, and has no special role, its credential is dropped when gossip forgets it. Should an op of
-that peer turn up later, the member that brings it is asked for the credential.
+that peer turn up later, the member that relays the op is asked for the credential.
 
 Invariant:
-    board-writers-bounded: the credentials that are kept have a limit, and so have one writer's.
+    board-writers-bounded: The number of writers whose credentials are kept is limited, and so is
+        the number of credentials of each.
 """
 
 from collections.abc import Callable, Collection
@@ -39,7 +40,7 @@ from protocols.trust import Trust
 
 WRITERS_LIMIT = 4096
 ROLES_LIMIT = 16
-"""Roles of one writer, of all its credentials together: each that is kept brings one more."""
+"""The most roles of one writer. This bounds its credentials, since each one kept adds a role."""
 
 
 class Writers:
@@ -59,22 +60,22 @@ class Writers:
         self._outbox = outbox
         self._own = credential
         self.known: dict[bytes, tuple[bytes, ...]] = {}
-        """The credentials of each writer: the longest, and those that give it other roles."""
+        """Each writer's credentials: the one that expires last, and those that add other roles."""
         self._roles: dict[bytes, tuple[str, ...]] = {}
         self._promoted: dict[bytes, None] = {}
-        """Writers that got more roles since `take_promoted`."""
+        """The writers that have gained a role since the last call of `take_promoted`."""
         self._ends_s: dict[bytes, int] = {}
-        """When the longest of each writer's credentials ends, by the wall clock."""
+        """The wall time at which the last of each writer's credentials expires."""
         self._absent: dict[bytes, None] = {}
-        """Writers that were restored from the disk or forgotten, and are not members again."""
-        self._count(credential)
+        """The writers that were loaded from disk or forgotten by gossip, and have not returned."""
+        self._merge_roles_and_expiry(credential)
 
     def roles_of(self, writer: bytes) -> tuple[str, ...]:
-        """The roles that any credential gave a writer; none where no credential has come."""
+        """Return the union of the roles in a writer's known credentials, which may be empty."""
         return self._roles.get(writer, ())
 
     def has_ended(self, writer: bytes, wall_s: int) -> bool:
-        """Whether all credentials of a writer have ended; False where none has come."""
+        """Return whether all of a writer's credentials have expired, or False if none is known."""
         ends_s = self._ends_s.get(writer)
         return ends_s is not None and wall_s > ends_s + CLOCK_TOLERANCE_S
 
@@ -84,11 +85,14 @@ class Writers:
         return self._own
 
     def own_roles(self) -> tuple[str, ...]:
-        """The roles of this peer."""
+        """Return all roles that this peer's credentials have given it."""
         return self.roles_of(self._keyring.peer)
 
     def take_promoted(self) -> list[bytes]:
-        """The writers that got more roles since the last call: their ops may count for more."""
+        """Return the writers that have gained a role since the last call, and forget them.
+
+        Their void or masked ops may take effect now.
+        """
         promoted = list(self._promoted)
         self._promoted.clear()
         return promoted
@@ -98,10 +102,7 @@ class Writers:
         return any(role not in (ROLE_PEER, ROLE_NO_REPLICAS) for role in self.roles_of(writer))
 
     def introduce(self, peer: bytes) -> None:
-        """Sends credentials to a peer that is about to become a member.
-
-        They are this peer's, and those of writers with roles who are not there to send theirs.
-        """
+        """Send a new member this peer's credential, and those of absent privileged writers."""
         self._absent.pop(peer, None)
         found = [self._own]
         for writer, credentials in self.known.items():
@@ -112,7 +113,7 @@ class Writers:
             self._outbox.send(peer, WritersShown(shown))
 
     def answer(self, link: bytes, asked: AskWriters) -> None:
-        """Sends a member the credentials of writers that it does not know."""
+        """Answer `AskWriters` with the credentials that this peer has of the requested writers."""
         known = self.known
         found = [each for writer in asked.writers if writer in known for each in known[writer]]
         if self._keyring.peer in asked.writers:
@@ -121,7 +122,7 @@ class Writers:
             self._outbox.send(link, WritersShown(tuple(found[:WRITERS_PER_MESSAGE_LIMIT])))
 
     def renewed(self, encoded: bytes, wall_ns: int) -> None:
-        """Keeps a renewed credential; members are shown this peer's own, for its roles."""
+        """Store a renewed credential. If it is this peer's own, send it to all members."""
         me = self._keyring.peer
         _, _, peer = decode_chain(encoded)
         if peer.subject != me:
@@ -129,13 +130,13 @@ class Writers:
             return
         self._own = encoded
         roles = self.own_roles()
-        self._count(encoded)
-        self._learned(me, encoded, roles)
+        self._merge_roles_and_expiry(encoded)
+        self._journal_credential(me, encoded, roles)
         for member in self._members:
             self._outbox.send(member, WritersShown((encoded,)))
 
     def take(self, link: bytes, shown: WritersShown, wall_ns: int) -> None:
-        """Verifies credentials that a member shows, and keeps those that say something new."""
+        """Verify credentials from a member, and store those that add a writer, a role or time."""
         for encoded in shown.credentials:
             try:
                 self._learn(encoded, wall_ns)
@@ -153,7 +154,7 @@ class Writers:
             is_longer = _ends_s(encoded) > self._ends_s[writer]
             if not is_longer and set(plain_roles(peer.roles)) <= set(roles):
                 return
-            if len(_joined(roles, plain_roles(peer.roles))) > ROLES_LIMIT:
+            if len(_union(roles, plain_roles(peer.roles))) > ROLES_LIMIT:
                 return
         elif len(self.known) >= WRITERS_LIMIT:
             return
@@ -161,19 +162,19 @@ class Writers:
             self._verify(encoded, chain.issuer.signer, issuer, peer, wall_ns)
         except CredentialRefused as error:
             if error.kind in ("unknown-root", "root-retired", "not-yet-valid"):
-                return  # news and clocks differ
+                return  # This peer's roots or clock may be behind, so the sender is not blamed.
             raise Malformed(f"a blackboard writer's credential is not valid: {error}") from None
         self._add(encoded)
-        self._learned(writer, encoded, roles)
+        self._journal_credential(writer, encoded, roles)
 
-    def _learned(self, writer: bytes, encoded: bytes, roles: tuple[str, ...]) -> None:
-        """Writes a credential down; `roles` are those that its writer had before."""
+    def _journal_credential(self, writer: bytes, encoded: bytes, roles: tuple[str, ...]) -> None:
+        """Journal a credential, and note a promotion if its writer now has more than `roles`."""
         self._outbox.persist(WriterKnown(encoded))
         if self.roles_of(writer) != roles:
             self._promoted[writer] = None
 
     def restore(self, encoded: bytes) -> bytes:
-        """Take back a credential from the disk, and return its writer."""
+        """Load a credential from the journal, and return its writer."""
         writer = self._add(encoded)
         self._absent[writer] = None
         return writer
@@ -182,8 +183,8 @@ class Writers:
         """Drop the credentials of a peer that gossip has forgotten, unless they are needed.
 
         Gossip does not remember who left before a restart, so those peers are dropped now too.
-        One is always kept. After a restart it does not answer, and so tells this peer that others
-        may hold ops which its disk lacks (`local_writes.resume`).
+        One of them is always kept. Its silence after a restart tells this peer that others may hold
+        ops which its disk lacks (`local_writes.resume`).
         """
         unneeded = [
             writer
@@ -196,30 +197,32 @@ class Writers:
             del self.known[writer], self._roles[writer], self._ends_s[writer]
 
     def _add(self, encoded: bytes) -> bytes:
-        """Keeps a credential that was verified; returns its writer."""
+        """Store a verified credential, drop those it makes redundant, and return its writer."""
         _, _, peer = decode_chain(encoded)
         writer = peer.subject
         kept: list[bytes] = []
         told: tuple[str, ...] = ()
-        for each in sorted((*self.known.get(writer, ()), encoded), key=_extent, reverse=True):
+        for each in sorted(
+            (*self.known.get(writer, ()), encoded), key=_credential_rank, reverse=True
+        ):
             _, _, said = decode_chain(each)
             if not kept or not set(plain_roles(said.roles)) <= set(told):
                 kept.append(each)
-                told = _joined(told, said.roles)
+                told = _union(told, said.roles)
         self.known[writer] = tuple(kept)
-        self._count(encoded)
+        self._merge_roles_and_expiry(encoded)
         return writer
 
-    def _count(self, encoded: bytes) -> None:
+    def _merge_roles_and_expiry(self, encoded: bytes) -> None:
         _, _, peer = decode_chain(encoded)
         writer = peer.subject
-        self._roles[writer] = _joined(self.roles_of(writer), plain_roles(peer.roles))
+        self._roles[writer] = _union(self.roles_of(writer), plain_roles(peer.roles))
         self._ends_s[writer] = max(_ends_s(encoded), self._ends_s.get(writer, 0))
 
     def _verify(
         self, encoded: bytes, root: bytes, issuer: Credential, peer: Credential, wall_ns: int
     ) -> None:
-        """Verifies a credential as of when it was good: what was written then stays good."""
+        """Verify a credential as of its last valid moment, so that its writer's ops stay valid."""
         ends_s = min(issuer.not_after_s, peer.not_after_s)
         retires_s = self._trust.roots.get(root)
         if retires_s is not None:
@@ -228,7 +231,7 @@ class Writers:
         verify_founded(encoded, self._trust.mesh, at_ns, self._keyring, self._trust.roots)
 
     def check(self) -> None:
-        """Asserts the invariant."""
+        """Assert the invariant stated in the module docstring."""
         assert len(self.known) <= WRITERS_LIMIT, "board-writers-bounded"
         most = max(map(len, self.known.values()), default=0)
         assert most <= ROLES_LIMIT, "board-writers-bounded: of one"
@@ -240,10 +243,10 @@ def _ends_s(encoded: bytes) -> int:
     return min(issuer.not_after_s, peer.not_after_s)
 
 
-def _extent(encoded: bytes) -> tuple[int, int]:
+def _credential_rank(encoded: bytes) -> tuple[int, int]:
     _, _, peer = decode_chain(encoded)
     return _ends_s(encoded), len(peer.roles)
 
 
-def _joined(roles: tuple[str, ...], more: tuple[str, ...]) -> tuple[str, ...]:
+def _union(roles: tuple[str, ...], more: tuple[str, ...]) -> tuple[str, ...]:
     return tuple(dict.fromkeys((*roles, *more)))
