@@ -1,19 +1,22 @@
-"""Anti-entropy: version vectors are compared, and what one peer lacks is asked for.
+"""Anti-entropy: peers compare version vectors, and each pulls the ops that it lacks.
 
-Each `sync_interval_ns` a random member is told this peer's vector (ever less often
-while nothing differs, and nothing waits for what may be lost). Whoever sees that it lacks
-something asks for it, a piece at a time; whoever sees that the other does answers with its
-own vector. One peer at a time is asked for long answers, and each piece only after the one
-before has come: the window of `mesh.core.bulk` keeps a long answer from delaying anything else.
+Every `sync_interval_ns`, a peer sends its *digest*, which contains its version vector, to a random
+member. The interval grows while nothing differs and no held op waits for one that may be lost. A
+peer that finds that it lacks ops asks for them, and one that finds that the sender lacks ops
+replies with its own digest.
 
-An answer, a *delta*, describes stretches of chains: of every op in them it holds the op, or
-says which live op supersedes it. Memory is that of live data, so for a stretch that is left
-out the live op is named that supersedes most of the chain; whoever is told takes the
-stretch as known only once that op is applied there, and has seen a context that reaches
-as far. What a lie could hide shows when digests are compared (`repair`).
+A peer pulls from one member at a time, in a *session*, and asks for each piece only after the
+previous one has arrived. The window of `mesh.core.bulk` keeps a long transfer from delaying other
+messages.
 
-The newest header of a chain comes with it, where no part holds that: nothing is taken as
-left out, and no context as one that an honest writer may have, beyond what was signed.
+Each piece is a *delta*, which describes ranges of chains. For every op in those ranges, it either
+contains the op or *omits* it as superseded. Replicas keep only live ops, so for an omitted range
+the delta names the op whose causal context reaches furthest in that chain. The receiver counts the
+range as known only once it has applied that op, and has seen a context that covers the range. Any
+op that a lie could still hide shows up when the peers compare their live ops (`repair`).
+
+A delta also carries each chain's newest header, unless one of its parts has it. The receiver
+believes omissions and causal contexts only up to the sequence number that the writer has signed.
 """
 
 import random
@@ -54,39 +57,39 @@ from protocols.outbox import Outbox
 JITTER_PERCENT = 20
 REPEAT_NS = 400 * MILLISECOND_NS
 LEFT_OUT_LIMIT = 65_536
-"""Spans that one reset counts as known; where more were left out, another follows."""
+"""The most omitted ranges that one reset marks as known. If there are more, another follows."""
 HEADS_LIMIT = 64
-"""Chains that one question asks for only because something waits for a header of them."""
+"""The most chains that a session requests only because held ops wait for their headers."""
 LEAST_BYTES_PER_SECOND = 256 * 1024
 """A member that sends at least this fast may send a whole blackboard in one session."""
 SLOW_PIECE_NS = 60 * SECOND_NS
-"""How much longer a session may last if data from its member is moving, but late."""
+"""How much longer a session may last while its member's data is arriving, but slowly."""
 
 
 class Turns:
-    """Which member may be asked next, where only one at a time is.
+    """Decides which member may be asked next, where a peer asks only one member at a time.
 
-    A liar that keeps this peer waiting must not have the next turn, too, and so keep it from
-    ever asking anybody else.
+    A member that has let a request time out must wait for its next turn. Otherwise a dishonest one
+    could stall this peer again and again, and keep it from asking any other member.
     """
 
     def __init__(self, pause_ns: int) -> None:
         self._pause_ns = pause_ns
         self._late: dict[bytes, None] = {}
-        """Members whose last answer never came, or took too long."""
+        """The members whose last request timed out."""
         self._late_at: Instant = 0
-        """When the last of those had their turn."""
+        """When the latest of those timeouts happened."""
 
     def has(self, peer: bytes, now: Instant) -> bool:
-        """Whether a member may be asked: who was late lets others come first."""
+        """Return whether a member may be asked now. After a timeout, it must wait for a while."""
         return peer not in self._late or now - self._late_at >= self._pause_ns
 
     def answered(self, peer: bytes) -> None:
-        """A member has answered all that it was asked."""
+        """Record that a member has answered in full, which lifts any penalty for a timeout."""
         self._late.pop(peer, None)
 
     def kept_waiting(self, peer: bytes, now: Instant) -> None:
-        """A member did not answer in time."""
+        """Record that a request to a member has timed out, so that others are asked first."""
         if len(self._late) >= MEMBERS_LIMIT:
             del self._late[next(iter(self._late))]
         self._late[peer] = None
@@ -94,33 +97,34 @@ class Turns:
 
 
 class Session(msgspec.Struct):
-    """One member being asked, piece by piece, for the ops that this peer lacks."""
+    """One transfer, in which this peer pulls its missing ops from a member, piece by piece."""
 
     peer: bytes
     number: int
     have: dict[Chain, IntervalSet]
-    """What is known of the chains that are asked for, or was described already."""
+    """For each requested chain, the numbers that this peer knows or a delta has described."""
     ends: Instant
+    """When the session times out, unless another piece arrives."""
     latest: Instant
-    """It ends by then, but for the time that it earns: others know something, too."""
+    """When the session must end so that other members get a turn, plus any time it earns."""
     is_first: bool = False
-    """Begun when that peer was first met in this boot."""
+    """Whether this is the first synchronisation with the member since it came up."""
     left_out: list[tuple[Chain, int, int]] = []
-    """What is taken on trust to be superseded, or collected."""
+    """During a reset, the omitted ranges that are trusted to be superseded or collected."""
     received: int = 0
     resumes_at: Instant | None = None
-    """When a piece is asked for again that the disk had no room for."""
+    """When to request again a piece that the disk had no room for."""
     asked_at: Instant = 0
     repeat_ns: int = REPEAT_NS
-    """While a reader waits, a question is repeated after this time, which then doubles."""
+    """While a reader waits, a request is repeated after this time, which then doubles."""
 
 
 class AntiEntropy:
-    """Compares version vectors with members, and asks one at a time for what is lacking.
+    """Exchanges version vectors with members, and pulls missing ops from one member at a time.
 
     Attributes:
-        is_quiet: the last comparison found nothing.
-        members: who is alive.
+        is_quiet: Whether no write or difference has been seen since the last round.
+        members: The live members.
     """
 
     def __init__(
@@ -150,12 +154,12 @@ class AntiEntropy:
         self._session: Session | None = None
         self._turns = Turns(parameters.want_timeout_ns)
         self._number = rng.getrandbits(32)
-        self._unmet: dict[bytes, None] = {}
+        self._unsynced: dict[bytes, None] = {}
 
-    # Telling.
+    # Sending digests.
 
     def digest(self, is_reply_wanted: bool, now: Now) -> BoardDigest:
-        """This peer's version vector, floor and sums of live ops, as members compare them."""
+        """Return this peer's digest: its version vector, floor, checksums of live ops and time."""
         store = self._store
         span = max(0, self._clock.shared(now).wall_ns) // MILLISECOND_NS >> SPAN_BITS
         return BoardDigest(
@@ -169,27 +173,27 @@ class AntiEntropy:
         )
 
     def member_up(self, peer: bytes, now: Now) -> None:
-        """Compares with a new member at once."""
-        self._unmet[peer] = None
+        """Send a new member this peer's digest at once, and ask for its digest in return."""
+        self._unsynced[peer] = None
         self._outbox.send(peer, self.digest(is_reply_wanted=True, now=now))
         if self._next_at is None:
             self._schedule(now.monotonic_ns)
 
     def member_down(self, peer: bytes) -> None:
-        """Ends what was asked of a member that is gone."""
-        self._unmet.pop(peer, None)
+        """Abandon any session with a member that is gone."""
+        self._unsynced.pop(peer, None)
         if self._session is not None and self._session.peer == peer:
             self._session = None
         if not self.members:
             self._next_at = None
 
     def compare_again(self, peer: bytes, now: Now) -> None:
-        """Compares again with a new member that has just stated its frontier."""
-        if self._session is None and peer in self._unmet:
+        """Resend the digest to a member that is not synchronised yet, now its frontier is known."""
+        if self._session is None and peer in self._unsynced:
             self._outbox.send(peer, self.digest(is_reply_wanted=True, now=now))
 
     def compare_soon(self, now: Instant) -> None:
-        """Something is new: the next member is compared with after the short interval."""
+        """Bring the next round of anti-entropy forward, because a write or difference was seen."""
         if self.is_quiet:
             self.is_quiet = False
             soon = now + self._parameters.sync_interval_ns
@@ -197,11 +201,15 @@ class AntiEntropy:
                 self._schedule(now)
 
     def hurry(self, writer: bytes, now: Now) -> None:
-        """A reader waits for a writer's ops: compares now, or repeats an unanswered question."""
+        """Fetch `writer`'s ops without waiting for the next round, because a reader needs them.
+
+        This sends a digest to the writer and to a random member. During a session, it instead
+        repeats the pending request if that is overdue.
+        """
         at, session = now.monotonic_ns, self._session
         if session is not None and self.is_asking(at):
             if at >= session.asked_at + session.repeat_ns + self._lags.of(session.peer, at):
-                # Under a new number, for a second answer would be taken for the last piece.
+                # Use a new number, or a second answer would be mistaken for the last piece.
                 self._number = session.number = self._number + 1
                 session.repeat_ns *= 2
                 self._ask_next(session, at)
@@ -212,22 +220,25 @@ class AntiEntropy:
                     self._outbox.send(peer, digest)
 
     def is_asking(self, now: Instant) -> bool:
-        """Whether some member is being asked for ops."""
+        """Return whether a session is under way, in which this peer pulls ops from a member."""
         session = self._session
-        return session is not None and (session.ends > now or self._later_end(session, now) > now)
+        return session is not None and (
+            session.ends > now or self._extended_deadline(session, now) > now
+        )
 
-    def _later_end(self, session: Session, now: Instant) -> Instant:
-        """When a session ends whose piece may still be on its way over a slow line."""
+    def _extended_deadline(self, session: Session, now: Instant) -> Instant:
+        """Return a session's deadline, extended if its piece may be in transit on a slow line."""
         due = session.asked_at + self._parameters.want_timeout_ns
         end = min(self._lags.postponed(session.peer, due, now), session.latest + SLOW_PIECE_NS)
         return end if self._lags.of(session.peer, now) else session.ends
 
-    # Being told.
+    # Receiving digests and deltas.
 
     def take_digest(self, link: bytes, digest: BoardDigest, now: Now, may_ask: bool) -> None:
-        """Compares a member's vector: asks for what this peer lacks, tells what the member lacks.
+        """Compare a member's version vector with this peer's, and pull the ops that are missing.
 
-        `may_ask`: whether the member may be asked for ops (`Repair.check_digest`).
+        If the member lacks ops and wants a reply, send it this peer's digest. `may_ask` says
+        whether this peer may pull from the member (`Repair.check_digest`).
         """
         if link not in self.members:
             return
@@ -236,7 +247,7 @@ class AntiEntropy:
         is_behind = bool(more)
         if is_behind and may_ask:
             self._begin_session(link, mine, more, now.monotonic_ns)
-        elif link in self._unmet and not is_behind:
+        elif link in self._unsynced and not is_behind:
             self._synced(link)
         told = reaches_of(mine)
         theirs = {each.chain: IntervalSet.of(each) for each in digest.vector}
@@ -255,7 +266,7 @@ class AntiEntropy:
         for each in more:
             chain = each.chain
             have[chain] = mine[chain].copy() if chain in mine else IntervalSet()
-        # What is held back may wait for a header of a chain of which nothing else is lacking.
+        # A held op may wait only for the header of a chain, so ask for such chains too.
         waits = self._store.held.chains
         room = min(len(waits), HEADS_LIMIT, CHAINS_LIMIT - len(have))
         for chain in self._rng.sample(waits, room):
@@ -266,7 +277,7 @@ class AntiEntropy:
             have,
             now + self._parameters.want_timeout_ns,
             now + self._parameters.session_ns,
-            link in self._unmet,
+            link in self._unsynced,
         )
         self._ask_next(self._session, now)
 
@@ -278,16 +289,17 @@ class AntiEntropy:
         self._outbox.send(session.peer, AskDelta(session.number, have))
 
     def answer(self, link: bytes, want: AskDelta) -> None:
-        """Sends a member a piece of what it lacks."""
+        """Answer `AskDelta` with the next piece of the ops that the member lacks."""
         if link in self.members:
             self._outbox.send(link, delta_of(self._store, want.session, want.have))
 
     def take_delta(self, link: bytes, delta: Delta, now: Now, is_trusted: bool) -> Session | None:
-        """Keeps a piece of what was asked for, and asks for the next.
+        """Store the ops of a delta, record its omissions, and request the next piece.
 
-        Returns the session where that was the last piece.
+        If `is_trusted`, as during a reset, omitted ops count as superseded without proof.
 
-        `is_trusted`: what is left out is superseded although nothing here does it.
+        Returns:
+            The session if this delta has completed it, and otherwise None.
         """
         session = self._session
         if session is None or session.peer != link or session.number != delta.session:
@@ -296,7 +308,7 @@ class AntiEntropy:
         self._remote_writes.take_heads(link, delta.heads, now.monotonic_ns)
         if self._remote_writes.lacked_room:
             session.resumes_at = now.monotonic_ns + REPEAT_NS
-            session.ends = self._end_of(session, now.monotonic_ns)
+            session.ends = self._session_deadline(session, now.monotonic_ns)
             return None
         session.received += sum(PART_BYTES + sum(map(len, part.ops)) for part in delta.parts)
         store = self._store
@@ -320,36 +332,37 @@ class AntiEntropy:
                     named = None if by is None else (by.writer, by.generation, by.sequence)
                     store.leave_out(chain, gap.first, gap.last, named)
         if delta.is_more and moved:
-            session.ends = self._end_of(session, now.monotonic_ns)
+            session.ends = self._session_deadline(session, now.monotonic_ns)
             self._ask_next(session, now.monotonic_ns)
             return None
         self._session = None
         self._turns.answered(link)
-        if session.is_first and link in self._unmet:
+        if session.is_first and link in self._unsynced:
             self._synced(link)
         return session
 
-    def _end_of(self, session: Session, now: Instant) -> Instant:
-        """When a session ends unless another piece comes.
+    def _session_deadline(self, session: Session, now: Instant) -> Instant:
+        """Return when a session will time out unless another piece arrives.
 
-        A vector tells only so many gaps, so the next session may have to repeat this one. A member
-        that keeps sending therefore earns time, up to what the whole blackboard needs.
+        A version vector lists only a limited number of gaps, so the next session may have to repeat
+        this one. A member that keeps sending therefore earns time, up to what the whole blackboard
+        needs.
         """
         whole = self._store.replica.bytes + PART_BYTES * self._store.live_ops
         earned_ns = min(session.received, whole) * SECOND_NS // LEAST_BYTES_PER_SECOND
         return min(now + self._parameters.want_timeout_ns, session.latest + earned_ns)
 
     def _synced(self, link: bytes) -> None:
-        del self._unmet[link]
+        del self._unsynced[link]
         self._outbox.emit(BoardSynced(link, self._store.live_ops))
 
     # Time.
 
     def wake(self, now: Now) -> None:
-        """Sends a random member this peer's digest, when due."""
+        """Time out a stalled session, and when a round is due, send a random member the digest."""
         at = now.monotonic_ns
         if self._session is not None and self._session.ends <= at:
-            self._session.ends = self._later_end(self._session, at)
+            self._session.ends = self._extended_deadline(self._session, at)
         if self._session is not None and self._session.ends <= at:
             self._turns.kept_waiting(self._session.peer, at)
             self._session = None
@@ -361,7 +374,7 @@ class AntiEntropy:
         for (writer, generation), number in self._store.give_up_overdue():
             self._outbox.persist(GivenUp(writer, generation, number, number))
         if self._session is None:
-            # Nobody accounts for these any more: a liar's would be there for ever.
+            # No session will confirm these omissions, and false ones would stay for ever.
             self._store.forget_omissions()
         if self.members:
             near = list(filter(self._is_neighbour, self.members))
@@ -372,7 +385,7 @@ class AntiEntropy:
 
     def _schedule(self, now: Instant) -> None:
         parameters = self._parameters
-        # Nobody sees what waits for what is lost until some rounds have passed.
+        # An op that waits for a lost one is invisible for some rounds, so keep those short.
         if self.is_quiet and not self._store.has_more_to_give_up:
             interval = self._pause_ns
             self._pause_ns = min(2 * interval, parameters.sync_rest_ns)
@@ -383,7 +396,7 @@ class AntiEntropy:
         self._next_at = now + interval - spread + self._rng.randrange(2 * spread + 1)
 
     def deadline(self) -> Instant | None:
-        """When `wake` is wanted next."""
+        """Return when `wake` must next be called, or None if nothing is pending."""
         dues = [due for due in (self._next_at,) if due is not None]
         if self._session is not None:
             dues += (self._session.ends, self._session.resumes_at or self._session.ends)
@@ -391,7 +404,7 @@ class AntiEntropy:
 
 
 def delta_of(store: Store, session: int, have: tuple[Reach, ...]) -> Delta:
-    """The answer to `AskDelta`: as much as fits of what the asker lacks of some chains."""
+    """Build the answer to `AskDelta`: as many ops as fit of those that `have` lacks."""
     delta = _DeltaBuilder(store)
     for each in have:
         state = store.chains.get(each.chain)
@@ -409,7 +422,7 @@ def delta_of(store: Store, session: int, have: tuple[Reach, ...]) -> Delta:
 
 
 def _heads(store: Store, have: tuple[Reach, ...]) -> Iterator[SignedHeader]:
-    """The newest headers of chains of which the asker does not know that much was signed."""
+    """Yield the newest header of each requested chain, if it reaches beyond what `have` lists."""
     for each in have:
         state = store.chains.get(each.chain)
         if state is not None and state.head is not None:
@@ -437,7 +450,7 @@ class _DeltaBuilder:
         )
 
     def describe(self, chain: Chain, state: ChainState, first: int, last: int) -> None:
-        """Adds the ops of a stretch of a chain, in order, and accounts for those left out."""
+        """Add the stored ops of a range of a chain, in order, and list the others as omitted."""
         at = first - 1
         omitted: list[Omitted] = []
         for numbers, part, size in self._parts(state, first, last):
@@ -466,14 +479,14 @@ class _DeltaBuilder:
                 yield wanted, segment.part(dict.fromkeys(wanted)), size
 
     def _omit(self, chain: Chain, omitted: list[Omitted], first: int, last: int) -> None:
-        """Says which live op supersedes a stretch that is left out."""
+        """List a range as omitted, with the op that supersedes it if there is one."""
         by = self._store.superseder(chain, last)
         omitted.append(Omitted(first, last, None if by is None else Dot(*by)))
         self._omitted += 1
 
 
 def take_parts(store: Store, wanted: dict[bytes, None]) -> tuple[SegmentPart, ...]:
-    """Removes about one delta's worth of ids, and returns those ops as parts of their segments."""
+    """Remove about one delta's worth of op ids from `wanted`, and return those ops as parts."""
     parts, size = [], 0
     while wanted and size < DELTA_BYTES:
         op_id = next(iter(wanted))

@@ -1,12 +1,13 @@
-"""Lets a reader wait until this copy includes what another peer had seen.
+"""Lets a reader wait until this copy includes the ops that another peer had seen.
 
-Tasks, locks, reactions and chains pass a version vector to the peer that acts next. Its ops have
-nearly always arrived by then. Otherwise that peer asks for them, without waiting for its next round
-of anti-entropy. It gives up after a while, because they may have been lost with their writer.
+Tasks, locks, reactions and posted chains pass a version vector to the peer that acts next, like a
+session in Bayou. The vector's ops have nearly always arrived by then. Otherwise that peer asks for
+them, without waiting for its next round of anti-entropy. It gives up after `WAIT_NS`, because the
+ops may have been lost with their writer.
 
-The holder of a lock that has gone on without some ops passes them on as *missed*. Later holders do
-not wait for those again, but are stale as long as they lack them. Otherwise a holder that gives up
-and tries again would take its old copy for the current one.
+A lock's holder that has given up on some ops passes them on, marked as *missed*. Later holders do
+not wait for those ops again, but are stale as long as they lack them. Otherwise a holder that gives
+up and tries again would mistake its old copy for the current one.
 """
 
 from collections.abc import Iterable, Iterator
@@ -26,16 +27,16 @@ from protocols.wire import encode
 
 PASSED_VECTORS = "board.passed-vectors"
 PASSED_CHAINS_LIMIT = 30
-"""The chains in a vector that is passed on, so that it fits into a `signals.VectorField`."""
+"""The most chains in a vector that is passed on, so that it fits a `signals.VectorField`."""
 REACH_BYTES = VECTOR_BYTES_LIMIT // PASSED_CHAINS_LIMIT
 WAITS_LIMIT = 1024
-"""The different vectors that are awaited. A further one is given up at once."""
+"""The most different vectors that are awaited at once. A further wait ends immediately."""
 WAIT_NS = 5 * SECOND_NS
 FIRST_ASK_NS, ASK_NS = 20 * MILLISECOND_NS, 200 * MILLISECOND_NS
 
 
 class CatchUp:
-    """Makes the vectors that are passed on, and waits for them. Implements `BoardCopy`."""
+    """Builds the version vectors that tasks carry, and waits for them. Implements `BoardCopy`."""
 
     def __init__(
         self,
@@ -53,25 +54,26 @@ class CatchUp:
         self._outbox = outbox
         self._version = version
         self._waits: dict[bytes, tuple[Instant, DotKey]] = {}
-        """By vector, oldest first: when it is given up, and one op that is still missing."""
+        """Each awaited vector's deadline and one op that is still missing, the oldest first."""
         self._ask_at: Instant = 0
 
     @property
     def is_stale(self) -> bool:
-        """Whether this copy is served although it may be behind."""
+        """Whether this peer serves reads from its copy although the copy may lack writes."""
         return bool(self._freshness.why_stale)
 
     @property
     def wall_ms(self) -> int:
-        """The time by which dependencies expire."""
+        """The blackboard's current time, against which the dependencies in a vector expire."""
         return self._store.wall_ms
 
     def seen(self, inherited: bytes = b"", size: int = VECTOR_BYTES_LIMIT) -> bytes:
-        """Return a vector of what this copy has, or no bytes until the upgrade is finalised.
+        """Return an encoded version vector of what this copy has, for the peer that acts next.
 
-        It also names what this copy lacks of the vector `inherited`. If there are too many chains
-        for `size` bytes, it keeps this peer's current one, then the missed ones, then those of the
-        members, and then the youngest others.
+        It also lists, as missed, what this copy lacks of the vector `inherited`. If there are too
+        many chains for `size` bytes, it keeps this peer's current chain, then the missed ones, then
+        those of the members, and then the youngest others. It is empty until the upgrade is
+        finalised.
         """
         room = min(size // REACH_BYTES, PASSED_CHAINS_LIMIT)
         if room < 1 or not self._version.allows(PASSED_VECTORS):
@@ -97,7 +99,7 @@ class CatchUp:
         return encode([*vector_of(prefixes), *rows]) if prefixes or inherited else b""
 
     def missed(self, vector: bytes) -> bytes:
-        """Return what this copy lacks of a vector, marked so that nobody waits for it again."""
+        """Return the part of a vector that this copy lacks, marked so that no peer waits again."""
         return vector_with(self._missed(vector, has_intervals=True))
 
     def _missed(self, vector: bytes, has_intervals: bool = False) -> list[Dependency]:
@@ -111,29 +113,32 @@ class CatchUp:
         ]  # fmt: skip
 
     def own_writes(self) -> bytes:
-        """Return a vector of this peer's last two generations, as one may have just ended."""
+        """Return a vector of this peer's own writes in its last two generations.
+
+        It covers two because one may have just ended.
+        """
         states = self._store.chains.states
         own = sorted(chain for chain in states if chain[0] == self._me)[-2:]
         return encode([(*it, states[it].known.prefix) for it in own if states[it].known.prefix])
 
     @staticmethod
     def of_dots(dots: Iterable[DotKey]) -> bytes:
-        """Return a vector that names only the newest of these ops in each chain."""
+        """Return an encoded vector that names only the newest of these dots in each chain."""
         last = {(writer, generation): number for writer, generation, number in sorted(dots)}
         kept = sorted(last, key=lambda chain: chain[1])[-PASSED_CHAINS_LIMIT:]
         return encode([Reach(*chain, 0, ((last[chain], last[chain]),)) for chain in kept])
 
     def includes(self, vector: bytes) -> bool:
-        """Return whether this copy has all that a vector names. An invalid one names nothing."""
+        """Return whether this copy has every op that a vector names. An invalid one names none."""
         return not (vector and any(self._lacking(vector)))
 
     def writers_of(self, vector: bytes) -> Iterator[bytes]:
-        """Yield the writers of what this copy lacks of a vector."""
+        """Yield the writers of the ops that a vector names and this copy lacks."""
         for reach, _ in self._lacking(vector):
             yield reach.writer
 
     def _missing(self, vector: bytes) -> DotKey | None:
-        """Return an op that is worth waiting for."""
+        """Return one op of a vector that this copy lacks and is not marked as missed, or None."""
         return next((dot for reach, dot in self._lacking(vector) if not reach.missed_ms), None)
 
     def _lacking(self, vector: bytes) -> Iterator[tuple[Dependency, DotKey]]:
@@ -149,7 +154,10 @@ class CatchUp:
                     break
 
     def wait_for(self, vector: bytes, now: Instant) -> None:
-        """Begin to wait for a vector. All who wait for the same one get one answer."""
+        """Start waiting for a vector's ops, and emit `VectorAwaited` on arrival or timeout.
+
+        All readers that wait for the same vector share one event.
+        """
         if vector in self._waits:
             return
         missing = self._missing(vector)
@@ -161,7 +169,7 @@ class CatchUp:
         self._waits[vector] = (now + WAIT_NS, missing)
 
     def finish_input(self, now: Now) -> None:
-        """End the waits that are over, and ask a member for what the others lack."""
+        """Complete the waits that are satisfied or timed out, and request the ops still missing."""
         if not self._waits:
             return
         at = now.monotonic_ns
@@ -178,5 +186,5 @@ class CatchUp:
             self._anti_entropy.hurry(writer, now)
 
     def deadline(self) -> Instant | None:
-        """Return when `finish_input` is due, even if nothing else happens."""
+        """Return when `finish_input` must next run even without input, or None if none waits."""
         return min(self._ask_at, next(iter(self._waits.values()))[0]) if self._waits else None

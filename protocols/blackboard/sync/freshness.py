@@ -5,10 +5,11 @@
     catching up --nobody answers, or nothing arrives--> stale: readers go on, and so does the round
     current --it refuses a member's write--> stale, until a round has reached its target
 
-A *round* asks the members for their version vectors, fixes a *target* from the answers, and waits
-until anti-entropy has fetched that. A member that is current itself is a *witness*. The target is
-what f + 1 witnesses hold, or all of them if they are fewer. Without a witness, as when a whole mesh
-starts, any single member may be the only one with the data, so the target is what anybody holds.
+In a *round*, this peer asks the members for their version vectors, fixes a *target* from the
+answers, and waits until anti-entropy has fetched it. A member that is current itself is a
+*witness*. The target is the ops that f + 1 witnesses hold, or that all hold if there are fewer.
+Without a witness, as when a whole mesh starts, any single member may be the only one with the data,
+so the target is every op that any member holds.
 
 A round stops asking when all have answered, after 0.5 s if it has f + 1 witnesses, and otherwise
 after 5 s. Without a witness, a starting peer also waits for the contacts that it has not met yet.
@@ -20,11 +21,12 @@ a pair. After a stall, fewer than f + 1 witnesses may all be liars, so a peer th
 takes what f + 1 members hold. Before mesh version 10, ordinary digests serve as the answers, and
 nobody is a witness.
 
-A held request is answered with `CatchingUp` after five seconds, and clients repeat it. This uses
-the retry that older workers already have, keeps the clients' timeout for dead peers, and drops
-abandoned deletes.
+A client's request that has waited for five seconds is answered with `CatchingUp`, and the client
+repeats it. This uses the retry that older workers already have, keeps the clients' timeout for dead
+peers, and drops deletes that their clients have abandoned.
 
-Later writes do not move a target. Without a witness, a liar can cause one wait in vain.
+Later writes do not move a target. If there is no witness, a dishonest member can make readers wait
+once for ops that do not exist.
 """
 
 from collections.abc import Callable, Iterable
@@ -55,18 +57,21 @@ CUT_OFF = "it has no contact with a majority of the members"
 REACH_NS = 5 * SECOND_NS
 """How long a round waits for answers."""
 GRACE_NS = 500 * MILLISECOND_NS
-"""How long it waits for the remaining answers if it has f + 1 witnesses."""
+"""How long a round waits for answers if it already has f + 1 witnesses."""
 STALL_NS = 20 * SECOND_NS
 """How long readers wait without progress. It covers the timeouts of two members."""
 ASK_NS, STALE_ASK_NS = 250 * MILLISECOND_NS, 2 * SECOND_NS
 FEW_OPS = 256
-"""A request for so few is repeated early. On a slow line, that would hold up a long transfer."""
+"""A request for at most this many ops is repeated early.
+
+On a slow line, repeating a larger request would hold up a long transfer.
+"""
 ROUNDS_LIMIT = 4
-"""The rounds in one wait, so that a peer whose contact comes and goes still answers its readers."""
+"""The most rounds in one wait, so that a peer with a flapping link still answers its readers."""
 
 
 class Standing(msgspec.Struct, frozen=True):
-    """The state of a copy with its reason, and how many of the ops that it lacked have arrived."""
+    """Whether a copy is current, catching up or stale, why, and how many missing ops it has got."""
 
     state: str
     reason: str = ""
@@ -81,7 +86,7 @@ class _Round(msgspec.Struct):
     witnesses: dict[bytes, tuple[Reach, ...]] = {}
     answers: dict[bytes, tuple[Reach, ...]] = {}
     target: list[tuple[Chain, int, int]] | None = None
-    """The stretches that are not complete yet, or None while answers are awaited."""
+    """The target's ranges that are still incomplete, or None while answers are awaited."""
     total: int = 0
     missing: int = 0
     most_held: int = 0
@@ -89,10 +94,10 @@ class _Round(msgspec.Struct):
 
 
 class Freshness:
-    """Runs the rounds of one peer, and answers those of others.
+    """Runs this peer's rounds of catching up, and answers the rounds of other members.
 
     Attributes:
-        is_starting: Readers have been waiting ever since this peer started.
+        is_starting: Whether readers have been waiting ever since this peer started.
     """
 
     def __init__(
@@ -123,31 +128,31 @@ class Freshness:
         self._present: dict[bytes, None] = {}
         self._away: dict[bytes, None] = {}
         """The members that are suspected or dead, or have not been met since the restart."""
-        self._sought: dict[bytes, bool] = {}
-        """The contacts that a start waits for, and whether each has ceased to be a member."""
+        self._awaited_contacts: dict[bytes, bool] = {}
+        """The contacts that a starting peer waits for, and whether each is no longer a member."""
         self._is_new = False
-        """It remembers no member, and has never caught up."""
-        self._doubts_company = False
-        """The mesh may have gone on elsewhere, so the next member to appear begins a round."""
+        """Whether this peer remembers no member, and has never caught up."""
+        self._may_be_isolated = False
+        """Whether the mesh may have gone on elsewhere, so the next new member starts a round."""
 
     # Questions.
 
     def must_wait(self, now: Now) -> bool:
-        """Return whether reads and writes have to wait."""
+        """Return whether reads and writes must wait, because this copy may have to catch up."""
         return bool(self._waits_because) or self._is_unaware(now)
 
     @property
     def why_stale(self) -> str:
-        """Why readers go on with a copy that may be behind, or ""."""
+        """Why this copy is served although it may lack writes, or "" if it is not stale."""
         if self._waits_because:
             return ""
-        reason = self._doubt
+        reason = self._stale_reason
         # The voter of a pair is its majority, as it is for tasks, and misses only a minority.
         is_pair = len(self._present) + len(self._away) <= 1
         return "" if reason in (ALONE, CUT_OFF) and is_pair and self._is_sole_voter() else reason
 
     @property
-    def _doubt(self) -> str:
+    def _stale_reason(self) -> str:
         reason = self._refused.reason or self._gave_up_because
         return reason or ("" if self._has_majority else CUT_OFF)
 
@@ -156,7 +161,7 @@ class Freshness:
         return len(self._present) + 1 > len(self._away)
 
     def standing(self, now: Now) -> Standing:
-        """Return the state of this copy, for people."""
+        """Return this copy's state and its progress in catching up, for display to operators."""
         missing, total = (self._round.missing, self._round.total) if self._round else (0, 0)
         if self.must_wait(now):
             reason = self._waits_because or (RESUMED if self._members else STARTED)
@@ -168,21 +173,21 @@ class Freshness:
     # Members.
 
     def start(self, join: JoinBegun, now: Now) -> None:
-        """Begin the first round, unless this peer knows of nobody."""
+        """Begin catching up at startup, or open the blackboard at once if no peer is known."""
         self._number = max(0, now.wall_ns // MILLISECOND_NS)
         self._away |= dict.fromkeys(peer for peer in join.members if peer not in self._present)
         self._is_new = not (join.members or join.stopped or self._store.chains.states)
-        self._sought = dict.fromkeys(join.contacts, not self._is_new)
-        self._sought |= dict.fromkeys(join.members, False)
-        self._doubts_company = bool(join.stopped)
-        if self._sought or self._members:
+        self._awaited_contacts = dict.fromkeys(join.contacts, not self._is_new)
+        self._awaited_contacts |= dict.fromkeys(join.members, False)
+        self._may_be_isolated = bool(join.stopped)
+        if self._awaited_contacts or self._members:
             self.is_starting = True
             self.begin(STARTED, now)
         else:
             self._outbox.emit(BoardOpened())
 
     def member_up(self, peer: bytes, now: Now) -> None:
-        """Count a member that is new, back or no longer suspected."""
+        """Record that a member is reachable, and catch up if that ends this peer's isolation."""
         if peer in self._present or peer not in self._members:
             return
         had_majority = self._has_majority
@@ -190,24 +195,27 @@ class Freshness:
         self._away.pop(peer, None)
         if self._round is not None and self._round.target is None and self._waits_because:
             self._ask((peer,), self._round, now)
-        elif self._doubts_company or (self._has_majority and not had_majority):
+        elif self._may_be_isolated or (self._has_majority and not had_majority):
             self.begin(RESUMED, now)
-        self._doubts_company = False
+        self._may_be_isolated = False
 
     def member_silent(self, peer: bytes) -> None:
-        """Count a member as out of contact."""
+        """Record that a member is out of contact, so it no longer counts towards a majority."""
         if peer in self._present:
             del self._present[peer]
             if len(self._away) < MEMBERS_LIMIT:
                 self._away[peer] = None
 
     def member_down(self, down: MemberDown, now: Now) -> None:
-        """Stop counting on a member. The target may include ops that only it has."""
+        """Discard a departed member's answer, and restart the round if readers wait for its target.
+
+        That target may include ops that only this member has.
+        """
         self.member_silent(down.peer)
         if down.reason in (LEFT, REVOKED):
             self._away.pop(down.peer, None)
-        if not down.has_ended or self._sought.get(down.peer):
-            self._sought.pop(down.peer, None)
+        if not down.has_ended or self._awaited_contacts.get(down.peer):
+            self._awaited_contacts.pop(down.peer, None)
         if (round_ := self._round) is not None and down.peer in round_.answers:
             del round_.answers[down.peer]
             round_.witnesses.pop(down.peer, None)
@@ -215,27 +223,27 @@ class Freshness:
                 self.begin(self._waits_because, now)
 
     def member_left(self, peer: bytes) -> None:
-        """Take the news that an absent peer has stopped politely."""
+        """Record that an absent peer has shut down cleanly, so that it does not count as away."""
         self._away.pop(peer, None)
-        if peer in self._sought:
-            self._sought[peer] = True
+        if peer in self._awaited_contacts:
+            self._awaited_contacts[peer] = True
 
     def member_forgotten(self, peer: bytes, may_return: bool) -> None:
-        """Stop counting a peer that was revoked, or has long been away."""
-        self._doubts_company |= may_return and not self._has_majority
+        """Stop waiting for, and counting, a peer that was revoked or has long been away."""
+        self._may_be_isolated |= may_return and not self._has_majority
         self._away.pop(peer, None)
-        self._sought.pop(peer, None)
+        self._awaited_contacts.pop(peer, None)
 
     # Asking and answering.
 
     def begin(self, reason: str, now: Now) -> None:
-        """Make readers wait for a new round."""
-        self._hold(reason)
+        """Make readers wait, and start a new round of catching up unless `ROUNDS_LIMIT` is hit."""
+        self._block_readers(reason)
         if self._rounds < ROUNDS_LIMIT:
             self._rounds += 1
             self._new_round(now.monotonic_ns)
 
-    def _hold(self, reason: str) -> None:
+    def _block_readers(self, reason: str) -> None:
         if not self._waits_because:
             self._waits_because, self._gave_up_because, self._rounds = reason, "", 0
             self._reported = ""
@@ -246,26 +254,29 @@ class Freshness:
         self._round = _Round(self._number, at, at)
 
     @property
-    def _has_numbers(self) -> bool:
+    def _has_numbered_rounds(self) -> bool:
         return self._version.allows("board.ask-digest")
 
     def _ask(self, peers: Iterable[bytes], round_: _Round, now: Now) -> None:
         question: AskDigest | BoardDigest = AskDigest(round_.number)
-        if not self._has_numbers:
+        if not self._has_numbered_rounds:
             # An older peer shows its digest only to a member that lacks something.
             question = BoardDigest((), (), b"", True, max(0, now.wall_ns // MILLISECOND_NS))
         for peer in peers:
             self._outbox.send(peer, question)
 
     def answer(self, link: bytes, ask: AskDigest, now: Now) -> None:
-        """Show this peer's digest to a member."""
+        """Answer `AskDigest` with this peer's digest, and with whether its copy is current."""
         if link in self._members:
             digest = self._anti_entropy.digest(is_reply_wanted=False, now=now)
-            is_current = not (self.must_wait(now) or self._doubt)
+            is_current = not (self.must_wait(now) or self._stale_reason)
             self._outbox.send(link, DigestShown(ask.number, digest, is_current))
 
     def take_answer(self, link: bytes, shown: DigestShown) -> None:
-        """Note an answer to the present round. Others may have waited in a buffer for long."""
+        """Record a member's version vector, if it answers the current round.
+
+        An answer to an earlier round may have waited in a buffer for a long time, and is ignored.
+        """
         round_ = self._round
         if round_ is None or round_.target is not None or round_.number != shown.number:
             return
@@ -275,8 +286,8 @@ class Freshness:
                 round_.witnesses[link] = shown.digest.vector
 
     def take_digest(self, link: bytes, digest: BoardDigest, now: Now) -> None:
-        """Before mesh version 10, treat ordinary digests as the questions and the answers."""
-        if self._has_numbers:
+        """Before mesh version 10, treat an ordinary digest as a round's question or its answer."""
+        if self._has_numbered_rounds:
             return
         if not digest.live:
             if not self._store.chains.states:  # Otherwise anti-entropy answers.
@@ -287,12 +298,12 @@ class Freshness:
     # The round.
 
     def finish_input(self, now: Now) -> None:
-        """Advance the round, and report if this copy has become stale."""
+        """After each input, advance the round, and emit `CopyStale` if this copy became stale."""
         if self._round is not None and not self._is_unaware(now):
             if self._round.target is None:
-                self._gather(self._round, now)
+                self._choose_target(self._round, now)
             if self._round.target is not None:
-                self._fetch(self._round, now)
+                self._check_progress(self._round, now)
         if self._refused.reason and self._round is None:
             self._new_round(now.monotonic_ns)
         if (round_ := self._round) is not None and round_.ask_at <= now.monotonic_ns:
@@ -311,12 +322,12 @@ class Freshness:
             return bool(self._waits_because) and round_.total <= FEW_OPS
         return not self._repair.is_resetting
 
-    def _gather(self, round_: _Round, now: Now) -> None:
-        """Fix the target if enough members have answered, or the time is up."""
+    def _choose_target(self, round_: _Round, now: Now) -> None:
+        """Fix the round's target, once enough members have answered or the wait has timed out."""
         waited = now.monotonic_ns - round_.began
         enough = tolerated(len(self._present) + len(self._away) + 1) + 1
         witnesses, answers = round_.witnesses, round_.answers
-        awaited = self._members if witnesses else (*self._members, *self._sought)
+        awaited = self._members if witnesses else (*self._members, *self._awaited_contacts)
         is_complete = all(peer in answers for peer in awaited)
         if not is_complete and waited < (GRACE_NS if len(witnesses) >= enough else REACH_NS):
             return
@@ -324,7 +335,7 @@ class Freshness:
         is_informed = witnesses or (any(answers.values()) if self._is_new else answers)
         if not is_informed and (not is_complete or (self._is_new and not answers)):
             self._give_up(ALONE)
-            self._doubts_company = True
+            self._may_be_isolated = True
             return
         # After a stall, the word of one member no longer counts, because it may have lied.
         has_stalled = self._gave_up_because == STALLED
@@ -335,12 +346,12 @@ class Freshness:
         round_.target = held_by(vectors, count)
         round_.total = round_.missing = self._count_missing(round_)
         round_.progressed_at = now.monotonic_ns
-        self._sought, self._doubts_company = {}, not answers
+        self._awaited_contacts, self._may_be_isolated = {}, not answers
         if self._gave_up_because == ALONE:
-            self._hold(RESUMED)
+            self._block_readers(RESUMED)
 
     def _count_missing(self, round_: _Round) -> int:
-        """Return how many ops of the target are missing, and drop its complete stretches."""
+        """Return how many ops of the target are missing, and remove its completed ranges."""
         count, left = 0, []
         for chain, first, last in round_.target or ():
             state = self._store.chains.get(chain)
@@ -350,8 +361,8 @@ class Freshness:
         round_.target = left
         return min(count, 2**62)
 
-    def _fetch(self, round_: _Round, now: Now) -> None:
-        """End the round if the target is reached, or the wait if nothing arrives."""
+    def _check_progress(self, round_: _Round, now: Now) -> None:
+        """Finish the round if its target has arrived, or release the readers if it has stalled."""
         at, missing, held = now.monotonic_ns, self._count_missing(round_), len(self._store.held)
         if missing < round_.missing or held > round_.most_held:
             round_.progressed_at = at
@@ -359,7 +370,7 @@ class Freshness:
         if not missing:
             self._round, self._gave_up_because, self._is_new = None, "", False
             self._refused.round_ended()
-            self._release()
+            self._release_readers()
             if not self._refused.reason:
                 self._outbox.emit(CaughtUp(round_.total, tuple(round_.witnesses or round_.answers)))
             return
@@ -369,16 +380,16 @@ class Freshness:
             self._give_up(STALLED)
             self._new_round(at)
 
-    def _release(self) -> None:
+    def _release_readers(self) -> None:
         if self._waits_because:
             self._waits_because, self.is_starting = "", False
             self._outbox.emit(BoardOpened())
 
     def _give_up(self, reason: str) -> None:
-        self._release()
+        self._release_readers()
         self._gave_up_because = self._gave_up_because or reason
 
     def deadline(self) -> Instant | None:
-        """Return when `finish_input` is due, even if nothing else happens."""
+        """Return when `finish_input` must next run even without input, or None if it need not."""
         is_active = self._waits_because or self._members
         return self._round.ask_at if self._round is not None and is_active else None

@@ -1,23 +1,26 @@
-"""Garbage collection: a tombstone goes once it is causally stable, that is, all members have it.
+"""Garbage collection: a tombstone is dropped once it is causally stable (all members have it).
 
-Each peer states, signed, the version vector that it has on its disk, and its *floor*: the
-newest numbers, per chain, of what it has collected. The frontier is the least vector of all
-members heard from within the horizon. A tombstone, or an op whose time has run out, may go
-once it and its context are within the frontier: everybody has dropped what it supersedes,
-and it hides no late put (`turns`). Who was silent for longer than the horizon may still
-hold that; it does not dominate the floor and is reset when it returns (`repair`). Only a
-majority of all that may come back collects: the two sides of a partition never collect what
-the other has not seen. Who left or was revoked may not, nor whose credential has ended; but
-as one may be readmitted, enough have to be here to reset all that ever were.
+Each peer signs a *statement* of the version vector that it has on disk, and of its *floor*, which
+is the highest sequence number that it has collected in each chain. The stable *frontier* is the
+pointwise minimum of the vectors of all members that were heard from within the *horizon*.
 
-A member that stopped politely counts in no majority, but tombstones wait for it for the horizon,
-unless it was drained. Expired ops do not, because they expire in its copy too.
+A tombstone or an expired op may be collected once it and its causal context are within the
+frontier, because every member has then dropped the ops that it supersedes. It must also hide no
+late put (`turns`). A peer that was silent for longer than the horizon may still hold superseded
+ops. Its vector does not dominate the floor, so it is reset when it returns (`repair`).
 
-If expired ops waited too, a week of claims and receipts would be kept for each stopped host.
+A peer collects only if it has heard from a majority of all peers that may return. So the two sides
+of a network split never collect what the other side has not seen. A peer cannot return if it has
+left or was revoked, or if its credential has expired. But an expired peer may be readmitted, so
+enough peers must also be present to reset all such peers.
+
+A member that shut down cleanly counts in no majority, but tombstones are kept for it until the
+horizon, unless it was drained. Expired ops are not, because they expire in its copy too. Keeping
+them would mean storing a week of claims and receipts for each stopped host.
 
 Invariants:
-    board-floor-is-known: what was collected is within this peer's own vector.
-    board-statements-bounded: one statement of each member is kept.
+    board-floor-is-known: This peer's own version vector dominates its floor.
+    board-statements-bounded: Only one statement of each member is kept.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator
@@ -76,13 +79,13 @@ from protocols.wire import decode_as, encode
 
 FRONTIER_DOMAIN = "board.frontier"
 EXPIRED_FOR_MS = 60_000
-"""An op whose time ran out is collected so much later, for clocks differ."""
+"""How long after its expiry an op may be collected, which allows for clock skew."""
 
 _decoder = msgspec.msgpack.Decoder(Frontier)
 
 
 class Statement:
-    """The newest signed frontier of one peer: what it has, and what it has collected."""
+    """A peer's newest signed `Frontier`: the ops that it has, and how far it has collected."""
 
     __slots__ = ("author", "floor", "heard_ms", "known", "live", "number", "shown", "vector")
 
@@ -98,7 +101,7 @@ class Statement:
 
 
 class GarbageCollector:
-    """Signs this peer's frontier, keeps the members', and drops what all of them have."""
+    """Exchanges signed version vectors with members, and drops causally stable tombstones."""
 
     def __init__(
         self,
@@ -123,24 +126,24 @@ class GarbageCollector:
         self._members = members
         self.statements: dict[bytes, Statement] = {}
         self.unheard: dict[bytes, None] = {}
-        """Members that were here and have stated nothing yet; who left is none of them."""
+        """The peers that have been members, and have neither sent a statement nor left."""
         self._stopped: dict[bytes, MemberStopped] = {}
         self._drained: dict[bytes, None] = {}
         self._met_at: Instant = 0
-        """When the first member came up after none was there."""
+        """When this peer last went from having no live member to having one."""
         self.mine: Statement | None = None
-        """What this peer stated last, also before a restart."""
+        """This peer's latest statement, which may date from before a restart."""
         self._next_at: Instant | None = None
         self._resume_at = b""
-        """The row at which collecting goes on, if the last step has not looked at all."""
+        """The row at which collection resumes, if the last step did not examine all candidates."""
         self._to_rewrite: dict[Op, None] = {}
 
-    # Stating.
+    # This peer's statements.
 
     def member_up(self, peer: bytes, now: Now) -> None:
-        """Sends a new member this peer's statement."""
+        """Make collection wait for a new member, and send that member this peer's statement."""
         if peer in self._stopped:
-            self._release(peer)
+            self._stop_waiting_for(peer)
         self._drained.pop(peer, None)
         if len(self._members) == 1:
             self._met_at = now.monotonic_ns
@@ -153,11 +156,11 @@ class GarbageCollector:
             self._outbox.send(peer, self.mine.shown)
 
     def member_left(self, peer: bytes, now: Now) -> None:
-        """Stop counting a member that has said goodbye, and keep the tombstones that it lacks."""
+        """Remove a member that has left from the quorum, but keep the tombstones that it lacks."""
         if not self.waits_for(peer):
             return
         had = self.statements[peer].vector if peer in self.statements else {}
-        self._release(peer)
+        self._stop_waiting_for(peer)
         if peer not in self._drained:
             stop = MemberStopped(peer, vector_of(had), now.wall_ns // MILLISECOND_NS)
             self.restore(stop)
@@ -165,27 +168,30 @@ class GarbageCollector:
                 self._outbox.persist(stop)
 
     def drained(self, peers: Iterable[bytes]) -> None:
-        """Keep no tombstones for these peers, which have left for good."""
+        """Stop keeping tombstones for these peers, which were drained and have left for good."""
         self._drained = dict.fromkeys(peers)
         for peer in [each for each in self._stopped if each in self._drained]:
-            self._release(peer)
+            self._stop_waiting_for(peer)
 
-    def _release(self, peer: bytes) -> None:
+    def _stop_waiting_for(self, peer: bytes) -> None:
         self.forget(peer)
         self._outbox.persist(FrontierForgotten(peer))
 
     def forget_revoked(self) -> None:
-        """Drop what revoked peers have stated, because they count in no quorum."""
+        """Drop the statements of revoked peers, because they count in no quorum."""
         for peer in [*self.statements, *self.unheard]:
             if peer in self._trust.outcasts:
-                self._release(peer)
+                self._stop_waiting_for(peer)
 
     def waits_for(self, peer: bytes) -> bool:
-        """Return whether a peer has been a member, and has neither left nor been revoked."""
+        """Return whether a peer has been a member, and has neither left nor been revoked.
+
+        Collection counts such a peer even while it is away.
+        """
         return peer in self.statements or peer in self.unheard
 
     def forget(self, peer: bytes) -> None:
-        """Waits no longer for a peer that left, until it states something again."""
+        """Stop waiting for a peer that has left, until it sends a statement again."""
         self.statements.pop(peer, None)
         self._stopped.pop(peer, None)
         self.unheard.pop(peer, None)
@@ -204,24 +210,24 @@ class GarbageCollector:
         )
         body = encode(said)
         shown = FrontierShown(body, self._keyring.sign(FRONTIER_DOMAIN, body))
-        # Others collect on this word: all that it rests on must outlast a power cut.
+        # Members collect on this statement, so the ops that it covers must survive a power cut.
         self._outbox.persist(FrontierHeard(body, shown.signature, number), sync=True)
         self.mine = Statement(said, shown, number)
 
     def _is_outdated(self) -> bool:
         mine, store = self.mine, self._store
         if mine is None:
-            return bool(store.chains.states)  # where nobody ever wrote, there is nothing to say
+            return bool(store.chains.states)  # An empty blackboard needs no statement.
         return (
             mine.known != reaches_of(store.chains.known())
             or mine.floor != store.floor
             or mine.live != store.live_digest()
         )
 
-    # Hearing.
+    # The members' statements.
 
     def take_statement(self, link: bytes, shown: FrontierShown, now: Now) -> bool:
-        """Keeps a member's statement; returns whether it is new."""
+        """Verify and store a member's statement, and return whether it was accepted as newer."""
         try:
             said = decode_as(_decoder, shown.body, "a frontier")
         except Malformed as error:
@@ -245,7 +251,7 @@ class GarbageCollector:
         return True
 
     def snapshot(self) -> Iterator[msgspec.Struct]:
-        """The records of what was stated, and of who has stated nothing yet."""
+        """Yield the journal records of all statements, and of the unheard and stopped members."""
         for peer in self.unheard:
             yield MemberMet(peer)
         own = (self.mine,) if self.mine is not None else ()
@@ -257,7 +263,7 @@ class GarbageCollector:
     def restore(
         self, record: FrontierHeard | MemberMet | MemberStopped | FrontierForgotten
     ) -> None:
-        """Takes back what was heard before the restart."""
+        """Load one journal record about a member's statement, arrival or departure."""
         match record:
             case MemberMet():
                 self.unheard[record.peer] = None
@@ -272,58 +278,59 @@ class GarbageCollector:
                 shown = FrontierShown(record.body, record.signature)
                 statement = Statement(said, shown, record.wall_ms)
                 if said.author == self._keyring.peer:
-                    # Others take only greater numbers, also where the clock was set back since.
+                    # Members accept only higher numbers, even if the clock has been set back.
                     self.mine = statement
                     return
                 self.statements[said.author] = statement
                 self.unheard.pop(said.author, None)
 
     def adopt_floors(self, agreed_by: Collection[bytes]) -> None:
-        """After a reset to what others have: takes over what all of them have collected."""
+        """After a reset, raise this peer's floor to what all of `agreed_by` have collected."""
         floors = [self.statements[peer].floor for peer in agreed_by if peer in self.statements]
         known, floor = self._store.chains.prefixes(), self._store.floor
         for chain, last in least(floors).items() if floors else ():
             floor[chain] = max(min(last, known.get(chain, 0)), floor.get(chain, 0))
         self._outbox.persist(FloorKept(vector_of(floor)))
 
-    # What everybody has.
+    # Causal stability.
 
     def _may_return(self, peer: bytes, now: Now) -> bool:
-        """Whether a peer may come back: it was not revoked, and its credential has not ended."""
+        """Return whether a peer is not revoked, and is a member or has an unexpired credential."""
         if peer in self._trust.outcasts:
             return False
         return peer in self._members or not self._writers.has_ended(peer, now.wall_ns // SECOND_NS)
 
-    def _of_whoever_may_return(self, now: Now) -> list[Statement]:
-        """The statements of the peers that are here, or may come back."""
+    def _statements_of_returnable(self, now: Now) -> list[Statement]:
+        """Return the statements of the peers that are members or may return."""
         return [each for each in self.statements.values() if self._may_return(each.author, now)]
 
-    def _heard(self, now: Now) -> list[Statement]:
-        """The statements of members, and of those that were heard from within the horizon."""
+    def _recent_statements(self, now: Now) -> list[Statement]:
+        """Return the statements of the members, and of peers heard from within the horizon."""
         oldest = now.wall_ns // MILLISECOND_NS - self._parameters.horizon_ms
         return [
             each
-            for each in self._of_whoever_may_return(now)
+            for each in self._statements_of_returnable(now)
             if each.heard_ms >= oldest or each.author in self._members
         ]
 
     def electorate(self, now: Now) -> list[bytes]:
-        """The peers of whom f + 1 have to agree before this one is reset.
+        """Return the peers of which f + 1 must agree before this peer resets its replica.
 
-        Whoever comes back after the horizon remembers only what is older. It gives the others
-        time to show themselves; else the first to be met would decide alone.
+        A peer that returns after the horizon has only statements that are older than the horizon.
+        So for `reunion_ns` it counts all peers that may return. Otherwise the first peer that it
+        meets would decide alone.
         """
         is_reunited = now.monotonic_ns - self._met_at >= self._parameters.reunion_ns
-        said = self._heard(now) if is_reunited else self._of_whoever_may_return(now)
+        said = self._recent_statements(now) if is_reunited else self._statements_of_returnable(now)
         return list(dict.fromkeys((*self._members, *(each.author for each in said))))
 
     def _quorum(self, now: Now) -> list[Statement] | None:
-        """The statements that collecting rests on; None where their authors are too few."""
+        """Return the statements that define the frontier, or None if too few allow collecting."""
         if any(peer not in self.statements for peer in self._members):
             return None
         if not self._may_return(self._keyring.peer, now):
-            return None  # or its clock is wrong, and nobody's credential has ended
-        heard = self._heard(now)
+            return None  # This peer's clock may be wrong, so that credentials only seem expired.
+        heard = self._recent_statements(now)
         others = [*self.statements, *self.unheard]
         returning = sum(self._may_return(peer, now) for peer in others)
         readmitted = sum(peer not in self._trust.outcasts for peer in others)
@@ -331,7 +338,7 @@ class GarbageCollector:
         return heard if is_most and len(heard) + 1 > tolerated(readmitted + 1) else None
 
     def _vectors_of_stopped(self, now: Now) -> list[dict[Chain, int]]:
-        """Return what the stopped members have, and forget those that are no longer awaited."""
+        """Return the vectors of stopped members, after forgetting revoked and long-gone ones."""
         oldest = now.wall_ns // MILLISECOND_NS - self._parameters.horizon_ms
         self._stopped = {
             peer: stop
@@ -341,7 +348,7 @@ class GarbageCollector:
         return [prefixes_of(stop.vector) for stop in self._stopped.values()]
 
     def collect(self, now: Now) -> int:
-        """Drops tombstones and ended ops that everybody has; returns how many."""
+        """Drop a portion of the causally stable tombstones and expired ops, and return how many."""
         store, start, self._resume_at = self._store, self._resume_at, b""
         if not store.collectable:
             return 0
@@ -368,7 +375,7 @@ class GarbageCollector:
             ):
                 continue
             gone.append((*op.dot, identity))
-            # What it superseded nobody can account for any more: that is below the floor, too.
+            # Nothing proves any more that its context is superseded, so the floor covers that too.
             for writer, generation, sequence in dots:
                 chain = (writer, generation)
                 floor[chain] = max(sequence, floor.get(chain, 0))
@@ -383,7 +390,7 @@ class GarbageCollector:
     def _candidates(
         self, start: bytes, frontier: dict[Chain, int], now: Now
     ) -> Iterator[tuple[bytes, Op]]:
-        """Yields the next ops that have ended, and then tombstones, each with its hash."""
+        """Yield the next expired ops, and then the tombstones within `frontier`, as (hash, op)."""
         rows, left = self._store.replica.rows, COLLECTED_LIMIT
         for table in (ENDS, TOMBSTONES):
             found = rows.under(table, start)
@@ -401,7 +408,10 @@ class GarbageCollector:
                 yield key[-HASH_BYTES:], op
 
     def _has_own_ops_of(self, heard: list[Statement]) -> bool:
-        """Whether all that members wrote before their statements is here, late puts included."""
+        """Return whether this peer has all ops that the statements' authors wrote before them.
+
+        If so, no late put of theirs can still be on its way.
+        """
         mine = self._store.chains.prefixes()
         return all(
             last <= mine.get(chain, 0)
@@ -411,7 +421,7 @@ class GarbageCollector:
         )
 
     def _hides_a_put(self, op: Op, now: Now) -> bool:
-        """Whether there are late puts beside an op. They are noted, to be discarded first."""
+        """Return whether an op's cell has late puts, and queue those to be deleted first."""
         wall_ms = self._clock.shared(now).wall_ns // MILLISECOND_NS
         late = self._store.replica.late_beside(op, wall_ms)
         puts = [each for each in late if not each.is_tombstone]
@@ -420,7 +430,7 @@ class GarbageCollector:
         return bool(puts)
 
     def _may_be_needed(self, reset: Op, now: Now) -> bool:
-        """Whether a reset's series has survived, or may have in an op that is still on its way."""
+        """Return whether a reset's series has survived, or may have in an op still in transit."""
         said = self.statements.get(reset.field[:PEER_ID_BYTES])
         if said is not None:
             chain = (said.author, int.from_bytes(reset.field[PEER_ID_BYTES:WRITER_FIELD_BYTES]))
@@ -434,7 +444,7 @@ class GarbageCollector:
         return reset in self._review_resets(reset, now)
 
     def _review_resets(self, op: Op, now: Now) -> list[Op]:
-        """Notes and returns those resets of an op's sum that have to be restated."""
+        """Queue and return the resets of an op's sum that must be rewritten in their other form."""
         replica, field = self._store.replica, sum_field(op)
         is_shown = replica.mask(op.key, self._clock.shared(now).wall_ns // MILLISECOND_NS)
 
@@ -448,15 +458,16 @@ class GarbageCollector:
         return found
 
     def take_to_rewrite(self) -> list[Op]:
-        """Returns the late puts, and the resets in the wrong form, that collecting has found."""
+        """Return and forget the queued late puts to delete, and the resets to rewrite."""
         found, self._to_rewrite = list(self._to_rewrite), {}
         return found
 
     def _needed_receipts(self, heard: int, now: Now) -> Callable[[Op], bool]:
-        """Returns a test for the expired receipts that have to stay.
+        """Return a test of whether an expired receipt must still be kept.
 
-        A surplus needs them until it is corrected. And a peer that is away may have tried the same
-        write, although it has stated nothing lately: on a quiet blackboard, nobody does.
+        A duplicate write needs its receipts until it has been corrected. And a peer that is away
+        may have tried the same write. That holds even if it has sent no statement lately, because
+        no peer sends any while the blackboard is quiet.
         """
         replica, wall_ms = self._store.replica, self._clock.shared(now).wall_ns // MILLISECOND_NS
         needed = {
@@ -469,7 +480,7 @@ class GarbageCollector:
         return lambda op: op in needed or op.expires_ms + wait_ms > wall_ms
 
     def floors_above(self, mine: dict[Chain, int]) -> list[bytes]:
-        """The members that have collected something beyond a version vector."""
+        """Return the members that have collected ops which the version vector `mine` lacks."""
         return [
             author
             for author in self._members
@@ -479,13 +490,13 @@ class GarbageCollector:
     # Time.
 
     def wake(self, now: Now) -> None:
-        """Collects, and tells members what this peer has, when due."""
+        """When due, collect garbage, and renew this peer's statement if it is outdated."""
         at = now.monotonic_ns
         if self._next_at is None or at < self._next_at:
             return
         self.collect(now)
         if self._resume_at:
-            # The rest in a moment, however much it is: others have their turn in between.
+            # Continue after a short pause, so that other work can run in between.
             self._next_at = at + COLLECT_PAUSE_NS
             return
         if self._is_outdated():
@@ -496,16 +507,16 @@ class GarbageCollector:
         self._next_at = None
 
     def schedule(self, now: Instant) -> None:
-        """Something may be new: it is collected and stated after a while."""
+        """Schedule `wake`, if this peer's statement is outdated or any op may become garbage."""
         if self._next_at is None and (self._is_outdated() or self._store.collectable):
             self._next_at = now + self._parameters.frontier_interval_ns
 
     def deadline(self) -> Instant | None:
-        """When `wake` is wanted next."""
+        """Return when `wake` must next be called, or None if nothing is pending."""
         return self._next_at
 
     def check(self) -> None:
-        """Asserts the invariants."""
+        """Assert the invariants listed in the module docstring."""
         mine = self._store.chains.prefixes()
         assert covers(mine, self._store.floor), "board-floor-is-known"
         assert len(self.statements) <= MEMBERS_LIMIT, "board-statements-bounded"

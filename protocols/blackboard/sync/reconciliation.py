@@ -1,13 +1,17 @@
-"""Set reconciliation: the differences of two large sets, told in about as many symbols.
+"""Set reconciliation: finds the difference of two large sets, at a cost proportional to it.
 
-Rateless invertible Bloom lookup tables (Yang, Gilad, Alizadeh: Practical Rateless Set
-Reconciliation, SIGCOMM 2024): symbol i sums the items that map to it, an item maps to
-symbol i with probability 1 / (1 + i/2), and whoever takes their own items' symbols from
-another's can read the differences off those that hold a single one, then off the rest.
+This follows the rateless invertible Bloom lookup tables of Yang, Gilad and Alizadeh (Practical
+Rateless Set Reconciliation, SIGCOMM 2024). Coded symbol i is the sum of the items that map to it,
+and an item maps to symbol i with probability 1 / (1 + i/2). A peer subtracts its own symbols from
+the other peer's. It then decodes by peeling: it reads an item from each *pure* symbol, which holds
+just one, and removes that item from the other symbols.
 
-Deviations: integers instead of floats for the gaps, so that all machines agree; items
-are 64-bit hashes of op ids under a salt that the asker draws, so that nobody can make
-ops whose hashes meet; the number of symbols has a cap, after which all hashes are told.
+Deviations:
+
+- The gaps between an item's symbols are computed with integers, so that all machines agree.
+- Items are 64-bit hashes of op ids under a salt that the asking peer draws, so that no writer can
+  make ops whose hashes collide.
+- The number of symbols is limited. Beyond the limit, the other peer sends all its hashes.
 """
 
 import hashlib
@@ -19,7 +23,7 @@ from protocols.errors import Malformed
 
 SYMBOL = struct.Struct("<QIi")
 SYMBOLS_LIMIT = 8192
-"""Symbols of one comparison; more differences than those tell are told by all hashes."""
+"""The most coded symbols in one comparison. A larger difference is found from all hashes."""
 ITEM_BYTES = 8
 FIRST_SYMBOLS = 128
 DOUBLED_FROM = 1024
@@ -29,19 +33,19 @@ _CHECK = 0x9E3779B97F4A7C15
 
 
 def item_of(salt: bytes, identity: bytes) -> int:
-    """The keyed hash of an op's id."""
+    """Return the salted 64-bit hash of an op's identity, which is its item in the set."""
     digest = hashlib.blake2b(identity, digest_size=ITEM_BYTES, key=salt).digest()
     return int.from_bytes(digest, "little")
 
 
 def check_of(item: int) -> int:
-    """The check that tells a symbol of one item from one of several."""
+    """Return an item's checksum, by which the decoder recognises a pure symbol."""
     mixed = (item ^ (item >> 29)) * _CHECK & _MASK
     return (mixed ^ (mixed >> 31)) & 0xFFFFFFFF
 
 
 def places(item: int, count: int) -> list[int]:
-    """The symbols below `count` that an item is in; always the first."""
+    """Return the indexes below `count` of the coded symbols that an item maps to, 0 first."""
     found = []
     at, state = 0, item
     while at < count:
@@ -54,16 +58,17 @@ def places(item: int, count: int) -> list[int]:
 
 
 def grown(count: int) -> int:
-    """How many symbols to ask for in all, where so many told too little.
+    """Return the total number of coded symbols to try next, after `count` failed to decode.
 
-    Half as many again: a hundred differences take 146 on average, and hardly ever more than
-    the second answer's 192. Later ones double, for each costs both sides a look at all ops.
+    The number first grows by half: a hundred differences need 146 symbols on average, and hardly
+    ever more than the 192 of the second answer. Later it doubles, because each request makes both
+    peers hash all their ops.
     """
     return count + (max(1, count // 2) if count < DOUBLED_FROM else count)
 
 
 class Symbols:
-    """The first symbols of a set, or of the difference of two."""
+    """The first `count` coded symbols of a set of items."""
 
     def __init__(self, count: int, items: Iterable[int] = ()) -> None:
         self.count = count
@@ -73,7 +78,7 @@ class Symbols:
         self.add(items)
 
     def add(self, items: Iterable[int]) -> None:
-        """Adds items."""
+        """Add each item to the coded symbols that it maps to."""
         sums, checks, counts = self._sums, self._checks, self._counts
         for item in items:
             check = check_of(item)
@@ -83,17 +88,21 @@ class Symbols:
                 counts[at] += 1
 
     def encoded(self, first: int) -> bytes:
-        """The symbols from `first` on, as they travel."""
+        """Return the wire form of the coded symbols from index `first` on."""
         return b"".join(
             SYMBOL.pack(self._sums[at], self._checks[at], self._counts[at])
             for at in range(first, self.count)
         )
 
     def difference(self, theirs: bytes) -> tuple[list[int], list[int]] | None:
-        """The items that only they have, and that only this set has; None for more symbols.
+        """Decode the difference between this set and another, given the other's coded symbols.
+
+        Returns:
+            The items that only the other set has, and those that only this set has. None if more
+                symbols are needed.
 
         Raises:
-            Malformed: these are not as many symbols.
+            Malformed: `theirs` does not have the same number of symbols.
         """
         if len(theirs) != self.count * SYMBOL.size:
             raise Malformed("a reconciliation sketch does not have the requested number of symbols")

@@ -1,22 +1,28 @@
-"""Repair of what version vectors cannot tell: forks, withheld ops, and peers that are too old.
+"""Repairs what version vectors cannot show: forks, withheld ops, and peers that were away too long.
 
-Two peers whose vectors are equal and whose live ops are not have been told different
-things: by a writer that forked, or by somebody who left out what nothing supersedes.
-They compare all live ops by coded symbols (`reconciliation`), or where much differs by
-all hashes, and send each other what is missing. A forked writer's ops are taken so. A large
-board takes long to look at, so ops are hashed, sent and dropped a slice at a time. An op that comes
-or goes in the meantime may be missed, as it would be if the two peers looked at different times.
+If two peers have equal version vectors but different live ops, either a writer has forked, or a
+member has omitted ops that nothing supersedes. The two peers then compare all their live ops by set
+reconciliation (`reconciliation`), or by listing all hashes if much differs, and send each other the
+missing ops. This is also how both branches of a fork spread.
 
-A peer that does not dominate the floor of f + 1 members, or whose digest is not that of
-f + 1 members (and of more than agree with it) at one vector, cannot tell by itself what
-was removed. It is *reset*: it takes another's word for what is live, within what those
-f + 1 have by their signed statements. What it has beyond that nobody else has, and it
-stays: above all its own writes.
+Reading a large blackboard takes a long time, so ops are hashed, sent and dropped a slice at a time.
+An op that is added or removed in the meantime may be missed, as it would be if the two peers read
+their ops at different times.
+
+In two cases a peer cannot work out by itself which ops were removed:
+
+- Its version vector does not dominate the floors of f + 1 members, so it has missed tombstones.
+- At the same version vector, f + 1 members share a checksum of live ops that differs from its own,
+  and they outnumber the peers that share its checksum.
+
+The peer is then *reset*: it adopts one member's set of live ops, but only within the version vector
+that those f + 1 members have signed. It keeps its ops beyond that vector, which the others lack.
+Those are mainly its own writes.
 
 Invariants:
-    board-comparisons-bounded: the comparisons that are worked on have a limit.
-    board-reset-is-agreed: a peer is reset on the signed word of f + 1 members, and drops
-        nothing that they do not have.
+    board-comparisons-bounded: The number of comparisons in progress is limited.
+    board-reset-is-agreed: A peer is reset only on the signed statements of f + 1 members, and drops
+        no op beyond their version vectors.
 """
 
 import random
@@ -66,37 +72,38 @@ from protocols.outbox import Outbox
 from protocols.quorum import tolerated
 
 SLICE = 512
-"""Ops that are looked at in one step."""
+"""The most ops that are hashed in one step."""
 JOBS_LIMIT = 16
-"""Comparisons that are worked on; more are dropped, and asked for again."""
+"""The most hashing jobs in progress. Further requests are dropped, and members repeat them."""
 TIMEOUT_OPS = 10_000
-"""A comparison gets its timeout once more for each so many live ops."""
+"""A comparison's timeout grows by `compare_timeout_ns` for every so many live ops."""
 COUNTED_LIMIT = 10_000
-"""The most ops that `PeerReset` reports."""
+"""The highest count of this peer's own ops that `PeerReset` reports."""
 HASHES_PER_PAGE = 65_536
 MORE_HASHES_LIMIT = 2**21
 """How many hashes a member may send beyond twice the number of live ops here."""
 SLICE_NS = 10 * MILLISECOND_NS
-"""Between two slices of a comparison other things have their turn."""
+"""The pause between two slices of a comparison, in which other work can run."""
 _BUCKET_SHIFT = 8 * (ITEM_BYTES - 1)
 
 
 class SketchJob:
-    """This peer's live ops being hashed under a salt, for a comparison with one member.
+    """One pass that hashes this peer's live ops under a salt, to compare them with a member's.
 
     Attributes:
-        peer: for whom.
-        by_item: the ids of the ops by their keyed hashes, as far as they are needed.
-        wanted: the hashes of the ops whose ids are needed; None for all but `theirs`.
-        theirs: the member's hashes that have not been found here yet.
-        after: if a page of hashes is wanted, the hash after which it begins.
-        is_done: whether all ops are hashed.
+        peer: The member that the comparison is with.
+        by_item: The ids of the ops by their salted hashes, as far as they are needed.
+        wanted: The hashes of the ops whose ids are needed, or None for all that are not in
+            `theirs`.
+        theirs: The member's hashes that have not been found here yet.
+        after: If a page of hashes is wanted, the hash after which that page begins.
+        is_done: Whether all ops have been hashed.
     """
 
     def __init__(
         self, peer: bytes, session: int, salt: bytes, first: int, count: int, store: Store
     ) -> None:
-        """`count` 0: only the hashes are wanted."""
+        """`count` is the number of coded symbols to compute, or 0 if only hashes are wanted."""
         self.peer = peer
         self.session = session
         self.salt = salt
@@ -110,10 +117,10 @@ class SketchJob:
         self._store = store
         self._last = b""
         self._buckets: dict[int, list[int]] = {}
-        """The keyed hashes by their first byte, so that a page need not sort them all."""
+        """The salted hashes by their first byte, so that a page need not sort them all."""
 
     def work(self) -> None:
-        """Hashes the next slice of ops, tombstones included: a member may lack one."""
+        """Hash the next slice of live ops, including tombstones, which a member may lack too."""
         items = []
         for op_id in islice(self._store.live_ids(self._last), SLICE):
             item = item_of(self.salt, op_id[DOT_BYTES:])
@@ -129,7 +136,7 @@ class SketchJob:
         self.symbols.add(items)
 
     def hashes(self, most: int) -> tuple[bytes, bool]:
-        """A page of the keyed hashes, in order, after `after`; and whether there are more."""
+        """Return up to `most` sorted hashes that follow `after`, and whether there are more."""
         start = int.from_bytes(self.after, "big") if self.after else -1
         found: list[int] = []
         for bucket in sorted(self._buckets):
@@ -141,9 +148,10 @@ class SketchJob:
 class Comparison(msgspec.Struct):
     """A comparison of live ops that this peer has begun with a member.
 
-    `within`: where this peer is reset, the vector up to which it drops what the other
-    has not; None where both only show each other what they have. `left_out`: what the
-    other has left out, and is known once this peer has been reset.
+    Attributes:
+        within: In a reset, the version vector within which this peer drops the ops that the member
+            lacks. None if the two peers only send each other their missing ops.
+        left_out: The ranges that the member has omitted, which count as known after the reset.
     """
 
     peer: bytes
@@ -157,19 +165,19 @@ class Comparison(msgspec.Struct):
     theirs: bytes = b""
     is_by_hashes: bool = False
     their_hashes: dict[int, None] | None = {}
-    """Those that have arrived; None once the last page has."""
+    """The member's hashes that have arrived so far, or None once its last page has arrived."""
     only_mine: list[bytes] = []
-    """At the end of a reset: the ids of the ops that the other lacks, until they are dropped."""
+    """At the end of a reset, the ids of the ops that the member lacks, until they are dropped."""
 
 
 def items_in(hashes: bytes) -> Iterator[int]:
-    """Keyed hashes, as they travel, as numbers."""
+    """Yield the salted hashes in a message's concatenated bytes, as integers."""
     for at in range(0, len(hashes) - ITEM_BYTES + 1, ITEM_BYTES):
         yield int.from_bytes(hashes[at : at + ITEM_BYTES], "big")
 
 
 class Repair:
-    """Compares live ops with members, and resets this peer where its own are too old."""
+    """Reconciles live ops with members, and resets this peer if it has missed collected deletes."""
 
     def __init__(
         self,
@@ -196,19 +204,19 @@ class Repair:
         self._turns = Turns(parameters.want_timeout_ns)
         self._jobs: list[tuple[SketchJob, Callable[[SketchJob], None]]] = []
         self._work_at: Instant = 0
-        self._showing: dict[bytes, dict[bytes, None]] = {}
+        self._to_push: dict[bytes, dict[bytes, None]] = {}
         """The ids of the ops that are still to be sent, by member."""
         self._compared_at: dict[bytes, Instant] = {}
-        self._healer = b""
-        """Whose ops count as new whatever is known of their numbers; after a reset."""
+        self._reset_source = b""
+        """The member of the last reset, whose ops are accepted even if their numbers are known."""
         self._resetting: tuple[bytes, tuple[bytes, ...], dict[Chain, int]] | None = None
 
-    # Whether something is wrong.
+    # Detecting a difference.
 
     def check_digest(self, link: bytes, digest: BoardDigest, now: Now) -> bool:
-        """Begins a comparison or a reset where a member's digest calls for it.
+        """Begin a comparison of live ops, or a reset, if a member's digest shows the need.
 
-        Returns whether anti-entropy may ask the member for ops.
+        Return whether anti-entropy may pull ops from that member.
         """
         if self._dropping is not None:
             return False
@@ -232,18 +240,18 @@ class Repair:
         if differs and is_all_told(spans):
             self._compare_or_reset(link, known, live, now)
         elif differs or self._expiring_differ(digest):
-            # One of them may just know more than its vector says, or have what ends by itself:
-            # nobody is reset for that.
+            # One peer may just know more than its vector can list, or differ only in expiring ops.
+            # Neither justifies a reset.
             self._compare(link, now.monotonic_ns)
         return True
 
     def _expiring_differ(self, digest: BoardDigest) -> bool:
-        """Whether a member has other ops with an end than this peer."""
+        """Return whether a member's checksum of expiring ops differs from this peer's."""
         mine = self._store.ending_digest(digest.ending_from)
         return bool(digest.ending and mine) and digest.ending != mine
 
     def _begin_reset(self, link: bytes, above: list[bytes], now: Instant) -> bool:
-        """Begins to be reset to a member, unless another answer has to come first."""
+        """Begin to reset this peer from a member if nothing prevents it, and return whether so."""
         if self.is_resetting or self._anti_entropy.is_asking(now) or not self._turns.has(link, now):
             return False
         vectors = [self._collector.statements[peer].vector for peer in above]
@@ -262,11 +270,11 @@ class Repair:
         return self._parameters.compare_timeout_ns * (1 + self._store.live_ops // TIMEOUT_OPS)
 
     def is_reset_to(self, link: bytes) -> bool:
-        """Whether this peer is being reset to what a member has."""
+        """Return whether this peer is in a reset's first phase, pulling ops from this member."""
         return self._resetting is not None and self._resetting[0] == link
 
     def _f_plus_one(self, now: Now) -> int:
-        """How many members have to agree: one of them at least is honest."""
+        """Return how many members must agree so that at least one of them is honest."""
         return tolerated(len(self._collector.electorate(now)) + 1) + 1
 
     def _compare_or_reset(
@@ -313,7 +321,7 @@ class Repair:
         self._outbox.send(link, AskSketch(self._number, salt, 0, FIRST_SYMBOLS))
 
     def answer_sketch(self, link: bytes, ask: AskSketch) -> None:
-        """Sends a member the coded symbols that it asked for."""
+        """Queue a job that computes the coded symbols that a member asked for, and sends them."""
         if link not in self._anti_entropy.members or ask.first + ask.count > SYMBOLS_LIMIT:
             return
         job = self._sketch_job(link, ask.session, ask.salt, ask.first, ask.first + ask.count)
@@ -334,7 +342,7 @@ class Repair:
         self._outbox.send(job.peer, Sketch(job.session, job.first, job.symbols.encoded(job.first)))
 
     def take_sketch(self, link: bytes, sketch: Sketch) -> None:
-        """Takes a member's coded symbols, and works out this peer's own."""
+        """Store a member's coded symbols, and queue a job that decodes the difference."""
         comparison = self._comparison
         if (
             comparison is None
@@ -372,10 +380,10 @@ class Repair:
                 comparison.peer, AskSketch(comparison.number, comparison.salt, first, more)
             )
 
-    # All hashes, where much differs.
+    # Listing all hashes, if much differs.
 
     def answer_hashes(self, link: bytes, ask: AskHashes) -> None:
-        """Sends a member a page of all hashes."""
+        """Queue a job that sends a member the next page of the hashes of all live ops."""
         if link in self._anti_entropy.members:
             job = self._sketch_job(link, ask.session, ask.salt, 0, 0)
             job.after = ask.after
@@ -386,7 +394,7 @@ class Repair:
         self._outbox.send(job.peer, Hashes(job.session, hashes, is_more))
 
     def take_hashes(self, link: bytes, hashes: Hashes) -> None:
-        """Takes a page of a member's hashes."""
+        """Store a page of a member's hashes. Request the next one, or compare after the last."""
         comparison = self._comparison
         if (
             comparison is None
@@ -413,14 +421,14 @@ class Repair:
             return
         self._reconcile(comparison, job, list(job.theirs), list(job.by_item))
 
-    # What differs.
+    # Exchanging the difference.
 
     def _reconcile(
         self, comparison: Comparison, job: SketchJob, only_theirs: list[int], only_mine: list[int]
     ) -> None:
-        """Asks for the ops that this peer lacks; sends those that the member lacks.
+        """Request the ops that only the member has, and send it those that only this peer has.
 
-        Where this peer is being reset, it drops them instead.
+        During a reset, drop the ops that only this peer has instead of sending them.
         """
         self._comparison = None
         self._turns.answered(comparison.peer)
@@ -432,24 +440,24 @@ class Repair:
             self._outbox.send(comparison.peer, AskOps(comparison.number, comparison.salt, wanted))
         mine = [job.by_item[item] for item in only_mine if item in job.by_item]
         if comparison.within is None:
-            self._show(comparison.peer, mine)
+            self._push_ops(comparison.peer, mine)
             return
-        self._healer = comparison.peer
+        self._reset_source = comparison.peer
         self._dropping, comparison.only_mine = comparison, mine
         if len(mine) > COLLECTED_LIMIT:
-            # A replay must apply what waited for these before a slice drops it.
+            # On a replay, ops that waited for these ranges must apply before a slice drops them.
             self._store.give_up(list(comparison.left_out))
             for chain, first, last in comparison.left_out:
                 self._outbox.persist(GivenUp(*chain, first, last))
         self._drop_some(comparison)
 
     def _drop_some(self, reset: Comparison) -> None:
-        """Drops a slice of what the member lacks, and ends the reset with the last one."""
+        """Drop a slice of the ops that the member lacks, and finish the reset after the last."""
         assert reset.within is not None, "board-reset-is-agreed"
         ids = reset.only_mine[-COLLECTED_LIMIT:]
         del reset.only_mine[-COLLECTED_LIMIT:]
-        # Only at the end: who is interrupted before has to begin again. What waited for these on a
-        # disk is applied by them, and may be among what is dropped.
+        # Mark the omitted ranges as known only with the last slice, so that an interrupted reset
+        # starts again. Do it before dropping: it applies held ops, which may have to go too.
         for chain, first, last in () if reset.only_mine else reset.left_out:
             self._store.mark_known(chain, first, last)
             self._outbox.persist(SpanPassed(*chain, first, last))
@@ -467,7 +475,7 @@ class Repair:
             self._outbox.emit(PeerReset(reset.agreed_by, self._count_own(reset.within)))
 
     def _count_own(self, within: dict[Chain, int]) -> int:
-        """How many of this peer's own ops lie beyond a vector, up to `COUNTED_LIMIT`."""
+        """Count this peer's own stored ops beyond a version vector, up to `COUNTED_LIMIT`."""
         found = (
             leaf
             for chain, state in self._store.chains.states.items()
@@ -476,35 +484,38 @@ class Repair:
         )
         return len(list(islice(found, COUNTED_LIMIT)))
 
-    def _show(self, peer: bytes, ids: list[bytes]) -> None:
-        """Sends a member ops with their proofs, whatever its version vector says."""
-        wanted = self._showing.pop(peer, {})
+    def _push_ops(self, peer: bytes, ids: list[bytes]) -> None:
+        """Push ops and their Merkle proofs to a member, even if its version vector covers them."""
+        wanted = self._to_push.pop(peer, {})
         wanted.update(dict.fromkeys(ids))
         if parts := take_parts(self._store, wanted):
             self._outbox.send(peer, Push(parts, is_reconciled=True))
-        if wanted and len(self._showing) < JOBS_LIMIT:
-            self._showing[peer] = wanted
+        if wanted and len(self._to_push) < JOBS_LIMIT:
+            self._to_push[peer] = wanted
 
     def answer_ops(self, link: bytes, wanted: AskOps) -> None:
-        """Sends a member the ops with the hashes that it names."""
+        """Queue a job that finds the ops with the requested hashes, and sends them to a member."""
         if link in self._anti_entropy.members:
             job = self._sketch_job(link, wanted.session, wanted.salt, 0, 0)
             job.wanted = dict.fromkeys(items_in(wanted.hashes))
             self._enqueue(job, self._send_ops)
 
     def _send_ops(self, job: SketchJob) -> None:
-        self._show(job.peer, list(job.by_item.values()))
+        self._push_ops(job.peer, list(job.by_item.values()))
 
     def takes_by_hash(self, link: bytes) -> bool:
-        """Whether a member's ops are taken though their numbers are known: after a reset to it."""
-        return link == self._healer
+        """Return whether this peer was last reset from this member, and so trusts its repairs.
+
+        Such a member's reconciled ops are accepted even if their sequence numbers are known.
+        """
+        return link == self._reset_source
 
     # A reset.
 
     def compare_for_reset(
         self, link: bytes, left_out: list[tuple[Chain, int, int]], now: Now
     ) -> None:
-        """Compares live ops with the member that this peer is reset to; all new ones have come."""
+        """Begin a reset's second phase, which compares live ops once all new ops have arrived."""
         assert self._resetting is not None, "a reset is under way"
         _, agreed_by, within = self._resetting
         self._resetting = None
@@ -512,21 +523,21 @@ class Repair:
         self._compare(link, now.monotonic_ns, within, agreed_by, left_out)
 
     def member_down(self, peer: bytes) -> None:
-        """Ends comparisons, and a reset, with a member that is gone."""
+        """Abandon any comparison, reset or job that involves a member that is gone."""
         if self._comparison is not None and self._comparison.peer == peer:
             self._comparison = None
         if self._resetting is not None and self._resetting[0] == peer:
             self._resetting = None
-        if self._healer == peer:
-            self._healer = b""
+        if self._reset_source == peer:
+            self._reset_source = b""
         self._jobs = [each for each in self._jobs if each[0].peer != peer]
         self._compared_at.pop(peer, None)
-        self._showing.pop(peer, None)
+        self._to_push.pop(peer, None)
 
     # Time.
 
     def wake(self, now: Instant) -> None:
-        """Hashes a slice of ops for the comparisons that are under way."""
+        """Time out a stalled comparison, and drop, send or hash the next slice of ops."""
         if self._comparison is not None and self._comparison.ends <= now:
             self._turns.kept_waiting(self._comparison.peer, now)
             self._comparison = None
@@ -534,8 +545,8 @@ class Repair:
             self._drop_some(self._dropping)
             self._work_at = now + SLICE_NS
             return
-        if self._showing:
-            self._show(next(iter(self._showing)), [])
+        if self._to_push:
+            self._push_ops(next(iter(self._to_push)), [])
             self._work_at = now + SLICE_NS
         if self._jobs:
             job, then = self._jobs[0]
@@ -546,14 +557,14 @@ class Repair:
             self._work_at = now + SLICE_NS
 
     def deadline(self) -> Instant | None:
-        """When `wake` is wanted next."""
+        """Return when `wake` must next be called, or None if nothing is pending."""
         dues = []
-        if self._jobs or self._showing or self._dropping is not None:
+        if self._jobs or self._to_push or self._dropping is not None:
             dues.append(self._work_at)
         if self._comparison is not None:
             dues.append(self._comparison.ends)
         return min(dues, default=None)
 
     def check(self) -> None:
-        """Asserts the invariants."""
+        """Assert the invariants listed in the module docstring."""
         assert len(self._jobs) <= JOBS_LIMIT, "board-comparisons-bounded"
