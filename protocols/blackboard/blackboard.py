@@ -1,16 +1,22 @@
-"""The blackboard: a machine made of the parts of this package. See `docs/design/blackboard.md`.
+"""The blackboard's state machine, which routes each input to the parts of this package.
 
-    a local write    `local_writes`: `edits` become `ops`, signed as a segment (`segments`) --.
-    what peers bring `remote_writes`: verified, checked for forks ----------------------------|
-                     `store`: held back until its context is known (`causal_delivery`) <------'
-                     `replica`: live ops by key; `crdts` says what they read as
+    a client's write   `local_writes` turns `edits` into `ops`, and signs them as a segment --.
+    a member's ops     `remote_writes` verifies them, and checks for forks -------------------|
+                       `store` holds an op back until its causal context is known <-----------'
+                       `replica` keeps the live ops, and `crdts` computes their values
 
-All of that is kept in `rows`, which `write_behind` moves to the disk.
-`anti_entropy` finds what a peer lacks, `repair` what version vectors cannot tell,
-`garbage_collection` drops what every member has, `change_feed` tells readers what changed.
-`receipts` make a write count once although it was tried at several peers, `resets` keep a
-deleted sum deleted, `turns` keep an abandoned write from replacing a newer one, and `catch_up`
-lets a reader wait for what another peer had seen. `freshness` knows when the whole copy is behind.
+All of that is stored in `rows`, which `write_behind` moves to disk. The other parts are:
+
+- `anti_entropy` fetches the ops that this peer lacks, and `repair` fixes the differences that
+  version vectors cannot show.
+- `garbage_collection` drops the tombstones that every member has.
+- `change_feed` tells readers what has changed.
+- `receipts` make a write count once although it was tried at several peers, `resets` keep a deleted
+  sum deleted, and `turns` keep an abandoned write from replacing a newer one.
+- `catch_up` lets a reader wait for the ops that another peer had seen, and `freshness` makes all
+  readers wait while the whole copy is behind.
+
+See docs/design/blackboard.md.
 """
 
 import itertools
@@ -115,19 +121,19 @@ class Blackboard:
         is_neighbour: Callable[[bytes], bool] = lambda _: True,
         is_leader: Callable[[], bool] = lambda: False,
     ) -> None:
-        """Takes the peer's identity and credential chain, whom to trust, and how to check values.
+        """Build the parts of the blackboard for the peer with this keyring and credential chain.
 
-        `compile_schema` makes a check of a JSON Schema: see `policies.CompileSchema`.
-        Without a `disk`, the whole blackboard stays in memory and in the journal.
-        `disk_epoch` changes whenever the journal may have lost writes, or is 0 if that is unknown.
-        `is_unaware` and `is_neighbour` are `Gossip`'s, and `is_sole_voter` and `is_leader` are
-        `Partitions`'.
+        `compile_schema` compiles the JSON Schemas of policies; see `policies.CompileSchema`.
+        Without a `disk`, the whole blackboard stays in memory and in the journal. `disk_epoch`
+        changes whenever the journal may have lost writes, or is 0 if that is unknown. `is_unaware`
+        and `is_neighbour` come from `Gossip`, and `is_sole_voter` and `is_leader` from
+        `Partitions`.
         """
         lags = Lags() if lags is None else lags
         self._me = keyring.peer
         self._outbox = outbox = Outbox()
         self._members = members = dict[bytes, None]()
-        """Who is alive, in the order in which they came up; the parts look here."""
+        """The live members, in the order in which they came up. The parts share this dict."""
         self._clock = clock = SharedClock()
         self._writers = writers = Writers(keyring, credential, trust, members, outbox)
         self.replica = Replica(Rights(writers.roles_of))
@@ -172,27 +178,27 @@ class Blackboard:
         )  # fmt: skip
         self._position = 0
         self.unread: list[tuple[msgspec.Struct, str]] = []
-        """Records of the last restart that hold no ops, each with the reason."""
-        self._ends_at: Instant | None = None
-        """When the next entry ends, or the replica has more work to do."""
+        """The journal records that the last restart could not replay, each with the reason."""
+        self._wake_at: Instant | None = None
+        """When the next entry expires, or the replica has more background work to do."""
 
     # Steps.
 
     @property
     def next_expiry_ms(self) -> int:
-        """The date at which the next entry expires, or 0 if none does."""
+        """The time on the shared clock at which the next op expires, or 0 if none does."""
         return self._store.next_end_ms
 
     @property
     def forked(self) -> tuple[bytes, ...]:
-        """The writers that signed two segments under one number; the evidence is kept here."""
+        """The writers that this peer can prove have signed two conflicting segments."""
         return tuple(self._remote_writes.forks)
 
     def submit(self, command: msgspec.Struct, now: Now) -> tuple[Effect, ...]:
-        """Takes a local write, or word of a member.
+        """Handle a local command, such as a write or a change of membership, and return effects.
 
         Raises:
-            Refused: the write is refused, and nothing has changed.
+            Refused: The write is not possible, and nothing has changed.
         """
         match command:
             case WriteBoard():
@@ -201,7 +207,7 @@ class Blackboard:
                     self._local_writes.write(command, self._clock.shared(now))
                 self._anti_entropy.compare_soon(now.monotonic_ns)
                 if any(edit.action in REMOVING for edit in command.edits):
-                    self.pushes.copy_used(now.monotonic_ns)  # It removes only what has arrived.
+                    self.pushes.copy_used(now.monotonic_ns)  # A delete needs the latest ops.
             case CopyUsed():
                 self.pushes.copy_used(now.monotonic_ns)
             case AwaitVector():
@@ -241,7 +247,7 @@ class Blackboard:
                 self._writers.forget(command.peer, self._needs_credentials_of)
             case _:
                 raise AssertionError(f"{type(command).__name__} is no command of the blackboard")
-        return self._end(now)
+        return self._finish_input(now)
 
     def _member_up(self, peer: bytes, now: Now) -> None:
         if peer == self._me or peer in self._members or len(self._members) >= MEMBERS_LIMIT:
@@ -264,14 +270,14 @@ class Blackboard:
         self._repair.member_down(peer)
 
     def _needs_credentials_of(self, peer: bytes) -> bool:
-        """Return whether a peer is a member, has ever written, or is still waited for."""
+        """Return whether a peer is a member, has ever written, or still delays collection."""
         has_written = peer in self._store.chains.generations
         return peer in self._members or has_written or self._collector.waits_for(peer)
 
     def receive(
         self, link: bytes, author: bytes, message: msgspec.Struct, now: Now
     ) -> tuple[Effect, ...]:
-        """Takes a message of another blackboard."""
+        """Handle a message from the blackboard of the peer `link`, and return the effects."""
         at = now.monotonic_ns
         match message:
             case Push():
@@ -329,7 +335,7 @@ class Blackboard:
         for writer in self._remote_writes.take_new_forks():
             for peer in self._members:
                 self._outbox.send(peer, self._remote_writes.forks[writer])
-        return self._end(now)
+        return self._finish_input(now)
 
     def _take_digest(self, link: bytes, digest: BoardDigest, now: Now) -> None:
         self._clock.heard(link, digest.wall_ms, now)
@@ -339,8 +345,8 @@ class Blackboard:
         self._anti_entropy.take_digest(link, digest, now, may_ask)
 
     def wake(self, now: Now) -> tuple[Effect, ...]:
-        """Does what is due in each part."""
-        self._clock.step(now)  # somebody may have set it
+        """Run the timers that are due in all parts, and return their effects."""
+        self._clock.step(now)  # The wall clock may have been set.
         self._local_writes.wake(now)
         if self.pushes.due is not None and self.pushes.due <= now.monotonic_ns:
             self.pushes.send_batch()
@@ -351,10 +357,10 @@ class Blackboard:
             self._collector.wake(now)
         self._local_writes.rewrite(self._collector.take_to_rewrite(), self._clock.shared(now))
         self._repair.wake(now.monotonic_ns)
-        return self._end(now)
+        return self._finish_input(now)
 
     def deadline(self) -> Instant | None:
-        """The soonest deadline of all parts."""
+        """Return when `wake` must next be called, which is the earliest deadline of any part."""
         dues = (
             self._local_writes.deadline(),
             self.pushes.due,
@@ -364,11 +370,12 @@ class Blackboard:
             self.catch_up.deadline(),
             self.freshness.deadline(),
             self._write_behind.deadline(),
-            self._ends_at,
+            self._wake_at,
         )
         return min((due for due in dues if due is not None), default=None)
 
-    def _end(self, now: Now) -> tuple[Effect, ...]:
+    def _finish_input(self, now: Now) -> tuple[Effect, ...]:
+        """After any input, settle omissions, expire ops, report changes, and return effects."""
         store, replica = self._store, self.replica
         promoted = self._writers.take_promoted()
         for writer in promoted:
@@ -379,15 +386,15 @@ class Blackboard:
         self._clock.step(now)
         wall_ms = self._clock.shared(now).wall_ns // MILLISECOND_NS
         ends_ms = store.expire(wall_ms)
-        self._ends_at = None
+        self._wake_at = None
         if ends_ms is not None:
-            self._ends_at = now.monotonic_ns + max(0, ends_ms - wall_ms) * MILLISECOND_NS
+            self._wake_at = now.monotonic_ns + max(0, ends_ms - wall_ms) * MILLISECOND_NS
         for prefix in self._policies.take_remasked(replica.changed, wall_ms, bool(promoted)):
             replica.touch_under(prefix)
         if replica.has_work:
             replica.work()
             if replica.has_work:
-                self._ends_at = now.monotonic_ns
+                self._wake_at = now.monotonic_ns
         keys = replica.take_changed()
         if keys:
             position = replica.position
@@ -406,7 +413,7 @@ class Blackboard:
 
     @property
     def is_on_disk(self) -> bool:
-        """Whether the entries are in the store, so that a snapshot leaves them out."""
+        """Whether the entries are in the store on disk, so that a journal snapshot omits them."""
         return self.replica.rows.store is not None
 
     def roles_of(self, writer: bytes) -> tuple[str, ...]:
@@ -414,42 +421,47 @@ class Blackboard:
         return self._writers.roles_of(writer)
 
     def rehearse(self, command: WriteBoard, wall_ms: int) -> None:
-        """Raises `Refused` if a write could not be made now. It changes nothing."""
-        self._local_writes.rehearse(command, self._shared(wall_ms))
+        """Check a write without applying it, and raise `Refused` if it would fail now."""
+        self._local_writes.rehearse(command, self._to_shared_ms(wall_ms))
 
     def read(self, key: str, wall_ms: int) -> Entry | None:
-        """What a full key reads as at a time by this peer's clock; None where it is absent."""
-        entry = self.replica.read(key, self._shared(wall_ms))
-        return None if entry is None else self._told(entry)
+        """Return the entry at a full key, or None if absent. Times are by this peer's clock."""
+        entry = self.replica.read(key, self._to_shared_ms(wall_ms))
+        return None if entry is None else self._in_local_time(entry)
 
     def policy_for(self, key: str, wall_ms: int) -> Policy | None:
-        """The policy that covers a full key at a time by this peer's clock, if one does."""
-        rule = self._policies.rule_for(key, self._shared(wall_ms))
+        """Return the policy that applies to a full key at this peer's time `wall_ms`, or None."""
+        rule = self._policies.rule_for(key, self._to_shared_ms(wall_ms))
         return None if rule is None else rule.policy
 
     def scan(
         self, prefix: str, wall_ms: int, after: str = "", limit: int = 1000, size: int = 0
     ) -> list[Entry]:
-        """What the keys under a prefix read as, in their order: see `Replica.scan`."""
-        found = self.replica.scan(prefix, self._shared(wall_ms), after, limit, size)
-        return found if not self._clock.ahead_ms else [self._told(entry) for entry in found]
+        """Return up to `limit` entries under a prefix, in key order; see `Replica.scan`."""
+        found = self.replica.scan(prefix, self._to_shared_ms(wall_ms), after, limit, size)
+        return (
+            found if not self._clock.ahead_ms else [self._in_local_time(entry) for entry in found]
+        )
 
     def readings(self, prefix: str, wall_ms: int, after: str) -> Iterator[tuple[str, Entry | None]]:
-        """The same one by one, and also the keys that are absent, so that a reader can pause."""
-        for key, entry in self.replica.readings(prefix, self._shared(wall_ms), after):
-            yield key, entry and self._told(entry)
+        """Yield each stored key under a prefix, in order, with its entry or None if it is absent.
+
+        Absent keys are included so that the caller can pause during a long run of them.
+        """
+        for key, entry in self.replica.readings(prefix, self._to_shared_ms(wall_ms), after):
+            yield key, entry and self._in_local_time(entry)
 
     @property
     def ahead_ms(self) -> int:
-        """How far the time that the members share is ahead of this peer's clock."""
+        """How far the members' shared clock is ahead of this peer's wall clock."""
         return self._clock.ahead_ms
 
-    def _shared(self, wall_ms: int) -> int:
-        """The shared time at a time by this peer's clock; 0 stays 0."""
+    def _to_shared_ms(self, wall_ms: int) -> int:
+        """Convert a time from this peer's clock to the shared clock. 0 stays 0."""
         return wall_ms and wall_ms + self._clock.ahead_ms
 
-    def _told(self, entry: Entry) -> Entry:
-        """An entry with its times by this peer's clock, for clients."""
+    def _in_local_time(self, entry: Entry) -> Entry:
+        """Return an entry with its times converted to this peer's clock, for clients."""
         ahead_ms = self._clock.ahead_ms
         if not ahead_ms:
             return entry
@@ -465,68 +477,72 @@ class Blackboard:
         return partial_group(self._store.chains)
 
     def cursor(self) -> bytes:
-        """A cursor for a reader that has seen all that is here now."""
+        """Return a cursor of the change feed that points just after the latest change."""
         return self._feed.cursor()
 
     def changes(
         self, prefix: Prefix, cursor: bytes, limit: int, wall_ms: int, keys: int = 0
     ) -> tuple[list[Change], bytes, bool]:
-        """What changed under a prefix since a cursor, the next one, and whether it is all.
+        """Return the changes under a prefix since `cursor`, the next cursor, and a reset flag.
+
+        See `ChangeFeed.changes`. All times are by this peer's clock.
 
         Raises:
-            Malformed: it is no cursor.
+            Malformed: The cursor is invalid.
         """
         found, seen, is_reset = self._feed.changes(
-            prefix, cursor, limit, self._shared(wall_ms), keys
+            prefix, cursor, limit, self._to_shared_ms(wall_ms), keys
         )
         if self._clock.ahead_ms:
             found = [
-                msgspec.structs.replace(each, entry=self._told(each.entry)) if each.entry else each
+                msgspec.structs.replace(each, entry=self._in_local_time(each.entry))
+                if each.entry
+                else each
                 for each in found
             ]
         return found, seen, is_reset
 
     @property
     def position(self) -> int:
-        """The position of the latest change."""
+        """The position of the latest change in this peer's order of changes."""
         return self.replica.position
 
     def changed_after(self, position: int) -> Iterable[tuple[str, int]]:
-        """The keys that were changed or removed after a position of this boot, with theirs."""
+        """Return (key, position) of each key changed or removed after a position of this boot."""
         return self._feed.changed_after(position, 0, "")
 
     def tells_all_after(self, position: int) -> bool:
-        """Whether `changed_after` misses nothing for a position."""
+        """Return whether `changed_after` can still report every key removed after `position`."""
         return self._feed.tells_all_after(position)
 
     def begun(self, cursor: bytes) -> bytes:
-        """A cursor for a reader that has seen as much; see `ChangeFeed.from_start`.
+        """Convert a cursor into one for this peer's order of changes; see `ChangeFeed.from_start`.
 
         Raises:
-            Malformed: it is no cursor.
+            Malformed: The cursor is invalid.
         """
         return self._feed.from_start(cursor)
 
     def knows(self, writer: bytes, generation: int, sequence: int) -> bool:
-        """Whether an op is applied here, or superseded by what is."""
+        """Return whether this peer has applied the op with this dot, or one that supersedes it."""
         return self._store.chains.knows(writer, generation, sequence)
 
     def digest(self) -> BoardDigest:
-        """The digest that this peer sends to members."""
+        """Return the summary of this replica that anti-entropy would send, without a wall time."""
         return self._anti_entropy.digest(is_reply_wanted=False, now=Now(0, 0))
 
     def prefixes(self) -> dict[Chain, int]:
-        """How far each chain is known without a gap."""
+        """Return, for each chain, the sequence number up to which this peer knows every op."""
         return self._store.chains.prefixes()
 
     def segments(self) -> Iterator[Segment]:
-        """The segments of which something is kept."""
+        """Yield every signed segment of which this peer still stores an op."""
         return self._store.chains.segments()
 
     # Disk.
 
     def snapshot(self) -> Iterator[msgspec.Struct]:
-        """The records from which the same blackboard comes out, given its store."""
+        """Yield the journal records that, with the store on disk, rebuild this blackboard."""
         yield from self._journal_only()
         yield from self._write_behind.snapshot()
 
@@ -541,21 +557,23 @@ class Blackboard:
         yield from self._collector.snapshot()
 
     def export(self, snapshot: RowStore | None = None) -> Iterator[msgspec.Struct]:
-        """The whole blackboard as it is now, for a backup. Steps may follow while it is read.
+        """Return records that rebuild the whole blackboard as it is now, for a backup.
 
-        `snapshot` shows the store as it is now. A backup also needs this peer's own roles.
+        The machine may take further steps while they are read, if `snapshot` is a snapshot of the
+        store that was taken now. The records include this peer's credential, because a backup needs
+        its roles too.
         """
         first = [records.WriterKnown(self._writers.own_credential), *self._journal_only()]
         rows = self.replica.rows
         return itertools.chain(first, self._store.records(rows.copy_onto(snapshot or rows.store)))
 
     def restore(self, written: Iterable[msgspec.Struct], now: Now) -> None:
-        """Takes back what was on disk.
+        """Rebuild the blackboard after a restart, from the journal's records and the store.
 
         Raises:
-            StorageCorrupt: the store is damaged.
+            StorageCorrupt: The store is damaged.
         """
-        generation = records.GenerationKept(0)  # under which this peer wrote last
+        generation = records.GenerationKept(0)  # The one in which this peer wrote last.
         journal = list(written)
         for record in journal:
             try:
@@ -588,10 +606,10 @@ class Blackboard:
         self._local_writes.resume(generation, others, now)
         if self.unread and self._local_writes.generation == generation.generation > 0:
             self._local_writes.begin_generation(0, now)  # A backup may have the ops that are lost.
-        self._ends_at = now.monotonic_ns  # or never, as the first step finds out
+        self._wake_at = now.monotonic_ns  # The first step finds the real time of the next expiry.
 
     def _replay(self, journal: list[msgspec.Struct]) -> None:
-        """Loads the store, and applies the records that it does not cover."""
+        """Load the store from disk, and apply the journal records that it does not cover."""
         store = self._store
         covered = self._write_behind.open(journal, self.unread)
         for writer in store.chains.generations:
@@ -606,7 +624,7 @@ class Blackboard:
                     self.unread.append((record, f"on the blackboard: {error}"))
 
     def check(self) -> None:
-        """Asserts the invariants of all parts."""
+        """Assert the invariants of all parts of the blackboard."""
         self._store.check()
         self._writers.check()
         self._collector.check()

@@ -1,10 +1,12 @@
-"""The change feed: a reader asks with a cursor what changed since, in this peer's order.
+"""The change feed, from which a reader gets the keys that have changed since its cursor.
 
-A cursor holds the vector that its holder has seen, and where in this peer's own order it
-stopped. This peer goes on exactly from there; another peer, or this one after a restart,
-goes by the vector, and may tell again what came between, and what has ended. A key that
-changed several times is told once, as it is now. If a key may have been deleted or have expired
-without a trace that this peer could tell, the reader gets the whole state instead.
+A cursor holds the version vector that its reader has seen, and the reader's position in one peer's
+order of changes. That peer resumes exactly from the position. Another peer, or the same one after a
+restart, resumes from the vector, and may report some changes and expiries a second time.
+
+A key that has changed several times is reported once, with its current value. If a key may have
+been deleted or have expired without leaving a trace at this peer, the reader gets a snapshot of the
+whole state instead.
 """
 
 from collections.abc import Iterable
@@ -21,14 +23,14 @@ from protocols.wire import CountField, decode_as
 
 CHANGES_LIMIT = 10_000
 CHANGES_BYTES = 8 * 1024 * 1024
-"""About what the changes of one answer have at most; the next answer goes on."""
+"""About the most bytes of changes in one answer. The next answer continues from there."""
 
 Prefix = str | tuple[str, ...]
-"""Of the keys that are told; of several, those with any of them."""
+"""Selects the keys to report: those with this prefix, or with any of several prefixes."""
 
 
 class Change(msgspec.Struct, frozen=True, gc=False):
-    """A key changed. `entry` is None where it reads as absent now."""
+    """A key that has changed, with its current entry, or None if the key is now absent."""
 
     key: str
     entry: Entry | None
@@ -36,48 +38,49 @@ class Change(msgspec.Struct, frozen=True, gc=False):
 
 
 class Cursor(msgspec.Struct, frozen=True, array_like=True):
-    """What a reader has seen, as its cursor says."""
+    """The decoded part of a cursor, which says what its reader has seen."""
 
     vector: Vector
     place: bytes
-    """Whose order the cursor's position is of: a peer in one boot."""
+    """Identifies the peer and the boot to whose order of changes the position refers."""
     began: CountField = 0
-    """This peer's position when the reader came here. Earlier removals do not concern it."""
+    """This peer's position when the reader first came here. Earlier removals are skipped."""
     ends_ms: CountField = 0
-    """The soonest end among the ops of `vector` that the reader has not heard of, or 0."""
+    """The earliest expiry among the ops of `vector` that the reader has not been told of, or 0."""
     key: str = ""
-    """One key that the reader may have. An empty snapshot reaches it as the deletion of that."""
+    """A key that the reader may hold. An empty snapshot is sent as a deletion of this key."""
 
 
 POSITION_BYTES = 8
-"""A cursor ends with a position, so that those of many changes are made from one."""
+"""A cursor ends with its position, so cursors for many changes can share the bytes before it."""
 _decoder = msgspec.msgpack.Decoder(Cursor)
 _encode = msgspec.msgpack.Encoder().encode
 
 
 class ChangeFeed:
-    """Answers what changed since a cursor."""
+    """Tells readers which keys have changed since their cursors."""
 
     def __init__(self, store: Store, place: bytes) -> None:
-        """`place` names this peer in this boot."""
+        """`place` identifies this peer in this boot."""
         self._store = store
-        self._place = place
+        self._boot_id = place
 
     def cursor(self) -> bytes:
-        """A cursor for a reader that has seen all that is here now."""
+        """Return a cursor that points just after this peer's latest change."""
         store = self._store
-        seen = Cursor(vector_of(store.chains.prefixes()), self._place, 0, store.next_end_ms)
+        seen = Cursor(vector_of(store.chains.prefixes()), self._boot_id, 0, store.next_end_ms)
         return _encoded(seen, store.replica.position)
 
     def changes(
         self, prefix: Prefix, cursor: bytes, limit: int, wall_ms: int, keys: int = 0
     ) -> tuple[list[Change], bytes, bool]:
-        """What changed under a prefix, the next cursor, and whether it is the whole state.
+        """Return the changes under a prefix since `cursor`, the next cursor, and a reset flag.
 
-        An empty cursor has seen nothing. If `keys` is given, at most so many are looked at.
+        The flag is true if the changes start a snapshot that replaces the reader's state. An empty
+        cursor has seen nothing. If `keys` is not 0, at most that many keys are examined.
 
         Raises:
-            Malformed: it is no cursor.
+            Malformed: The cursor is invalid.
         """
         store = self._store
         seen, stopped = _decoded(cursor)
@@ -100,35 +103,41 @@ class ChangeFeed:
         return found, self.cursor(), is_reset
 
     def from_start(self, cursor: bytes) -> bytes:
-        """A cursor for a reader that has seen as much, and begins at this peer's first change.
+        """Convert a cursor into one for this peer's order of changes, with the position 0.
 
-        With the position of a change instead of that 0 it goes on after it.
+        It has seen the same ops. Replacing the 0 with a change's position gives a cursor that
+        resumes after that change.
 
         Raises:
-            Malformed: it is no cursor.
+            Malformed: The cursor is invalid.
         """
         return _encoded(self._resumed(*_decoded(cursor))[0], 0)
 
     def tells_all_after(self, position: int) -> bool:
-        """Whether `changed_after` still knows every key that was removed after a position."""
+        """Return whether `changed_after` can still report every key removed after `position`."""
         return self._store.removed.forgotten.absent_from <= position
 
     def _resumed(self, seen: Cursor, stopped: int) -> tuple[Cursor, bool]:
-        """What a reader goes on from at this peer, and whether it has to start afresh."""
+        """Return the cursor that a reader resumes from here, and whether it needs a snapshot."""
         store = self._store
-        if seen.place == self._place:
+        if seen.place == self._boot_id:
             forgotten = store.removed.forgotten
             if forgotten.position <= seen.began or forgotten.absent_from <= stopped:
                 return seen, False
         else:
-            # Half of the time until an ended op is collected is left for clocks that differ.
+            # Half of the delay before an expired op is collected is a margin for clock skew.
             may_miss_end = store.floor and 0 < seen.ends_ms <= store.wall_ms - EXPIRED_FOR_MS // 2
             if covers(prefixes_of(seen.vector), store.floor) and not may_miss_end:
-                return Cursor(seen.vector, self._place, store.replica.position, seen.ends_ms), False
-        return Cursor((), self._place, store.replica.position), True
+                return Cursor(
+                    seen.vector, self._boot_id, store.replica.position, seen.ends_ms
+                ), False
+        return Cursor((), self._boot_id, store.replica.position), True
 
     def changed_after(self, after: int, began: int, prefix: Prefix) -> Iterable[tuple[str, int]]:
-        """The keys that changed after a position, with those of which nothing is left."""
+        """Return (key, position) of the keys changed after `after`, including removed keys.
+
+        Removed keys are included only if they have `prefix`, and were removed after `began`.
+        """
         replica, position = self._store.replica, itemgetter(1)
         removed = [
             (key, removal.absent_from)
@@ -150,12 +159,12 @@ class ChangeFeed:
 
 
 def key_in(cursor: bytes) -> str:
-    """Return the `Cursor.key` of a valid cursor."""
+    """Return the field `key` of a valid encoded cursor."""
     return _decoded(cursor)[0].key
 
 
 def with_key(cursor: bytes, key: str) -> bytes:
-    """Return a valid cursor with another `Cursor.key`."""
+    """Return a copy of a valid encoded cursor, with its field `key` replaced."""
     seen, position = _decoded(cursor)
     return _encoded(msgspec.structs.replace(seen, key=key), position)
 

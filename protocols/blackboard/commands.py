@@ -1,4 +1,4 @@
-"""What clients of this peer ask of its blackboard, and what that exchanges with its store."""
+"""The commands that this peer's clients give its blackboard, and its exchanges with the disk."""
 
 from typing import Annotated
 
@@ -10,20 +10,20 @@ from protocols.wire import CountField
 
 
 class Edit(msgspec.Struct, frozen=True, gc=False):
-    """One change by a local writer.
+    """One change to one key, as a client of this peer requests it.
 
     Attributes:
-        key: the full key, ``space/…``.
-        action: put | delete | increment | add | remove | set | unset | append | deposit.
-        value: MessagePack of the value, the element or the item; of an integer for
-            `increment` (it may be negative), of micro-units for `deposit`.
-        field: the field of a map.
-        type: the wanted type; empty where the action and the prefix's policy say it.
-        ttl_ms: how long it is to be read; 0 for ever.
-        half_life_ms: of a deposit; 0 for the key's, or the prefix's.
-        embedding: float32, little-endian; puts only.
-        keeps_embedding: a put without one takes that of the value that it replaces.
-        is_beside: a put adds its value to those of a multivalue, as a concurrent one would.
+        key: The full key, ``space/…``.
+        action: One of put, delete, increment, add, remove, set, unset, append and deposit.
+        value: The value, element or item in MessagePack. For `increment` it is an integer, which
+            may be negative, and for `deposit` a number of micro-units.
+        field: The field of a map.
+        type: The key's type, or empty to let the action and the prefix's policy decide.
+        ttl_ms: The time to live, or 0 for no expiry.
+        half_life_ms: A deposit's half-life, or 0 for that of the key or of its policy.
+        embedding: A vector of little-endian float32 numbers, for puts only.
+        keeps_embedding: Whether a put without an embedding keeps that of the value it replaces.
+        is_beside: Whether a put adds its value to those of a multivalue, as a concurrent put would.
     """
 
     key: str
@@ -39,13 +39,14 @@ class Edit(msgspec.Struct, frozen=True, gc=False):
 
 
 class Once(msgspec.Struct, frozen=True, gc=False):
-    """The identity of a write that may be tried again at any peer, and must count once.
+    """The idempotency key of a write that may be retried at any peer, and must count once.
 
     Attributes:
         id: The same in all tries of the write, and in no other write.
         begun_ms: The wall time just before the first try, which is the same in all tries too.
-        attempt: Of tries that did not know of each other, the one with the highest counts.
-        settled: The id of an earlier write at this peer that had one try and will have no other.
+        attempt: The attempt's number. Among concurrent tries, the one with the highest counts.
+        settled: The id of an earlier write at this peer that was tried once and will not be
+            retried, so that its receipts can be dropped.
     """
 
     id: Annotated[str, msgspec.Meta(min_length=1, max_length=512)]
@@ -55,34 +56,34 @@ class Once(msgspec.Struct, frozen=True, gc=False):
 
 
 class WriteBoard(msgspec.Struct, frozen=True, gc=False):
-    """Changes that are made together or not at all. Ends with `BoardWritten`.
+    """A request to apply some edits atomically. The event `BoardWritten` answers it.
 
-    Refused: WrongType, OverQuota, TooLarge, NotAllowed, BadKey, BadValue, SchemaMismatch,
-    OverFull, Starting (this peer does not know yet whether its disk is an old copy),
-    OutcomeUnknown (an earlier try of a write with `once` may have been forgotten).
+    It can be refused as WrongType, OverQuota, TooLarge, NotAllowed, BadKey, BadValue,
+    SchemaMismatch, OverFull, Starting (this peer does not know yet whether its disk is an old
+    copy), or OutcomeUnknown (an earlier try of a write with `once` may have been forgotten).
     """
 
     request: int
     edits: tuple[Edit, ...]
     durability: str = "process"
-    """process: survives a kill; disk: survives a power cut of this machine too."""
+    """"process" survives the death of this process, and "disk" also a power cut of its host."""
     once: Once | None = None
     cause: bytes = b""
-    """The cause of the task that writes, if that is part of a chain."""
+    """The cause of the writing task, if that task is part of a chain of reactions."""
     turn: Turn | None = None
     replaces: SeenVersion | None = None
-    """What a reaction has seen of its own key. The refusal is Yielded if that was replaced."""
+    """The version of its own key that a reaction has seen. If outdated, the write is Yielded."""
     step: bytes = b""
-    """Names the workflow's step, of which this may be a further try."""
+    """Identifies the workflow step that writes, so that a retry of it can be recognised."""
     attempt: Attempt | None = None
     lacks_claim: bool = False
-    """The refusal is Unclaimed if it would put or delete a new version over `replaces`."""
+    """Whether to refuse the write as Unclaimed if it would make a new version over `replaces`."""
     is_replaced: bool = False
-    """Its `attempt` has a successor. The refusal is Superseded unless it only cleans up."""
+    """Whether `attempt` was replaced. Its puts, and deletes of others' writes, are Superseded."""
 
 
 class WriteRows(msgspec.Struct, frozen=True, tag="board.write-rows", gc=False):
-    """The job of changing the store in one synced transaction. `RowsWritten` answers it.
+    """A job that changes the rows on disk in one synced transaction. `RowsWritten` answers it.
 
     Attributes:
         changes: The new value of each row, or None to delete it.
@@ -96,14 +97,14 @@ class WriteRows(msgspec.Struct, frozen=True, tag="board.write-rows", gc=False):
 
 
 class RowsWritten(msgspec.Struct, frozen=True, gc=False):
-    """The write that was under way is on the disk."""
+    """The driver's report that the pending `WriteRows` has been synced to disk."""
 
 
 class RoomMeasured(msgspec.Struct, frozen=True, gc=False):
-    """The disk has room for this many bytes of live ops, including the present ones."""
+    """The driver's report of how many bytes of live ops fit on disk, including present ones."""
 
     limit_bytes: int
 
 
 class CopyUsed(msgspec.Struct, frozen=True, gc=False):
-    """A client or a task reads this copy, so the members' writes should reach it at once."""
+    """A notice that a client or a task reads this copy, so writers should stop batching for it."""

@@ -1,35 +1,35 @@
-"""What the blackboard tells clients, people and other machines."""
+"""The events that the blackboard emits for clients, operators and other state machines."""
 
 import msgspec
 
 
 class BoardWritten(msgspec.Struct, frozen=True, tag="board.written"):
-    """The changes of one request are journaled here, and by another peer where one is alive."""
+    """A write has completed: its ops are journalled here, and at another peer if `replicated`."""
 
     request: int
     writer: bytes
     generation: int
     first: int
-    """The sequence of the first op."""
+    """The sequence number of the write's first op."""
     count: int
     replicated: bool
-    """Whether another peer has said that it stored them; without one alive, False."""
+    """Whether another peer has confirmed that it stored the ops. False if no other is alive."""
     overtaken_by: int = 0
-    """The highest number of the request's source in the cells that were skipped (`turns`)."""
+    """If cells were skipped as late, the highest turn of the write's source there (`turns`)."""
 
 
 class EntriesChanged(msgspec.Struct, frozen=True, tag="board.changed"):
-    """What these keys read as may have changed in this step."""
+    """The values of these keys may have changed in this step."""
 
     keys: tuple[str, ...]
-    """At most `EVENT_KEYS_LIMIT`; where there are more, `is_partial`, and readers scan."""
+    """At most `EVENT_KEYS_LIMIT` keys. If more changed, `is_partial` is set, and readers scan."""
     first_position: int
     count: int
     is_partial: bool = False
 
 
 class WriterForked(msgspec.Struct, frozen=True, tag="board.writer-forked"):
-    """A writer signed two different things under one number; it adds nothing any more."""
+    """A writer has signed two conflicting segments, so its own further writes are refused."""
 
     writer: bytes
     generation: int
@@ -37,23 +37,23 @@ class WriterForked(msgspec.Struct, frozen=True, tag="board.writer-forked"):
 
 
 class GenerationBegun(msgspec.Struct, frozen=True, tag="board.generation-begun"):
-    """This peer's disk was an old copy, as its neighbours showed; it writes under a new number."""
+    """This peer's disk may be an old copy, so it numbers its writes in a new generation."""
 
     generation: int
     after: int
-    """The highest sequence of the generation before that a neighbour knew."""
+    """The highest sequence number of the previous generation that a member reported, or 0."""
 
 
 class PeerReset(msgspec.Struct, frozen=True, tag="board.peer-reset"):
-    """This peer had been away for too long: it took over what others hold."""
+    """This peer has adopted the live ops that f + 1 members agree on, as after a long absence."""
 
     agreed_by: tuple[bytes, ...]
     reapplied: int
-    """Its own changes that nobody had, and that were written again."""
+    """How many of this peer's own ops those members lacked. They were kept."""
 
 
 class BoardSynced(msgspec.Struct, frozen=True, tag="board.synced"):
-    """This peer has all that a neighbour had when they first met in this boot."""
+    """This peer now has all the ops that a member had when the two first met in this boot."""
 
     peer: bytes
     entries: int
@@ -66,7 +66,7 @@ class CatchUpBegun(msgspec.Struct, frozen=True, tag="board.catching-up"):
 
 
 class CaughtUp(msgspec.Struct, frozen=True, tag="board.caught-up"):
-    """This copy has reached the target that these peers' answers had set."""
+    """This copy has fetched all the ops that it lacked, according to these peers' answers."""
 
     fetched: int
     peers: tuple[bytes, ...]
@@ -79,6 +79,6 @@ WRITER_OVER_QUOTA = "another member has written more than twice this peer's quot
 
 
 class CopyStale(msgspec.Struct, frozen=True, tag="board.stale"):
-    """This peer serves a copy that may be behind."""
+    """This peer serves reads from a copy that may lack writes, for the given reason."""
 
     reason: str

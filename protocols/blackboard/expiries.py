@@ -1,9 +1,10 @@
-"""The live ops that expire, in the order in which they do.
+"""An index of the live ops that expire, sorted by their time of expiry.
 
-A key counts as changed when one of its ops expires, so that whoever follows it hears of that.
+A key is reported as changed when one of its ops expires, so that its watchers learn of that.
 
-Peers compare what they hold of such ops by sums over *spans* of a few seconds, from the present
-span on. Of the ops that end about now, one peer may have dropped some that another still has.
+Peers compare their expiring ops by checksums over *spans* of a few seconds, from the present span
+on. Earlier spans are left out, because one peer may have collected expired ops that another still
+has.
 """
 
 from itertools import islice
@@ -19,21 +20,21 @@ LIVE_MODULUS = 2**128
 EXPIRIES_LIMIT = 256
 """How many expiries are reported in one step."""
 SPAN_BITS = 12
-"""Ops that end within the same 4,096 ms are summed together."""
+"""Ops that expire within the same 4,096 ms share a span, and are summed together."""
 SPANS_LIMIT = 4096
-"""How many spans are read for one comparison. A member whose clock is further off gets none."""
+"""The most spans read for one checksum. A member whose clock is further off is not compared."""
 TIME_BYTES, SUM_BYTES = 8, 16
 
 
 class ExpiryState(msgspec.Struct, array_like=True):
-    """What is known without reading rows.
+    """The summary of the expiring ops that is kept in memory, so that no rows need to be read.
 
     Attributes:
-        count: How many live ops expire.
+        count: The number of live ops that expire.
         total: The sum of their hashes.
-        span, later: A span near the present, and the sum from that span on.
-        unreported: The rows of `ENDS` before this key have been reported.
-        next_ms: No other row ends before this time. None if there is none.
+        span, later: A span near the present, and the sum of the hashes from that span on.
+        unreported: The expiries in the rows of `ENDS` before this key have been reported.
+        next_ms: No unreported op expires before this time. None if there is no such op.
     """
 
     count: int = 0
@@ -45,21 +46,21 @@ class ExpiryState(msgspec.Struct, array_like=True):
 
 
 class Expiries:
-    """Keeps the tables `ENDS` and `SPANS`."""
+    """Maintains the index of expiring ops and their checksums, in the tables `ENDS` and `SPANS`."""
 
     def __init__(self, rows: Rows) -> None:
         self._rows = rows
         self.state = ExpiryState()
 
     def came(self, op: Op, op_id: bytes, number: int, outline: bytes) -> None:
-        """Note a live op. `number` is its hash as it is summed."""
+        """Add an expiring op that has become live to the index. `number` is its summed hash."""
         self._rows.add(end_row(op, op_id), outline)
         self._add(op, number, 1)
         if self.state.next_ms is None or op.expires_ms < self.state.next_ms:
             self.state.next_ms = op.expires_ms
 
     def went(self, op: Op, op_id: bytes, number: int) -> None:
-        """Note that an op is no longer live."""
+        """Remove an expiring op that is no longer live from the index."""
         self._rows.delete(end_row(op, op_id))
         self._add(op, -number, -1)
         if not self.state.count:
@@ -76,7 +77,10 @@ class Expiries:
             self._rows.add(_key(SPANS, span), total)
 
     def sum_from(self, span: int) -> bytes:
-        """Return the sum over the ops that end in a span or later, or no bytes if it is far off."""
+        """Return the checksum of the ops that expire in `span` or later.
+
+        The result is empty if that span is too far from the present to compute it.
+        """
         state = self.state
         if not span or not state.count:
             return plus(state.total, 0)
@@ -88,7 +92,7 @@ class Expiries:
         return plus(state.later, between if span < state.span else -between)
 
     def take(self, wall_ms: int) -> list[str]:
-        """Return the next keys of which an op has expired."""
+        """Return the next keys with an op that has expired by `wall_ms`, reporting each op once."""
         state, future = self.state, _key(ENDS, max(0, wall_ms + 1))
         if future < state.unreported:  # The clock was set back, so some ops will expire again.
             state.unreported, state.next_ms = future, wall_ms
@@ -116,12 +120,12 @@ def end_row(op: Op, op_id: bytes) -> bytes:
 
 
 def number_of(identity: bytes) -> int:
-    """Return an op's hash, or a sum of hashes, as the number that is summed."""
+    """Convert an op's hash, or a checksum, to the 128-bit integer that checksums add up."""
     return int.from_bytes(identity[:SUM_BYTES], "little")
 
 
 def plus(total: bytes, number: int) -> bytes:
-    """Add to a sum of hashes in the form in which peers compare it."""
+    """Add an integer to a checksum modulo 2**128, and return the bytes that peers compare."""
     return ((number_of(total) + number) % LIVE_MODULUS).to_bytes(SUM_BYTES, "little")
 
 

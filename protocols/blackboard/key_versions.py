@@ -1,4 +1,4 @@
-"""The versions of single keys, by which reactions tell new states from old ones."""
+"""The versions of single keys, by which reactions distinguish new states from handled ones."""
 
 from collections.abc import Callable, Collection
 from hashlib import blake2b
@@ -39,18 +39,23 @@ from protocols.wire import encode
 
 DIGEST_BYTES = 8
 EXTENT_CHAINS_LIMIT = 256
-"""The most chains in one vector of an extent. Beyond it, a key always looks new, but its digest
-still decides about its tasks, and a level is only sampled."""
+"""The most chains in one version vector of an `Extent`.
+
+A key with more always looks new. Its digest still decides whether it starts a task, and the level
+of a sum is only sampled.
+"""
 NEW_CAUSES_LIMIT = 16
-"""How many new ops are searched for one that is not a reaction's own. If there is none, that
-reaction's hops go on counting, which at worst ends in a dead letter."""
+"""How many of a key's new ops are searched for one that a reaction did not write itself.
+
+If none is found, that reaction's count of hops keeps rising, which at worst ends in a dead letter.
+"""
 ALARM_CLOCKS = "protocols.board_view.Extent:alarm_clock"
 
 _vector = msgspec.msgpack.Decoder(Vector)
 
 
 class KeyVersions:
-    """Implements `protocols.board_view.BoardView`."""
+    """The task engine's view of this replica. Implements `protocols.board_view.BoardView`."""
 
     def __init__(
         self,
@@ -70,33 +75,33 @@ class KeyVersions:
         self._prefixes: tuple[str, ...] = ()
 
     def watch(self, prefixes: tuple[str, ...]) -> None:
-        """Replace the watched prefixes."""
+        """Set the prefixes whose changes are reported as `KeysChanged`, replacing earlier ones."""
         self._prefixes = prefixes
 
     def watched_among(self, keys: list[str]) -> tuple[str, ...]:
-        """Return those of some keys that are watched."""
+        """Return those of `keys` that begin with a watched prefix."""
         prefixes = self._prefixes
         return prefixes and tuple([key for key in keys if key.startswith(prefixes)])
 
     def vector(self) -> bytes:
-        """Return a version vector of what this copy has from its most recent writers."""
+        """Return an encoded version vector of this copy, limited to its most recent writers."""
         return self._catch_up.seen()
 
     def own_writes(self) -> bytes:
-        """Return a version vector that covers what this peer has written lately."""
+        """Return an encoded version vector of this peer's writes in its last two generations."""
         return self._catch_up.own_writes()
 
     def keys_under(self, prefix: str, after: str, limit: int) -> list[str]:
-        """Return the next keys that have live ops, in order."""
+        """Return the first `limit` keys with live ops that have `prefix` and sort after `after`."""
         return self._store.replica.keys_under(prefix, after, limit)
 
     def marks(self, prefix: str, after: str, limit: int) -> list[tuple[str, bytes, bytes]]:
-        """Return the key, writer and value of the next entries, as if none had expired."""
+        """Return (key, writer, value) of the next entries under a prefix, ignoring expiry."""
         entries = self._store.replica.scan(prefix, 0, after, limit)
         return [(entry.key, entry.writer, entry.value) for entry in entries]
 
     def must_wait(self, now: int) -> bool:
-        """Return whether the whole copy is behind, so that nothing may act on it yet."""
+        """Return whether this copy is catching up, so that no reaction may act on it yet."""
         return self._freshness.must_wait(Now(now, 0))
 
     def is_catching_up(self, now: int) -> bool:
@@ -108,21 +113,25 @@ class KeyVersions:
         return self._catch_up.includes(ops)
 
     def seen_for_cause(self, inherited: bytes, size: int) -> bytes:
-        """Return `CatchUp.seen`, or no bytes while causes cannot carry it yet."""
+        """Return the version vector for a write's cause to carry (`CatchUp.seen`).
+
+        It is empty until the mesh's version allows causes to carry one.
+        """
         is_allowed = self._mesh_version.allows(WRITE_BACKS)
         return self._catch_up.seen(inherited, size) if is_allowed else b""
 
     def outline(self, key: str) -> KeyOutline:
-        """Return what is known of a key without reading it."""
+        """Return a key's version tag and whether the key is large, without reading its value."""
         if (state := self._store.replica.state(key)) is None:
             return KeyOutline(0, False)
         return KeyOutline(state.mark, state.puts > 0 and state.ops > LARGE_OPS)
 
     def must_yield(self, edits: tuple[Edit, ...], seen: SeenVersion, shared_ms: int) -> bool:
-        """Return whether a request would put or delete over somebody else's change.
+        """Return whether a write-back must be refused because its key changed after `seen`.
 
-        A sum is deleted all the same, or a busy one could never be reset. Fields merge, so
-        setting one yields only if that would bring a deleted map back.
+        Only a put or a delete yields. A delete of a sum does not, because a busy sum could
+        otherwise never be reset. A map's fields merge, so setting one yields only if that would
+        revive a deleted map.
         """
         actions = {edit.action for edit in edits if full_key(edit.key) == seen.key}
         state = self._store.replica.state(seen.key)
@@ -132,7 +141,7 @@ class KeyVersions:
         return (is_whole or revives) and self.has_changed(seen, shared_ms - self._clock.ahead_ms)
 
     def has_changed(self, seen: SeenVersion, wall_ms: int) -> bool:
-        """Return whether somebody else has changed or deleted a key, or it has expired."""
+        """Return whether a key was changed or deleted by others, or has expired, since `seen`."""
         version, ops = self._read(seen.key, Extent(), wall_ms)
         if version.digest.hex() == seen.version or version.is_in_doubt:
             return False
@@ -154,14 +163,15 @@ class KeyVersions:
         self, key: str, is_own: Callable[[bytes], bool], parts: Collection[int], since_ms: int,
         wall_ms: int,
     ) -> bool:  # fmt: skip
-        """Return whether others have replaced or deleted what some work has written since a time.
+        """Return whether other writers have replaced or deleted what some work wrote to a key.
 
-        `is_own` knows the causes of that work, and `parts` are what it has written of the key. An
-        addition replaces nothing, although its op may take the place of the work's own.
+        `is_own` recognises the causes of that work's ops, `parts` are the parts of the key that it
+        has written, and `since_ms` is when it began. An addition replaces nothing, although its op
+        may supersede the work's own.
         """
         version, ops = self._read(key, Extent(), wall_ms)
         fields = {part & ~REMOVED for part in parts if part != WHOLE | REMOVED}
-        # Tombstones are soon collected, so only the parts tell whose removal has left a gap.
+        # Tombstones are soon collected, so only `parts` shows if the work removed a part itself.
         lasting = {it for it in fields if not (it | REMOVED in parts or WHOLE | REMOVED in parts)}
         if parts and not ops:
             return bool(lasting)
@@ -185,11 +195,14 @@ class KeyVersions:
         return any(op.type in (MAP, LOG) for op in ops)
 
     def version(self, key: str, recorded: Extent, wall_ms: int) -> KeyVersion:
-        """Return the present version of a key. `wall_ms` is the time by this peer's clock."""
+        """Return a key's current version, compared with the `recorded` extent of its history.
+
+        `wall_ms` is the time by this peer's own clock.
+        """
         return self._read(key, recorded, wall_ms)[0]
 
     def _read(self, key: str, recorded: Extent, wall_ms: int) -> tuple[KeyVersion, list[Op]]:
-        """Return a version, and the ops that make it what it is."""
+        """Return a key's version, and the visible ops that determine it."""
         replica = self._store.replica
         read_ms = max(wall_ms + self._clock.ahead_ms, recorded.expired_ms)
         state = replica.state(key)
@@ -240,7 +253,7 @@ class KeyVersions:
         return version, shown
 
     def _compared(self, ops: list[Op], recorded: Extent, read_ms: int) -> KeyVersion:
-        """Return a version without its value."""
+        """Compare a key's live ops with a recorded extent, and return a version without a value."""
         live: dict[Chain, int] = {}
         clock: dict[Chain, int] = {}
         expired_ms = recorded.expired_ms
@@ -267,7 +280,7 @@ class KeyVersions:
         )  # fmt: skip
 
     def _known_until(self, chain: Chain, last: int) -> Reach:
-        """Return what is known of a chain up to a number. Gaps stay, because they may be lost."""
+        """Return the known numbers of a chain up to `last`, keeping gaps, which may never close."""
         known = self._store.chains.make(chain).known
         if last <= known.prefix:
             return Reach(*chain, last)
@@ -276,7 +289,7 @@ class KeyVersions:
 
 
 def _added_causes(ops: list[Op], recorded: Extent) -> tuple[bytes, ...]:
-    """Return the different causes of the ops beyond an extent, newest first."""
+    """Return the distinct causes of the ops that are newer than an extent, newest first."""
     before = decode_vector(recorded.clock) if recorded.clock else {}
     added = [op for op in ops if op.sequence > before.get(op.chain, 0)]
     added.sort(key=lambda op: (op.stamp, op.dot), reverse=True)
@@ -286,14 +299,16 @@ def _added_causes(ops: list[Op], recorded: Extent) -> tuple[bytes, ...]:
 def _note_restart(
     version: KeyVersion, puts: list[Op], resets: dict[bytes, list[Op]], recorded: Extent
 ) -> None:
-    """Note whether all that counts in a sum was added after a delete that the record lacks.
+    """Set `has_restarted` if a sum's whole value was added after a delete that `recorded` lacks.
 
-    A request that deletes a sum and adds to it sets it, and no reader sees it empty. The ops of a
-    request share a millisecond, so the logical part of the last one's stamp also counts the delete,
-    and is more than the earlier additions can explain.
+    An `above=` reaction may then raise its alarm again. But a request that deletes a sum and adds
+    to it only sets the sum, and no reader sees it empty. Such a request is recognised by its
+    timestamps: its ops share a millisecond, so the logical counter of the last one also counts the
+    delete, and is higher than the earlier additions can explain.
 
-    An expiry or a lost write also ends what had raised the alarm, but the level may have stayed
-    high. Like a request that sets it, that passes the alarm on to what counts now.
+    An expiry or a lost write also removes the amount that had raised the alarm, but the level may
+    have stayed high. In these cases, as when a request sets the sum, the raised alarm passes to the
+    amounts that count now.
     """
     clock = recorded.alarm_clock or recorded.clock
     passed_on = replace(version.extent, alarm_clock=recorded.alarm_clock and version.extent.clock)
@@ -319,7 +334,7 @@ def _turns_of(op: Op) -> tuple[int, ...] | None:
 
 
 def _digest_of(entry: Entry, puts: list[Op]) -> bytes:
-    """Identify a version by stamps, which a restore keeps although it signs all ops again."""
+    """Hash a key's version from timestamps, which survive a restore that signs all ops again."""
     stamps = [op.stamp for op in puts]
     if entry.type == PHEROMONE:  # Its value changes by itself.
         identity = encode(sorted(stamps))

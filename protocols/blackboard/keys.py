@@ -1,7 +1,7 @@
-"""Keys: the names of entries; with the types that an entry may have, and its bounds.
+"""The names of entries (keys), the types that an entry can have, and the limits on their sizes.
 
-A key is text in two parts or more, ``space/name``; without a slash it is one of the
-space ``default``. Bounds are in bytes, because that is what others have to carry.
+A key is text with two or more parts, ``space/name``. A name without a slash belongs to the space
+``default``. The limits are in bytes, because bytes are what other peers have to store and send.
 """
 
 import re
@@ -10,7 +10,7 @@ from protocols.errors import Refused
 
 KEY_BYTES_LIMIT = 256
 FIELD_BYTES_LIMIT = 1024
-"""Of a map's field, or of a set's element as it is encoded."""
+"""The most bytes in a map's field, or in a set's encoded element."""
 VALUE_BYTES_LIMIT = 48 * 1024
 EMBEDDING_BYTES_LIMIT = 16 * 1024
 """4,096 dimensions of float32."""
@@ -30,14 +30,15 @@ _unprintable = re.compile(
     "\U000110bd\U000110cd\U00013430-\U00013438\U0001bca0-\U0001bca3\U0001d173-\U0001d17a"
     "\U000e0001-\U000e007f\U000f0000-\U0010ffff]"
 ).search
-"""Controls, marks that do not show, and blanks but the usual one, as of Unicode 14.
+"""Finds control characters, invisible marks, and blanks other than the space, as of Unicode 14.
 
-Written down, because interpreters differ in what they call printable, and peers must not.
+The list is spelt out because Python versions differ in what they call printable, and peers must all
+accept the same keys.
 """
 
 
 def is_key(text: str) -> bool:
-    """Whether it names an entry: ``space/name``, printable, not too long."""
+    """Return whether text is a valid full key: ``space/name``, printable and not too long."""
     length = len(text)
     return (
         0 < text.find("/") < length - 1
@@ -51,10 +52,10 @@ def is_key(text: str) -> bool:
 
 
 def full_key(text: str) -> str:
-    """A key as people write it, in full.
+    """Validate a key that a user has given, and add the default space if it has no slash.
 
     Raises:
-        Refused: it is none.
+        Refused: The text is not a valid key.
     """
     key = text if "/" in text else f"{DEFAULT_SPACE}/{text}"
     if is_key(key):

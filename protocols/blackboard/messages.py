@@ -1,4 +1,4 @@
-"""What blackboards say to each other. See docs/design/blackboard.md#spreading-writes."""
+"""The messages between peers' blackboards. See docs/design/blackboard.md#spreading-writes."""
 
 from typing import Annotated
 
@@ -33,7 +33,10 @@ HashesField = Annotated[bytes, msgspec.Meta(max_length=HASHES_BYTES_LIMIT)]
 
 
 class Dot(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """An op by its number. An index only: what an op is, its hash says."""
+    """Names an op by its writer, generation and sequence number.
+
+    A forked writer can give two ops the same dot, so only an op's hash identifies its content.
+    """
 
     writer: PeerIdField
     generation: GenerationField
@@ -41,75 +44,79 @@ class Dot(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class WritersShown(Message, frozen=True, array_like=True, tag="board.writers"):
-    """The credentials of writers, one's own or others'."""
+    """Carries the credentials of writers, which may be the sender or other peers."""
 
     credentials: ChainsOfCredentials
 
 
 class AskWriters(Message, frozen=True, array_like=True, tag="board.ask-writers"):
-    """Whose credentials are these?"""
+    """Asks a member for the credentials of these writers. `WritersShown` answers it."""
 
     writers: Annotated[tuple[PeerIdField, ...], msgspec.Meta(max_length=WRITERS_PER_MESSAGE_LIMIT)]
 
 
 class Push(Message, frozen=True, array_like=True, tag="board.push"):
-    """New segments of the sender; or of anybody, where they were missed."""
+    """Carries the sender's new segments, or any writer's ops that repair found to be missing."""
 
     parts: Parts
     is_ack_wanted: bool = False
     is_reconciled: bool = False
-    """They are sent because their hashes were missed, whatever vectors say."""
+    """Whether set reconciliation found these ops missing, whatever the version vectors say."""
 
 
 class AskBatches(Message, frozen=True, array_like=True, tag="board.ask-batches"):
-    """Asks a writer for what it holds, and says whether further batches are wanted (`pushes`)."""
+    """Asks a writer to flush its batch, and says whether to batch further pushes (`pushes`)."""
 
     is_wanted: bool
 
 
 class Stored(Message, frozen=True, array_like=True, tag="board.stored"):
-    """The segment of yours that ends here is on my disk."""
+    """Acknowledges to a writer that the sender has stored its segment that ends at `last`."""
 
     generation: GenerationField
     last: SequenceField
 
 
 class AskOwn(Message, frozen=True, array_like=True, tag="board.ask-own"):
-    """I have started from my disk, and wrote under this number: what do you know of it?"""
+    """Asks a member for the last op it has seen of the restarted sender's generation."""
 
     generation: GenerationField
 
 
 class Own(Message, frozen=True, array_like=True, tag="board.own"):
-    """The greatest number that I have seen of yours."""
+    """Answers `AskOwn` with the highest sequence number seen in that generation of the asker."""
 
     generation: GenerationField
     last: CountField
 
 
 class BoardDigest(Message, frozen=True, array_like=True, tag="board.digest"):
-    """What I know. `floor`: tombstones up to here were dropped (`garbage_collection`)."""
+    """A summary of the sender's replica, which anti-entropy compares with the receiver's.
+
+    `vector` is the sender's version vector, and `floor` says up to where it has collected
+    tombstones (`garbage_collection`).
+    """
 
     vector: Vector
     floor: Vector
     live: LiveField
-    """A sum over the ids of the live ops that nothing collects (`replica`)."""
+    """A checksum of the sender's live puts that never expire: the sum of their hashes."""
     is_reply_wanted: bool = False
     wall_ms: CountField = 0
-    """What my clock shows (`shared_clock`); 0 where it is not told."""
+    """The sender's wall time (`shared_clock`), or 0 if it is not given."""
     ending_from: CountField = 0
     ending: LiveField = b""
-    """The sum as in `live`, over the live ops that end in this span or later (`store.Expiries`)."""
+    """The same checksum of the puts that expire from the span `ending_from` on (`expiries`)."""
 
 
 class AskDigest(Message, frozen=True, array_like=True, tag="board.ask-digest"):
-    """Asks for a digest as of now, because the sender may be behind (`freshness`)."""
+    """Asks a member for its current digest, because the sender may be behind (`freshness`)."""
 
     number: CountField
 
 
 class DigestShown(Message, frozen=True, array_like=True, tag="board.digest-shown"):
-    """The answer. `is_current`: its sender is neither catching up nor stale."""
+    """Answers `AskDigest`. `is_current` says that the sender is neither catching up nor stale."""
 
     number: CountField
     digest: BoardDigest
@@ -117,16 +124,17 @@ class DigestShown(Message, frozen=True, array_like=True, tag="board.digest-shown
 
 
 class AskDelta(Message, frozen=True, array_like=True, tag="board.want"):
-    """Send what you know of these chains, and I do not."""
+    """Asks a member for its ops in the listed chains that the version vector `have` lacks."""
 
     session: CountField
     have: Vector
 
 
 class Omitted(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Ops that are left out: this one, which is live here, supersedes up to the last.
+    """A range of ops that a delta leaves out, because the op `by` supersedes them up to `last`.
 
-    Without one, what superseded them is collected, or they are: below the floor.
+    If `by` is None, the ops lie below the sender's floor: they, or the ops that superseded them,
+    have been collected.
     """
 
     first: SequenceField
@@ -135,7 +143,7 @@ class Omitted(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Described(msgspec.Struct, frozen=True, array_like=True):
-    """A stretch of a chain of which every op is sent, or left out and accounted for."""
+    """A range of a chain in which a delta either contains each op or lists it as omitted."""
 
     writer: PeerIdField
     generation: GenerationField
@@ -145,49 +153,52 @@ class Described(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def chain(self) -> tuple[bytes, int]:
-        """Writer and generation."""
+        """The writer and the generation that this range belongs to."""
         return self.writer, self.generation
 
 
 class Delta(Message, frozen=True, array_like=True, tag="board.delta"):
-    """The answer, or a part of it: `is_more` asks for another `AskDelta`."""
+    """Answers `AskDelta` with one piece of the missing ops. If `is_more`, the asker asks again."""
 
     session: CountField
     parts: Parts
     described: Annotated[tuple[Described, ...], msgspec.Meta(max_length=CHAINS_LIMIT)]
     is_more: bool
     heads: Annotated[tuple[SignedHeader, ...], msgspec.Meta(max_length=CHAINS_LIMIT)] = ()
-    """The newest headers of the chains that were asked for, where no part holds them."""
+    """The newest headers of the requested chains, unless one of the `parts` has them."""
 
 
 class ForkShown(Message, frozen=True, array_like=True, tag="board.fork"):
-    """Two headers that one honest writer never signs both: anybody can check."""
+    """Evidence of a fork, which any peer can verify: two conflicting headers of one writer."""
 
     one: SignedHeader
     other: SignedHeader
 
 
 class Frontier(msgspec.Struct, frozen=True, array_like=True, tag="board.frontier"):
-    """What its author has, and what it dropped for good; signed."""
+    """A peer's statement of the ops that it has on disk, and of how far it has collected.
+
+    Its author signs it, and members use it to decide which tombstones are causally stable.
+    """
 
     author: PeerIdField
     number: CountField
-    """Grows from one statement of an author to the next."""
+    """Increases with each statement of the same author."""
     vector: Vector
     floor: Vector
     live: LiveField
-    """As in `BoardDigest`, at this vector."""
+    """The checksum of live ops, as in `BoardDigest`, at this version vector."""
 
 
 class FrontierShown(Message, frozen=True, array_like=True, tag="board.frontier-shown"):
-    """A signed `Frontier`."""
+    """Carries an encoded `Frontier` with its author's signature."""
 
     body: Annotated[bytes, msgspec.Meta(max_length=FRONTIER_BODY_LIMIT)]
     signature: SignatureField
 
 
 class AskSketch(Message, frozen=True, array_like=True, tag="board.ask-sketch"):
-    """We know the same numbers and hold different things: send coded symbols."""
+    """Asks a member for coded symbols of its live ops, to find how the two replicas differ."""
 
     session: CountField
     salt: SaltField
@@ -196,7 +207,7 @@ class AskSketch(Message, frozen=True, array_like=True, tag="board.ask-sketch"):
 
 
 class Sketch(Message, frozen=True, array_like=True, tag="board.sketch"):
-    """Coded symbols from `first` on (`reconciliation`)."""
+    """Answers `AskSketch` with the coded symbols from index `first` on (`reconciliation`)."""
 
     session: CountField
     first: CountField
@@ -204,7 +215,7 @@ class Sketch(Message, frozen=True, array_like=True, tag="board.sketch"):
 
 
 class AskHashes(Message, frozen=True, array_like=True, tag="board.ask-hashes"):
-    """More differs than coded symbols are good for: send all hashes, after this one."""
+    """Asks for a page of the hashes of all live ops, if too much differs for coded symbols."""
 
     session: CountField
     salt: SaltField
@@ -212,7 +223,7 @@ class AskHashes(Message, frozen=True, array_like=True, tag="board.ask-hashes"):
 
 
 class Hashes(Message, frozen=True, array_like=True, tag="board.hashes"):
-    """Keyed hashes of live ops in their order; `is_more` asks to ask again."""
+    """Answers `AskHashes` with sorted, salted hashes. If `is_more`, the asker asks again."""
 
     session: CountField
     hashes: HashesField
@@ -220,7 +231,7 @@ class Hashes(Message, frozen=True, array_like=True, tag="board.hashes"):
 
 
 class AskOps(Message, frozen=True, array_like=True, tag="board.want-hashes"):
-    """Send the ops with these keyed hashes."""
+    """Asks a member to push the live ops that have these salted hashes."""
 
     session: CountField
     salt: SaltField

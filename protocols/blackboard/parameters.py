@@ -6,65 +6,65 @@ from mesh.definitions.limits import BOARD_QUOTA
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 
 MEMBERS_LIMIT = 4096
-"""Members of whom something is remembered."""
+"""The most members about which any part of the blackboard keeps state."""
 WRITES_WAITING_LIMIT = 4096
-"""Requests that wait for another peer to store them; more are refused."""
+"""The most writes that wait for another peer to store them. Further writes are refused."""
 DELTA_BYTES = 128 * 1024
-"""Bytes of ops in one answer; whoever wants more asks again."""
+"""About the most bytes of ops in one delta. A peer that lacks more asks again."""
 DELTA_PARTS_LIMIT = 4096
 PART_BYTES = 300
-"""About what a segment's part takes in a message, beside its ops."""
+"""The approximate size of a segment's part in a message, not counting its ops."""
 OMISSIONS_LIMIT = 4096
-"""Omitted spans that wait for the op that is said to supersede them."""
+"""The most omitted ranges that wait for the op that is claimed to supersede them."""
 SIGNATURES_PER_SECOND = 4096
-"""Headers of one link that are verified in a second; what is over is not looked at."""
+"""The most headers from one link that are verified in a second. Further ones are ignored."""
 EVENT_KEYS_LIMIT = 1024
-"""Keys that one event names; where more changed, it says so."""
+"""The most keys in one `EntriesChanged`. If more have changed, the event is marked as partial."""
 FORKS_LIMIT = 256
-"""Forked writers whose evidence is kept."""
+"""The most forked writers whose evidence is kept."""
 GENERATIONS_LIMIT = 1024
-"""Generations of one writer; more are not taken."""
+"""The most generations of one writer. Ops of further generations are not accepted."""
 COLLECTED_LIMIT = 256
-"""Ops that garbage collection looks at in one step."""
+"""The most ops that garbage collection examines in one step."""
 COLLECT_PAUSE_NS = 20 * MILLISECOND_NS
-"""Between two such steps, where there is more."""
+"""The pause between two steps of garbage collection, while it has more to examine."""
 ACKS_WANTED = 3
-"""Of how many members a writer asks word that they stored a segment."""
+"""How many members a writer asks to acknowledge that they have stored a segment."""
 
 
 class BoardParameters(msgspec.Struct, frozen=True):
-    """What may differ between meshes, and between tests."""
+    """The blackboard's timeouts and quotas that can differ between meshes, and between tests."""
 
     sync_interval_ns: int = SECOND_NS
-    """A random member is asked what it knows, so often while something differs."""
+    """The interval between rounds of anti-entropy while replicas are changing or differ."""
     sync_idle_ns: int = 4 * SECOND_NS
-    """And so long after the first time that nothing did."""
+    """The interval after the first round that finds no difference."""
     sync_rest_ns: int = 16 * SECOND_NS
-    """Each pause is twice as long as the one before, up to this, until something is new."""
+    """The longest interval. It doubles up to this for as long as nothing changes."""
     starting_ns: int = 2 * SECOND_NS
-    """So long a restarted peer waits for word of its own newest op before it begins anew."""
+    """How long a restarted peer waits to hear of its last op before it begins a new generation."""
     replication_ns: int = 10 * SECOND_NS
-    """So long a write waits for another peer's word before it is told as not replicated."""
+    """How long a write waits for an acknowledgement before it is reported as not replicated."""
     unanswered_ns: int = 100 * MILLISECOND_NS
-    """And so long while nobody has answered since the last that was."""
+    """The shorter wait that applies after such a timeout, until a member responds again."""
     want_timeout_ns: int = 5 * SECOND_NS
     session_ns: int = 60 * SECOND_NS
-    """So long one member is asked for piece after piece; then others have a turn."""
+    """How long one session may pull ops from a member before other members get a turn."""
     compare_interval_ns: int = 5 * SECOND_NS
-    """How often live ops are compared with one member at most."""
+    """The shortest time between two comparisons of live ops with the same member."""
     compare_timeout_ns: int = 30 * SECOND_NS
     frontier_interval_ns: int = 10 * SECOND_NS
-    """How often a peer that has something new says what it has."""
+    """How often a peer collects garbage, and signs its version vector if that has changed."""
     horizon_ms: int = 7 * 24 * 3600 * 1000
-    """Members that were silent for longer hold nothing up; they are reset when they return."""
+    """A member that is silent for longer no longer delays collection, and is reset on return."""
     reunion_ns: int = 60 * SECOND_NS
-    """Who was alone waits so long for all that it remembers before fewer may decide what it has."""
+    """How long a peer that was alone counts all remembered peers in the quorum for a reset."""
     total_bytes: int = BOARD_QUOTA
-    """Live ops of all writers together; what would add to more is refused to local writers."""
+    """The quota for the live ops of all writers. A local write that would exceed it is refused."""
     memory_bytes: int = 256 * 1024 * 1024
-    """The same limit for as long as the blackboard may not use a store."""
+    """The limit on live ops for as long as the blackboard may not use a store on disk."""
     write_bytes: int = 2 * 1024 * 1024
     write_interval_ns: int = 5 * SECOND_NS
-    """Changed rows go to the store when they take that much memory, or are this old."""
+    """Changed rows are written to disk once they take `write_bytes`, or are this old."""
     unwritten_bytes: int = 32 * 1024 * 1024
-    """If this much waits for a slow disk, further writes have to wait too."""
+    """If this many bytes wait for a slow disk, further writes are refused until it catches up."""

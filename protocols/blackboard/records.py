@@ -1,4 +1,4 @@
-"""What a blackboard writes to the journal. `write_behind` says which records a restart replays."""
+"""The blackboard's journal records. `write_behind` says which of them a restart replays."""
 
 import msgspec
 
@@ -7,31 +7,31 @@ from protocols.blackboard.log.version_vectors import Reach
 
 
 class WriterKnown(msgspec.Struct, frozen=True, array_like=True, tag="board.writer"):
-    """A writer's credential, so that what it wrote can be shown to whoever joins later."""
+    """Records a writer's credential, so that peers that join later can verify its ops."""
 
     credential: bytes
 
 
 class GenerationKept(msgspec.Struct, frozen=True, array_like=True, tag="board.generation"):
-    """This peer writes in this generation from now on."""
+    """Records the generation in which this peer numbers its writes from now on."""
 
     generation: int
 
 
 class GenerationInEpoch(GenerationKept, frozen=True, tag="board.generation-in-epoch"):
-    """The same, but only until the epoch of its disk changes."""
+    """Records a generation that this peer may use only while its disk's epoch is unchanged."""
 
     disk_epoch: int
 
 
 class SegmentKept(msgspec.Struct, frozen=True, array_like=True, tag="board.segment"):
-    """New ops, in their signed segment."""
+    """Records newly stored ops, within their signed segment."""
 
     part: SegmentPart
 
 
 class SpanPassed(msgspec.Struct, frozen=True, array_like=True, tag="board.passed"):
-    """Numbers that are known although their ops never came: others supersede them."""
+    """Records that a range of a chain is known without its ops, because they are superseded."""
 
     writer: bytes
     generation: int
@@ -40,13 +40,13 @@ class SpanPassed(msgspec.Struct, frozen=True, array_like=True, tag="board.passed
 
 
 class HeadSeen(msgspec.Struct, frozen=True, array_like=True, tag="board.head"):
-    """The newest header of a chain; its ops need not be here."""
+    """Records the newest signed header of a chain, whose ops this peer need not have."""
 
     head: SignedHeader
 
 
 class GivenUp(msgspec.Struct, frozen=True, array_like=True, tag="board.given-up"):
-    """Ops that a writer signed and nobody has: contexts that name them wait no longer."""
+    """Records that held ops no longer wait for a range of signed ops that no member supplies."""
 
     writer: bytes
     generation: int
@@ -55,7 +55,7 @@ class GivenUp(msgspec.Struct, frozen=True, array_like=True, tag="board.given-up"
 
 
 class ChainKept(msgspec.Struct, frozen=True, array_like=True, tag="board.chain"):
-    """All that is known of a chain beside its ops; in snapshots alone."""
+    """Records all that this peer knows of a chain apart from its ops. Only snapshots have it."""
 
     writer: bytes
     generation: int
@@ -68,27 +68,27 @@ class ChainKept(msgspec.Struct, frozen=True, array_like=True, tag="board.chain")
 
 
 class ForkKept(msgspec.Struct, frozen=True, array_like=True, tag="board.fork"):
-    """Evidence that a writer forked."""
+    """Records two conflicting headers, as evidence that their writer has forked."""
 
     one: SignedHeader
     other: SignedHeader
 
 
 class FloorKept(msgspec.Struct, frozen=True, array_like=True, tag="board.floor"):
-    """Up to where this peer has collected each chain."""
+    """Records up to which sequence number this peer has collected garbage in each chain."""
 
     floor: tuple[Reach, ...]
 
 
 class OpsDropped(msgspec.Struct, frozen=True, array_like=True, tag="board.dropped"):
-    """Ops that were dropped: by garbage collection, or a reset."""
+    """Records that garbage collection or a reset has removed these ops."""
 
     ops: tuple[tuple[bytes, int, int, bytes], ...]
-    """Writer, generation, sequence, and the hash."""
+    """The writer, generation, sequence number and hash of each op."""
 
 
 class FrontierHeard(msgspec.Struct, frozen=True, array_like=True, tag="board.frontier"):
-    """A member's newest statement of what it has."""
+    """Records the newest signed `Frontier` of a member, or of this peer."""
 
     body: bytes
     signature: bytes
@@ -96,19 +96,19 @@ class FrontierHeard(msgspec.Struct, frozen=True, array_like=True, tag="board.fro
 
 
 class MemberMet(msgspec.Struct, frozen=True, array_like=True, tag="board.met"):
-    """A member that has stated nothing yet: until it does or leaves, it may lack anything."""
+    """Records a member without a statement. It may lack any op until it sends one or leaves."""
 
     peer: bytes
 
 
 class FrontierForgotten(msgspec.Struct, frozen=True, array_like=True, tag="board.left"):
-    """A member left; nothing waits for it any more."""
+    """Records that garbage collection no longer waits for a member that has left."""
 
     peer: bytes
 
 
 class MemberStopped(msgspec.Struct, frozen=True, array_like=True, tag="board.stopped"):
-    """A member stopped politely at this time. Tombstones beyond its vector are kept for it."""
+    """Records when a member shut down cleanly. Tombstones beyond its vector are kept for it."""
 
     peer: bytes
     vector: tuple[Reach, ...]
@@ -116,19 +116,19 @@ class MemberStopped(msgspec.Struct, frozen=True, array_like=True, tag="board.sto
 
 
 class WriteBegun(msgspec.Struct, frozen=True, array_like=True, tag="board.write-begun"):
-    """The write to the store with this number covers all earlier records, if it has happened."""
+    """Marks the start of a numbered write to the store, which will cover all earlier records."""
 
     number: int
 
 
 class StoreHolds(msgspec.Struct, frozen=True, array_like=True, tag="board.store-holds"):
-    """Stands in a snapshot for the records that the write with this number has covered."""
+    """Replaces, in a snapshot, the records that this numbered write to the store has covered."""
 
     number: int
 
 
 OF_STORE = frozenset((SegmentKept, SpanPassed, HeadSeen, GivenUp, ChainKept, FloorKept, OpsDropped))
-"""The records that a write covers. The others stay in the journal."""
+"""The records that a write to the store makes redundant. The others stay in the journal."""
 RECORDS: tuple[type[msgspec.Struct], ...] = (
     WriterKnown, GenerationKept, SegmentKept, SpanPassed, ChainKept, ForkKept, FloorKept,
     OpsDropped, FrontierHeard, FrontierForgotten, HeadSeen, GivenUp, MemberMet, WriteBegun,

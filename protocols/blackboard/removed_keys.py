@@ -1,33 +1,33 @@
-"""The keys that have lost their last op lately, for readers that have not heard of it yet.
+"""Remembers the keys that have recently lost their last op, so that watchers learn of that.
 
-Every peer remembers every removal, so they are packed into one buffer, at a tenth of the memory
-that objects would take. A record is a key followed by `_TAIL`, and is read from its end.
+Every peer remembers every removal, so the removals are packed into one buffer, at a tenth of the
+memory that objects would take. A record is a key followed by `_TAIL`, and is read from its end.
 """
 
 from struct import Struct
 from typing import NamedTuple
 
 REMOVED_LIMIT = 20_000
-"""The removals of at least so many keys are remembered."""
+"""At least this many keys' removals are remembered."""
 SLACK_SHARE = 8
-"""The buffer is rewritten once it has one record in so many beyond that limit."""
+"""The buffer is compacted once it exceeds that limit by 1 / `SLACK_SHARE`."""
 
 _TAIL = Struct("<QQI")
 """A `Removal`, and the length of its key in bytes."""
 
 
 class Removal(NamedTuple):
-    """The positions at which a key lost its last op, and from which it has read as absent."""
+    """When a key lost its last op, and since when it has read as absent, as change positions."""
 
     position: int
     absent_from: int
 
 
 class RemovedKeys:
-    """The latest removals in this boot. A key in it may have been written again since.
+    """The latest removals of keys in this boot. A listed key may have been written again since.
 
     Attributes:
-        forgotten: The greatest positions of the removals that have made room for later ones.
+        forgotten: The highest positions among the removals that were evicted to make room.
     """
 
     def __init__(self) -> None:
@@ -36,13 +36,13 @@ class RemovedKeys:
         self.forgotten = Removal(0, 0)
 
     def add(self, key: str, removal: Removal) -> None:
-        """Note the latest removal."""
+        """Record the latest removal of a key, and evict old removals if there are too many."""
         self._append(key, removal)
         if self._count > REMOVED_LIMIT + REMOVED_LIMIT // SLACK_SHARE:
             self._make_room()
 
     def after(self, position: int) -> list[tuple[str, Removal]]:
-        """Return each key's last removal if that is after a position, the latest first."""
+        """Return the last removal of each key that was removed after `position`, latest first."""
         found: dict[str, Removal] = {}
         records, end = self._records, len(self._records)
         while end:

@@ -1,16 +1,17 @@
-"""What one peer keeps: the replica, the signed segments behind it, and how far it knows.
+"""One peer's state: its replica, the signed segments behind it, and the ops that it knows.
 
-    offered --its context is covered--> applied --another supersedes it--> dropped
-        '--it is not--> held back --it is, or what it names is given up--> applied
+    received --its causal context is known--> applied --another op supersedes it--> dropped
+        '--it is not--> held back --its context arrives, or is given up--> applied
 
-Everything that changes a replica goes through here, from the network, from local
-writers and from the disk alike, so that a restart does what the first time did. What an op
-waits for is the matter of `causal_delivery`.
+Every change to the replica goes through this module, whether it comes from the network, from a
+local client or from the journal. So a restart reproduces the state that the peer had before.
+`causal_delivery` decides what an op has to wait for.
 
 Invariants:
-    board-live-is-signed: each live op is in a segment that is kept, and each op kept is
-        live, held back or set aside.
-    board-live-digest: the digest is the sum over the live ops that nothing collects.
+    board-live-is-signed: Every live op is in a stored segment, and every stored op is live, held
+        back or set aside.
+    board-live-digest: The checksum of live ops is the sum of the hashes of the puts that never
+        expire.
 """
 
 import itertools
@@ -57,10 +58,10 @@ _NONE: tuple[int, DotKey | None] = (0, None)
 
 
 class Summary(msgspec.Struct, array_like=True):
-    """What a store holds in memory, as it is written beside its rows.
+    """The state that a `Store` keeps in memory, in the form in which it is saved with its rows.
 
     Attributes:
-        chains: In the order that gives them their numbers, each with its `KeptSegments.last`.
+        chains: The chains in the order of their numbers, each with its `KeptSegments.last`.
         masks: See `Policies.masks`.
     """
 
@@ -77,7 +78,7 @@ class Summary(msgspec.Struct, array_like=True):
 
 
 class Store:
-    """Keeps the replica and the signed segments of its ops in step."""
+    """Applies ops in causal order, and keeps the replica consistent with their signed segments."""
 
     def __init__(self, replica: Replica) -> None:
         self.replica = replica
@@ -87,32 +88,32 @@ class Store:
         self.gaps = Gaps(self.chains)
         self._sum = 0
         self.floor: dict[Chain, int] = {}
-        """The newest of each chain that was collected for good (`garbage_collection`)."""
+        """The highest sequence number in each chain that garbage collection has removed."""
         self.collectable = 0
-        """How many live ops are tombstones or have an end, and so are collected some day."""
+        """The number of live ops that are tombstones or expire, and so will be collected."""
         self._expiries = Expiries(replica.rows)
         self.removed = RemovedKeys()
         self.wall_ms = 0
-        """The latest time at which ends were looked for."""
+        """The latest time at which `expire` has looked for expired ops."""
         self.set_aside = 0
-        """How many ops are kept and not live, for a cell has too many of their writer."""
+        """The number of ops that are stored but not live, because of `BESIDE_LIMIT`."""
         self.applied = 0
-        """How many ops were ever applied in this boot."""
+        """The number of ops that have been applied in this boot."""
         self.live_ops = 0
         self.bytes_by: dict[bytes, int] = {}
-        """Bytes of live ops by writer."""
+        """The bytes of each writer's live and set-aside ops."""
         self._omissions = Omissions()
         self._superseders: dict[Chain, tuple[int, DotKey | None]] = {}
 
-    # Taking ops.
+    # Storing ops.
 
     def keep(self, segment: Segment, ops: list[EncodedOp], is_own: bool = False) -> None:
-        """Keeps ops of a segment that were never kept: applies them, or holds them back.
+        """Store new ops of a segment, and apply each one or hold it back for causal delivery.
 
         Args:
-            segment: holds at least these ops; its signature is good.
-            ops: decoded and encoded, in their order.
-            is_own: this peer wrote them, so that all they name was applied here.
+            segment: Contains at least these ops, and has a verified signature.
+            ops: The ops in order, each decoded and encoded. None of them is stored yet.
+            is_own: Whether this peer wrote them, so that their contexts are already applied here.
         """
         state = self.chains.make(segment.header.chain)
         state.note_header(segment.header, segment.signed)
@@ -122,7 +123,7 @@ class Store:
             cells = [cell_name(name_for(op), op.type, op.field) for op, _ in ops]
             state.kept.keep(segment, dict(zip(ids, cells, strict=True)))
         header = segment.header
-        # What this peer wrote waits for nothing, and is known all at once.
+        # This peer's own ops never wait, so their whole segment becomes known at once.
         is_whole = is_own and len(ops) == header.count
         dead: list[bytes] = []
         for (op, encoded), op_id in zip(ops, ids, strict=True):
@@ -133,20 +134,20 @@ class Store:
                 continue
             dead += self._apply_one(op, encoded, op_id)
             if not is_whole:
-                self._know(header.chain, state, op.sequence, op.sequence)
+                self._mark_range_known(header.chain, state, op.sequence, op.sequence)
         drop_ops(self._rows, dead)
         if is_whole:
-            self._know(header.chain, state, header.first, header.last)
+            self._mark_range_known(header.chain, state, header.first, header.last)
 
-    def _know(self, chain: Chain, state: ChainState, first: int, last: int) -> None:
-        """Marks numbers of a chain as known: applied, or superseded."""
+    def _mark_range_known(self, chain: Chain, state: ChainState, first: int, last: int) -> None:
+        """Mark a range of a chain as known, and release the ops and omissions that awaited it."""
         state.know(first, last)
         self._omissions.came(chain, first, last)
         if self.held:
             self._release(chain, first, last)
 
     def has_room_for(self, ops: list[EncodedOp], writer_bytes: int) -> bool:
-        """Whether new ops of a writer fit, and those of them that would be held back."""
+        """Return whether a writer's new ops fit `writer_bytes`, and the buffer of held ops."""
         writer, first = ops[0][0].writer, ops[0][0].sequence
         size = sum(len(encoded) for _, encoded in ops)
         if self.bytes_by.get(writer, 0) + size > writer_bytes:
@@ -167,7 +168,7 @@ class Store:
         self.held.add(HeldOp(op, encoded, *missing, self.gaps.is_beyond(*missing)))
 
     def _release(self, chain: Chain, first: int, last: int) -> None:
-        """Applies the ops that waited for these numbers alone, then those that waited for them."""
+        """Apply the held ops that waited only for this range, and then those waiting for them."""
         settled = [(chain, first, last)]
         while settled:
             for held in self.held.release(*settled.pop()):
@@ -176,7 +177,7 @@ class Store:
                     settled.append((op.chain, op.sequence, op.sequence))
 
     def _apply_held(self, op: Op, encoded: bytes) -> bool:
-        """Applies an op that was held back, or holds it again; returns whether it is applied."""
+        """Apply a held op and return True, or hold it again if it lacks another dependency."""
         if (missing := self.gaps.missing(op)) is not None:
             self._hold(op, encoded, missing)
             return False
@@ -188,11 +189,11 @@ class Store:
         return True
 
     def id_of(self, op: Op, encoded: bytes) -> bytes:
-        """The name of an op in the rows."""
+        """Return the id under which an op is stored: its chain's number, its own, and its hash."""
         return self.chains.make(op.chain).kept.id_of(op.sequence, op_hash(encoded))
 
     def _apply_one(self, op: Op, encoded: bytes, op_id: bytes) -> list[bytes]:
-        """Applies an op; returns the ids of the ops that their segments have to drop."""
+        """Apply an op to the replica, and return the ids of the ops to prune from segments."""
         dead = []
         outcome = self.replica.apply(op, encoded)
         self.applied += 1
@@ -205,7 +206,7 @@ class Store:
             self._count(gone, its_encoded, its_id, -1)
             dead.append(its_id)
         for aside, its_encoded in outcome.set_aside:
-            # Others need it, to know its number; so it stays in its segment.
+            # Other peers need this op to know its number, so it stays in its segment.
             its_id = self.id_of(aside, its_encoded)
             self._count(aside, its_encoded, its_id, -1)
             self._rows.add(SET_ASIDE + its_id, its_encoded)
@@ -221,7 +222,7 @@ class Store:
         return dead
 
     def reapply(self, writer: bytes) -> None:
-        """Applies a writer's policies again, since it has more roles: void ones may count now."""
+        """Apply a writer's ops on policies again after it gained a role, as void ones may count."""
         for key in list(self.replica.policies):
             state = self.replica.state(key)
             found = [each for each in state.live() if each[0].writer == writer] if state else []
@@ -244,16 +245,16 @@ class Store:
         if not op.is_tombstone:
             self.replica.count_expiring(op, end_row(op, op_id), sign * len(encoded))
         if op.is_tombstone and sign > 0:
-            self._rows.add(TOMBSTONES + op_id, _outline(op))
+            self._rows.add(TOMBSTONES + op_id, _encode_for_collection(op))
         elif op.is_tombstone:
             self._rows.delete(TOMBSTONES + op_id)
         elif sign > 0:
-            self._expiries.came(op, op_id, number, _outline(op))
+            self._expiries.came(op, op_id, number, _encode_for_collection(op))
         else:
             self._expiries.went(op, op_id, number)
 
     def expire(self, wall_ms: int) -> int | None:
-        """Counts keys of which something has ended as changed; returns when the next op ends."""
+        """Report the keys of newly expired ops as changed, and return the next expiry time."""
         self.wall_ms = max(wall_ms, self.wall_ms)
         for key in self._expiries.take(wall_ms):
             self.replica.touch(key)
@@ -261,21 +262,26 @@ class Store:
 
     @property
     def next_end_ms(self) -> int:
-        """The soonest end that readers have not been told of, or 0 if there is none."""
+        """The time of the earliest expiry that readers have not been told of, or 0 if none."""
         return self._expiries.state.next_ms or 0
 
-    # Stretches that were left out.
+    # Omitted ranges.
 
     def leave_out(self, chain: Chain, first: int, last: int, by: DotKey | None) -> None:
-        """Waits no longer for ops that a member left out: `by` supersedes them, as it says."""
+        """Stop waiting for a range of ops that a member omitted as superseded by the op `by`.
+
+        The range becomes known only when `settle_omissions` confirms the claim. Without `by`, or if
+        too many omissions are pending, the claim is ignored.
+        """
         if by is not None and len(self._omissions) < OMISSIONS_LIMIT:
             for low, high in self._stop_waiting(chain, first, last):
                 self._omissions.add(Omission(chain, low, high, by), self.chains.knows(*by))
 
     def leave_out_on_trust(self, chain: Chain, first: int, last: int) -> int:
-        """Waits no longer for ops that the member left out to which this peer is being reset.
+        """During a reset, stop waiting for a range that the trusted member omitted, without proof.
 
-        Returns the number up to which they were signed.
+        Return `last`, or the highest sequence number that the writer is known to have signed if
+        that is lower.
         """
         if self._stop_waiting(chain, first, last):
             self._omissions.trust(chain)
@@ -283,7 +289,7 @@ class Store:
         return 0 if state is None else min(last, state.head_last)
 
     def _stop_waiting(self, chain: Chain, first: int, last: int) -> list[tuple[int, int]]:
-        """Waits no longer for these, as far as they were signed; returns what was missing."""
+        """Stop waiting for the signed ops of a range, and return the parts that were missing."""
         state = self.chains.get(chain)
         if state is None:
             return []
@@ -297,10 +303,7 @@ class Store:
         return missing
 
     def settle_omissions(self) -> list[tuple[Chain, int, int]]:
-        """Marks stretches that were left out as known, once what supersedes them is applied here.
-
-        Returns those stretches.
-        """
+        """Mark as known the omitted ranges that an applied op now supersedes, and return them."""
         passed: list[tuple[Chain, int, int]] = []
         while good := self._omissions.take(lambda chain: self.reach(chain)[0]):
             for each in good:
@@ -312,9 +315,9 @@ class Store:
         return passed
 
     def give_up_overdue(self) -> list[tuple[Chain, int]]:
-        """A round of anti-entropy has passed: gives up the numbers that ops waited for too long.
+        """Count a round of anti-entropy, and give up on the ops that were awaited for too long.
 
-        Returns those numbers.
+        Return the chain and the sequence number of each.
         """
         lost = self.gaps.lost_to(self.held.overdue(self.gaps.is_beyond))
         self.give_up([(chain, number, number) for chain, number in lost])
@@ -322,31 +325,34 @@ class Store:
 
     @property
     def has_more_to_give_up(self) -> bool:
-        """Whether further rounds will give up anything that ops wait for."""
+        """Whether a held op waits for a signed op, which later rounds may give up on."""
         return self.held.ends(self.gaps.is_beyond)
 
     def give_up(self, lost: list[tuple[Chain, int, int]]) -> None:
-        """Waits no longer for these numbers; where one comes all the same, it is taken."""
+        """Stop waiting for these ranges, and apply the held ops that waited only for them.
+
+        If an op of such a range arrives after all, it is still accepted.
+        """
         for span in lost:
             self.gaps.give_up(*span)
         for chain, first, last in lost:
             self._release(chain, first, last)
 
     def mark_known(self, chain: Chain, first: int, last: int) -> None:
-        """Marks numbers as known without their ops: these are superseded, or collected."""
-        self._know(chain, self.chains.make(chain), first, last)
+        """Mark a range of a chain as known without its ops, which are superseded or collected."""
+        self._mark_range_known(chain, self.chains.make(chain), first, last)
 
     def superseder(self, chain: Chain, last: int) -> DotKey | None:
-        """The op whose context reaches furthest in a chain, if it reaches `last`."""
+        """Return the dot of an applied op whose context covers a chain up to `last`, or None."""
         reach, dot = self._superseders.get(chain, _NONE)
         return dot if reach >= last else None
 
     def reach(self, chain: Chain) -> tuple[int, DotKey | None]:
-        """The greatest number of a chain that any context here names, and the op that names it."""
+        """Return the highest number of a chain in any applied op's context, and that op's dot."""
         return self._superseders.get(chain, _NONE)
 
     def forget_omissions(self) -> None:
-        """Counts what was left out as missing again: it is not settled, and is asked for anew."""
+        """Treat all unconfirmed omissions as missing again, so that they are requested anew."""
         for chain in self._omissions.clear():
             state = self.chains.make(chain)
             state.told = state.known
@@ -354,22 +360,25 @@ class Store:
     # Questions.
 
     def last_number(self, writer: bytes, generation: int) -> int:
-        """The greatest number of a chain that is known or signed."""
+        """Return the highest sequence number of a chain that is known here, or known as signed."""
         state = self.chains.get((writer, generation))
         if state is None:
             return 0
         return max(state.known.last, state.head_last)
 
     def live_digest(self) -> bytes:
-        """The sum over live ops that peers with equal version vectors compare."""
+        """Return the checksum of the live puts that never expire.
+
+        Peers with equal version vectors compare it, to detect forks and withheld ops.
+        """
         return plus(b"", self._sum)
 
     def ending_digest(self, span: int) -> bytes:
-        """The same of the live ops that end in a span or later; see `Expiries.sum_from`."""
+        """Return the checksum of the live puts that expire in `span` or later (`expiries`)."""
         return self._expiries.sum_from(span)
 
     def live_ids(self, after: bytes) -> Iterator[bytes]:
-        """The ids of the live ops, in order, from after one on."""
+        """Yield the ids of all live ops that sort after the id `after`, in order."""
         rows = self._rows
         tables = [HELD] * bool(self.held) + [SET_ASIDE] * bool(self.set_aside)
         for key, _ in rows.under(LEAVES, LEAVES + after + b"\0"):
@@ -377,7 +386,10 @@ class Store:
                 yield key[1:]
 
     def drop(self, ops: tuple[tuple[bytes, int, int, bytes], ...]) -> None:
-        """Drops ops that nothing here supersedes: they were collected, or fell to a reset."""
+        """Remove ops for garbage collection or a reset, although no op here supersedes them.
+
+        Each is given as (writer, generation, sequence number, hash). Held ops are skipped.
+        """
         last_read: dict[str, int] = {}
         for writer, generation, sequence, identity in ops:
             state = self.chains.get((writer, generation))
@@ -393,11 +405,14 @@ class Store:
                 self.set_aside -= 1
                 self.bytes_by[op.writer] -= len(encoded)
             else:
-                continue  # What it waits for was accounted for, which no disk knows.
+                continue  # It is held on a replay, as the omission that released it is not stored.
             drop_ops(self._rows, [op_id])
 
     def _remove(self, op: Op, encoded: bytes, last_read: dict[str, int]) -> bool:
-        """Removes a live op. `last_read` has the position of each key's last visible change."""
+        """Remove an op if it is live, and return whether it was.
+
+        `last_read` tracks the position of each key's last visible change, for `RemovedKeys`.
+        """
         replica = self.replica
         if (state := replica.state(op.key)) is not None:
             last_read.setdefault(op.key, state.position)
@@ -412,7 +427,7 @@ class Store:
     # Disk.
 
     def summary(self, masks: dict[str, list[bytes]]) -> Summary:
-        """What `load` needs beside the rows. It must be encoded before anything changes."""
+        """Return the in-memory state that `load` needs. Encode it before the store next changes."""
         lasts = [state.kept.last for state in self.chains.states.values()]
         return Summary(
             list(zip(self._chain_records(), lasts, strict=True)), FloorKept(vector_of(self.floor)),
@@ -421,7 +436,7 @@ class Store:
         )  # fmt: skip
 
     def load(self, summary: Summary) -> None:
-        """Goes on from stored rows. The writers' roles must be known by now."""
+        """Resume from stored rows and their summary. The writers' roles must already be loaded."""
         for record, last in summary.chains:
             self.chains.make((record.writer, record.generation)).kept.last = last
             self._restore_chain(record)
@@ -436,14 +451,14 @@ class Store:
                 self._release(op.chain, op.sequence, op.sequence)
 
     def records(self, rows: Rows) -> Iterator[msgspec.Struct]:
-        """The records from which the present store comes out. Segments are read as they are taken.
+        """Return journal records that rebuild the store's current state. Segments are read lazily.
 
         Args:
-            rows: The replica's rows, or a copy if those may change in the meantime.
+            rows: The replica's rows, or a copy if those may change during the iteration.
         """
         floor = [FloorKept(vector_of(self.floor))] if self.floor else []
         segments = (SegmentKept(segment.part()) for segment in self.chains.segments(rows))
-        # Chains come before the ops, so that the contexts of all but those held back are known.
+        # Chains come first, so that on a replay only the ops that are held now are held again.
         return itertools.chain(floor, list(self._chain_records()), segments)
 
     def _chain_records(self) -> Iterator[ChainKept]:
@@ -461,7 +476,7 @@ class Store:
             )
 
     def is_past(self, record: msgspec.Struct) -> bool:
-        """Whether a record is so old that `restore` could bring back what was dropped since."""
+        """Return whether a record is outdated, so that replaying it could revive dropped ops."""
         if isinstance(record, SegmentKept):
             header = decode_header(record.part.header.body)
             places = record.part.at or range(header.count)
@@ -469,11 +484,11 @@ class Store:
         return isinstance(record, FloorKept) and covers(self.floor, prefixes_of(record.floor))
 
     def restore(self, record: msgspec.Struct, me: bytes) -> None:
-        """Takes back what was on the disk of this peer.
+        """Replay one journal record. `me` is this peer's id, which identifies its own segments.
 
         Raises:
-            Malformed: it holds what nobody takes for an op. It counts for nothing, and the
-                numbers of a segment as known: no other will ever be signed under them.
+            Malformed: The record contains an invalid op, and is skipped. Its segment's sequence
+                numbers are still marked as known, because no other op will be signed under them.
         """
         match record:
             case SegmentKept():
@@ -486,7 +501,7 @@ class Store:
                     raise
                 self.keep(segment, ops, is_own=segment.header.writer == me)
             case HeadSeen():
-                self._saw(record.head)
+                self._note_head(record.head)
             case GivenUp():
                 chain = (record.writer, record.generation)
                 self.give_up([(chain, record.first, record.last)])
@@ -509,7 +524,7 @@ class Store:
             if 0 <= at < header.count:
                 self.mark_known(header.chain, header.first + at, header.first + at)
 
-    def _saw(self, head: SignedHeader) -> None:
+    def _note_head(self, head: SignedHeader) -> None:
         header = decode_header(head.body)
         self.chains.make(header.chain).note_header(header, head)
 
@@ -521,22 +536,22 @@ class Store:
         for first, last in record.beyond:
             self.mark_known(chain, first, last)
         if record.head is not None:
-            self._saw(record.head)
+            self._note_head(record.head)
         self.give_up([(chain, first, last) for first, last in record.given_up])
         if record.reach > self.reach(chain)[0]:
             self._superseders[chain] = (record.reach, record.by)
 
     def restored(self) -> None:
-        """All records were taken back.
+        """Finish a replay by lowering the floor to the prefixes that this peer really knows.
 
-        Where one is missing, this peer lacks what lies below its floor: others have it.
+        If a record was lost, this peer lacks ops below its floor, and must fetch them from members.
         """
         known = self.chains.prefixes()
         floor = {chain: min(last, known.get(chain, 0)) for chain, last in self.floor.items()}
         self.floor = {chain: last for chain, last in floor.items() if last}
 
     def check(self) -> None:
-        """Asserts the invariants."""
+        """Assert the invariants listed in the module docstring."""
         self.replica.check_order()
         self.chains.check()
         self.gaps.check()
@@ -558,6 +573,9 @@ class Store:
             assert plus(b"", total) == self.ending_digest(span), "board-live-digest: those that end"
 
 
-def _outline(op: Op) -> bytes:
-    """An op for garbage collection, which reads only the values of sums and receipts."""
+def _encode_for_collection(op: Op) -> bytes:
+    """Encode an op for garbage collection, without its value unless it is coordination.
+
+    Garbage collection reads only the values of sums and receipts.
+    """
     return encode(op if is_coordination(op) else replace(op, value=b"", embedding=b""))

@@ -1,26 +1,30 @@
 """Moves the blackboard's changed rows into its store. The journal is the write-ahead log.
 
-A change is durable as a record of the journal, so nobody waits for the store. Now and then all
-changed rows go there in one synced transaction, together with a summary of what is in memory:
+A change is durable once it is in the journal, so no client waits for the store. From time to time,
+all changed rows are written to the store in one synced transaction, together with a summary of the
+state in memory:
 
 1. `WriteBegun` is synced to the journal. The write covers exactly the records before it.
-2. The write leaves the core. The summary has the same number as that record.
-3. When it has ended, the journal's next checkpoint has `StoreHolds` instead of those records.
+2. The core hands the write to the driver. Its summary has the same number as that record.
+3. Once the write has finished, the journal's next checkpoint replaces those records with
+   `StoreHolds`.
 
 The first write may hold a whole blackboard that was in memory, so it is made in portions with the
 summary last. A store without a summary is empty, whatever rows it has.
 
-A restart compares the store's number with the journal:
+At a restart, the peer looks for the number of the store's last write in the journal:
 
-    the journal names it                  replay the records after that place
-    else, it has no `StoreHolds`          it is complete: replay all, and begin the store again
-    else, the store is newer than that    the journal has lost its end: replay what is unknown
-    else                                  the store is lost or old: the same, and report it
+1. If the journal has that number, the peer replays the records after it.
+2. Otherwise, if the journal has no `StoreHolds`, the journal is complete. The peer replays all of
+   it, and rebuilds the store.
+3. Otherwise, if the store is newer than that `StoreHolds`, the journal has lost its end. The peer
+   replays the records that the store does not know.
+4. Otherwise the store is lost or old. The peer does the same, and reports the loss.
 
 In the last two cases the peer is like one on an old copy of its disk, and members supply the rest.
 
 While 32 MiB wait for a slow disk, writes are refused as `OverFull`, which clients retry. If the
-store is begun again, a complete earlier one is kept as `superseded-board.db`.
+store is rebuilt, a complete earlier one is kept as `superseded-board.db`.
 
 A single write costs about as much as in memory, because its signature and its messages dominate,
 but each edit of a large batch costs two to three times as much.
@@ -62,12 +66,12 @@ _decode_summary = msgspec.msgpack.Decoder(tuple[int, Summary]).decode
 
 
 def summary_row(number: int, summary: Summary) -> tuple[bytes, bytes]:
-    """Return the row that completes a write."""
+    """Return the key and value of the summary row, which marks write `number` as complete."""
     return SUMMARY, encode((number, summary))
 
 
 class WriteBehind:
-    """Decides when rows are written, and keeps the records that the store does not cover yet."""
+    """Decides when changed rows go to disk, and keeps the journal records not yet covered."""
 
     def __init__(
         self,
@@ -86,11 +90,11 @@ class WriteBehind:
         self._parameters = parameters
         self._version = version
         self._stored = self._newest = 0
-        """The number of the last write that has ended, and the highest that was ever used."""
+        """The number of the last write that has finished, and the highest number ever used."""
         self._summary: tuple[bytes, bytes] | None = None
         """The summary of the write that is under way."""
         self._rest: bytes | None = None
-        """The key at which its next portion begins."""
+        """The key at which the next portion of that write begins, or None if there is none."""
         self._covered: list[msgspec.Struct] = []
         self._uncovered: list[msgspec.Struct] = []
         self._uncovered_bytes = 0
@@ -99,12 +103,12 @@ class WriteBehind:
 
     @property
     def is_enabled(self) -> bool:
-        """Whether the blackboard may use a store."""
+        """Whether this peer has a store on disk, and the mesh's version allows using it."""
         return self._disk is not None and self._version.allows(ON_DISK)
 
     @property
     def backlog_bytes(self) -> int:
-        """How much waits for the write that is under way to end."""
+        """The bytes of changes that are queued behind the write in progress, or 0 if none is."""
         return self._waiting_bytes if self._summary is not None else 0
 
     @property
@@ -112,11 +116,11 @@ class WriteBehind:
         return max(self._rows.recent.size, self._uncovered_bytes)
 
     def deadline(self) -> Instant | None:
-        """Return when the next write is due."""
+        """Return when the next write to the store is due, or None if none is scheduled."""
         return self._due
 
     def end_step(self, effects: Iterable[Effect], now: Now) -> tuple[Effect, ...]:
-        """Take the effects of a step, and return those that begin a write if one is due."""
+        """Note the records that a step has journalled, and return effects to begin a due write."""
         for effect in effects:
             if type(effect) is Persist and type(effect.record) in OF_STORE:
                 self.note(effect.record)
@@ -137,7 +141,7 @@ class WriteBehind:
         return Persist(begun, True), Perform(self._portion(b""))
 
     def note(self, record: msgspec.Struct) -> None:
-        """Keep a record that has been applied to the rows."""
+        """Keep an applied journal record for snapshots, until a write to the store covers it."""
         if self._stored or self._summary is not None:
             self._uncovered.append(record)
             self._uncovered_bytes += _size_of(record)
@@ -161,7 +165,7 @@ class WriteBehind:
         return WriteRows(changes, clears=not start, keeps_copy=not start and self._replaces_store)
 
     def written(self) -> WriteRows | None:
-        """Note that the store has answered. Return the next portion, if there is one."""
+        """Handle the end of a `WriteRows` job, and return the write's next portion, or None."""
         assert self._disk is not None, "an answer without a store"
         assert self._summary is not None, "a write has ended that was never begun"
         if self._rest is not None:
@@ -171,7 +175,10 @@ class WriteBehind:
         return None
 
     def snapshot(self) -> Iterator[msgspec.Struct]:
-        """Yield the records that a restart needs beside the store. This does not read the store."""
+        """Yield the journal records that a restart needs in addition to the store on disk.
+
+        This does not read the store.
+        """
         if not self._stored:
             yield from self._store.records(self._rows)
             return
@@ -218,7 +225,7 @@ class WriteBehind:
         return self._policies.masks(self._store.chains.generations)
 
     def remasked(self) -> list[str]:
-        """After a replay, return the prefixes whose stored keys may read differently by now."""
+        """After a replay, return the prefixes whose visible writers differ from the stored ones."""
         before, now = self._loaded_masks, self._masks()
         if before is None:
             return []
