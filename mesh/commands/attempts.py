@@ -1,6 +1,7 @@
 """Runs a command for one attempt at a task: its environment, its log, its lease and its errors."""
 
 import os
+import shlex
 import signal
 import threading
 from collections.abc import Callable, Mapping, Sequence
@@ -11,23 +12,20 @@ from typing import NamedTuple
 from mesh.agent import Context
 from mesh.agent.masking.redaction import redactor
 from mesh.agent.outcome import Cancelled, Explained, NoRetry, RetryAfter
-from mesh.agent.vault import with_secrets
+from mesh.agent.vault import SECRET_REFERENCE, with_secrets
 from mesh.commands import streams
+from mesh.commands.checkouts import Checkout
+from mesh.commands.git import Check, without_repository
 from mesh.commands.guard import GRACE_S, now
-from mesh.commands.guarded import Deadlines, Ending, Guard, Order
+from mesh.commands.guarded import Deadlines, Ending, Guard, Order, inherited_environment, located
 from mesh.commands.output import BadOutput, Output, OutputTooLarge
-from mesh.commands.worktrees import Worktree, without_repository
-from mesh.definitions.quantities import size_text
+from mesh.commands.transcripts import Log
+
+Words = str | Sequence[str | os.PathLike[str]]
 
 LATER, DO_NOT_RETRY = os.EX_TEMPFAIL, os.EX_DATAERR
-OFFER = "MESH_OFFER"
-"""The variable by which `mesh offer` describes its agent to a worker process."""
-WITHHELD = ("MESH_TOKEN", "MESH_WORKER_TOKEN", "MESH_MCP_TOKEN", "MESH_UI_TOKEN", OFFER)
 QUOTED_LIMIT = 1500
 """How many characters an error quotes from the end of each stream."""
-LOG_LINES, LOG_LINES_A_SECOND = 1000, 20
-"""How many lines of stderr may reach the log at once, and how quickly that allowance grows back."""
-LOG_LINE_BYTES, LOGGED_CHARACTERS = 64 * 1024, 4000
 ASK_S = 0.5
 """How often the peer is asked about a lease."""
 OVERRUN_S = 0.5
@@ -60,6 +58,24 @@ class Program(NamedTuple):
     grace_s: float
     later_s: float
 
+    def with_words(self, given: Words) -> "Program":
+        """Return the program that runs some words in this way.
+
+        Raises:
+            ValueError: They name no program, or have a secret.
+        """
+        words = words_of(given)
+        if any(SECRET_REFERENCE.search(word) for word in words):
+            raise ValueError(
+                "every user of the host can read command lines: put secrets into `env`"
+            )
+        return self._replace(words=located(words, self.cwd, {**os.environ, **self.env}))
+
+
+def words_of(given: Words) -> list[str]:
+    """Return a command as a list."""
+    return shlex.split(given) if isinstance(given, str) else [os.fspath(word) for word in given]
+
 
 def check_not_stopped(ctx: Context) -> None:
     """Raise `Cancelled` if the attempt was told to stop."""
@@ -67,25 +83,39 @@ def check_not_stopped(ctx: Context) -> None:
         raise Cancelled("the command was stopped")
 
 
-class Attempt:
-    """One run of a program for a handler."""
+def variables_of(ctx: Context, program: Program) -> dict[str, str]:
+    """Return the variables that an attempt's processes get beside the inherited ones."""
+    return {name: with_secrets(value) for name, value in program.env.items()} | {
+        "MESH_SKILL": ctx.skill,
+        "MESH_TASK": ctx.task,
+        "MESH_ATTEMPT": str(ctx.attempt),
+        "MESH_IDEMPOTENCY_KEY": ctx.idempotency_key,
+        "MESH_FENCING_TOKEN": str(ctx.fencing_token),
+    }
 
-    def __init__(self, ctx: Context, program: Program, output: Output) -> None:
+
+class Attempt:
+    """One run of a program for a handler. `check` may stop it, as the handler's context does."""
+
+    def __init__(
+        self, ctx: Context, program: Program, output: Output, check: Check | None = None
+    ) -> None:
+        self._check = check or partial(check_not_stopped, ctx)
         self._ctx, self._program, self._output = ctx, program, output
         self._name = Path(program.words[0]).name
         self._stdout, self._stderr = streams.Tail(), streams.Tail()
-        self._log = _Log(ctx)
+        self._log = Log(ctx, "stderr")
         self._lease = _Lease(ctx) if ctx.fencing_token else None
         self._deadlines = Deadlines()
 
-    def run(self, stdin: bytes, told: Mapping[str, str], worktree: Worktree | None) -> Ending:
+    def run(self, stdin: bytes, told: Mapping[str, str], checkout: Checkout | None) -> Ending:
         """Run the program until none of its processes is left.
 
         Raises:
             Cancelled: The attempt was stopped.
             OutputTooLarge: It has printed too much.
         """
-        order = self._order(told, worktree)
+        order = self._order(told, checkout)
         try:
             ending = streams.run(order, stdin, self._take_stdout, self._take_stderr, self._look)
         except OutputTooLarge as error:
@@ -120,21 +150,16 @@ class Attempt:
         except BadOutput as error:
             raise BadOutput(self._told(str(error))) from None
 
-    def _order(self, told: Mapping[str, str], worktree: Worktree | None) -> Order:
+    def at_limit(self, message: str) -> str:
+        """Return the text of an error for a usage limit."""
+        return f"{self._name} has reached a usage limit: {redactor.clean(message)[:QUOTED_LIMIT]}"
+
+    def _order(self, told: Mapping[str, str], checkout: Checkout | None) -> Order:
         ctx, program = self._ctx, self._program
-        cwd = program.cwd if worktree is None else worktree.cwd
-        env = {name: value for name, value in os.environ.items() if name not in WITHHELD}
-        env = env if worktree is None else without_repository(env)
-        env |= {name: with_secrets(value) for name, value in program.env.items()}
-        env |= {
-            "PWD": str(cwd),
-            "MESH_SKILL": ctx.skill,
-            "MESH_TASK": ctx.task,
-            "MESH_ATTEMPT": str(ctx.attempt),
-            "MESH_IDEMPOTENCY_KEY": ctx.idempotency_key,
-            "MESH_FENCING_TOKEN": str(ctx.fencing_token),
-            **told,
-        }
+        cwd = program.cwd if checkout is None else checkout.cwd
+        env = inherited_environment()
+        env = env if checkout is None else without_repository(env)
+        env |= {**variables_of(ctx, program), "PWD": str(cwd), **told}
         grace_s = orphan_grace_s = program.grace_s
         if self._lease is not None:
             # The key passes on as soon as the attempt has ended, or its worker has died.
@@ -143,12 +168,12 @@ class Attempt:
         elif (left_s := ctx.time_left) is not None:
             term_at = now() + left_s + TIMEOUT_SLACK_S
             self._deadlines = Deadlines(term_at, term_at + grace_s)
-        held = () if worktree is None else (worktree.fileno(),)
-        check_not_stopped(ctx)
+        held = () if checkout is None else (checkout.fileno(),)
+        self._check()
         return Order(program.words, env, cwd, grace_s, orphan_grace_s, self._deadlines, held)
 
     def _look(self, guard: Guard) -> None:
-        check_not_stopped(self._ctx)
+        self._check()
         if self._lease is not None and (latest := self._lease.deadlines()) > self._deadlines:
             self._deadlines = latest
             guard.renew(latest)
@@ -201,50 +226,3 @@ class _Lease:
         if left_s != 0:
             self._stop_at = max(self._stop_at, asked_at + (left_s or ASSUMED_LEASE_S))
         self._is_known.set()
-
-
-class _Log:
-    """Writes a command's stderr to its task's log, and reports what a flood has cost."""
-
-    def __init__(self, ctx: Context) -> None:
-        self._ctx = ctx
-        self._line = b""
-        self._allowed, self._counted_at = float(LOG_LINES), now()
-        self._dropped = 0
-
-    def take(self, piece: bytes) -> None:
-        grown = (now() - self._counted_at) * LOG_LINES_A_SECOND
-        self._allowed, self._counted_at = min(LOG_LINES, self._allowed + grown), now()
-        *lines, self._line = (self._line + piece).split(b"\n", int(max(0, self._allowed)))
-        for line in lines:
-            self._write(line)
-        if self._allowed < 1 or b"\n" in self._line:
-            whole, _, self._line = self._line.rpartition(b"\n")
-            self._dropped += len(whole) + bool(whole)
-        if len(self._line) > LOG_LINE_BYTES:
-            self._write(self._line)
-            self._line = b""
-
-    def end(self) -> None:
-        self._write(self._line)
-        self._report_gap()
-
-    def _write(self, line: bytes) -> None:
-        if self._allowed < 1:
-            self._dropped += len(line)
-            return
-        text = redactor.clean(line.decode(errors="replace")).rstrip()
-        for start in range(0, len(text), LOGGED_CHARACTERS):
-            self._allowed -= 1
-            self._ctx.log(text[start : start + LOGGED_CHARACTERS])
-        if self._allowed >= LOG_LINES_A_SECOND:
-            self._report_gap()
-
-    def _report_gap(self) -> None:
-        if self._dropped:
-            self._ctx.log(
-                f"{size_text(self._dropped)} of stderr were left out of this log, which takes "
-                f"{LOG_LINES:,} lines at once and then {LOG_LINES_A_SECOND} a second",
-                level="warning",
-            )
-            self._dropped = 0

@@ -45,16 +45,25 @@ def cost_fields(
     return CostFields(usd, tokens, _list_prices(model)) if model else CostFields(usd, tokens)
 
 
+def is_listed(model: str) -> bool:
+    """Return whether the price list is installed, and has a model."""
+    try:
+        _list_prices(model)
+    except ValueError:
+        return False
+    return True
+
+
 def _list_prices(model: str) -> Tariff:
     provider, _, name = model.rpartition("/")
     tariff = list_tariff(name, provider)
     try:
-        is_listed = tariff({INPUT: 1, OUTPUT: 1}, {}) is not None
+        has_price = tariff({INPUT: 1, OUTPUT: 1}, {}) is not None
     except ImportError:
         raise ValueError(
             "list prices need the extra `models`: install it, or give `prices`"
         ) from None
-    if not is_listed:
+    if not has_price:
         raise ValueError(f"the price list has no model {model!r}: give its `prices`")
     return tariff
 
@@ -83,6 +92,11 @@ class Costs:
         """The fields in which no cost was found."""
         fields = {"usd": self._fields.usd, "tokens": self._fields.tokens}
         return [field for unit, field in fields.items() if field and unit not in self._sums]
+
+    @property
+    def is_zero(self) -> bool:
+        """Whether nothing above zero was reported."""
+        return not any(self._sums.values())
 
     def amounts(self, reserve: Mapping[str, Any]) -> dict[str, Any]:
         """Return what to charge. A unit that was not reported costs what was reserved."""

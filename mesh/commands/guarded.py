@@ -23,6 +23,9 @@ from mesh.commands.guard import GRACE_S, Channel
 
 IDLE_LIMIT = 8
 """The most guards that a process keeps for later commands."""
+OFFER = "MESH_OFFER"
+"""The variable by which `mesh offer` describes its agent to a worker process."""
+WITHHELD = ("MESH_TOKEN", "MESH_WORKER_TOKEN", "MESH_MCP_TOKEN", "MESH_UI_TOKEN", OFFER)
 
 
 class Deadlines(NamedTuple):
@@ -68,6 +71,11 @@ class Ending(NamedTuple):
     status: int
     is_overdue: bool = False
     error: str = ""
+
+
+def inherited_environment() -> dict[str, str]:
+    """Return this process's environment without the mesh's tokens."""
+    return {name: value for name, value in os.environ.items() if name not in WITHHELD}
 
 
 def guard_words(*arguments: str) -> list[str]:

@@ -3,7 +3,7 @@
 import json
 import os
 
-from mesh.commands.attempts import OFFER
+from mesh.commands.guarded import OFFER
 from mesh.commands.offers import Offer
 
 agent = Offer(**json.loads(os.environ[OFFER])).build() if OFFER in os.environ else None

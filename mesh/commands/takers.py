@@ -11,14 +11,10 @@ from hashlib import blake2b
 from pathlib import Path
 from typing import Any, TypeVar
 
-from mesh.commands.worktrees import (
-    RECORD,
-    GitFailed,
-    UnknownBase,
-    Worktree,
-    Worktrees,
-    state_folder,
-)
+from mesh.commands.changes import delivered
+from mesh.commands.checkouts import RECORD, state_folder
+from mesh.commands.git import GitFailed, UnknownBase
+from mesh.commands.worktrees import Worktree, Worktrees
 from mesh.local.requests.work import Work
 
 T = TypeVar("T")
@@ -55,7 +51,7 @@ def hold_worktree(ticket: str) -> Worktree | None:
     Raises:
         GitFailed: It has one that cannot be used now, whose changes a report would leave behind.
     """
-    for record in state_folder().glob(f"*/{PURPOSE}/{_title(ticket)}-*{RECORD}"):
+    for record in state_folder().glob(f"worktrees/*/{PURPOSE}/{_title(ticket)}-*{RECORD}"):
         path = record.with_suffix("")
         if not path.is_dir():
             continue  # It was never made, or its taker has deleted it.
@@ -75,9 +71,7 @@ def hand_in(
     """Store a worktree's patch with `put`, and call `finish`. It is removed only if that works."""
     with contextlib.ExitStack() as on_failure:
         on_failure.callback(worktree.release)
-        patch = worktree.patch()
-        blob = put(patch.text) if patch.files else None
-        told = finish({"result": result, "base": patch.base, "files": patch.files, "patch": blob})
+        told = finish(delivered(worktree.change(), result, put, is_brief=True)[0])
         on_failure.pop_all()
     worktree.remove()
     return told

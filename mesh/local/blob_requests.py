@@ -82,11 +82,13 @@ class BlobUse(msgspec.Struct, frozen=True):
         blobs: One row for each blob.
         used: The number of bytes that the blobs take.
         quota: The maximum number of bytes that the peer allows for blobs.
+        blobs_left: How many more blobs it allows, or None if an older peer does not say.
     """
 
     blobs: list[BlobRow]
     used: int
     quota: int
+    blobs_left: int | None = None
 
 
 def ref_of(given: RefLike) -> BlobRef:

@@ -417,6 +417,11 @@ class Blobs:
         """The bytes that count towards the quota."""
         return self._inventory.used[0]
 
+    @property
+    def count_use(self) -> tuple[int, int]:
+        """How many blobs count towards the quota, and how many may."""
+        return self._inventory.used[1], self._parameters.shelved
+
     # Wishes.
 
     def _keep(self, command: commands.KeepBlob, now: Now) -> None:

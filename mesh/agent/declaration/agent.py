@@ -915,7 +915,7 @@ class Agent:
         return declare(name=called, **limits)(handler)
 
     def add_command(
-        self, name: str, words: str | Sequence[str | os.PathLike[str]], /, **how: Any
+        self, name: str, words: str | Sequence[str | os.PathLike[str]] = (), /, **how: Any
     ) -> Any:
         """Registers a command, such as a script or a coding agent, as a skill.
 
@@ -924,7 +924,7 @@ class Agent:
 
         Args:
             name: The skill's name.
-            words: The program and its arguments. No shell runs them.
+            words: The program and its arguments. No shell runs them. A known `agent` needs none.
             **how: The options of `mesh.commands.skills.add_command`.
 
         Returns:

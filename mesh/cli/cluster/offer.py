@@ -22,7 +22,13 @@ from mesh.cli.cluster.worker import (
     work,
 )
 from mesh.cli.inputs.arguments import json_given
-from mesh.cli.terminal.options import CommandArgument, DirOption, JsonOption, duration_option
+from mesh.cli.terminal.options import (
+    CopyOption,
+    DirOption,
+    JsonOption,
+    SetupOption,
+    duration_option,
+)
 from mesh.cli.terminal.output import USAGE, fail, print_json, print_line, say, say_if_slow
 
 if TYPE_CHECKING:
@@ -41,7 +47,24 @@ def _text_option(flag: str, metavar: str, help: str) -> Any:
 
 def offer(
     skill: Annotated[str, typer.Argument(metavar="SKILL", help="The name of the skill.")],
-    words: CommandArgument,
+    words: Annotated[
+        list[str] | None,
+        typer.Argument(
+            metavar="-- COMMAND…",
+            help="The program and its arguments. With --agent, none or only further options.",
+            show_default=False,
+        ),
+    ] = None,
+    known: Annotated[
+        str,
+        _text_option(
+            "--agent",
+            "NAME",
+            "Run a known coding agent: codex, claude, gemini or opencode. It gets the input "
+            "prompt, and is paused at its usage limit. This sets the defaults of the command, the "
+            "fields and --model, and --reserve usd=2 --timeout 30m.",
+        ),
+    ] = "",
     description: Annotated[
         str | None,
         _text_option("--description", "TEXT", "What the skill does, for people and MCP clients."),
@@ -169,6 +192,16 @@ def offer(
             "names (by default HEAD), and return its changes as a patch.",
         ),
     ] = False,
+    clone: Annotated[
+        bool,
+        typer.Option(
+            "--clone",
+            help="Like --worktree, but in a private clone with its own refs and stash. A base such "
+            "as origin/main is fetched, and a retry on this host continues from the saved work.",
+        ),
+    ] = False,
+    copy: CopyOption = None,
+    setup: SetupOption = "",
     cwd: Annotated[
         Path | None,
         _text_option("--cwd", "FOLDER", "Where the command runs. Defaults to the current folder."),
@@ -195,6 +228,14 @@ def offer(
         typer.Option("--retries", metavar="N", min=0, help="How often a failure is retried."),
     ] = 2,
     later_s: Annotated[float, duration_option("--later", "The pause after exit status 75.")] = 30.0,
+    limit_status: Annotated[
+        int | None,
+        _text_option(
+            "--limit-status",
+            "N",
+            "The exit status that means a usage limit. It pauses the agent, and uses no retry.",
+        ),
+    ] = None,
     grace_s: Annotated[
         float, duration_option("--grace", "The time between SIGTERM and SIGKILL of a command.")
     ] = 1.0,
@@ -250,7 +291,8 @@ def offer(
     Notes:
         The command inherits the environment without the mesh's tokens. It gets $MESH_SKILL,
         $MESH_TASK, $MESH_ATTEMPT, $MESH_IDEMPOTENCY_KEY and $MESH_FENCING_TOKEN. A reaction also
-        gets $MESH_KEY, and a command in a worktree $MESH_BASE.
+        gets $MESH_KEY, and a command in a checkout $MESH_BASE. If a clone has the saved work of
+        an earlier attempt, $MESH_CONTINUES names its ref.
 
         A FIELD is a path into JSON, in which a number selects an item of a list, and * selects all
         items or values. Costs that are found in several places are added up.
@@ -266,6 +308,8 @@ def offer(
         fail("--dir, --peer and --vote are for a peer on this host, not for a worker token", USAGE)
     if connect and not is_remote:
         fail("--connect is for a remote worker: give its --token", USAGE)
+    if not (words := words or []) and not known:
+        fail("name the command after --, or a known coding agent with --agent", USAGE)
     options = {
         "description": description, "stdin": stdin, "output": output, "result": result,
         "error": error, "reserve": budget_given(reserve, "--reserve"), "cost": cost,
@@ -274,16 +318,18 @@ def offer(
         "where": None if where is None else json_given(where, "--where"),
         "cwd": os.path.abspath(cwd or "."), "env": _variables(env or []), "slots": slots,
         "timeout": timeout_s, "retries": retries, "later": later_s, "grace": grace_s,
-        "version": version,
+        "version": version, "agent": known, "clone": clone, "copy": copy or [], "setup": setup,
+        "limit_status": limit_status,
     }  # fmt: skip
     # Agents that bid against each other need different names, which must last through restarts.
-    name = name or f"{Path(words[0]).stem}-{crc32(ascii((words, bid, quote)).encode()):08x}"
+    identity = (words, bid, quote, *([model] if known else []))
+    name = name or f"{known or Path(words[0]).stem}-{crc32(ascii(identity).encode()):08x}"
     offered = Offer(name, labels_given(labels), skill, words, inputs or [], _bid(bid), options)
     try:
         agent = offered.build()
     except (TypeError, ValueError) as refusal:
         flags = "|".join([*options, "bid"])
-        fail(re.sub(f"`({flags})`", r"--\1", str(refusal)), USAGE)
+        fail(re.sub(f"`({flags})`", lambda it: f"--{it[1].replace('_', '-')}", str(refusal)), USAGE)
     drain_s = DRAIN_S if drain_s is None else drain_s
     if is_remote:
         _work_remotely(offered, token, connect, drain_s, outage_s, secrets, as_json)
@@ -337,7 +383,7 @@ def _work_remotely(
 ) -> None:
     import msgspec
 
-    from mesh.commands.attempts import OFFER
+    from mesh.commands.guarded import OFFER
 
     os.environ[OFFER] = json.dumps(msgspec.structs.asdict(offered))
     # The module is looked up here first, so that no `mesh` in the current folder hides it.

@@ -198,8 +198,8 @@ def take(
     """
     import msgspec
 
+    from mesh.commands.git import GitFailed
     from mesh.commands.takers import TakenWorktrees
-    from mesh.commands.worktrees import GitFailed
 
     with _checking():
         worktrees = TakenWorktrees(Path.cwd()) if worktree else None
@@ -326,7 +326,7 @@ def _discard(ticket: str) -> None:
 @contextlib.contextmanager
 def _checking() -> Iterator[None]:
     """End the command if an argument is not valid, or git cannot read a worktree."""
-    from mesh.commands.worktrees import GitFailed
+    from mesh.commands.git import GitFailed
 
     try:
         yield

@@ -17,6 +17,24 @@ DirOption = Annotated[
         help="The mesh folder. Defaults to $MESH_DIR, then the nearest .mesh.",
     ),
 ]
+CopyOption = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--copy",
+        metavar="PATH",
+        help="A file or folder to copy into each checkout, such as .env. Can be repeated.",
+        show_default=False,
+    ),
+]
+SetupOption = Annotated[
+    str,
+    typer.Option(
+        "--setup",
+        metavar="COMMAND",
+        help="A shell line that prepares each checkout. What it creates is no part of the change.",
+        show_default=False,
+    ),
+]
 CommandArgument = Annotated[
     list[str],
     typer.Argument(metavar="-- COMMAND…", help="A program and its arguments. No shell runs them."),

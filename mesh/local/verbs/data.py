@@ -296,7 +296,7 @@ VERBS = (
     Verb(
         "blob.ls",
         "List the blobs at this peer.",
-        result='`{"blobs": [{"blob", "size", "kept"}], "used", "quota"}`.',
+        result='`{"blobs": [{"blob", "size", "kept"}], "used", "quota", "blobs_left"}`.',
         senders=Sender.TOKEN | Sender.ANY_WORKER,
         writes=False,
         repeats=ALWAYS,

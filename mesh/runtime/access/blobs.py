@@ -211,7 +211,8 @@ async def listed(request: Request) -> Any:
     own, _ = await _uploaded(request.caller)
     rows = [{"blob": blob.hex(), "size": size, "kept": True} for blob, size in own.items()]
     quota = int(SHARE * request.access.core.blobs.quota_bytes)
-    return {"blobs": rows, "used": sum(own.values()), "quota": quota}
+    left = max(0, BLOBS_LIMIT - len(own))
+    return {"blobs": rows, "used": sum(own.values()), "quota": quota, "blobs_left": left}
 
 
 async def remove(request: Request) -> Any:

@@ -65,3 +65,9 @@ def repository(folder):
 
 def unsaved(folder):
     return git(folder, "for-each-ref", "--format=%(refname)", "refs/mesh/").split()
+
+
+def sh(folder, script):
+    ran = subprocess.run(["sh", "-ec", script], cwd=folder, capture_output=True, text=True)
+    assert ran.returncode == 0, (script, ran.stderr)
+    return ran.stdout.strip()

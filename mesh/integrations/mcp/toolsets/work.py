@@ -12,8 +12,8 @@ import anyio.to_thread
 from msgspec import Meta
 
 from mesh.client import AsyncClient
+from mesh.commands.git import GitFailed, NoPatch, UnknownBase
 from mesh.commands.takers import TakenWorktrees, hand_in, hold_worktree
-from mesh.commands.worktrees import GitFailed, NoPatch, UnknownBase
 from mesh.integrations.mcp.toolsets.pages import ROOM_BYTES, abridged, excerpt, fitting
 from mesh.integrations.mcp.toolsets.tool import (
     ANSWER_S,

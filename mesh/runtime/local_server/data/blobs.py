@@ -462,7 +462,9 @@ class BlobService:
             {"blob": blob.hex(), "size": size, "kept": is_kept}
             for blob, size, is_kept in machine.listed()
         ]
-        return {"blobs": rows, "used": machine.kept_bytes, "quota": machine.quota_bytes}
+        count, most = machine.count_use
+        use = {"used": machine.kept_bytes, "quota": machine.quota_bytes}
+        return {"blobs": rows, **use, "blobs_left": max(0, most - count)}
 
     async def remove(self, arguments: Any) -> dict[str, Any]:
         """Answers ``blob.rm``: removes a blob from this peer's disk, and its lasting copies."""

@@ -15,6 +15,7 @@ import socket
 import subprocess
 import sys
 import threading
+import time
 from pathlib import Path
 
 from tests.support.pages import blocks
@@ -25,6 +26,7 @@ from tests.support.processes.rig import local_mesh, start_cli
 
 READ, CACHED, WRITTEN = 1000, 400, 50
 """The tokens of each request."""
+RESETS_IN_S, CLAUDE = 7200, "claude-sonnet-4-5"
 ANSWER, REFUSAL = "I have written it.", "the scripted model refuses"
 
 
@@ -60,29 +62,81 @@ def chat_events(word, has_written):
     yield {"choices": [{"index": 0, "delta": {}, "finish_reason": reason}], "usage": usage}
 
 
+def messages_events(word, has_written):
+    usage = {"input_tokens": READ - CACHED, "cache_read_input_tokens": CACHED, "output_tokens": 0}
+    message = {"id": f"m{has_written}", "type": "message", "role": "assistant", "content": []}
+    block = {"type": "tool_use", "id": "toolu_1", "name": "Bash", "input": {}}
+    arguments = json.dumps({"command": f"echo {word} > new"})
+    delta = {"type": "input_json_delta", "partial_json": arguments}
+    if has_written:
+        block, delta = {"type": "text", "text": ""}, {"type": "text_delta", "text": ANSWER}
+    yield {"type": "message_start", "message": message | {"model": CLAUDE, "usage": usage}}
+    yield {"type": "content_block_start", "index": 0, "content_block": block}
+    yield {"type": "content_block_delta", "index": 0, "delta": delta}
+    yield {"type": "content_block_stop", "index": 0}
+    ending = {"stop_reason": "end_turn" if has_written else "tool_use"}
+    yield {"type": "message_delta", "delta": ending, "usage": {"output_tokens": WRITTEN}}
+    yield {"type": "message_stop"}
+
+
+def usage_limit(api):
+    """Return the body and the headers with which a provider says that a quota is used up."""
+    resets_at = int(time.time()) + RESETS_IN_S
+    if api == "responses":
+        error = {"type": "usage_limit_reached", "plan_type": "plus", "resets_at": resets_at}
+        return {"error": error}, {}
+    if api == "messages":
+        told = {"status": "rejected", "reset": resets_at, "representative-claim": "five_hour"}
+        headers = {f"anthropic-ratelimit-unified-{name}": it for name, it in told.items()}
+        error = {"type": "rate_limit_error", "message": "over the limit"}
+        return {"type": "error", "error": error}, headers | {"retry-after": RESETS_IN_S}
+    if api == "completions":
+        error = {"type": "rate_limit_exceeded", "message": "over the limit"}
+        return {"error": error}, {"retry-after": RESETS_IN_S}
+    kind = "type.googleapis.com/google.rpc"
+    details = [
+        {"@type": f"{kind}.QuotaFailure", "violations": [{"quotaId": "RequestsPerDay"}]},
+        {"@type": f"{kind}.RetryInfo", "retryDelay": f"{RESETS_IN_S}s"},
+    ]
+    error = {"code": 429, "status": "RESOURCE_EXHAUSTED", "message": "You exceeded your quota"}
+    return {"error": error | {"details": details}}, {}
+
+
 class Model(http.server.BaseHTTPRequestHandler):
-    """OpenAI's two APIs and Gemini's, as far as one streamed item."""
+    """OpenAI's two APIs, Anthropic's and Gemini's, as far as one streamed item."""
 
     def do_POST(self):
         text = self.rfile.read(int(self.headers["content-length"])).decode()
-        word = re.findall(r"Write down (\w+)", text)[-1]
+        word = ["", *re.findall(r"Write down (\w+)", text)][-1]
+        api = self.path.partition("?")[0].rpartition("/")[2]
         request = json.loads(text)
         turns = json.dumps([request.get(name) for name in ("input", "contents", "messages")])
         has_written = bool(
-            re.search('"(function_call_output|functionResponse|tool_call_id)"', turns)
+            re.search('"(function_call_output|functionResponse|tool_call_id|tool_use_id)"', turns)
         )
         if word == "REFUSED":
             self.answer(400, "application/json", json.dumps({"error": {"message": REFUSAL}}))
             return
+        if word == "LIMITED" or (word == "HALFWAY" and has_written):
+            body, headers = usage_limit(api)
+            self.answer(429, "application/json", json.dumps(body), headers)
+            return
+        if word == "BUSY":
+            self.answer(429, "application/json", json.dumps({"error": {"message": "slow down"}}))
+            return
         script = {"responses": responses_events, "completions": chat_events}
-        events = script.get(self.path.rpartition("/")[2], gemini_events)
+        events = (script | {"messages": messages_events}).get(api, gemini_events)
         # A request without tools asks for the session's title.
-        lines = map(json.dumps, events(word, has_written or not request.get("tools")))
-        self.answer(200, "text/event-stream", "".join(f"data: {line}\n\n" for line in lines))
+        sent = [
+            f"event: {it.get('type')}\n" * (api == "messages") + f"data: {json.dumps(it)}\n\n"
+            for it in events(word, has_written or not request.get("tools"))
+        ]
+        self.answer(200, "text/event-stream", "".join(sent))
 
-    def answer(self, status, kind, body):
+    def answer(self, status, kind, body, headers=None):
         self.send_response(status)
-        self.send_header("content-type", kind)
+        for name, value in {"content-type": kind, **(headers or {})}.items():
+            self.send_header(name, str(value))
         self.end_headers()
         self.wfile.write(body.encode())
 
@@ -91,7 +145,7 @@ class Model(http.server.BaseHTTPRequestHandler):
 
 
 def configure(home, url):
-    """Point all three agents at the model, as a user's own configuration would."""
+    """Point all agents at the model, as a user's own configuration would."""
     prices = {"input": 1, "output": 10, "cache_read": 0.1}
     provider = {"npm": "@ai-sdk/openai-compatible", "options": {"baseURL": f"{url}/v1"}}
     provider["models"] = {"scripted": {"cost": prices}}
@@ -110,6 +164,7 @@ def configure(home, url):
         (home / name).parent.mkdir(parents=True)
         (home / name).write_text(text)
     os.environ.update(GEMINI_API_KEY="scripted", GOOGLE_GEMINI_BASE_URL=url)
+    os.environ.update(ANTHROPIC_API_KEY="scripted", ANTHROPIC_BASE_URL=url, ANTHROPIC_MODEL=CLAUDE)
     os.environ.update(OPENCODE_DISABLE_MODELS_FETCH="1", npm_config_offline="true")
 
 

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from mesh import Agent, Bid, Refused, TaskFailed
-from mesh.commands.attempts import LOG_LINES
+from mesh.commands.transcripts import LOG_LINES
 from mesh.testing import LocalMesh
 from tests.support.processes.commands import git, repository, unsaved
 

@@ -5,8 +5,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from mesh.commands import worktrees as module
-from mesh.commands.worktrees import NoPatch, UnknownBase, Worktrees
+from mesh.commands import changes as module
+from mesh.commands.git import NoPatch, UnknownBase
+from mesh.commands.worktrees import Worktrees
 from tests.support.processes.commands import git, repository, unsaved
 
 BINARY = bytes(range(256))
@@ -20,7 +21,7 @@ def repo(tmp_path, monkeypatch):
 
 @pytest.fixture
 def worktrees(repo):
-    return Worktrees(repo / "src", "tests")
+    return Worktrees(repo / "src", "attempts")
 
 
 def is_clean(repo, worktrees):
@@ -42,17 +43,17 @@ def test_a_patch_has_every_kind_of_change_and_the_checkout_has_none(repo, worktr
     (worktree.path / "build").mkdir()
     (worktree.path / "build/ignored").touch()
     (worktree.path / "build").chmod(0o500)
-    patch = worktree.patch()
+    patch = worktree.change()
     worktree.remove()
     assert (patch.base, patch.files) == (
         git(repo, "rev-parse", "HEAD"),
         ["new é", "old", "src/kept"],
     )
-    assert patch.text.startswith(f"base-commit: {patch.base}\n".encode())
+    assert patch.patch.startswith(f"base-commit: {patch.base}\n".encode())
     assert git(repo, "status", "--short") == "M src/kept"
     assert is_clean(repo, worktrees)
     git(tmp_path, "clone", "--quiet", "repo", "other")
-    git(tmp_path / "other", "apply", stdin=patch.text)
+    git(tmp_path / "other", "apply", stdin=patch.patch)
     assert (tmp_path / "other/new é").read_bytes() == BINARY
     assert (tmp_path / "other/new é").stat().st_mode & 0o100
     assert (tmp_path / "other/src/kept").read_text() == "two\n"
@@ -71,7 +72,7 @@ def test_a_sweep_saves_the_changes_of_abandoned_worktrees_and_spares_held_ones(r
     assert ref in note
     assert git(repo, "show", f"{ref}:new") == "work"
     assert (worktrees.names(), worktrees.hold(held.name)) == ([held.name], None)
-    assert held.patch().text == b""
+    assert held.change().patch == b""
     assert held.discard() == ""
     assert is_clean(repo, worktrees)
 
@@ -81,7 +82,7 @@ def test_a_worktree_can_be_held_again_later(worktrees):
     (first.path / "new").touch()
     first.release()
     again = worktrees.hold(first.name)
-    assert (again.base, again.patch().files) == (first.base, ["new"])
+    assert (again.base, again.change().files) == (first.base, ["new"])
     again.remove()
     assert worktrees.hold(first.name) is None
 
@@ -90,7 +91,7 @@ def test_a_worktree_stays_if_git_cannot_hold_its_changes(worktrees):
     worktree = worktrees.add("a")
     repository(worktree.path / "inner")
     with pytest.raises(NoPatch, match="inner is a repository of its own"):
-        worktree.patch()
+        worktree.change()
     assert f"{worktree.path} is kept" in worktree.discard()
     assert worktrees.sweep() == []
     assert (worktree.path / "inner/old").exists()
@@ -101,7 +102,7 @@ def test_changes_that_are_too_large_for_a_patch_are_still_saved(repo, worktrees,
     worktree = worktrees.add("a")
     (worktree.path / "new").write_text("x" * 2000)
     with pytest.raises(NoPatch, match="over a patch's limit"):
-        worktree.patch()
+        worktree.change()
     assert unsaved(repo) == []
     assert worktree.discard()
     assert len(unsaved(repo)) == 1
@@ -114,7 +115,7 @@ def test_a_base_that_the_host_lacks_is_fetched(repo, tmp_path, form):
     git(repo, "commit", "--quiet", "--allow-empty", "--message=second")
     commit = git(repo, "rev-parse", "HEAD")
     base = {"id": commit, "short id": commit[:10]}.get(form, form)
-    worktree = Worktrees(tmp_path / "host", "tests").add("a", base)
+    worktree = Worktrees(tmp_path / "host", "attempts").add("a", base)
     worktree.remove()
     assert (worktree.base, unsaved(tmp_path / "host")) == (commit, [])
 
@@ -123,7 +124,7 @@ def test_a_base_that_the_host_lacks_is_fetched(repo, tmp_path, form):
 def test_an_unknown_base_is_refused(repo, tmp_path, base):
     git(tmp_path, "clone", "--quiet", "repo", "host")
     with pytest.raises(UnknownBase):
-        Worktrees(tmp_path / "host", "tests").add("a", base)
+        Worktrees(tmp_path / "host", "attempts").add("a", base)
     assert git(tmp_path / "host", "branch") == "* main"
 
 
@@ -131,7 +132,7 @@ def test_worktrees_come_and_go_side_by_side(repo, worktrees):
     def work(number):
         worktree = worktrees.add("a")
         (worktree.path / str(number)).touch()
-        files = worktree.patch().files
+        files = worktree.change().files
         worktree.remove()
         return files + worktrees.sweep()
 
@@ -143,4 +144,4 @@ def test_worktrees_come_and_go_side_by_side(repo, worktrees):
 def test_a_folder_outside_a_repository_is_refused(repo):
     shutil.rmtree(repo / ".git")
     with pytest.raises(ValueError, match="needs a git repository"):
-        Worktrees(repo, "tests")
+        Worktrees(repo, "attempts")
