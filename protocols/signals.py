@@ -69,15 +69,25 @@ class QuoteTerms(msgspec.Struct, frozen=True, array_like=True):
 SKILLS_LIMIT = AGENTS_LIMIT = 1024
 """The most skills, and the most agents, of one peer together with its workers."""
 NAMED_AGENTS = "protocols.signals.SkillAdvert:agents"
+JUDGED_AGENTS = "attempts that end at a usage limit, or shun an agent"
+PAUSED, AVOIDED, FAILING = "paused", "avoided", "failing"
+"""The states of an agent in trouble; see `protocols/tasks/worker/agent_breakers.py`."""
 
 
 class AgentAdvert(msgspec.Struct, frozen=True, array_like=True, order=True):
-    """One agent that has a skill at a peer. Its name and labels tell it from all others."""
+    """One agent that has a skill at a peer. Its name and labels tell it from all others.
+
+    Attributes:
+        state: `PAUSED`, `AVOIDED`, `FAILING` or "".
+        until_ms: The date until which it is paused or avoided, or 0 if it takes tasks.
+    """
 
     name: NameField
     labels: LabelsField = ()
     quotes: bool = False
     is_sick: bool = False
+    state: Annotated[str, msgspec.Meta(max_length=16)] = ""
+    until_ms: CountField = 0
 
 
 class SkillAdvert(msgspec.Struct, frozen=True, array_like=True):
@@ -373,6 +383,8 @@ class SlotsGranted(msgspec.Struct, frozen=True, tag="auction.slots-granted"):
     group: Group = None
     seller: str = ""
     """The remote worker whose slots they are, or "" if any of the group may serve them."""
+    is_priced: bool = False
+    """Its issuer has chosen these slots by their price."""
 
 
 class SlotsWanted(msgspec.Struct, frozen=True, tag="tasks.slots-wanted"):
@@ -451,6 +463,8 @@ class CapacityChanged(msgspec.Struct, frozen=True, tag="tasks.capacity-changed")
     version: str
     slots: int
     group: Group = None
+    by_agent: tuple[tuple[Labels, int], ...] = ()
+    """If its agents differ in their labels, those that each one lacks, and its slots."""
 
 
 class CompletionObserved(msgspec.Struct, frozen=True, tag="tasks.completion-observed"):

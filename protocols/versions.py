@@ -16,6 +16,9 @@ OLDEST_VERSION = 7
 """The oldest version that this release can write."""
 NEWEST_VERSION = 13
 INTRODUCED: dict[str, int] = {
+    "protocols.signals.AgentAdvert:state": 13,
+    "protocols.signals.AgentAdvert:until_ms": 13,
+    "attempts that end at a usage limit, or shun an agent": 13,
     "encrypted backups": 12,
     "board.ask-batches": 12,
     "joins and batches": 12,

@@ -89,6 +89,7 @@ from protocols.partitions.events import RouteChanged
 from protocols.partitions.storage.store import Store
 from protocols.quotes import QUOTES_FORMAT
 from protocols.signals import (
+    JUDGED_AGENTS,
     CredentialRenewed,
     MemberDown,
     MemberForgotten,
@@ -100,8 +101,10 @@ from protocols.signals import (
 )
 from protocols.tasks.bounds import SCOPED_LIMITS
 from protocols.tasks.commands import HostSkills, SetName, StopStartingJobs, VersionRaised
+from protocols.tasks.events import AgentsJudged
 from protocols.tasks.skills.adverts import (
     advertised,
+    with_lacking_labels,
     without_limited_skills,
     without_quoting_agents,
 )
@@ -124,6 +127,7 @@ OBSERVED = frozenset(
         PeerRevoked,
         PeersBlocked,
         PeersWithdrawn,
+        AgentsJudged,
         RouteChanged,
     )
 )
@@ -208,9 +212,11 @@ class PeerCore:
         self._queue: deque[tuple[str, bool, Any]] = deque()
         self._announced = Announce("", "")
         self._skills: tuple[SkillAdvert, ...] = ()
-        self._withheld: HostSkills | None = None
-        """What this peer hosts once the mesh version allows quotes and limits."""
+        self._declared: HostSkills | None = None
+        """What this peer's agents offer. The mesh version and their breakers may allow less."""
         self._hosted = HostSkills(())
+        self._left: tuple[tuple[str, str], ...] = ()
+        """The skills that it leaves to other peers because of its own troubles."""
         self._must_review_hosts = False
         self.labels: tuple[str, ...] = ()
         self._orders: dict[bytes, FrameOrder] = {}
@@ -290,8 +296,8 @@ class PeerCore:
                 if command.software.active > self.version.number and self.tasks.has_subscribers:
                     self._enqueue([(TASKS, VersionRaised())])
                 self._barrier.change(command.software)
-                if self._withheld is not None:
-                    self._host(self._withheld)
+                if self._declared is not None and self._allowed(self._declared) != self._hosted:
+                    self._host(self._declared)
                 self._enqueue([(BLOBS, CheckCopies())])
                 # Any step lets the blackboard notice that it may move to disk.
                 self._enqueue([(BOARD, RoomMeasured(self.board.quota.disk_bytes))])
@@ -687,8 +693,8 @@ class PeerCore:
             self._drain(now)
         if self._must_review_hosts:
             self._must_review_hosts = False
-            if self._left_to_others(self._hosted) != self._hosted.left_to_others:
-                self._host(self._withheld or self._hosted)
+            if self._declared is not None and self._left_to_others(self._hosted) != self._left:
+                self._host(self._declared)
                 self._drain(now)
         if self._two_way.jobs or self._two_way.relays != self._shown_relays:
             self._follow_two_way_links(now)
@@ -712,15 +718,20 @@ class PeerCore:
 
     # What this peer says of itself.
 
-    def _host(self, command: HostSkills) -> None:
-        whole = command
+    def _allowed(self, command: HostSkills) -> HostSkills:
         if not self.version.allows(QUOTES_FORMAT):
             command = without_quoting_agents(command)
         if not self.version.allows(SCOPED_LIMITS):
             command = without_limited_skills(command)
-        self._withheld = None if command == whole else whole
-        command = msgspec.structs.replace(command, left_to_others=self._left_to_others(command))
-        self._hosted = command
+        if self.version.allows(JUDGED_AGENTS):
+            command = self.tasks.as_judged(with_lacking_labels(command))
+        return command
+
+    def _host(self, declared: HostSkills) -> None:
+        self._declared, self._hosted = declared, self._allowed(declared)
+        self._left = self._left_to_others(self._hosted)
+        left = tuple(dict.fromkeys((*self._left, *self._hosted.left_to_others)))
+        command = msgspec.structs.replace(self._hosted, left_to_others=left)
         self._skills, self.labels = advertised(command), command.labels
         self._enqueue([(TASKS, command)])
         self._enqueue((name, self._myself()) for name in (AUCTION, PARTITIONS, BLOBS))
@@ -777,7 +788,9 @@ class PeerCore:
         at = self._now.monotonic_ns
         if type(event) in (MemberUp, MemberDown, PeersBlocked, PeersWithdrawn):
             self._must_review_hosts = True
-        if isinstance(event, MemberUp):
+        if isinstance(event, AgentsJudged) and self._declared is not None:
+            self._host(self._declared)
+        elif isinstance(event, MemberUp):
             self._relay.member_up(event.peer, event.is_outbound_only)
             self._two_way.member_up(event.peer, at)
         elif isinstance(event, MemberSuspected):

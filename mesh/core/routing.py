@@ -342,6 +342,7 @@ INTERNAL = frozenset(
         CompletionObserved,
         task_events.OfferPosted,
         task_events.WaitingDeclared,
+        task_events.AgentsJudged,
         task_events.SharesChanged,
         task_events.ScoreCommitted,
         task_events.PlacesClaimed,

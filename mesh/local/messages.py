@@ -547,6 +547,8 @@ class JobEnd(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     confidence: int = -1
     incomplete: bool = False
     retry_after_ms: int = 0
+    limit_ms: int | None = None
+    """If its agent is at a usage limit, when that ends, or 0 if that is not known."""
     spent: Amounts | None = None
     """All that the attempt has spent, where its handler said anything of that."""
     workflow: WorkflowReport | None = None

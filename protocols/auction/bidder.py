@@ -36,7 +36,7 @@ from protocols.auction.waiting import Ask, Waiting
 from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, Instant, Now
 from protocols.outbox import Outbox
-from protocols.signals import CapacityChanged, WorkObserved
+from protocols.signals import CapacityChanged, Labels, WorkObserved
 from protocols.versions import ActiveVersion
 
 
@@ -198,7 +198,7 @@ class Bidder:
                 return
             hosted = self.supply.add(command.skill, command.version, command.group)
         self._reduce_promised(hosted, command.slots)
-        hosted.slots = command.slots
+        hosted.slots, hosted.by_agent = command.slots, command.by_agent
         if not hosted.slots:
             self._drop_bids_for(hosted)
             self.supply.withdraw(hosted)
@@ -312,6 +312,11 @@ class Bidder:
         self._timers.put(bid.lot, now.monotonic_ns + 2 * window_ns + RESERVATION_SLACK_NS)
         self._seal(bid)
 
+    def _room_for(self, hosted: HostedSkill, requires: Labels) -> int:
+        """Return how many more slots tasks with these labels can use. Others would only idle."""
+        held = [it.slots for it in self.grants if (it.hosted, it.holder[1]) == (hosted, requires)]
+        return max(0, hosted.slots_for(requires) - sum(held))
+
     def _offers(
         self, groups: list[HostedSkill], ask: Ask, invite: messages.Invite, now: Instant
     ) -> list[tuple[HostedSkill, tuple[messages.Unit, ...], str | None]]:
@@ -330,6 +335,8 @@ class Bidder:
             units, seller = hosted.offer(
                 invite, waited, self._waiting.kept_from(hosted, ask[0], invite.priority, now)
             )
+            if hosted.by_agent and invite.requires:
+                units = units[: self._room_for(hosted, invite.requires)]
             if units:
                 # A schedule is valid only if its scores never fall, under this lot's multiplier.
                 offers.append(

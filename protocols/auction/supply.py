@@ -83,9 +83,11 @@ class HostedSkill:
         price: the price that the skill's agent states, if any.
         prices: the prices that the group's remote workers state instead, the cheapest first.
         sold: the granted and reserved slots of each seller that was on a shortlist.
+        by_agent: as in `CapacityChanged`.
     """
 
     __slots__ = (
+        "by_agent",
         "direct",
         "granted",
         "group",
@@ -117,6 +119,7 @@ class HostedSkill:
         self.direct = 0
         self.waiting_priority: int | None = None
         self.sold: dict[str, int] = {}
+        self.by_agent: tuple[tuple[Labels, int], ...] = ()
 
     @property
     def unpromised(self) -> int:
@@ -150,6 +153,11 @@ class HostedSkill:
         )  # fmt: skip
         unpriced = Seller(f"all-{crc32(encode(self.group)):x}", "remote workers", self.slots)
         return listed or (unpriced,)
+
+    def slots_for(self, requires: Labels) -> int:
+        """Return how many of its slots are at agents that have these labels."""
+        fitting = [slots for lacks, slots in self.by_agent if set(lacks).isdisjoint(requires)]
+        return sum(fitting) if fitting else self.slots
 
     def sell(self, seller: str | None, slots: int) -> None:
         """Add `slots` to a seller's count of promised slots. A negative number frees them."""
@@ -429,6 +437,7 @@ class Grants:
                 grant.slots,
                 hosted.group,
                 (grant.seller or "") if hosted.prices or hosted.price.sellers else "",
+                is_priced=grant.seller is not None,
             )
         )
 

@@ -768,6 +768,10 @@ class LeaseAsked(msgspec.Struct, frozen=True):
     """What the holder has seen of the blackboard, for the next one."""
 
 
+class AgentsJudged(msgspec.Struct, frozen=True, tag="tasks.agents-judged"):
+    """An agent's breaker has changed. The core answers with what this peer hosts now."""
+
+
 class WaitingDeclared(msgspec.Struct, frozen=True, tag="tasks.waiting-declared"):
     """A skill that was just deployed here waits for workers, or with None no longer does."""
 
@@ -836,6 +840,8 @@ class RunJob(msgspec.Struct, frozen=True):
     began_ms: int = 0
     shuns_restricted: bool = False
     """It works for a voter, and no restricted worker may run it."""
+    agents: tuple[str, ...] = ()
+    """If its group has several agents, the ids of those that may run it, the chosen one first."""
 
 
 class RunQuote(msgspec.Struct, frozen=True, tag="tasks.run-quote"):

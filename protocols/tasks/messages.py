@@ -5,6 +5,7 @@ far as the one worker that produced it is. Only answers to questions and cancell
 signed statement.
 """
 
+from hashlib import blake2b
 from typing import Annotated
 
 import msgspec
@@ -289,6 +290,18 @@ A later leader may still adopt it, and must not take that failure for the handle
 space keeps it apart from the names of exceptions."""
 NOT_STOPPED = "NotStopped"
 """The error kind of an attempt that was told to stop, if its worker did not confirm that."""
+USAGE_LIMIT = "Usage limit"
+"""The error kind of an attempt whose agent is at a usage limit, and has been paused by its host."""
+LIMITED = "limited"
+"""The status with which a leader stores such an attempt. It is no failure."""
+OTHER_THAN = "other-than:"
+"""How the lot of a last attempt begins if it shuns the agent that has failed the earlier ones."""
+WAITED = "others-busy"
+
+
+def other_than(agent: str) -> str:
+    """Return the lot of an attempt that any agent but this one may run."""
+    return OTHER_THAN + blake2b(agent.encode(), digest_size=8).hexdigest()
 
 
 class Rejected(Message, frozen=True, array_like=True, tag="tasks.rejected"):
@@ -304,6 +317,7 @@ class Rejected(Message, frozen=True, array_like=True, tag="tasks.rejected"):
       an attempt of that task and number there, or a later generation has adopted one.
     - ``board-behind``: its copy of the blackboard has not reached `Job.needs` in time.
     - ``entry-replaced``: it has a newer state of the entry that the job is to react to.
+    - ``others-busy``: a last attempt has waited long enough for an agent that has not had it.
     - ``not-held``: the answer to `Adopt`.
     - ``outdated-worker``: the leader has found that the worker would misread the history.
     """

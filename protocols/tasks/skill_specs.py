@@ -26,7 +26,7 @@ from mesh.definitions.selection import ONLY_CALLS, REACTION_LISTS, SCHEMAS_REMEM
 from mesh.definitions.topic_format import SKILL_SUBSCRIPTIONS_LIMIT
 from mesh.definitions.where import parse
 from protocols.hosting import HostingLimit, allows_actor, allows_skill, allows_subscription
-from protocols.signals import Group, QuoteTerms
+from protocols.signals import Group, Labels, QuoteTerms
 from protocols.tasks.bounds import (
     NO_SKILL_TERMS,
     NO_WORTH,
@@ -89,16 +89,50 @@ class SlotGroup(msgspec.Struct, frozen=True):
     """If set, the group is one agent, which may be the peer's own; see `protocols.quotes`."""
     is_restricted: bool = False
     """Whether all its healthy workers have restricted tokens."""
+    declared: Labels = ()
+    lacks: Labels = ()
+    state: str = ""
+    until_ms: int = 0
+    """For an agent that quotes, these four are as in `PlainAgent`."""
 
 
 class PlainAgent(msgspec.Struct, frozen=True):
-    """An agent that has a skill without quoting for it, and the group whose slots it shares."""
+    """An agent that has a skill without quoting for it, and the group whose slots it shares.
+
+    Attributes:
+        slots: Its part of the group's slots, or 0 while it takes no tasks.
+        sellers: The names of its slots in price lists.
+        declared: The labels that it adds to its peer's own. A remote agent has its group's.
+        lacks: Those that only its peer's other agents with this skill declare. The core sets this.
+        state, until_ms: As in `AgentAdvert`. The core sets these too.
+    """
 
     skill: str
     version: str
     name: str
     group: Group = None
     is_sick: bool = False
+    slots: int = 0
+    sellers: tuple[str, ...] = ()
+    declared: Labels = ()
+    lacks: Labels = ()
+    state: str = ""
+    until_ms: int = 0
+
+    @property
+    def id(self) -> str:
+        """What tells it from the other agents of its group."""
+        return agent_id(self.name, self.declared)
+
+
+def agent_id(name: str, declared: Labels) -> str:
+    """Return the id of an agent. Two of one name are told apart by the labels that they declare."""
+    return "\0".join((name, *declared))
+
+
+def name_in(agent: str) -> str:
+    """Return the name in an agent's id."""
+    return agent.partition("\0")[0]
 
 
 VERSIONS_REMEMBERED = 1024

@@ -31,6 +31,7 @@ from protocols.tasks.lifecycle.direct import DirectTasks
 from protocols.tasks.lifecycle.dispatcher import Dispatcher
 from protocols.tasks.lifecycle.fork_groups import ForkGroups
 from protocols.tasks.lifecycle.kept_calls import KeptCalls
+from protocols.tasks.lifecycle.last_attempts import LastAttempts
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.quoted_tasks import QuotedTasks
 from protocols.tasks.lifecycle.readoption import Readoption
@@ -184,7 +185,8 @@ class TaskLeader:
             context, pools, breakers, exclusion, gate, outcomes, workflow_outcomes, timers, local,
             self.strays, self.records, readoption,
         )  # fmt: skip
-        self.reclaiming = Reclaiming(context, gate.pauses)
+        last_attempts = LastAttempts(context, breakers, gate, self.attempts, outcomes)
+        self.reclaiming = Reclaiming(context, gate.pauses, last_attempts)
         ids = Ids(me, boot, drawn)
         self.submissions = Submissions(
             context, ids, pools, gate, outcomes, local, timers, may_submit
@@ -208,7 +210,7 @@ class TaskLeader:
         self.prices = StandingPrices(price_book, pools, self.attempts, outcomes)
         self.dispatcher = Dispatcher(
             context, timers, breakers, pools, gate, self.attempts, direct, self.quoted,
-            self.reclaiming, self.prices, self.stopping, self.task_timers,
+            self.reclaiming, self.prices, self.stopping, self.task_timers, last_attempts,
         )  # fmt: skip
         self.channels = Channels(context)
         self.cleaning = Cleaning(context)

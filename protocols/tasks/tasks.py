@@ -81,6 +81,7 @@ from protocols.tasks.skills.remote_skills import RECONNECT_NS, SILENT_RECONNECT_
 from protocols.tasks.state.chain_growth import Runaway
 from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.task_leader import TaskLeader
+from protocols.tasks.worker.agent_breakers import AgentBreakers
 from protocols.tasks.worker.board_claims import BoardClaims
 from protocols.tasks.worker.jobs import HeldJob, Occupancy
 from protocols.tasks.worker.late_costs import LateCosts
@@ -151,7 +152,11 @@ class Tasks:
         self._leaders = leaders = Leaders(me, boot, catalogue)
         self._watches = watches = ResultWatches(parameters, catalogue, leaders, outbox)
         self._step_client = StepClient(boot, parameters, outbox, watches, version, board)
-        self._worker = Worker(me, boot, parameters, outbox, self._step_client, copy, board, version)
+        self._agent_breakers = AgentBreakers(catalogue, outbox)
+        self._worker = Worker(
+            me, boot, parameters, outbox, self._step_client, copy, board, version,
+            self._agent_breakers,
+        )  # fmt: skip
         self._quoting = Quoting(boot, parameters.runs_age_ns, self._worker, outbox, version)
         self._cache = Cache(me, boot, catalogue, outbox)
         self._leader = leader = TaskLeader(
@@ -191,7 +196,7 @@ class Tasks:
             catalogue, self._worker, self._failover, *leader.parts, self._board_claims,
             self._step_client, self._cache, self._streams, leaders, watches, self._lookups,
             self._requests, self._surveys, self._submissions, self._imports, self._quoting,
-            chain_expiry, self._chain_waits, self._late_costs,
+            chain_expiry, self._chain_waits, self._late_costs, self._agent_breakers,
         )  # fmt: skip
         self._phases = Phases(
             interrupted=leader.interrupted, pager=leader.pager, timers=leader.timers,
@@ -220,7 +225,7 @@ class Tasks:
             Refused: the command is refused, and nothing has changed.
         """
         if type(command) is commands.JobsEnded:
-            self._worker.ended(command)
+            self._worker.ended(command, now)
             return self._phases.finish_worker_input(now)
         if type(command) is commands.ExtendVector:
             self._worker.extend_vector(command)
@@ -441,6 +446,14 @@ class Tasks:
     def healthy_hosts(self, spec: SkillSpec) -> list[bytes]:
         """Return the live peers that offer to run a skill."""
         return self._catalogue.able(spec.name, spec.version, spec.requires)
+
+    def as_judged(self, command: commands.HostSkills) -> commands.HostSkills:
+        """Return what this peer hosts, less the slots of the agents that are paused or avoided."""
+        return self._agent_breakers.applied_to(command)
+
+    def waiting_last_attempts(self) -> dict[str, list[str]]:
+        """Return by skill the tasks whose last attempts wait here for another agent."""
+        return self._worker.last_attempts()
 
     def has_stand_ins(self, own: SkillAdvert, labels: Labels, unable: tuple[bytes, ...]) -> bool:
         """Return whether peers that are not `unable` can take any call that this peer can.

@@ -48,6 +48,8 @@ from protocols.tasks.events import (
     TasksAccepted,
 )
 from protocols.tasks.messages import RETURNED
+from protocols.tasks.skill_specs import name_in
+from protocols.wire import fitted
 from simulations.executor.context import VirtualContext
 from simulations.executor.coroutines import DrivenCoroutine, VirtualEvent
 from simulations.executor.foreign_awaits import RefusingLoop
@@ -193,6 +195,7 @@ class HandlerExecutor:
         self._core = peer.core
         self._rng = rng
         self._hosted = {s.key: s for s in agents.skills[peer.name]}
+        self._plain = {s.key[:2]: s for s in self._hosted.values() if not s.skill.quote}
         self._waiting: dict[tuple[str, str, str], deque[Job]] = {
             key: deque() for key in self._hosted
         }
@@ -259,7 +262,9 @@ class HandlerExecutor:
 
     def _take(self, run: RunJob) -> None:
         self._number += 1
-        job = Job(self._number, run, self._hosted[run.skill, run.version, agent_of(run.group)])
+        agent = name_in(run.agents[0]) if run.agents else agent_of(run.group)
+        key = (run.skill, run.version)
+        job = Job(self._number, run, self._hosted[*key, agent] if agent else self._plain[key])
         self._numbers[job.number] = self.handlings[job.key] = job
         self._world.observe(self._peer, JobHanded(*job.key, run.skill, run.fencing_token))
         self._waiting[job.queue].append(job)
@@ -393,6 +398,8 @@ class HandlerExecutor:
         self._peer.skills = skills = self.agents.skills[self._peer.name]
         for skill in skills:
             self._hosted[skill.key] = skill
+            if not skill.skill.quote:
+                self._plain[skill.key[:2]] = skill
             self._waiting.setdefault(skill.key, deque())
             self._running.setdefault(skill.key, 0)
         self._peer.host()
@@ -555,7 +562,9 @@ class HandlerExecutor:
         del self.handlings[job.key]
         elapsed = self.agents.clock() - job.begun if job.has_begun else 0.0
         end = msgspec.structs.replace(end, elapsed_us=round(elapsed * 1_000_000))
-        outcome = outcome_of(RunningJob(job.number, job.run), metered(end, job.context))
+        running = RunningJob(job.number, job.run)
+        running.agent = fitted(job.agent.name) if job.run.agents else ""
+        outcome = outcome_of(running, metered(end, job.context))
 
         def told() -> None:
             if self.agents.probe is not None:

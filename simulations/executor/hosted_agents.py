@@ -76,6 +76,7 @@ class HandlerSkill:
         """Takes the skill and the agent that it belongs to."""
         self.agent = agent
         self.agent_name = agent.name
+        self.agent_labels = tuple(sorted(set(agent.labels)))
         self.skill = skill
         self.declaration: SkillDeclaration = skill.declaration()
 
@@ -93,12 +94,14 @@ class HandlerSkill:
     def group(self) -> SlotGroup | None:
         """The group that its agent is by itself, if that quotes."""
         terms, group = quote_terms(self.declaration), own_group(self.agent.name, "")
-        return SlotGroup(self.name, self.skill.version, group, self.slots, terms) if terms else None
+        if terms is None:
+            return None
+        return SlotGroup(*self.key[:2], group, self.slots, terms, declared=self.agent_labels)
 
     @property
     def key(self) -> tuple[str, str, str]:
-        """Its name and version, and its agent's name if that quotes."""
-        return self.name, self.skill.version, self.agent.name if self.skill.quote else ""
+        """Its name and version, and its agent's name."""
+        return self.name, self.skill.version, self.agent.name
 
     def spec(self) -> SkillSpec:
         """Returns the skill as peers advertise it."""
@@ -311,15 +314,20 @@ def _require_alike(first: HandlerSkill, second: HandlerSkill) -> None:
 def _skills(agents: list[Agent]) -> list[HandlerSkill]:
     found: dict[tuple[str, str, str], HandlerSkill] = {}
     firsts: dict[tuple[str, str], HandlerSkill] = {}
+    plain: dict[tuple[str, str], list[HandlerSkill]] = {}
     for agent in agents:
         for skill in agent.skills.values():
             hosted = HandlerSkill(agent, skill)
-            if (key := hosted.key) in found:
+            # A simulated peer has one standing price for a skill, so it cannot have two sellers.
+            rivals = [] if skill.quote else plain.setdefault(hosted.key[:2], [])
+            clash = [it for it in rivals if it.agent.bidding or agent.bidding]
+            if (key := hosted.key) in found or clash:
                 raise ValueError(
                     f"two agents of one peer have a skill {key[0]}@{key[1]}: "
-                    f"{found[key].agent.name} and {agent.name}"
+                    f"{(clash or [found[key]])[0].agent.name} and {agent.name}"
                 )
             found[key] = hosted
+            rivals.append(hosted)
             if (first := firsts.setdefault(key[:2], hosted)) is not hosted:
                 _require_alike(first, hosted)
     offers = [(each.agent.name, [each.declaration]) for each in found.values()]

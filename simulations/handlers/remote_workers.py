@@ -150,7 +150,7 @@ class _Host:
     def _place(self, run: RunJob, group: tuple[str, ...]) -> None:
         self._count += 1
         key = (run.skill, run.version, group)
-        if chosen := self.fleet.place(key, (self._count,), seller=run.seller):
+        if chosen := self.fleet.place(key, (self._count,), seller=run.seller, agents=run.agents):
             self.numbers[run.custodian, run.task, run.attempt] = self._count
             chosen[0].execute(RunJobs((run,)))
         else:

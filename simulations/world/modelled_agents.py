@@ -75,6 +75,10 @@ class HostedSkill(Protocol):
         """The name of its agent, or "" if it has none."""
 
     @property
+    def agent_labels(self) -> tuple[str, ...]:
+        """The labels that its agent declares."""
+
+    @property
     def slots(self) -> int:
         """How many attempts may run at once."""
 
@@ -117,6 +121,11 @@ class ModelledSkill(msgspec.Struct, frozen=True):
     def agent_name(self) -> str:
         """A modelled skill belongs to no agent."""
         return ""
+
+    @property
+    def agent_labels(self) -> tuple[str, ...]:
+        """None, for the same reason."""
+        return ()
 
     @property
     def group(self) -> SlotGroup | None:

@@ -206,14 +206,18 @@ class SimulatedPeer:
         by_key: dict[tuple[str, str], tuple[SkillSpec, int]] = {}
         for each in sorted(self.skills, key=lambda each: each.group is not None):
             spec = each.spec()
-            by_key.setdefault((spec.name, spec.version), (spec, 0 if each.group else each.slots))
+            spec, slots = by_key.get(key := (spec.name, spec.version), (spec, 0))
+            by_key[key] = (spec, slots + (0 if each.group else each.slots))
         skills = tuple(by_key.values())
         groups = tuple(filter(None, [each.group for each in self.skills]))
         agents = tuple(
-            PlainAgent(*key, each.agent_name, None, key in self.sick)
+            PlainAgent(
+                *key, each.agent_name, None, key in self.sick, each.slots * (key not in self.sick),
+                declared=each.agent_labels,
+            )
             for each in self.skills
             if each.agent_name and not each.group and (key := (each.name, each.spec().version))
-        )
+        )  # fmt: skip
         own = HostSkills(skills, self.sick, self.labels, groups, agents)
         command = self.with_remote_workers(own)
         self.most_remote_slots = max(self.most_remote_slots, sum(g.slots for g in command.groups))

@@ -32,6 +32,7 @@ from mesh.agent.outcome import (
     Result,
     RetryAfter,
     StepFailed,
+    UsageLimit,
     WorkflowChanged,
 )  # fmt: skip
 from mesh.agent.signatures.signature import InvalidInput, InvalidOutput
@@ -132,9 +133,13 @@ def end_with_error(
         name = name_of(verdict.error)
         is_plain = type(error) is InvalidInput or issubclass(type(error), Explained)
         text = text_of(error) if is_plain else story_in(error, verdict.error)
+    limit_ms = None
+    if issubclass(type(verdict.error), UsageLimit) and verdict.status == "failed":
+        limit_ms = verdict.retry_after_ms if _said(verdict.error, "retry_in_s") else 0
     return JobEnd(
         job=job,
         status=verdict.status,
+        limit_ms=limit_ms,
         elapsed_us=(clock_ns() - started_ns) // 1000,
         error_kind=name[:KIND_LIMIT],
         error_message=with_provider(shortened(redactor.clean(text)), error),

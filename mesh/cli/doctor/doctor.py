@@ -64,7 +64,8 @@ def doctor(at: DirOption = None, as_json: JsonOption = False) -> None:
 
         The checks `reactions` and `topics` name stalled reactions and subscriptions, clashing
         declarations, and reactions with entries whose latest state has failed. The check `quotes`
-        names the agents whose quote handlers keep failing.
+        names the agents whose quote handlers keep failing. The check `agents` names those that are
+        paused by a usage limit or avoided, and the tasks that wait for another agent.
 
         --json prints lines of `{"check", "subject", "level": "ok" or "warning" or "problem",
         "found", "why", "remedy"}`.
@@ -93,6 +94,7 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
     Raises:
         NoMesh: a folder was named, and holds no mesh.
     """
+    from mesh.cli.doctor import agents as agent_checks
     from mesh.cli.doctor import blackboard as board_checks
     from mesh.cli.doctor import capacity as capacity_checks
     from mesh.cli.doctor import disks as disk_checks
@@ -103,7 +105,6 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
     from mesh.cli.doctor import partitions as partition_checks
     from mesh.cli.doctor import pause as pause_checks
     from mesh.cli.doctor import peers as peer_checks
-    from mesh.cli.doctor import quotes as quote_checks
     from mesh.cli.doctor import reactions as reaction_checks
     from mesh.cli.doctor import settings as setting_checks
     from mesh.cli.doctor import skills as skill_checks
@@ -168,7 +169,7 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
         yield from workflow_checks.look(sockets)
         yield from skill_checks.look(sockets, rows, answering)
         yield from reaction_checks.look(sockets, rows)
-        yield from quote_checks.look(sockets)
+        yield from agent_checks.look(sockets)
     if answering:
         yield from vote_checks.look(folder, sockets, answering[0].status)
     yield from target_checks.look(path)

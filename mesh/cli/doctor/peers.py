@@ -143,6 +143,7 @@ def look(folder: Any, peers: list[Seen]) -> Iterator[Finding]:
         yield from _suspects(answered)
         yield from _standings(answered)
         yield from _breakers(answered)
+        yield from _last_attempts(answered)
         yield from _electorate(answered, missing)
     yield from _lately(folder)
 
@@ -324,6 +325,19 @@ def _breakers(peers: list[Seen]) -> Iterator[Finding]:
             "it is given one task at a time to show that it works again",
             f"`mesh logs --kind tasks.attempts-failed --peer {by[0]}`",
         )  # fmt: skip
+
+
+def _last_attempts(peers: list[Seen]) -> Iterator[Finding]:
+    """Tasks that have failed at one agent until a single attempt is left, and wait for another."""
+    for peer in peers:
+        for skill, tasks in peer.status.get("last_attempts", {}).items():
+            more = f" and {len(tasks) - 1} more wait" if tasks[1:] else " waits"
+            yield Finding(
+                "agents", peer.name, "warning",
+                f"task {tasks[0]} of {skill}{more} here for another agent, which is busy",
+                "one agent has failed all its attempts but the last",
+                f"`mesh why {tasks[0]}` names that agent and its errors",
+            )  # fmt: skip
 
 
 class Missing(msgspec.Struct):

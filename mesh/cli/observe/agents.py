@@ -44,17 +44,19 @@ def agents(
     Each agent has a line for each of its skills. Wins are attempts that have ended, and are counted
     only for skills that some agent bids for. Success is their share among the attempts that the
     agent answers for. Feedback is the mean score, and how many there are. Quoted and spent dollars
-    are summed over the attempts that have reported what they spent.
+    are summed over the attempts that have reported what they spent. A line below the table names
+    each agent that is paused by a usage limit, or is avoided because it keeps failing.
 
     Notes:
         Exits with status 1 if no agent has SKILL.
 
         --json prints lines of `{"agent", "skill", "version", "hosts", "sick", "labels", "wins",
         "successes", "failures", "refusals", "success", "scores", "feedback", "quoted_usd",
-        "spent_usd", "records", "failed_quotes": {"count", "time", "task", "error"}}`. `hosts` and
-        `sick` list the names of peers, and `records` has the rows of `client.records`, one for each
-        category. `failed_quotes` is null unless its quotes have failed recently, and describes the
-        latest failure.
+        "spent_usd", "records", "failed_quotes": {"count", "time", "task", "error"}, "troubles":
+        [{"peer", "state", "until"}]}`. `hosts` and `sick` list the names of peers, and `records`
+        has the rows of `client.records`, one for each category. `failed_quotes` is null unless its
+        quotes have failed recently, and describes the latest failure. `troubles` lists the hosts
+        at which it is `paused` by a usage limit, `avoided`, or `failing` like its rivals.
 
         --map prints the web UI's map, and exits with status 4 if a partition did not answer. With
         --json that is one object, `{"nodes", "arrows", "since", "tasks", "is_cut_short", "gaps",
@@ -79,10 +81,13 @@ def agents(
         for row in rows:
             print_json(row)
     elif rows:
+        from mesh.local.notices.agent_troubles import trouble_text
         from mesh.local.notices.failing_quotes import of_agent
 
         print_table([_cells(row) for row in rows], COLUMNS)
         for row in rows:
+            for trouble in row.get("troubles", ()):
+                say(line_of(f"{row['agent']} {trouble_text(trouble, row['skill'])}"))
             for found in of_agent(row, least=1):
                 say(line_of(f"{row['agent']}: {found.found}; {found.remedy}"))
             if any(record["category"] == "…" for record in row["records"]):

@@ -18,7 +18,7 @@ FILE_DIGITS = 16
 STEPS_SHOWN = 20
 ASK_S = 2.0
 """How long a voter on this machine is waited for."""
-ENDS = {"away": "suspended", "anew": "continued as new"}
+ENDS = {"away": "suspended", "anew": "continued as new", "limited": "met a usage limit"}
 """For the statuses of attempts that do not speak for themselves."""
 
 
@@ -81,6 +81,10 @@ def task_lines(story: dict[str, Any]) -> list[str]:
                 f"  {breaker['peer']} is not asked for {breaker['skill']} now: its circuit breaker "
                 f"is {breaker['state']}, {breaker['faults']} of {breaker['outcomes']} were faults"
             )
+    if story.get("troubles"):
+        from mesh.local.notices.agent_troubles import trouble_text
+
+        lines += [f"  {it['agent']} {trouble_text(it, story['skill'])}" for it in story["troubles"]]
     lines += _journal_lines(story, begin)
     if story["children"]:
         lines.append(f"  children: {', '.join(story['children'])}")

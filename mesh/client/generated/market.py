@@ -79,6 +79,9 @@ class MarketCalls(Requests):
             ``records``, the sums of their totals, the share of ``success``, and the mean
             ``feedback``. The last two are None while nothing is known. ``failed_quotes`` is None,
             or has the ``count`` of recent ones, and the latest ``time``, ``task`` and ``error``.
+            ``troubles`` has a dict for each ``peer`` at which its ``state`` is ``paused`` by a
+            usage limit, ``avoided``, or ``failing`` like its rivals. ``until`` is the Unix time at
+            which it gets a task again, or None if it does now.
         """
         return list(self._send("agents", {"skill": typed("skill", skill, str)}))
 

@@ -62,7 +62,7 @@ def _shown(request: Request, row: Row) -> Row:
     if not grant.all_runs:
         row.pop("by_agent", None)  # It names keys too, and the rivals that have quoted.
     if "lots" in row and not grant.all_runs:
-        row |= {"lots": [], "claims": [], "breakers": []}
+        row |= {"lots": [], "claims": [], "breakers": [], "troubles": []}
         row["history"] = [{**attempt, "award": None} for attempt in row["history"]]
     return row
 

@@ -65,6 +65,7 @@ from protocols.tasks.messages import (
     NOT_STOPPED,
     RETURNED,
     SPENT,
+    USAGE_LIMIT,
     Outcome,
     WorkflowReport,
 )
@@ -165,7 +166,7 @@ class RunningJob:
     """One attempt that this peer runs."""
 
     __slots__ = (
-        "agent", "delay_s", "id", "is_child", "is_exclusive", "is_parked", "is_workflow",
+        "agent", "agents", "delay_s", "id", "is_child", "is_exclusive", "is_parked", "is_workflow",
         "keeps_steps", "link", "number", "shown_at", "skill", "stopped", "stuck",
     )  # fmt: skip
 
@@ -180,6 +181,7 @@ class RunningJob:
         self.is_parked = False
         self.link: WorkerLink | None = None
         self.agent = ""
+        self.agents = job.agents
         self.stopped = ""
         self.stuck: str | None = None
         """What its worker has said, if it has given the job up and asked to be killed."""
@@ -245,6 +247,9 @@ def outcome_of(job: RunningJob, end: JobEnd) -> Outcome:
             "TooLarge",
             f"the result is over the limit of {size_text(INPUT_LIMIT)}",
         )
+    retry_after_ms = end.retry_after_ms
+    if end.limit_ms is not None and status == "failed":
+        kind, retry_after_ms = USAGE_LIMIT, end.limit_ms
     confidence = end.confidence if -1 <= end.confidence <= 1_000_000 else -1
     return Outcome(
         task,
@@ -257,7 +262,7 @@ def outcome_of(job: RunningJob, end: JobEnd) -> Outcome:
         confidence,
         end.incomplete,
         job.agent,
-        min(max(0, end.retry_after_ms), DURATION_LIMIT_MS),
+        min(max(0, retry_after_ms), DURATION_LIMIT_MS),
         end.spent,
         _report_of(end),
         written=_listed(end.written, Written) if end.written else (),

@@ -71,10 +71,10 @@ class _Slots(Generic[L]):
         self.quote: QuoteTerms | None = None
         self.is_blocked = False
 
-    def rank(self) -> tuple[bool, int, float]:
-        """Return a key that puts free slots first, then cheap ones, then the least loaded."""
-        load = len(self.busy) / self.count
-        return (True, 0, load) if load >= 1 else (False, self.price.score, load)
+    def rank(self, agents: tuple[str, ...]) -> tuple[bool, int, bool, float]:
+        """Return a key that prefers free slots, cheap ones, the first of `agents`, and low load."""
+        load, is_other = len(self.busy) / self.count, agents[:1] != (self.agent,)
+        return load >= 1, 0 if load >= 1 else self.price.score, is_other, load
 
 
 class _Worker(Generic[L]):
@@ -122,8 +122,8 @@ class Fleet(Generic[L]):
         self._specs: dict[Key, SkillSpec] = {}
         """Each skill as the newest worker declares it."""
         self._quotes: dict[GroupKey, QuoteTerms] = {}
-        self._agents: dict[tuple[Key, str, Labels], bool] = {}
-        """Whether each agent without a quote handler is sick at all its workers."""
+        self._agents: dict[tuple[Key, str, Labels], list[_Slots[L]]] = {}
+        """The healthy workers of each agent that has no quote handler."""
         self._jobs: dict[int, _Slots[L]] = {}
         self._told: dict[GroupKey, tuple[PricedSlots, ...]] = {}
 
@@ -252,9 +252,8 @@ class Fleet(Generic[L]):
                     key = (*slots.key, remote_group(slots.agent, worker.code, worker.labels))
                     self._quotes[key] = slots.quote
                 else:
-                    agent = (slots.key, slots.agent, worker.labels)
-                    is_sick = slots.agent in worker.sick
-                    self._agents[agent] = is_sick and self._agents.get(agent, True)
+                    healthy = self._agents.setdefault((slots.key, slots.agent, worker.labels), [])
+                    healthy += [slots] * (slots.agent not in worker.sick)
                 group = self._groups.setdefault(key, [])
                 if slots.agent not in worker.sick:
                     group.append(slots)
@@ -276,10 +275,14 @@ class Fleet(Generic[L]):
             )
             for key, group in sorted(self._groups.items())
         ]
+        used = {slots for group in self._groups.values() for slots in group}
         agents = [
-            PlainAgent(*key, name, labels, is_sick)
-            for (key, name, labels), is_sick in sorted(self._agents.items())
-        ]
+            PlainAgent(
+                *key, name, labels, not healthy, sum([it.count for it in healthy if it in used]),
+                tuple([it.price.name for it in healthy]),
+            )
+            for (key, name, labels), healthy in sorted(self._agents.items())
+        ]  # fmt: skip
         return msgspec.structs.replace(
             own,
             skills=(*own.skills, *more),
@@ -335,17 +338,19 @@ class Fleet(Generic[L]):
         suits: Callable[[L, int], bool] = lambda link, job: True,
         seller: str = "",
         shuns_restricted: bool = False,
+        agents: tuple[str, ...] = (),
     ) -> list[L]:
         """Return a worker for each of these jobs, or nothing if the group has none left.
 
         A job goes to a worker that it `suits`, if there is one. With `seller`, only to that one,
-        unless that has a restricted token, and the jobs shun those.
+        unless that has a restricted token, and the jobs shun those. With `agents`, only to their
+        workers, of which the first agent's are preferred at an equal price.
         """
-        every = self._groups.get(group, [])
+        every = [it for it in self._groups.get(group, ()) if not agents or it.agent in agents]
         members = [slots for slots in every if slots.price.name == seller] if seller else every
         if shuns_restricted and members:
             members = self._unrestricted(members) or self._unrestricted(every)
-        heap = [(slots.rank(), at) for at, slots in enumerate(members)]
+        heap = [(slots.rank(agents), at) for at, slots in enumerate(members)]
         heapq.heapify(heap)
         links = []
         for job in jobs if heap else ():
@@ -356,7 +361,7 @@ class Fleet(Generic[L]):
             slots = self._jobs[job] = members[at]
             slots.busy.add(job)
             links.append(slots.link)
-            heapq.heapreplace(heap, (slots.rank(), at))
+            heapq.heapreplace(heap, (slots.rank(agents), at))
             for entry in passed:
                 heapq.heappush(heap, entry)
         return links

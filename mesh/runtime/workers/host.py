@@ -5,7 +5,7 @@ What runs at this moment, and how it ended, is kept by `attempts`.
 
 from collections.abc import Callable, Iterable
 from functools import partial
-from itertools import cycle, islice
+from itertools import cycle, groupby, islice
 from operator import attrgetter
 from pathlib import Path
 from typing import Any
@@ -439,8 +439,13 @@ class WorkerHost:
                 links = [
                     it for it in links if not self._skills.quotes(it, (job.skill, job.version))
                 ]
+            agents, key = self._attempts.running[job.job].agents, (job.skill, job.version)
+            if agents:
+                links = [link for link in links if self._skills.agent_at(link, key) in agents]
             if len(links) > 1:
                 links = [link for link in links if link.can_replay(job)] or links
+            if agents:
+                links = [it for it in links if self._skills.agent_at(it, key) == agents[0]] or links
             if links:
                 link = links[0] if len(links) == 1 else min(links, key=lambda k: len(k.jobs))
                 link.jobs[job.job] = None
@@ -469,8 +474,10 @@ class WorkerHost:
         if group is not None:
             self._place_remotely((*key, group), jobs, seller, shuns)
         elif seller:
-            sellers = self._skills.sellers(key)
-            self._spread(jobs, [link for name, _, link, _ in sellers if link and name == seller])
+            links = [it for name, _, it, _ in self._skills.sellers(key) if it and name == seller]
+            for agents, alike in groupby(jobs, lambda job: self._attempts.running[job.job].agents):
+                chosen = [it for it in links if (self._skills.agent_at(it, key),) == agents[:1]]
+                self._spread(list(alike), chosen or links)
         else:
             self._place(jobs)
 
@@ -483,7 +490,10 @@ class WorkerHost:
             job = by_number[number]
             return link.can_replay(job) and self.fleet.is_selected_by(link, job)
 
-        self._give(jobs, self.fleet.place(group, by_number, suits, seller, shuns))
+        for agents, alike in groupby(jobs, lambda job: self._attempts.running[job.job].agents):
+            batch = list(alike)
+            numbers = [job.job for job in batch]
+            self._give(batch, self.fleet.place(group, numbers, suits, seller, shuns, agents))
 
     def _spread(self, jobs: list[LocalJob], links: list[WorkerLink]) -> None:
         links = sorted(links, key=lambda link: len(link.jobs))

@@ -37,6 +37,7 @@ from protocols.tasks.skill_specs import (
     PlainAgent,
     SkillSpec,
     SlotGroup,
+    agent_id,
     as_advertised,
     forbidden_part,
 )
@@ -248,11 +249,25 @@ class HostedSkills(Generic[L]):
         for owner, skills in self._sources() if key not in self._inline else ():
             if owner is not None and key in skills and skills[key].quote is None:
                 agent = self._agents.get((owner, key), "")
-                file = owner.target if isinstance(owner, WorkerProcess) else ""
                 link = links.get(owner) if self._is_well(owner, key) else None
-                name = f"own-{crc32(ascii((file, agent)).encode()):x}"
-                found.append((name, agent, link, 0 if link is None else skills[key].slots))
+                found.append(
+                    (_seller(owner, agent), agent, link, 0 if link is None else skills[key].slots)
+                )
         return found
+
+    def agent_at(self, link: L, key: Key) -> str:
+        """Return the id of the agent that has a skill at a worker."""
+        owner = self._by_link[link][0] or link
+        agent = self._agents.get((owner, key), "")
+        return agent_id(agent, self._added_labels(owner, agent))
+
+    def _added_labels(self, owner: L | WorkerProcess | None, agent: str) -> Labels:
+        """Return the labels that an agent declares, and that the peer does not have anyway."""
+        if owner is None:  # An inline skill has the labels of the worker that has declared it.
+            declared = [it for (_, name), it in self._labels_of.items() if name == agent]
+        else:
+            declared = [self._labels_of.get((owner, agent), ())]
+        return tuple(sorted({*chain(*declared)}.difference(self._labels)))
 
     def links_of(self, group: GroupKey) -> list[L]:
         """Return the connected workers of an agent that quotes."""
@@ -272,7 +287,11 @@ class HostedSkills(Generic[L]):
             for key, group in groups.items() if owner is not without else ():
                 is_able = link in self._by_link and (owner, agent_of(key[2])) not in self._sick
                 slots = group.slots * is_able + (found[key].slots if key in found else 0)
-                found[key] = msgspec.structs.replace(group, slots=slots)
+                declared = {*self._added_labels(owner, agent_of(key[2]))}
+                declared.update(found[key].declared if key in found else ())
+                found[key] = msgspec.structs.replace(
+                    group, slots=slots, declared=tuple(sorted(declared))
+                )
         return tuple(found[key] for key in sorted(found) if key[:2] in specs)
 
     def is_promised(self, skill: str, version: str) -> bool:
@@ -295,7 +314,7 @@ class HostedSkills(Generic[L]):
         well: dict[Key, int] = {}
         sick: dict[Key, int] = {}
         specs: dict[Key, SkillSpec] = {}
-        agents: dict[tuple[str, str, str], bool] = {}
+        agents: dict[tuple[str, str, str, Labels], PlainAgent] = {}
         for owner, skills in self._sources():
             for key, skill in skills.items() if without is None or owner is not without else ():
                 spec = skill_spec(skill)
@@ -309,13 +328,17 @@ class HostedSkills(Generic[L]):
                 slots = well if self._is_well(owner, key) else sick
                 slots[key] = slots.get(key, 0) + skill.slots
                 if agent := self._agents.get((owner, key), ""):
-                    agents[*key, agent] = slots is sick and agents.get((*key, agent), True)
+                    name = (*key, agent, self._added_labels(owner, agent))
+                    known = agents.get(name) or PlainAgent(*key, agent, declared=name[3])
+                    agents[name] = with_worker(
+                        known, skill.slots * (slots is well), _seller(owner, agent)
+                    )
         return HostSkills(
             tuple((specs[key], well.get(key) or sick.get(key, 0)) for key in sorted(specs)),
             tuple(key for key in sorted(specs) if key not in well),
             tuple(sorted({*self._labels, *chain(*self._labels_of.values())})),
             self._quoting_groups(specs, without),
-            tuple(PlainAgent(*agent, None, is_sick) for agent, is_sick in sorted(agents.items())),
+            tuple([agents[name] for name in sorted(agents)]),
         )
 
     def with_default_slot(self) -> set[str]:
@@ -361,6 +384,17 @@ class HostedSkills(Generic[L]):
             if key in skills:
                 first = self._agents.get((owner, key), "")
                 refuse_difference(first, skill_spec(skills[key]), agent, spec)
+
+
+def with_worker(agent: PlainAgent, slots: int, seller: str) -> PlainAgent:
+    """Return an agent with one more worker, which has no slots if it is sick."""
+    slots, sellers = agent.slots + slots, tuple(sorted({*agent.sellers, seller}))
+    return msgspec.structs.replace(agent, is_sick=not slots, slots=slots, sellers=sellers)
+
+
+def _seller(owner: object, agent: str) -> str:
+    file = owner.target if isinstance(owner, WorkerProcess) else ""
+    return f"own-{crc32(ascii((file, agent)).encode()):x}"
 
 
 def with_agents(command: HostSkills, offers: Offers) -> HostSkills:

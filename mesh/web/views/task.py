@@ -38,7 +38,12 @@ from mesh.web.wording import duration, error_of, line, whole
 from protocols.tasks.lifecycle.redrive_plan import ADVICE
 
 NO_INPUT = "The input is not stored, or is too large to show."
-ENDS = {"away": "suspended", "anew": "continued as new", "parked": "waiting"}
+ENDS = {
+    "limited": "met a usage limit",
+    "away": "suspended",
+    "anew": "continued as new",
+    "parked": "waiting",
+}
 RUN_AGAIN = "use “Run again…”, which starts a new run and repeats all its steps"
 NAMED_TASK = re.compile(r"\b(?:task|turn) ([a-z2-7]{16,})\b")
 MESSAGE = {

@@ -29,7 +29,7 @@ from mesh.definitions.limits import WRITTEN_LIMIT
 from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.quotes import PINNED, QUOTED
-from protocols.signals import MISSED_FOR_MS, NAMED_AGENTS, CompletionObserved
+from protocols.signals import JUDGED_AGENTS, MISSED_FOR_MS, NAMED_AGENTS, CompletionObserved
 from protocols.sources import UNKNOWN, handed_by, of_peers
 from protocols.tasks.awards import AWARDS_LIMIT, Claim
 from protocols.tasks.bounds import NOTHING, Amounts, Written, minus
@@ -63,8 +63,10 @@ from protocols.tasks.messages import (
     NO_TIME_MS,
     NOT_HELD,
     NOT_STOPPED,
+    OTHER_THAN,
     REPLACEMENTS,
     UNDO,
+    USAGE_LIMIT,
     Adopt,
     Assign,
     AttemptsReplaced,
@@ -243,9 +245,12 @@ class Attempts:
                 mine = [task for task in ready if task.partition == partition]
                 self._bind(pool, slots, mine, patience, now)
 
-    def send_to(self, task: Task, peer: bytes, claim: Claim, award: bytes, now: Now) -> Attempt:
-        """Send an attempt to the agent whose quote has won. It holds no slot of a lot."""
-        slots = pool_of(task).hold(claim.seller, peer, 1, 0)
+    def send_to(
+        self, task: Task, peer: bytes, lot: str, now: Now, claim: Claim | None = None,
+        award: bytes = b"",
+    ) -> Attempt:  # fmt: skip
+        """Send an attempt that holds no leased slot. Its `lot` says which agent may run it."""
+        slots = pool_of(task).hold(lot, peer, 1, 0)
         slots.award, slots.claim = award, claim
         self._bind(pool_of(task), slots, [task], 2, now)
         pool_of(task).drop(slots, 1)
@@ -595,6 +600,7 @@ class Attempts:
             self._gate.note(task, by_agent=with_renamed(parts, attempt.agent, agent, spent))
             self._gate.touch(task)
         attempt.agent = agent
+        self._outbox.touch(task)
 
     def _note_messaged(self, task: Task, more: tuple[str, ...]) -> None:
         messaged = tuple(dict.fromkeys(task.account.messaged + more))[:WRITTEN_LIMIT]
@@ -759,6 +765,8 @@ class Attempts:
         kind = outcome.error_kind or status.capitalize()
         if status == CRASHED:
             self._outcomes.crashed(task, kind, outcome.error_message)
+        elif kind == USAGE_LIMIT and self._store.version.allows(JUDGED_AGENTS):
+            self._outcomes.limited(task, outcome.error_message, now)
         else:
             message, after_ms = outcome.error_message, outcome.retry_after_ms
             attempt.has_written = outcome.has_written
@@ -1137,7 +1145,7 @@ def _assigned_lot(pool: Pool, lot: str) -> str:
     """Return how an assignment names its lot."""
     if lot.startswith(QUOTED):
         return lot + PINNED if pool.to else lot
-    return "" if pool.has_no_lots else lot
+    return "" if pool.has_no_lots and not lot.startswith(OTHER_THAN) else lot
 
 
 def _delays_undo_steps(task: Task, attempt: Attempt) -> bool:

@@ -8,7 +8,7 @@ may be the input's fault, so it is judged when its task ends:
 - If a rival has not tried, or there is none, it counts, unless the agent has rejected the input.
 
 An attempt that was lost or cancelled, or whose caller has shortened its timeout, is no failure.
-Neither is one that reserves more dollars than its caller's whole budget.
+Neither is one that meets a usage limit, or reserves more dollars than its caller's whole budget.
 One that its caller has cut short still shows that its agent is slow.
 
 Dollars count however the work ends: a skill's with each attempt, and a workflow's when the run ends
@@ -39,7 +39,7 @@ from protocols.tasks.awards import Claim, claim_of
 from protocols.tasks.bounds import Amounts
 from protocols.tasks.lifecycle.fallbacks import bidders_at
 from protocols.tasks.lifecycle.outcomes import had_usual_time
-from protocols.tasks.messages import ANEW, AWAY, CALL, COMPENSATED, NOTE, Outcome
+from protocols.tasks.messages import ANEW, AWAY, CALL, COMPENSATED, LIMITED, NOTE, Outcome
 from protocols.tasks.placement.agent_records import AgentRecords
 from protocols.tasks.placement.offers import caller_of
 from protocols.tasks.placement.scheduler import Pool, pool_of
@@ -74,6 +74,9 @@ def _learn_one(
     records: AgentRecords, task: Task, attempt: Attempt, outcome: Outcome, now: Now
 ) -> None:
     if (claim := claim_in(attempt)) is None or outcome.status in UNJUDGED:
+        return
+    if attempt.status == LIMITED:
+        _count_unfinished(records, task, claim, _uncounted_usd(task, attempt, outcome.spent), now)
         return
     skill, version, principal = task.pool.skill, task.pool.version, caller_of(task)
     record = records.attempted(skill, version, claim, now)

@@ -6,6 +6,7 @@ from protocols.tasks.context import LeaderContext
 from protocols.tasks.events import BreakerChanged
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.direct import DirectTasks
+from protocols.tasks.lifecycle.last_attempts import LastAttempts
 from protocols.tasks.lifecycle.quoted_tasks import QuotedTasks
 from protocols.tasks.lifecycle.reclaiming import Reclaiming
 from protocols.tasks.lifecycle.standing_prices import StandingPrices
@@ -35,7 +36,9 @@ class Dispatcher(Part):
         prices: StandingPrices,
         stopping: Stopping,
         task_timers: TaskTimers,
+        last_attempts: LastAttempts,
     ) -> None:
+        self._last_attempts = last_attempts
         self._store = context.store
         self._timers = timers
         self._breakers = breakers
@@ -68,8 +71,11 @@ class Dispatcher(Part):
             dirty.clear()
             for pool in looked_at:
                 if (self._quoted.skills or pool.queue.had_bound_runs) and self._quoted.serves(pool):
+                    pool.retried.clear()
                     self._quoted.fill(pool, now)
                     continue
+                if pool.retried:
+                    self._last_attempts.divert(pool, now)
                 has_host = not pool.to or self._direct.tend(pool, mono)
                 if not self._prices.fill(pool, now) and has_host and pool.queue.size:
                     attempts.fill(pool, now)

@@ -151,7 +151,7 @@ def fallback_for(
     is_first = winner_of(attempt) not in map(winner_of, earlier)
     is_free = is_first and (is_providers_fault(failure.message) or failure.retry_after_ms > 0)
     has_retry = task.failures < task.envelope.retries
-    is_limited = _has_limited_tries(task, states_retries)
+    is_limited = has_limited_tries(task, states_retries)
     if is_extra := is_first and not (is_free or has_retry or is_limited):
         is_free = not {*bidders_at(task, attempt)} <= {*map(winner_of, (attempt, *earlier))}
     if len(earlier) >= FALLBACKS_LIMIT or not (is_free or has_retry):
@@ -169,7 +169,7 @@ def fallback_for(
     return Fallback(_obstacle(store, task, attempt, effects), is_free, bool(effects), is_extra)
 
 
-def _has_limited_tries(task: Task, states_retries: bool) -> bool:
+def has_limited_tries(task: Task, states_retries: bool) -> bool:
     """Return whether its caller has stated its retries, or its skill has an unusual number.
 
     Any other task is tried at each bidder, so that broken ones cannot keep it from a healthy one.

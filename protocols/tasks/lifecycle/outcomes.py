@@ -4,9 +4,9 @@ A valid result ends the task: it leaves its queue or slot, and the result is sto
 handler failure uses up a retry and waits for the backoff. The loss of a peer uses no retry: the
 task goes to the front of the queue, and losses have a limit of their own. A refusal costs nothing,
 but from the third on the task waits before it is offered again. Suspension and continue-as-new are
-not failures. A failed task may fall back to another agent instead, if `fallbacks.py` says so.
-`workflows/consequences.py` reads `changed`, and applies the effects on the task's
-steps and callers.
+not failures, and neither is a usage limit. A failed task may fall back to another agent instead, if
+`fallbacks.py` says so. `workflows/consequences.py` reads `changed`, and applies the effects on
+the task's steps and callers.
 
 A task that crashes the processes that run it is stopped. A *suspicion* is one attempt that may have
 crashed its host, and two at different peers make a task poison. A crash that could as well have had
@@ -69,6 +69,7 @@ from protocols.tasks.messages import (
     COMPENSATED,
     IN_CROWD,
     LEASE_OVER,
+    LIMITED,
     NIL,
     OPEN,
     OUTDATED,
@@ -148,6 +149,8 @@ POISON = "PoisonTask"
 REFUSALS_FREE = 3
 """From this many refusals on, a task waits briefly before it is offered again."""
 AVOID_MOST = 16
+FAILED_AGENTS_LIMIT = 256
+"""Of how many agents that have failed a pool remembers whether they have succeeded since."""
 SILENCES_MOST = 8
 """A silent peer is avoided for one heartbeat interval, doubled at most this many times."""
 
@@ -258,6 +261,8 @@ class Outcomes:
         self.leave(task)
         task.move(DONE)
         attempt.status = outcome.status
+        if attempt.agent in (succeeded := pool_of(task).succeeded):
+            succeeded[attempt.agent] = now.wall_ns
         attempt.ended_wall = now.wall_ns
         # The outcome's value points into the whole message that it came in.
         task.value = value = outcome.value.copy()
@@ -563,6 +568,10 @@ class Outcomes:
         attempt.paused_until = (
             after_ms and now.wall_ns + min(after_ms, DURATION_LIMIT_MS) * MILLISECOND_NS
         )
+        succeeded = pool_of(task).succeeded
+        succeeded[attempt.agent] = succeeded.pop(attempt.agent, 0)
+        if len(succeeded) > FAILED_AGENTS_LIMIT:
+            del succeeded[next(iter(succeeded))]
         breaker = pool_of(task).breaker_of(attempt.peer)
         is_input = attempt.claim is not None and is_rejection(status, kind)
         is_input = is_input and not is_providers_fault(message)
@@ -572,7 +581,7 @@ class Outcomes:
             self._breakers.inconclusive(breaker)
         elif not attempt.lot.startswith(QUOTED):  # A breaker would bar the peer's other agents.
             self._breakers.failed(breaker, status == CRASHED, attempt.started, now.monotonic_ns)
-        failure, is_stated = Failure(status, kind, message, after_ms), self._states_retries(task)
+        failure, is_stated = Failure(status, kind, message, after_ms), self.states_retries(task)
         fallback = fallback_for(self._store, task, attempt, failure, is_stated)
         if fallback is not None and not fallback.obstacle:
             if fallback.is_extra and is_stated:
@@ -612,10 +621,11 @@ class Outcomes:
 
     def would_fall_back(self, task: Task, attempt: Attempt, failure: Failure) -> bool:
         """Return whether `failed` would leave a task to another agent."""
-        fallback = fallback_for(self._store, task, attempt, failure, self._states_retries(task))
+        fallback = fallback_for(self._store, task, attempt, failure, self.states_retries(task))
         return fallback is not None and not fallback.obstacle
 
-    def _states_retries(self, task: Task) -> bool:
+    def states_retries(self, task: Task) -> bool:
+        """Return whether the author of a task's skill has written the usual number of retries."""
         known = self._catalogue.hosted_or_remembered(task.envelope.skill, task.envelope.version)
         return known is not None and known.states_retries
 
@@ -740,6 +750,19 @@ class Outcomes:
         self._record(task, attempt)
         self._shorten(task, attempt)
 
+    def limited(self, task: Task, message: str, now: Now) -> None:
+        """Queue a task again without using a retry, because its agent is at a usage limit."""
+        attempt = self._ended(task, LIMITED, message, now)
+        attempt.is_over = True
+        self._breakers.inconclusive(pool_of(task).breaker_of(attempt.peer))
+        task.attempts_before += 1
+        self._tell_failed(task, attempt, True)
+        self._wait(task, MILLISECOND_NS, now)
+        self._record(task, attempt)
+        if task.steps is not None:
+            self.changed.append(Change(task, "failed", task.steps))
+        self._shorten(task, attempt)
+
     def begin_anew(
         self, task: Task, state: msgspec.Raw, now: Now, move: Callable[[], None]
     ) -> None:
@@ -768,7 +791,7 @@ class Outcomes:
         return attempt
 
     def _shorten(self, task: Task, newest: Attempt) -> None:
-        """Trim a long history by its oldest suspension, continue-as-new or refusal.
+        """Trim a long history by its oldest attempt that was neither a failure nor a loss.
 
         The last attempt that began stays, because it says which lease and agent the task had. It
         must still be within the limit of a snapshot when the next attempt is out.
@@ -777,7 +800,7 @@ class Outcomes:
             return
         begun = next((each for each in reversed(task.history) if each.status != REFUSED), None)
         for attempt in task.history:
-            if attempt.status in (AWAY, ANEW, REFUSED) and attempt not in (newest, begun):
+            if attempt.status in (AWAY, ANEW, REFUSED, LIMITED) and attempt not in (newest, begun):
                 task.history = tuple([each for each in task.history if each is not attempt])
                 # A peer must not be blamed for the result of an attempt that was forgotten.
                 task.is_fresh = False
@@ -962,7 +985,9 @@ class Outcomes:
             task.suspicions = (*task.suspicions, attempt.peer)
         if ending.status == LOST:
             task.losses += 1
-        elif ending.status == AWAY or (ending.status == REFUSED and ending.message == RETURNED):
+        elif ending.status in (AWAY, LIMITED) or (
+            ending.status == REFUSED and ending.message == RETURNED
+        ):
             task.attempts_before += 1
         elif ending.status == ANEW:
             task.attempts_before = task.attempts
@@ -973,7 +998,7 @@ class Outcomes:
             task.failures += 1
         if ending.status == AWAY and task.steps is not None:
             task.steps.awaited = ending.awaited
-        if ending.status in (AWAY, REFUSED):
+        if ending.status in (AWAY, REFUSED, LIMITED):
             self._shorten(task, attempt)
         task.due_wall = ending.due_wall_ns
         self.release(task)

@@ -60,6 +60,7 @@ from protocols.tasks.placement.agent_records import AgentRecords
 from protocols.tasks.placement.bound_runs import awaited_agent, is_bound
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.invitees import FILLED_LIMIT, Invitees
+from protocols.tasks.placement.offers import is_avoided
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.quote_holds import QuoteHold, hold_number
 from protocols.tasks.placement.quote_ranking import (
@@ -483,8 +484,25 @@ class QuotedTasks(TimedPart):
         self.follow()
         while self._ready:
             bidder = self._ready.popitem()[0]
-            while bidder.takes_next and (task := bidder.line.pop()) is not None:
-                self._start(self._waiting[task], now)
+            while bidder.takes_next and (task := bidder.line.first()) is not None:
+                bidding = self._waiting[task]
+                if self._catalogue.troubled and self._is_winner_avoided(bidding):
+                    self._rank_again(bidding, now)
+                else:
+                    bidder.line.take(task)
+                    self._start(bidding, now)
+
+    def _is_winner_avoided(self, bidding: _Bidding) -> bool:
+        """Return whether a task's winner has come to be avoided since the task was ranked."""
+        assert bidding.ranking.winner is not None, "quoted-aside: in a line without a bid"
+        offer, pool = bidding.ranking.winner[1], bidding.window.pool
+        return not offer.doubt and is_avoided(self._catalogue, pool, offer.peer, offer.title)
+
+    def _rank_again(self, bidding: _Bidding, now: Now) -> None:
+        _leave_count(bidding)
+        self._rank(bidding, now, is_counted=False)
+        if bidding.ranking.winner is None:
+            self._ask_again(bidding)
 
     def _start(self, bidding: _Bidding, now: Now) -> None:
         task, (bids, winner, _) = bidding.task, bidding.ranking
@@ -498,7 +516,9 @@ class QuotedTasks(TimedPart):
             return
         elif self._gate.may_run(task, now):
             award = Award(QUOTE, bids, bidding.opened_wall, now.wall_ns)
-            attempt = self._attempts.send_to(task, bidder.peer, offer.claim, award.encoded(), now)
+            attempt = self._attempts.send_to(
+                task, bidder.peer, offer.seller, now, offer.claim, award.encoded()
+            )
             self._started[task] = (attempt, bidder)
             bidder.running[task], self._gate.followed[task] = None, False
         else:
@@ -649,10 +669,7 @@ class QuotedTasks(TimedPart):
             for priority, count in counts.items():
                 winner.lined[priority] = winner.lined.get(priority, 0) + count
         for bidding in behind:
-            _leave_count(bidding)
-            self._rank(bidding, now, is_counted=False)
-            if bidding.ranking.winner is None:
-                self._ask_again(bidding)
+            self._rank_again(bidding, now)
 
     def check(self) -> None:
         """Check the invariant in the module docstring."""

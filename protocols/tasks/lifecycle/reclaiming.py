@@ -18,7 +18,8 @@ from itertools import takewhile
 
 from protocols.machine import MICROSECOND_NS, Now
 from protocols.tasks.context import LeaderContext
-from protocols.tasks.messages import BATCH_LIMIT, Beat, JobKey, ReclaimJobs
+from protocols.tasks.lifecycle.last_attempts import LastAttempts
+from protocols.tasks.messages import BATCH_LIMIT, OTHER_THAN, Beat, JobKey, ReclaimJobs
 from protocols.tasks.placement.exclusive import relies_on_key
 from protocols.tasks.placement.scheduler import RECLAIMED_NS, Pool, pool_of
 from protocols.tasks.state.pauses import Pauses
@@ -31,7 +32,8 @@ BLIND_MOVES = 8
 class Reclaiming:
     """Asks workers to return attempts. `Attempts.rejected` handles their answers."""
 
-    def __init__(self, context: LeaderContext, pauses: Pauses) -> None:
+    def __init__(self, context: LeaderContext, pauses: Pauses, last_attempts: LastAttempts) -> None:
+        self._last_attempts = last_attempts
         self._store = context.store
         self._catalogue = context.catalogue
         self._pauses = pauses
@@ -56,6 +58,9 @@ class Reclaiming:
             is_too_old = 0 < task.start_by_wall_without(attempt) <= now.wall_ns
             if is_current and (is_too_old or self._pauses.of(task) is not None):
                 held_up.append(task)
+            elif is_current and attempt.lot.startswith(OTHER_THAN):
+                if self._last_attempts.should_move(task, attempt):
+                    held_up.append(task)
             elif is_current and self._is_held_up(task, attempt, now.monotonic_ns):
                 attempt.is_held_up = True
                 held_up.append(task)

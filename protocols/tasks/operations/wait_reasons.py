@@ -5,11 +5,12 @@ here when somebody asks, because it can change while the task is queued or on di
 continues the words "waits for".
 """
 
-from protocols.machine import SECOND_NS, Now
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.quotes import QUOTES_FORMAT
+from protocols.signals import PAUSED
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.lifecycle.quoted_tasks import QuotedTasks
-from protocols.tasks.messages import AWAY, CALL, OUTDATED
+from protocols.tasks.messages import AWAY, CALL, LIMITED, OTHER_THAN, OUTDATED
 from protocols.tasks.options import QUEUE
 from protocols.tasks.parameters import CALLS_CHECKED
 from protocols.tasks.placement import exclusive
@@ -18,6 +19,8 @@ from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.scheduler import avoids, pool_of, runs_in_group
 from protocols.tasks.routing.space import awaited_space
 from protocols.tasks.rows.index import QUEUED, PagedOut
+from protocols.tasks.skills.adverts import eligible
+from protocols.tasks.state.failures import failed_attempts
 from protocols.tasks.state.task import ACCEPTED, REFUSED, TAKER, UNFINISHED, Attempt, Task
 from protocols.tasks.state.waiting import AWAITED, awaited_steps, awaits
 from protocols.tasks.stored.reading import peek_anywhere
@@ -81,6 +84,9 @@ class WaitReasons:
             return awaited_space(full)
         # A task behind the window of its lane has not been checked, but waits for the same.
         ahead = self._held_ahead(task, paged_out) or task
+        is_held = ahead.is_aside and ahead not in self._gate.followed
+        if not is_held and (reason := self._of_agents(task, now)):
+            return reason
         if ahead.is_aside and (reason := self._of_held(ahead)):
             return reason
         reason = self._of_hosts(task) or self._quoted.awaited_turn(task)
@@ -92,6 +98,11 @@ class WaitReasons:
         if task.lease is not None and task.lease.pending is not None:
             return "the electors to confirm that it held its lease until its result"
         if attempt.queued_at == attempt.seen and not attempt.is_parked:
+            if attempt.lot.startswith(OTHER_THAN) and (failed := next(failed_attempts(task), None)):
+                return (
+                    f"a free slot of another agent at {self._name(attempt.peer)}, because "
+                    f"{failed.agent} has failed all its attempts but the last"
+                )
             return f"a free slot at {self._name(attempt.peer)}, where its attempt is queued"
         if attempt.is_restored and not attempt.is_heard:
             return f"{self._name(attempt.peer)} to report its attempt to its new leader"
@@ -123,6 +134,24 @@ class WaitReasons:
 
     def _of_held(self, task: Task) -> str:
         return task.waits_for or ("" if task in self._gate.held else exclusive.waits_for(task))
+
+    def _of_agents(self, task: Task, now: Now) -> str:
+        """Name the agent that is tried first, if all that could take a task are paused or sick."""
+        envelope, catalogue = task.envelope, self._catalogue
+        skill, requires = (envelope.skill, envelope.version), envelope.requires
+        hosts = catalogue.hosts(*skill, requires) if catalogue.troubled else []
+        agents = [
+            agent
+            for peer in hosts
+            for agent in eligible(catalogue.agents_at(peer, skill), requires)
+            if envelope.to in (b"", peer) and not agent.is_sick
+        ]
+        first = min(agents, key=lambda agent: agent.until_ms, default=None)
+        if first is None or not first.until_ms:
+            return ""
+        why = "has reached a usage limit" if first.state == PAUSED else "keeps failing"
+        left_s = max(0, first.until_ms - now.wall_ns // MILLISECOND_NS) / 1000
+        return f"the agent {first.name}, which {why}, and is tried again in {left_s:.0f} s"
 
     def _of_hosts(self, task: Task) -> str:
         """Return why no host can take a task, or "" if one can."""
@@ -161,6 +190,8 @@ def _of_retry(task: Task, now: Now) -> str:
     when = f"in {max(0, task.due_wall - now.wall_ns) / SECOND_NS:.1f} s"
     if last.status == AWAY:
         return f"{last.message}; the next try is {when}"
+    if last.status == LIMITED:
+        return ""
     if last.status != REFUSED:
         return f"its next retry, {when}"
     if last.message == OUTDATED:

@@ -163,6 +163,8 @@ class Exclusion(TimedPart):
     def enter(self, task: Task, is_first: bool = False) -> None:
         """Queue a task that is ready to run, or make it wait here for its key."""
         name = lease_name(task)
+        if task.failures and not name:
+            pool_of(task).retried[task] = None
         if task.lease is not None:
             self._resume(task.lease)
         elif name:
@@ -596,6 +598,8 @@ class Exclusion(TimedPart):
             lease.state, lease.due = RESUMING, 0
             return
         transitions.take_from_aside(task)
+        if task.failures:
+            pool_of(task).retried[task] = None
         pool_of(task).queue.push(task)
         self._dirty[pool_of(task)] = self.admitted[pool_of(task)] = None
 

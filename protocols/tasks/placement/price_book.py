@@ -12,7 +12,9 @@ import msgspec
 
 from protocols.machine import MILLISECOND_NS, NEVER, SECOND_NS, Now
 from protocols.signals import (
+    AVOIDED,
     NO_PRICE,
+    PAUSED,
     PRICES_VALID_NS,
     Labels,
     MemberUp,
@@ -27,9 +29,10 @@ from protocols.tasks.placement.absent_hosts import RETURN_NS, AbsentHosts
 from protocols.tasks.placement.agent_records import AgentRecords
 from protocols.tasks.placement.breakers import OPEN
 from protocols.tasks.placement.offers import agent_behind, terms_of
-from protocols.tasks.placement.ranking import DOUBTS, Offer, cost_of, rank
+from protocols.tasks.placement.ranking import DOUBTS, KEEPS_FAILING, Offer, cost_of, rank
 from protocols.tasks.placement.scheduler import Pool
 from protocols.tasks.placement.tiers import Entry, Needs, Tiers
+from protocols.tasks.skills.adverts import eligible
 
 Skill = tuple[str, str]
 MARKETS_LIMIT = 1024
@@ -141,7 +144,7 @@ class PriceBook(Part):
                 silent = ScoredBid(name, "", "silent", units=0)
                 unusable.append(Entry(peer, Seller("", "", 0), silent))
                 continue
-            for seller in {it.name: it for it in market.sellers(peer, pool.requires)}.values():
+            for seller in {it.name: it for it in self._sellers(market, pool, peer)}.values():
                 if seller.slots:
                     sellers[peer, seller.name] = seller
                     offers.append(self._offer(pool, peer, seller, needs))
@@ -158,8 +161,23 @@ class PriceBook(Part):
             entries.append(Entry(offer.peer, sellers[offer[:2]], usable, offer.claim))
         return Tiers(needs, entries + unusable)
 
+    def _sellers(self, market: Market, pool: Pool, peer: bytes) -> list[Seller]:
+        """Return a host's sellers whose agents have the labels of a pool."""
+        sellers = list(market.sellers(peer, pool.requires))
+        if not pool.requires:
+            return sellers
+        agents = self._catalogue.agents_at(peer, (pool.skill, pool.version))
+        unfit = {it.name for it in agents} - {it.name for it in eligible(agents, pool.requires)}
+        return [it for it in sellers if it.title not in unfit]
+
     def _offer(self, pool: Pool, peer: bytes, seller: Seller, needs: Needs) -> Offer:
-        obstacle, pace = "", pool.paces.get(peer)
+        obstacle, doubt, pace = "", "", pool.paces.get(peer)
+        agent = agent_behind(self._catalogue, pool, peer, seller.title)
+        if peer in self._catalogue.troubled:
+            adverts = self._catalogue.agents_at(peer, (pool.skill, pool.version))
+            states = {it.state if it.until_ms else "" for it in adverts if it.name == agent}
+            obstacle = "paused at a usage limit" * (states == {PAUSED})
+            doubt = KEEPS_FAILING * (states == {AVOIDED})
         if needs.limits is not None and seller.is_unknown:
             obstacle = "its price is not known"
         elif pool.breaker_of(peer).state == OPEN:
@@ -167,8 +185,8 @@ class PriceBook(Part):
         has_failed = (peer, seller.name) in needs.failed or (peer, None) in needs.failed
         return Offer(
             peer, seller.name, self._catalogue.name_of(peer), seller.title,
-            agent_behind(self._catalogue, pool, peer, seller.title), seller, seller.slots,
-            0 if pace is None else round(pace.mean_us), failures=(0, has_failed), obstacle=obstacle,
+            agent, seller, seller.slots, 0 if pace is None else round(pace.mean_us),
+            failures=(0, has_failed), obstacle=obstacle, doubt=doubt,
         )  # fmt: skip
 
     def is_hopeless(self, market: Market, pool: Pool, tiers: Tiers, now: int) -> bool:
@@ -189,7 +207,7 @@ class PriceBook(Part):
         if not set(away).isdisjoint(hosts):
             return False  # It has restarted, so more of its workers may be coming.
         for peer in (*hosts, *away):
-            sellers = list(market.sellers(peer, pool.requires))
+            sellers = self._sellers(market, pool, peer)
             if not sellers or any(map(fits, sellers)):
                 return False
         return not any(now < at + RETURN_NS and fits(seller) for at, seller in market.vanished)

@@ -9,7 +9,7 @@ from mesh.definitions.limits import USD
 from protocols.machine import Now
 from protocols.quotes import Load, Quote, is_same_agent
 from protocols.tasks.awards import BEGUN_ELSEWHERE, WON, ScoredBid
-from protocols.tasks.messages import ANEW, AWAY, RETURNED
+from protocols.tasks.messages import ANEW, AWAY, LIMITED, RETURNED
 from protocols.tasks.placement.absent_hosts import AbsentHosts
 from protocols.tasks.placement.agent_records import AgentRecords
 from protocols.tasks.placement.bound_runs import (
@@ -18,9 +18,9 @@ from protocols.tasks.placement.bound_runs import (
     is_bound,
     recorder_of,
 )
-from protocols.tasks.placement.offers import agent_behind, caller_of, terms_of
+from protocols.tasks.placement.offers import agent_behind, caller_of, is_avoided, terms_of
 from protocols.tasks.placement.queue import Queue
-from protocols.tasks.placement.ranking import Offer, Terms, cost_of, rank
+from protocols.tasks.placement.ranking import KEEPS_FAILING, Offer, Terms, cost_of, rank
 from protocols.tasks.placement.scheduler import OVERTAKING_LIMIT, pool_of
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.failures import failures_by_agent
@@ -200,12 +200,13 @@ class Bidders:
 
     def _offer(self, task: Task, bidder: Bidder, quote: Quote) -> Offer:
         load, peer, ahead = bidder.load, bidder.peer, bidder.ahead_of(task.envelope.priority)
+        doubt = KEEPS_FAILING * is_avoided(self._catalogue, pool_of(task), peer, quote.agent)
         return Offer(
             peer, quote.bidder, self._catalogue.name_of(peer), quote.agent,
             quote.agent or agent_behind(self._catalogue, pool_of(task), peer, ""), quote, 1,
             load.mean_us, max(0, ahead - load.slots + 1) / load.slots, load.full_us,
             ahead / load.slots, _failures(task, peer, quote),
-            doubt="" if quote.answer == "bid" else "made no bid",
+            doubt=doubt if quote.answer == "bid" else "made no bid",
         )  # fmt: skip
 
 
@@ -243,5 +244,6 @@ def _failures(task: Task, peer: bytes, quote: Quote) -> tuple[int, int]:
     for attempt in reversed(task.history):
         if attempt.started_wall < task.redriven_wall or attempt.status in (ANEW, AWAY):
             break
-        here += (attempt.peer, attempt.lot) == (peer, quote.bidder) and attempt.message != RETURNED
+        if attempt.status != LIMITED and attempt.message != RETURNED:
+            here += (attempt.peer, attempt.lot) == (peer, quote.bidder)
     return of_agent, here

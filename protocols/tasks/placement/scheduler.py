@@ -293,6 +293,10 @@ class Pool:
         self.delayed = 0
         self.aside = 0
         """The tasks that are waiting at the gate or for their exclusive key."""
+        self.retried: dict[Task, None] = {}
+        """The tasks with failures that have been queued since the pool was last filled."""
+        self.succeeded: dict[str, int] = {}
+        """For some of the agents that have failed here, the date of their last success, or 0."""
         self.avoiding = 0
         """Idle slots that the queued tasks avoid. Other slots are requested in addition."""
         self.asked = self.asked_priority = self.asked_urgent = 0

@@ -4,9 +4,9 @@ from msgspec.structs import replace
 
 from mesh.definitions.limits import QUOTE_INPUTS_LIMIT
 from protocols.quotes import agent_of, is_own, labels_of
-from protocols.signals import AgentAdvert, Labels, QuoteTerms, SkillAdvert
+from protocols.signals import AgentAdvert, Group, Labels, QuoteTerms, SkillAdvert
 from protocols.tasks.commands import HostSkills
-from protocols.tasks.skill_specs import SlotGroup, has_scoped_limits
+from protocols.tasks.skill_specs import PlainAgent, SlotGroup, has_scoped_limits
 from protocols.wire import fitted
 
 
@@ -33,23 +33,50 @@ def advertised(command: HostSkills) -> tuple[SkillAdvert, ...]:
     return tuple(adverts)
 
 
-def _agents(command: HostSkills) -> dict[tuple[str, str], tuple[AgentAdvert, ...]]:
-    """Return the distinct agents of each skill. One is sick only if all its workers are."""
-    every = [(it.skill, it.version, it.name, it.group, it.is_sick) for it in command.agents]
-    every += [
-        (it.skill, it.version, agent_of(it.labels), it.labels, not it.slots)
+def agents_in(command: HostSkills) -> list[PlainAgent]:
+    """Return all agents of a peer, including those that quote, each of which is a whole group."""
+    quoting = [
+        PlainAgent(
+            it.skill, it.version, agent_of(it.labels), it.labels, not (it.slots or it.until_ms),
+            it.slots, (), it.declared, it.lacks, it.state, it.until_ms,
+        )
         for it in command.groups
-    ]
-    found: dict[tuple[str, str], dict[tuple[str, Labels, bool], bool]] = {}
-    for skill, version, name, group, is_sick in every:
-        if name:
-            agent = (fitted(name), labels_of(group, command.labels), bool(agent_of(group)))
-            agents = found.setdefault((skill, version), {})
-            agents[agent] = is_sick and agents.get(agent, True)
-    return {
-        key: tuple(sorted([AgentAdvert(*agent, is_sick) for agent, is_sick in agents.items()]))
-        for key, agents in found.items()
-    }
+    ]  # fmt: skip
+    return [agent for agent in (*command.agents, *quoting) if agent.name]
+
+
+def _agents(command: HostSkills) -> dict[tuple[str, str], tuple[AgentAdvert, ...]]:
+    """Return the distinct agents of each skill, each in the best state of any of its groups."""
+    found: dict[tuple[str, str], dict[tuple[str, Labels, bool], AgentAdvert]] = {}
+    for it in agents_in(command):
+        labels = tuple(
+            [each for each in labels_of(it.group, command.labels) if each not in it.lacks]
+        )
+        name = (fitted(it.name), labels, bool(agent_of(it.group)))
+        agents = found.setdefault((it.skill, it.version), {})
+        advert = AgentAdvert(*name, it.is_sick, it.state, it.until_ms)
+        agents[name] = min(advert, agents.get(name, advert))
+    return {key: tuple(sorted(agents.values())) for key, agents in found.items()}
+
+
+def eligible(agents: tuple[AgentAdvert, ...], requires: Labels) -> tuple[AgentAdvert, ...]:
+    """Return a host's agents with these labels. If only the host has them all, any may serve."""
+    return tuple([it for it in agents if set(requires).issubset(it.labels)]) or agents
+
+
+def with_lacking_labels(command: HostSkills) -> HostSkills:
+    """Note for each of a peer's own agents which labels only its rivals there declare."""
+    declared: dict[tuple[str, str], set[str]] = {}
+    for agent in agents_in(command):
+        declared.setdefault((agent.skill, agent.version), set()).update(agent.declared)
+
+    def lacks(it: PlainAgent | SlotGroup, group: Group) -> Labels:
+        all_ = declared.get((it.skill, it.version), ()) if is_own(group) else ()
+        return tuple(sorted([label for label in all_ if label not in it.declared]))
+
+    agents = tuple([replace(it, lacks=lacks(it, it.group)) for it in command.agents])
+    groups = tuple([replace(it, lacks=lacks(it, it.labels)) for it in command.groups])
+    return replace(command, agents=agents, groups=groups) if any(declared.values()) else command
 
 
 def _merged(every: list[QuoteTerms]) -> QuoteTerms | None:

@@ -110,6 +110,8 @@ class Catalogue(Part):
         self._labels: dict[tuple[bytes, tuple[str, str]], tuple[Labels, ...]] = {}
         """By host and skill, the labels of each group that runs it there."""
         self._agents: dict[tuple[bytes, tuple[str, str]], tuple[AgentAdvert, ...]] = {}
+        self.troubled: dict[bytes, None] = {}
+        """The live peers at which some agent is paused, avoided or failing."""
         self.quoted: dict[tuple[str, str], dict[bytes, QuoteTerms]] = {}
         """By skill and version, the live hosts that have quote handlers for it."""
         self.withheld: set[tuple[str, str]] = set()
@@ -197,6 +199,7 @@ class Catalogue(Part):
         """Remove a member."""
         self._loads.pop(peer, None)
         self.limits.pop(peer, None)
+        self.troubled.pop(peer, None)
         member = self.members.pop(peer, None)
         if member is not None:
             self._unhost(peer, tuple(skill.key for skill in member.skills))
@@ -286,6 +289,9 @@ class Catalogue(Part):
 
     def _label(self, peer: bytes, own: Labels, adverts: tuple[SkillAdvert, ...]) -> None:
         self._see(own)
+        self.troubled.pop(peer, None)
+        if any(agent.state for advert in adverts for agent in advert.agents):
+            self.troubled[peer] = None
         for advert in adverts:
             self._labels[peer, advert.key] = advert.label_sets or (own,)
             self._agents[peer, advert.key] = advert.agents

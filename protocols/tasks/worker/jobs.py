@@ -15,9 +15,9 @@ from typing import NamedTuple
 
 from protocols.board_vectors import Lapse, dated, extended, joined
 from protocols.machine import MILLISECOND_NS, Now
-from protocols.signals import Group
+from protocols.signals import Group, Labels
 from protocols.sources import Sources, merged
-from protocols.tasks.messages import Job, JobKey, Progress
+from protocols.tasks.messages import Job, JobKey, Outcome, Progress
 from protocols.tasks.parameters import (
     CHUNK_LIMIT,
     DIRECT_QUEUE_PER_SLOT,
@@ -27,7 +27,8 @@ from protocols.tasks.parameters import (
     NEVER,
 )
 from protocols.tasks.service_order import RESUMING, ServiceOrder
-from protocols.tasks.skill_specs import SkillSpec
+from protocols.tasks.skill_specs import PlainAgent, SkillSpec
+from protocols.wire import fitted
 
 QUEUED, HANDED, PARKED, RETURNING, ENDED = "queued", "running", "parked", "returning", "ended"
 SHORT_US = 1_000
@@ -35,6 +36,7 @@ SPARE_US = 50_000
 """If jobs are shorter than this, the agents are handed one more than can run, so that no slot is
 idle during the round trip to them."""
 MEMORY = 16
+NO_LABELS: frozenset[str] = frozenset()
 HostedKey = tuple[str, str, Group]
 
 
@@ -55,10 +57,13 @@ class HeldJob:
     """One attempt that this peer holds for a leader."""
 
     __slots__ = (
+        "agent",
+        "agents",
         "custodian",
         "deadline",
         "due",
         "handed_at",
+        "has_bid",
         "has_put",
         "hosted",
         "is_begun",
@@ -75,9 +80,12 @@ class HeldJob:
         "lease_until",
         "lot",
         "may_move",
+        "needs",
         "origin",
         "progress",
+        "requires",
         "seller",
+        "shuns",
         "shuns_restricted",
         "size",
         "sources",
@@ -144,6 +152,16 @@ class HeldJob:
         self.sources: Sources = job.sources
         """The parties that it has relied on, or none unless a voter awaits it."""
         self.shuns_restricted = False
+        self.agent = ""
+        """The id of the agent that it was handed to, if its peer has named that."""
+        self.agents: tuple[str, ...] = ()
+        """As in `RunJob`."""
+        self.requires: Labels = ()
+        self.needs = NO_LABELS
+        """Those of the required labels that decide which agent may run it."""
+        self.shuns = ""
+        """For a last attempt that has to go to another agent, its lot."""
+        self.has_bid = False
 
     def rely(self, sources: Sources) -> None:
         """Add to its sources, if a voter awaits it."""
@@ -173,24 +191,34 @@ class Hosted:
     __slots__ = (
         "_begun",
         "_handed",
+        "agents",
         "behind",
+        "by_agent",
         "direct",
         "direct_from",
         "due",
+        "failed_last",
         "group",
         "handed_at",
         "held",
+        "is_changing",
         "is_left_to_others",
         "is_restricted",
+        "is_shared",
         "is_sick",
+        "last_attempts",
         "mean_us",
         "observed_at",
+        "only_agent",
         "queue",
+        "quick",
         "running",
+        "running_at",
         "samples",
         "slotless",
         "slots",
         "spec",
+        "succeeded_at",
         "timed",
         "told_direct",
         "told_mean_us",
@@ -231,6 +259,50 @@ class Hosted:
         self.told_mean_us = 0
         self._handed: deque[HeldJob] = deque()
         self._begun = 0
+        self.agents: tuple[PlainAgent, ...] = ()
+        self.only_agent = ""
+        self.is_shared = False
+        """Whether it has several agents, among which `agent_choice.py` chooses."""
+        self.by_agent: tuple[tuple[Labels, int], ...] = ()
+        """As in `CapacityChanged`."""
+        self.is_changing = False
+        """An agent's slots are about to change, and no job starts until then."""
+        self.running_at: dict[str, int] = {}
+        self.succeeded_at: dict[str, int] = {}
+        self.quick: set[str] = set()
+        self.failed_last: set[str] = set()
+        """By the ids of its agents: their jobs, their last success, and how the last job ended."""
+        self.last_attempts: dict[HeldJob, None] = {}
+        """The queued jobs that shun an agent."""
+
+    def staff(self, agents: tuple[PlainAgent, ...]) -> None:
+        """Replace its agents."""
+        ids = {agent.id for agent in agents}
+        self.agents, self.is_changing = agents, False
+        self.only_agent = agents[0].id if len(agents) == 1 else ""
+        self.is_shared = len(agents) > 1 and sum([it.slots for it in agents]) == self.slots
+        is_labelled = self.is_shared and any(it.lacks for it in agents)
+        self.by_agent = tuple([(it.lacks, it.slots) for it in agents if is_labelled])
+        self.succeeded_at = {key: at for key, at in self.succeeded_at.items() if key in ids}
+        self.quick &= ids
+        self.failed_last &= ids
+
+    def note_end(self, job: HeldJob, outcome: Outcome) -> None:
+        """Note how a job of a shared group has ended, and at which agent."""
+        actual = [it.id for it in self.agents if fitted(it.name) == outcome.agent]
+        if actual and job.agent not in actual:  # The chosen one had gone, or could not replay it.
+            if job.state == HANDED:
+                self._count_at(job.agent, -1)
+                self._count_at(actual[0], 1)
+            job.agent = actual[0]
+        is_ok = outcome.status == "ok"
+        is_quick = is_ok and outcome.elapsed_us < SPARE_US
+        (self.quick.add if is_quick else self.quick.discard)(job.agent)
+        (self.failed_last.discard if is_ok else self.failed_last.add)(job.agent)
+
+    def _count_at(self, agent: str, change: int) -> None:
+        if count := self.running_at.pop(agent, 0) + change:
+            self.running_at[agent] = count
 
     @property
     def key(self) -> HostedKey:
@@ -258,12 +330,15 @@ class Hosted:
         limit = max(DIRECT_QUEUE_PER_SLOT * self.slots + DIRECT_QUEUE_SPARE, handed)
         last = self._handed[-1].job if self._handed else None
         outranks = self.queue.has_below(priority) or (last is not None and last.priority < priority)
-        return limit + DIRECT_QUEUE_SPARE * outranks
+        return limit + DIRECT_QUEUE_SPARE * outranks + len(self.last_attempts)
 
     @property
     def slots_taken(self) -> int:
         """The slots that a bid must not offer. Jobs under a millisecond end too soon to count."""
-        return 0 if self.samples and self.mean_us < SHORT_US else self.slotless
+        if self.samples and self.mean_us < SHORT_US:
+            return 0
+        # A last attempt that waits for one agent must not keep work from the others.
+        return self.slotless - len(self.last_attempts) * self.is_shared
 
     @property
     def queued(self) -> int:
@@ -290,6 +365,8 @@ class Hosted:
         """Queue a new job."""
         self.line_up(job, awaited)
         self.held += 1
+        if job.shuns:
+            self.last_attempts[job] = None
         if job.is_direct:
             self.direct += 1
             self.direct_from[job.origin] = self.direct_from.get(job.origin, 0) + 1
@@ -320,6 +397,10 @@ class Hosted:
         job.state = HANDED
         job.handed_at = self.handed_at = now
         self.running += 1
+        job.agent = agent = job.agent or self.only_agent
+        self.running_at[agent] = self.running_at.get(agent, 0) + 1
+        if job.shuns:
+            del self.last_attempts[job]
         self._handed.append(job)
         self.begin(now)
         if job.deadline < NEVER and not job.is_begun:
@@ -335,6 +416,8 @@ class Hosted:
         self.held += 1
         self.slotless += 1
         self.running += 1
+        job.agent = self.only_agent
+        self._count_at(job.agent, 1)
         self._begun += 1
         due = began + job.job.timeout_ms * MILLISECOND_NS if job.job.timeout_ms else NEVER
         job.time_up = min(due, job.deadline)
@@ -370,6 +453,8 @@ class Hosted:
     def pause(self, job: HeldJob) -> None:
         """Free the place of a running job. Its timer keeps running."""
         self.running -= 1
+        if count := self.running_at.pop(job.agent) - 1:
+            self.running_at[job.agent] = count
         if job.is_begun:
             self._begun -= 1
             job.is_begun = False
@@ -379,7 +464,7 @@ class Hosted:
         if not self.queue.size or (job := self.queue.first()) is None:
             return None
         if job.state == QUEUED:
-            return job if self.running < self.limit else None
+            return job if self.running < self.limit and not self.is_changing else None
         # Without slots, the last worker is draining, and can only leave once its jobs have ended.
         return job if self._begun < self.slots or not self.slots else None
 
@@ -404,6 +489,7 @@ class Hosted:
         job.is_begun = True
         self._begun += 1
         self.running += 1
+        self._count_at(job.agent, 1)
 
     def leave(self, job: HeldJob) -> None:
         """End a job, whatever its state."""
@@ -414,6 +500,8 @@ class Hosted:
         elif job.state in (QUEUED, RETURNING) and not self.behind.pop(job, None):
             self.queue.remove(job)
         job.state = ENDED
+        if job.shuns:
+            self.last_attempts.pop(job, None)
         self.held -= 1
         if job.is_direct:
             self.direct -= 1
@@ -443,6 +531,7 @@ class Hosted:
         """Check the invariant in the module docstring."""
         assert self.running >= 0, "within-capacity: fewer than none run"
         assert self._begun <= self.running, "within-capacity: more have begun than run"
+        assert self.running == sum(self.running_at.values()), "within-capacity: jobs by agent"
         assert self.direct >= 0, "within-capacity: fewer than no direct jobs"
         assert 0 <= self.slotless <= self.queued, "within-capacity: slotless jobs"
         for job in self.queue:

@@ -137,6 +137,7 @@ class Quoting(TimedPart):
             (group, terms)
             for group, terms in (self._groups.get(skill, {}) | gone).items()
             if wanted.issubset(labels_of(group, self._labels))
+            if not wanted or self._worker.agents.fits((*skill, group), request.requires)
         ][:most]
         if request.principal == VOTER_PRINCIPAL and any(is_own(group) for group, _ in groups):
             fitting = self._worker.fitting(*skill, request.requires)  # See `voter_jobs.py`.

@@ -27,6 +27,7 @@ from protocols.board_view import BoardView
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.quotes import PINNED, QUOTED, agent_of, bidder_id, labels_of
 from protocols.signals import (
+    JUDGED_AGENTS,
     AwaitVector,
     BoardCopy,
     CapacityChanged,
@@ -61,11 +62,14 @@ from protocols.tasks.messages import (
     NIL,
     NO_TIME_MS,
     NOT_HELD,
+    OTHER_THAN,
     RAISED,
     REPLACED,
     RETURNED,
     SUSPECT,
     TOO_LATE,
+    USAGE_LIMIT,
+    WAITED,
     Adopt,
     Assign,
     AttemptsReplaced,
@@ -97,6 +101,15 @@ from protocols.tasks.parameters import (
 from protocols.tasks.parts import Part
 from protocols.tasks.routing.leaders import generation_of
 from protocols.tasks.skill_specs import SkillSpec
+from protocols.tasks.worker.agent_breakers import PAUSED_FIRST_NS, AgentBreakers
+from protocols.tasks.worker.agent_choice import (
+    LAST_ATTEMPTS_LIMIT,
+    LocalAgents,
+    allowed,
+    has_other_agent,
+    has_waited_enough,
+    next_shared_job,
+)
 from protocols.tasks.worker.delivery import Delivery
 from protocols.tasks.worker.jobs import (
     ENDED,
@@ -148,7 +161,10 @@ class Worker(Part):
         copy: BoardCopy | None,
         board: BoardView | None,
         version: ActiveVersion,
+        breakers: AgentBreakers,
     ) -> None:
+        self._breakers = breakers
+        self.agents = LocalAgents(commands.HostSkills(()))
         self._version = version
         self._copy = copy
         self._board = board
@@ -202,6 +218,14 @@ class Worker(Part):
         """The occupancy of each skill that this peer hosts or is still running."""
         return tuple(hosted.occupancy for hosted in self._hosted.values())
 
+    def last_attempts(self) -> dict[str, list[str]]:
+        """Return by skill the tasks that are queued here, and shun an agent."""
+        found: dict[str, list[str]] = {}
+        for hosted in self._hosted.values():
+            for job in hosted.last_attempts:
+                found.setdefault(hosted.spec.name, []).append(job.key[0])
+        return found
+
     def started(self) -> set[str]:
         """Return the tasks with an attempt here that is past the queue."""
         return {
@@ -241,7 +265,7 @@ class Worker(Part):
 
     def host(self, command: commands.HostSkills, now: Now) -> None:
         """Replace the set of skills that this peer hosts."""
-        self._labels = command.labels
+        self._labels, self.agents = command.labels, LocalAgents(command)
         specs = {(spec.name, spec.version): spec for spec, _ in command.skills}
         given: dict[HostedKey, int] = {(s.name, s.version, None): n for s, n in command.skills}
         given |= {(each.skill, each.version, each.labels): each.slots for each in command.groups}
@@ -256,26 +280,32 @@ class Worker(Part):
                 self._withdraw(hosted)
         for key, slots in given.items():
             known, spec = self._hosted.get(key), specs[key[:2]]
-            before = known.offered if known is not None else 0
+            before = (known.offered, known.by_agent) if known is not None else (0, ())
             if known is None:
                 known = self._hosted[key] = Hosted(spec, slots, key[2])
             known.spec, known.slots, known.is_sick = spec, slots, key in sick
             known.is_left_to_others, known.is_restricted = key[:2] in left, key in restricted
+            known.staff(self.agents.by_group.get(key, ()))
             self._touched[known] = None
-            if known.offered != before:
+            if (known.offered, known.by_agent) != before:
                 self._offer(known, known.offered)
             if not known.offered:
                 self._hand_back(known, "sick")
+            elif known.is_shared or known.last_attempts:
+                queued = [job for job in (*known.queue, *known.behind) if job.state == QUEUED]
+                self._give_back([job for job in queued if not allowed(known, job)], "sick")
 
     def _offer(self, hosted: Hosted, slots: int) -> None:
         if not self.is_draining and not agent_of(hosted.group):  # Who quotes leases no slots.
-            self._outbox.emit(CapacityChanged(*hosted.key[:2], slots, hosted.group))
+            self._outbox.emit(
+                CapacityChanged(*hosted.key[:2], slots, hosted.group, hosted.by_agent)
+            )
 
     def _withdraw(self, hosted: Hosted) -> None:
         """Stop hosting a skill. Queued jobs are given back, and running jobs continue."""
         if hosted.slots:
             self._offer(hosted, 0)
-        hosted.slots = 0
+        hosted.slots, hosted.is_shared, hosted.is_changing = 0, False, False
         self._hand_back(hosted, "no-skill")
         self._touched[hosted] = None
 
@@ -287,6 +317,7 @@ class Worker(Part):
             for (name, number, group), hosted in self._hosted.items()
             if name == skill and number == version and hosted.slots
             if wanted.issubset(labels_of(group, self._labels))
+            if not requires or self.agents.fits(hosted.key, requires)
         ]
 
     def able(self, key: HostedKey) -> Hosted | None:
@@ -351,13 +382,16 @@ class Worker(Part):
         grant = self._grants.get((message.lot, link)) if message.lot else None
         version = message.version or (grant.version if grant is not None else "")
         may_move = bool(message.lot) and not message.lot.endswith(PINNED)
-        is_won = bool(message.lot)
+        is_won, has_bid, shunned = bool(message.lot), grant is not None and grant.is_priced, ""
         if grant is None:
             groups = self.fitting(message.skill, version, message.requires)
             if message.lot.startswith(QUOTED):
                 bidder = message.lot.removesuffix(PINNED)
                 groups = [each for each in groups if bidder_id(each.group) == bidder]
-                message = msgspec.structs.replace(message, lot="")
+                message, has_bid = msgspec.structs.replace(message, lot=""), True
+            elif message.lot.startswith(OTHER_THAN):
+                shunned, message = message.lot, msgspec.structs.replace(message, lot="")
+                groups = [each for each in groups if has_other_agent(each, shunned)]
             hosted = min(groups, key=busyness, default=None)
         else:
             groups, hosted = [], self._hosted.get((message.skill, version, grant.group))
@@ -392,7 +426,7 @@ class Worker(Part):
                 refused.setdefault(RETURNED, []).append(JobKey(job.task, job.attempt))
             elif fault := _fault_of(job):
                 self._answers.setdefault(link, []).append(fault)
-            elif why or group is None or is_full(group, assigned, jobs, job, self._bytes):
+            elif why or group is None or is_full(group, assigned, jobs, job, self._bytes, shunned):
                 refused.setdefault(why or "busy", []).append(JobKey(job.task, job.attempt))
             elif job.fencing_token and lease_left_ns(job.lease_ends_ms, now.wall_ns) <= 0:
                 refused.setdefault(LEASE_OVER, []).append(JobKey(job.task, job.attempt))
@@ -405,9 +439,13 @@ class Worker(Part):
             else:
                 held = HeldJob(link, key, job, group, assigned.lot, now)
                 held.may_move, held.shuns_restricted = may_move, shuns
-                jobs[key] = held
+                held.requires, held.shuns, held.has_bid = message.requires, shunned, has_bid
                 if grant is not None and group is hosted:
                     held.seller = grant.seller
+                if group.is_shared and not self._has_agent_for(held):
+                    refused.setdefault("sick", []).append(JobKey(job.task, job.attempt))
+                    continue
+                jobs[key] = held
                 self._bytes += held.size
                 may_wait = job.needs or job.inherits or job.cause
                 group.take(held, self._await_board(held) if may_wait else b"")
@@ -422,6 +460,12 @@ class Worker(Part):
             self._touched[hosted] = None
         for why, keys in refused.items():
             self._outbox.send(link, Rejected(message.lot, tuple(keys), why))
+
+    def _has_agent_for(self, job: HeldJob) -> bool:
+        """Note which labels choose a job's agent, and return whether such a one takes tasks."""
+        if job.requires and job.hosted.by_agent:
+            job.needs = self.agents.needed(job.hosted.key[:2], job.requires)
+        return bool(allowed(job.hosted, job))
 
     def _await_board(self, held: HeldJob) -> bytes:
         """Ask the blackboard for a vector that a job lacks, if there is one, and return it."""
@@ -649,7 +693,7 @@ class Worker(Part):
 
     # The agents' side.
 
-    def ended(self, command: commands.JobsEnded) -> None:
+    def ended(self, command: commands.JobsEnded, now: Now) -> None:
         """Handle the attempts that the agents have finished or given back."""
         sums: dict[Hosted, list[int]] = {}
         returned: dict[HeldJob, None] = {}
@@ -667,6 +711,12 @@ class Worker(Part):
             if outcome.status in RAISED and (job.is_replaced or self._step_client.is_disowned(job)):
                 outcome = msgspec.structs.replace(outcome, error_kind=DISOWNED)
             outcome = fit_to_send(outcome)
+            if job.hosted.is_shared:
+                job.hosted.note_end(job, outcome)
+            if outcome.status == "ok":
+                job.hosted.succeeded_at[job.agent] = now.monotonic_ns
+            if outcome.status != "ok" or self._breakers.by_agent:
+                outcome = self._judged(job, outcome, now)
             if (job.vector or job.lapse) and self._version.allows(TASK_VECTORS):
                 outcome = msgspec.structs.replace(outcome, vector=job.vector, lapse=job.lapse)
             if job.sources:
@@ -708,6 +758,17 @@ class Worker(Part):
             self._touched.update((job.hosted, None) for job in returned)
         for hosted, (count, elapsed_us) in sums.items():
             hosted.observe(count, elapsed_us)
+
+    def _judged(self, job: HeldJob, outcome: Outcome, now: Now) -> Outcome:
+        """Judge a job's agent. If that cannot be paused, a usage limit is only a delayed retry."""
+        if job.agent and self._version.allows(JUDGED_AGENTS):
+            self._breakers.ended(job, outcome, now)
+        elif outcome.error_kind == USAGE_LIMIT:
+            after_ms = outcome.retry_after_ms or PAUSED_FIRST_NS // MILLISECOND_NS
+            return msgspec.structs.replace(
+                outcome, error_kind="UsageLimit", retry_after_ms=after_ms
+            )
+        return outcome
 
     def _has_lost_crowd(self, command: commands.JobsEnded) -> bool:
         """Return whether a worker has died with more than `CROWD` runs of one workflow."""
@@ -835,7 +896,7 @@ class Worker(Part):
         resumed: list[HeldJob] = []
         runs: list[RunJob] = []
         too_late = now + NO_TIME_MS * MILLISECOND_NS
-        while (job := hosted.next_job()) is not None:
+        while job := next_shared_job(hosted) if hosted.is_shared else hosted.next_job():
             if job.state == RETURNING:
                 hosted.queue.take(job)
                 hosted.resume(job)
@@ -880,6 +941,9 @@ class Worker(Part):
                 lapsed = [job for job in overdue if job.lease_until <= mono]
                 self._stop([job for job in overdue if job not in lapsed], "timeout")
                 self._stop(lapsed, "cancelled")
+            if hosted.last_attempts:  # Heartbeats have this checked every second.
+                waited = [job for job in hosted.last_attempts if has_waited_enough(job, mono)]
+                self._give_back(waited, WAITED)
         if self._beat_at <= mono:
             self._beat(mono)
         self._delivery.wake(mono)
@@ -932,9 +996,13 @@ def reason_against(
     return ""
 
 
-def is_full(hosted: Hosted, message: Assign, jobs: Sized, job: Job, size: int) -> bool:
+def is_full(
+    hosted: Hosted, message: Assign, jobs: Sized, job: Job, size: int, shunned: str
+) -> bool:
     """Return whether a job exceeds a limit, given its leader's `jobs` and all inputs' `size`."""
     is_queue_full = not message.lot and hosted.direct >= hosted.direct_limit(job.priority)
+    if shunned:
+        is_queue_full = len(hosted.last_attempts) >= LAST_ATTEMPTS_LIMIT
     is_too_large = size + len(job.input) > JOBS_BYTES_LIMIT
     return len(jobs) >= JOBS_PER_CUSTODIAN_LIMIT or is_too_large or is_queue_full
 
@@ -977,7 +1045,7 @@ def run_of(held: HeldJob, now: int) -> RunJob:
         job.workflow, job.scheduled_ms, job.event, job.keyed_ms, held.hosted.group, job.sensitive,
         left=job.left, began_ms=job.began_ms,
         seller=held.seller, is_board_stale=held.is_board_stale, cause=job.cause,
-        shuns_restricted=held.shuns_restricted,
+        shuns_restricted=held.shuns_restricted, agents=held.agents,
     )  # fmt: skip
 
 

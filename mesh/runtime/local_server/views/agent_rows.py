@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from protocols.gossip.members import MemberView
+from protocols.signals import AgentAdvert
 from protocols.tasks.placement.quote_failures import QuoteFailures
 
 Row = dict[str, Any]
@@ -32,6 +33,7 @@ def agent_rows(
                 quoted.add(advert.key)
             for agent in advert.agents if skill in ("", advert.name) else ():
                 host = {"peer": member.name, "labels": list(agent.labels), "sick": agent.is_sick}
+                host["troubles"] = [_trouble(member, agent)] if agent.state else []
                 hosts.setdefault((*advert.key, agent.name), []).append(host)
     categories: dict[tuple[str, str, str], list[Row]] = {}
     for record in records:
@@ -50,12 +52,28 @@ def agent_rows(
     ]
 
 
+def troubles_with(members: Iterable[MemberView], skill: tuple[str, str]) -> list[Row]:
+    """Return the agents of a skill that are paused, avoided or failing at a live host."""
+    return [
+        {"agent": agent.name} | _trouble(member, agent)
+        for member in members
+        for advert in (member.skills if member.state in ("alive", "suspect") else ())
+        for agent in (advert.agents if advert.key == skill else ())
+        if agent.state
+    ]
+
+
+def _trouble(member: MemberView, agent: AgentAdvert) -> Row:
+    return {"peer": member.name, "state": agent.state, "until": agent.until_ms / 1000 or None}
+
+
 def _hosted(hosts: list[Row]) -> Row:
     peers = {host["peer"] for host in hosts}
     return {
         "hosts": sorted(peers),
         "sick": sorted(peers - {host["peer"] for host in hosts if not host["sick"]}),
         "labels": sorted({label for host in hosts for label in host["labels"]}),
+        "troubles": [trouble for host in hosts for trouble in host["troubles"]],
     }
 
 

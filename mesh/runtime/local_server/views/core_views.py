@@ -19,6 +19,7 @@ from mesh.local.amounts import by_unit
 from mesh.local.requests.partition_status import kept
 from mesh.local.values.step_summaries import read_summary, summary_row
 from mesh.runtime.installed import installed_version
+from mesh.runtime.local_server.views.agent_rows import troubles_with
 from mesh.runtime.local_server.views.award_views import award_view
 from mesh.runtime.local_server.views.partition_rows import rough_row
 from mesh.runtime.local_server.views.step_masks import decoded, masked, without_inputs
@@ -146,6 +147,7 @@ class Views:
             "hosting_limit": self._core.gossip.hosting_limit(self._core.peer) or None,
             "relays": self._relays_of(self._core.peer),
             "breakers": self.breakers(),
+            "last_attempts": self._core.tasks.waiting_last_attempts(),
             "members": members,
             "work": self._work(),
             "full_skills": self._full_skills(),
@@ -482,7 +484,13 @@ class Views:
             "children": list(view.children),
             "journal": [self._step(step) for step in view.steps if role_of(step) != BOOKKEEPING],
             "breakers": [self._breaker(breaker) for breaker in view.breakers],
+            "troubles": [] if view.settled_wall_ns else self._troubles(view),
         }
+
+    def _troubles(self, view: TaskView) -> list[dict[str, Any]]:
+        gossip = self._core.gossip
+        members = filter(None, (gossip.myself(), *gossip.members()))
+        return troubles_with(members, (view.skill, view.version))
 
     def _attempt(self, attempt: AttemptView) -> dict[str, Any]:
         return {

@@ -1,10 +1,10 @@
-"""The warnings of `mesh doctor` about agents whose quotes fail."""
+"""The warnings of `mesh doctor` about agents that are paused or avoided, or whose quotes fail."""
 
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from mesh.cli.doctor.finding import Finding
-from mesh.local.notices.failing_quotes import CHECK, of_agent
+from mesh.local.notices import agent_troubles, failing_quotes
 
 ASK_S = 10.0
 
@@ -19,9 +19,10 @@ def look(sockets: Sequence[Path]) -> Iterator[Finding]:
         return  # It runs a release without agents' records.
     except NoAnswer as error:
         yield Finding(
-            CHECK, "mesh", "warning", f"not checked: {error}", "an agent's quotes may be failing",
-            "run `mesh agents`",
+            failing_quotes.CHECK, "mesh", "warning", f"not checked: {error}",
+            "an agent or its quotes may be failing", "run `mesh agents`",
         )  # fmt: skip
         return
     for row in rows:
-        yield from of_agent(row)
+        yield from failing_quotes.of_agent(row)
+        yield from agent_troubles.of_agent(row)

@@ -1,0 +1,124 @@
+"""Sends a task's last attempt to another agent, if all its earlier ones have failed at the same.
+
+An agent that fails at once is always free, so it would get every retry while a healthy one is busy.
+The last attempt therefore goes to a host of another agent. It takes no slot of a lot, and waits in
+that host's queue, where it holds up nobody. Its lot names the agent that it shuns, so a new leader
+knows all that this one does.
+
+The wait ends when the failed agent has succeeded at another task, which shows that it works. The
+host ends it when the other agents finish nothing within the task's timeout, or when half of the
+time until its deadline has passed (`worker/agent_choice.py`). The attempt then goes anywhere.
+
+Tasks that are placed by quotes need none of this, because the ranking puts the agents that have
+failed last, and a task waits in its winner's line. `_is_exempt` lists the other exceptions.
+"""
+
+from mesh.definitions.limits import AMOUNT_LIMIT, VOTER_PRINCIPAL
+from protocols.machine import Now
+from protocols.signals import JUDGED_AGENTS
+from protocols.tasks.awards import claim_of
+from protocols.tasks.bounds import SECONDS
+from protocols.tasks.context import LeaderContext
+from protocols.tasks.lifecycle.attempts import Attempts
+from protocols.tasks.lifecycle.fallbacks import has_limited_tries
+from protocols.tasks.lifecycle.outcomes import Outcomes
+from protocols.tasks.messages import WAITED, other_than
+from protocols.tasks.options import QUEUE
+from protocols.tasks.placement.breakers import OPEN, Breakers
+from protocols.tasks.placement.gate import Gate
+from protocols.tasks.placement.scheduler import Pool, pool_of
+from protocols.tasks.skills.adverts import eligible
+from protocols.tasks.state.failures import failed_attempts
+from protocols.tasks.state.task import REFUSED, Attempt, Task
+
+
+class LastAttempts:
+    """Places the last attempts of one leader's tasks."""
+
+    def __init__(
+        self,
+        context: LeaderContext,
+        breakers: Breakers,
+        gate: Gate,
+        attempts: Attempts,
+        outcomes: Outcomes,
+    ) -> None:
+        self._store = context.store
+        self._catalogue = context.catalogue
+        self._breakers = breakers
+        self._gate = gate
+        self._attempts = attempts
+        self._outcomes = outcomes
+
+    def divert(self, pool: Pool, now: Now) -> None:
+        """Send those of a pool's newly queued retries that have to wait for another agent."""
+        retried, pool.retried = pool.retried, {}
+        for task in [task for task in retried if task in pool.queue]:
+            agent = self._failed_agent(task)
+            if not agent or not (hosts := self._hosts_of_others(task, agent)):
+                continue
+            peer = min(hosts, key=self._catalogue.load_of)
+            pool.queue.remove(task)
+            if self._attempts.readoption.precedes(task, peer, now):
+                continue
+            if self._gate.may_run(task, now):
+                self._attempts.send_to(task, peer, other_than(agent), now)
+                warning = f"its last attempt was kept for another agent, because {agent} had failed"
+                self._outcomes.warn(task, (f"{warning} all the earlier ones",), now)
+
+    def should_move(self, task: Task, attempt: Attempt) -> bool:
+        """Return whether a waiting last attempt has no reason to wait, or an idle host to go to."""
+        if not (agent := self._failed_agent(task)):
+            return True
+        others = [peer for peer in self._hosts_of_others(task, agent) if peer != attempt.peer]
+        return any(not self._catalogue.load_of(peer) for peer in others)
+
+    def _failed_agent(self, task: Task) -> str:
+        """Return the agent that must not have a task's next attempt, or ""."""
+        if task.failures != task.envelope.retries or not self._store.version.allows(JUDGED_AGENTS):
+            return ""
+        failed = list(failed_attempts(task))
+        if len({attempt.agent for attempt in failed}) != 1 or self._is_exempt(task, failed):
+            return ""
+        last = failed[0]
+        later = [it for it in task.history if it.number > last.number and it.status == REFUSED]
+        has_succeeded = pool_of(task).succeeded.get(last.agent, 0) > last.ended_wall
+        return "" if has_succeeded or any(it.message == WAITED for it in later) else last.agent
+
+    def _is_exempt(self, task: Task, failed: list[Attempt]) -> bool:
+        pool, envelope = pool_of(task), task.envelope
+        if pool.to or pool.placing == QUEUE or envelope.principal == VOTER_PRINCIPAL:
+            return True
+        if envelope.is_workflow and task.steps:
+            return True  # Another agent's code may not replay its steps.
+        if any(attempt.paused_until for attempt in failed):
+            return True  # The agent has asked to be tried again.
+        if task.bid_limits is not None or any(
+            it.limits[SECONDS] < AMOUNT_LIMIT for it in task.bounds.budgets
+        ):
+            return True  # The other agent may be too dear, and a wait at a host counts as work.
+        has_bid = claim_of(failed[0].award, "") is not None
+        if has_bid and not has_limited_tries(task, self._outcomes.states_retries(task)):
+            return True  # Every bidder gets a try anyway (`fallbacks.py`).
+        return self._may_be_blocked_by_ancestor(task, failed[0].agent)
+
+    def _may_be_blocked_by_ancestor(self, task: Task, failed_agent: str) -> bool:
+        return any(
+            above.current is not None
+            and not above.current.is_parked
+            and above.current.agent != failed_agent
+            for above in self._store.lineage(task)
+            if above is not task and above.envelope.skill == task.envelope.skill
+        )
+
+    def _hosts_of_others(self, task: Task, agent: str) -> list[bytes]:
+        skill, requires = pool_of(task).key[:2], task.pool.requires
+        return [
+            peer
+            for peer in self._catalogue.able(*skill, requires)
+            if self._breakers.state_of((*skill, peer)) != OPEN
+            if any(
+                it.name != agent and not (it.is_sick or it.quotes or it.until_ms)
+                for it in eligible(self._catalogue.agents_at(peer, skill), requires)
+            )
+        ]

@@ -1,0 +1,107 @@
+"""Chooses which of a peer's agents runs a job, where several have its skill.
+
+Agents without a quote handler share one group of slots, so leaders and the auction do not tell them
+apart. The host does. A job waits in its group's queue until one of these has a free slot:
+
+- an agent that declares the labels which the job requires, if any of the peer's agents does;
+- the agent whose price was accepted, if the job was placed by standing prices;
+- any agent but the one at which it has failed, if it is a last attempt (`last_attempts.py`).
+
+Jobs that the free agents may not run are overtaken.
+"""
+
+from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.quotes import agent_of, is_own
+from protocols.signals import Labels
+from protocols.tasks.commands import HostSkills
+from protocols.tasks.messages import other_than
+from protocols.tasks.skill_specs import PlainAgent
+from protocols.tasks.skills.adverts import agents_in
+from protocols.tasks.worker.jobs import QUEUED, HeldJob, Hosted, HostedKey
+from protocols.wire import fitted
+
+LAST_ATTEMPTS_LIMIT = 128
+"""How many last attempts may wait in one group. Their leaders offer further ones again."""
+PATIENCE_NS = 600 * SECOND_NS
+"""How long a last attempt without a timeout waits for an agent that finishes nothing."""
+
+
+class LocalAgents:
+    """The agents in each of a peer's groups."""
+
+    def __init__(self, command: HostSkills) -> None:
+        self.by_group: dict[HostedKey, tuple[PlainAgent, ...]] = {}
+        for agent in agents_in(command):
+            key = (agent.skill, agent.version, agent.group)
+            self.by_group[key] = (*self.by_group.get(key, ()), agent)
+        self.labelled = {key[:2] for key, all_ in self.by_group.items() for it in all_ if it.lacks}
+        """The skills whose own agents differ in their labels."""
+
+    def needed(self, skill: tuple[str, str], requires: Labels) -> frozenset[str]:
+        """Return the labels that choose an agent. If none has them all, the peer's count."""
+        wanted = frozenset(requires)
+        own = [all_ for key, all_ in self.by_group.items() if key[:2] == skill and is_own(key[2])]
+        has_one = any(wanted.isdisjoint(it.lacks) for all_ in own for it in all_)
+        return wanted if has_one else frozenset()
+
+    def fits(self, key: HostedKey, requires: Labels) -> bool:
+        """Return whether a group that has these labels also has an agent for them."""
+        if not requires or key[:2] not in self.labelled or key not in self.by_group:
+            return True
+        needed = self.needed(key[:2], requires)
+        return any(needed.isdisjoint(agent.lacks) for agent in self.by_group[key])
+
+
+def has_other_agent(hosted: Hosted, shunned: str) -> bool:
+    """Return whether a group has an agent that takes a last attempt with this lot."""
+    others = [it for it in hosted.agents if it.slots and other_than(fitted(it.name)) != shunned]
+    return bool(others) and not agent_of(hosted.group)
+
+
+def allowed(hosted: Hosted, job: HeldJob) -> list[PlainAgent]:
+    """Return the agents of a group that may run a job, now or once they have a free slot."""
+    agents = [it for it in hosted.agents if job.seller in it.sellers] or hosted.agents
+    return [
+        agent
+        for agent in agents
+        if agent.slots and job.needs.isdisjoint(agent.lacks)
+        if not job.shuns or job.shuns != other_than(fitted(agent.name))
+    ]
+
+
+def next_shared_job(hosted: Hosted) -> HeldJob | None:
+    """Return the first job of a shared group that can start, and choose its agent."""
+    if not hosted.queue.size or hosted.is_changing:
+        return None
+    first = hosted.next_job()
+    if first is not None and first.state != QUEUED:
+        return first
+    for job in hosted.queue if first is not None else ():
+        if job.state != QUEUED:
+            continue
+        agents = sorted(allowed(hosted, job), key=lambda agent: _preference(hosted, agent))
+        if not agents:
+            continue
+        # An agent that is quick is handed jobs ahead, as the only one of a group would be.
+        is_free = hosted.running_at.get(agents[0].id, 0) < agents[0].slots
+        quick = [it for it in agents if it.id in hosted.quick and not job.shuns]
+        if chosen := agents[0] if is_free else next(iter(quick), None):
+            job.agent = chosen.id
+            job.agents = (chosen.id, *[it.id for it in agents if it is not chosen])
+            return job
+    return None
+
+
+def _preference(hosted: Hosted, agent: PlainAgent) -> tuple[bool, bool, float]:
+    load = hosted.running_at.get(agent.id, 0) / agent.slots
+    return load >= 1, agent.id in hosted.failed_last, load
+
+
+def has_waited_enough(job: HeldJob, now: int) -> bool:
+    """Return whether a last attempt is to stop waiting for the agents that have not had it."""
+    assert job.job is not None, "held-once: a job that has ended waits"
+    hosted = job.hosted
+    finished = [hosted.succeeded_at.get(agent.id, 0) for agent in allowed(hosted, job)]
+    since = max(job.taken_at, *finished, 0)
+    is_stuck = now - since >= (job.job.timeout_ms * MILLISECOND_NS or PATIENCE_NS)
+    return is_stuck or now - job.taken_at >= (job.deadline - job.taken_at) // 2
