@@ -360,6 +360,8 @@ TAKERS_LIMIT = TAKER_LABELS_LIMIT = TAKER_NAME_LIMIT = 64
 """The most principals that a queue names, labels that a taker has, and characters of its name."""
 LEASE_LEAST_MS, USUAL_LEASE_MS, LEASE_MOST_MS = 1000, 30 * 60_000, 7 * 86_400_000
 """For how long a taker holds a task without renewing its lease."""
+NEVER_UNBLOCKED = "cancel this task unless"
+"""Part of the reason for a wait whose predecessor is unknown, or has ended without a result."""
 WORK_LISTED_LIMIT = 100
 """The most tasks in each state that a list of a queue shows."""
 LISTED_INPUT_BYTES = 2048

@@ -42,6 +42,7 @@ GAUGES = {
     "mesh_partition_voters_alive": "Number of the partition's voting replicas that respond.",
     "mesh_backlog_tasks": "Number of the skill's tasks in the mesh that are queued or running.",
     "mesh_backlog_queued_tasks": "Number of the skill's tasks in the mesh that are queued.",
+    "mesh_backlog_blocked_tasks": "Number of the queue's tasks that wait for their predecessors.",
     "mesh_backlog_oldest_seconds": "Age of the skill's oldest queued task, or 0 if it has none.",
     "mesh_backlog_missing_partitions": "Number of partitions that the backlog leaves out.",
     "mesh_runaway_chain_runs": "Runs at the peer of a chain that keeps growing without a limit.",
@@ -123,6 +124,8 @@ def of_backlog(answer: Row) -> Iterator[Sample]:
             yield "mesh_backlog_tasks", labels, row["backlog"]
             yield "mesh_backlog_queued_tasks", labels, row["queued"]
             yield "mesh_backlog_oldest_seconds", labels, row["oldest_seconds"]
+            if row.get("blocked"):
+                yield "mesh_backlog_blocked_tasks", labels, row["blocked"]
 
 
 class WorkerTokens:

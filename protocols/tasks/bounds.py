@@ -154,10 +154,20 @@ class QueueTerms(msgspec.Struct, frozen=True):
 
 
 class Hold(msgspec.Struct, frozen=True, array_like=True):
-    """The length of a taker's lease, and its end by the wall clock of the leader that gave it."""
+    """The length of a taker's lease, and its end by the wall clock of the leader that gave it.
+
+    Attributes:
+        charged: By number, what each take in the task's history has been charged so far.
+        fencing_token: That of the newest take, or 0 if that is simply its number.
+    """
 
     lease_ms: LeaseMs
     until_wall_ns: int
+    charged: dict[int, Amounts] = {}
+    fencing_token: int = 0
+
+
+TAKE_COSTS = "protocols.tasks.bounds.Hold:charged"
 
 
 class Terms(msgspec.Struct, frozen=True):

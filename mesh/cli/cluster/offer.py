@@ -236,6 +236,13 @@ def offer(
             "The exit status that means a usage limit. It pauses the agent, and uses no retry.",
         ),
     ] = None,
+    wait_for_workers: Annotated[
+        bool,
+        typer.Option(
+            "--wait-for-workers",
+            help="Let calls wait while nobody offers the skill, instead of being refused.",
+        ),
+    ] = False,
     grace_s: Annotated[
         float, duration_option("--grace", "The time between SIGTERM and SIGKILL of a command.")
     ] = 1.0,
@@ -321,6 +328,8 @@ def offer(
         "version": version, "agent": known, "clone": clone, "copy": copy or [], "setup": setup,
         "limit_status": limit_status,
     }  # fmt: skip
+    if wait_for_workers:
+        options["wait_for_workers"] = True
     # Agents that bid against each other need different names, which must last through restarts.
     identity = (words, bid, quote, *([model] if known else []))
     name = name or f"{known or Path(words[0]).stem}-{crc32(ascii(identity).encode()):08x}"

@@ -44,6 +44,7 @@ def _findings(socket: Path, peers: Sequence[Seen]) -> Iterator[Finding]:
     if not queues.missing:
         found += queues.suspended_without_host()
     yield from found
+    yield from queues.blocked_for_good()
     if queues.missing:
         yield _unchecked(f"{named(queues.missing)} did not answer")
     elif not found:

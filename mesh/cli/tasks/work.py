@@ -297,7 +297,11 @@ def give_back(
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Put a task back into its queue without using a retry. Its worktree is saved and removed."""
+    """Put a task back into its queue without using a retry. Its worktree is saved and removed.
+
+    If the ticket is lost, give the task's id instead. That works only on a peer's host, without a
+    token, and takes the task from whichever taker has it.
+    """
     with connect(folder) as client, _checking(), _leaving(ticket):
         _report(client.give_back(ticket, spent=_cost(spent)), as_json)
 

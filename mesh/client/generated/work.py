@@ -1,8 +1,10 @@
 # Made of mesh/client/calls/async_work.py by `make unasync`: change that one.
 """The client's methods for those who take tasks from a queue, for synchronous code."""
 
+import logging
 import os
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from typing import Any
 
 import msgspec
@@ -104,7 +106,8 @@ class WorkCalls(Requests):
                 the same `taker` and `key` returns it again.
 
         Returns:
-            The task with its ticket, or None if none was ready in time.
+            The task with its ticket, or None if none was ready in time. If some partitions did not
+            answer, the logger ``mesh.client`` then warns of that.
 
         Raises:
             Refused: ``UnknownQueue``, or ``Forbidden`` if the queue does not name the token's
@@ -122,10 +125,19 @@ class WorkCalls(Requests):
                 return None
 
     def _await_work(self, wanted: dict[str, Any], ends: float) -> bool:
+        answer: dict[str, Any] = {}
         while (left := ends - self._core.clock()) > 0:
             wait_ms = milliseconds(min(left, WAIT_LIMIT_S))
-            if (self._ask_work("wait", **wanted, wait_ms=wait_ms))["ready"]:
+            if (answer := self._ask_work("wait", **wanted, wait_ms=wait_ms))["ready"]:
                 return True
+        if not answer:
+            with suppress(Refused):  # The peer answers from the look that it has just had.
+                answer = self._send("work.wait", wanted)
+        if missing := answer.get("missing"):
+            logging.getLogger("mesh.client").warning(
+                "no task of %s was found, but the partitions %s did not answer, and may have some: "
+                "take again later, or run `mesh doctor`", wanted["queue"], missing,
+            )  # fmt: skip
         return False
 
     def renew(
@@ -157,7 +169,8 @@ class WorkCalls(Requests):
         Args:
             ticket: As for `renew`.
             result: What the task's caller gets.
-            spent: What the work has cost, such as ``{"usd": 0.4}``. The task's budgets are charged.
+            spent: What the work has cost, such as ``{"usd": 0.4}``. The task's budgets are
+                charged even if the report comes too late. A repeat charges only an increase.
 
         Returns:
             What `renew` returns.
@@ -191,10 +204,28 @@ class WorkCalls(Requests):
         """Puts a task back without using a retry. It returns and raises as `renew` does.
 
         Args:
-            ticket: As for `renew`.
+            ticket: As for `renew`. If the ticket is lost, a client without a token can pass the
+                task's id, which takes the task from whoever holds it.
             spent: As for `finish`.
         """
+        if isinstance(ticket, str) and "." not in ticket and not self._core.token:
+            ticket = self._ticket_of(ticket)
         return self._report("give_back", ticket, spent)
+
+    def _ticket_of(self, task: str) -> str:
+        """Returns what stands for the ticket of a task's current take."""
+        try:
+            story = self._send("why", {"task": task})
+        except Refused as error:
+            if error.kind in PASSING:
+                raise
+            text = f"{task[:100]!r} is neither a ticket nor the id of a task: check for a typo"
+            raise Refused("UnknownTicket", text) from None
+        last = story["history"][-1] if story["history"] else {}
+        if story["state"] != "running" or not (last["lot"] or "").startswith("taken-"):
+            text = f"no taker holds task {task}, so it cannot be given back: see `mesh why {task}`"
+            raise Refused("UnknownTicket", text)
+        return f"{story['task']}.{story['partition']}.{last['attempt']}.{last['lot']}"
 
     def _report(
         self, verb: str, ticket: Work | str, spent: Mapping[str, float] | None, **arguments: Any

@@ -10,7 +10,9 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
+from mesh.definitions.limits import NEVER_UNBLOCKED, WORK_LISTED_LIMIT
 from mesh.local.errors import counted
+from mesh.local.ipc.one_shot_request import QuestionRefused
 from mesh.local.notices.finding import Finding
 from mesh.local.requests.partition_status import Row
 
@@ -44,6 +46,7 @@ class Queues:
         self._counted_at = time.time()
         self._scaled = {row["skill"] for row in backlog["skills"] if row["wait_for_workers"]}
         self.rows: list[Row] = [row for row in backlog["skills"] if row["queued"]]
+        self._blocked = [row["skill"] for row in backlog["skills"] if row.get("blocked")]
         self.missing: list[int] = backlog["missing"]
         self.hosted: dict[str, list[str]] = {}
         self.unchecked = 0
@@ -101,6 +104,29 @@ class Queues:
             _no_host(skill, counted(count, "suspended run"), not page["next"], "waiting")
             for skill, count in sorted(stuck.items())
         ]
+
+    def blocked_for_good(self) -> list[Finding]:
+        """Report the tasks of queues whose predecessors have ended without a result."""
+        found = []
+        for queue in self._blocked:
+            try:
+                listed = self._ask("work.list", {"queue": queue, "limit": WORK_LISTED_LIMIT})
+            except QuestionRefused:
+                continue  # Its declaration has been removed.
+            stuck = [it for it in listed["blocked"] if NEVER_UNBLOCKED in (it["waits_for"] or "")]
+            if stuck:
+                task, is_exact = stuck[0], listed["counts"]["blocked"] == len(listed["blocked"])
+                count = f"{'' if is_exact else 'at least '}{counted(len(stuck), 'task')}"
+                found.append(
+                    Finding(
+                        CHECK, queue, "warning",
+                        f"it has {count} blocked for good: {task['task']} waits for "
+                        f"{task['waits_for']}", "no taker will get such a task",
+                        f"redrive the predecessor, or cancel the task. `mesh queue show {queue}` "
+                        "lists them",
+                    )
+                )  # fmt: skip
+        return found
 
     def _sample(self, name: str, oldest_at: float) -> tuple[list[Row], bool]:
         """Return a skill's newest and oldest queued tasks, and whether those are all of them."""

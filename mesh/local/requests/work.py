@@ -23,7 +23,7 @@ class Work(msgspec.Struct, frozen=True, kw_only=True):
         task: The task's id.
         queue: The name of its queue.
         input: The inputs that its caller gave.
-        fencing_token: A number that grows with each take of this task.
+        fencing_token: A number that grows with each take of this task, also across a restore.
         taker: The holder's name, after its token's principal and a slash if it has a token.
         lease_ends: When the task goes back into its queue unless the lease is renewed, in seconds
             since 1970.

@@ -37,7 +37,8 @@ VERBS = (
         "Wait until a queue has a ready task for a taker with these labels.",
         arguments="queue labels wait_ms",
         notes="`queue`, `labels`, and `wait_ms` of at most 20,000.",
-        result="`ready`, which is false if the time ran out.",
+        result="`ready`, which is false if the time ran out. Then it also has the partitions that "
+        "are `missing`, if any did not answer.",
         senders=Sender.TOKEN,
         writes=False,
         repeats=ALWAYS,
@@ -69,7 +70,7 @@ VERBS = (
         "work.finish",
         "Give a task that was taken its result.",
         arguments="ticket value spent",
-        from_host="principal",
+        from_host="principal is_restricted",
         notes="`ticket`, the result as `value`, and optionally the amounts that were `spent`.",
         result=f"{_REPORTED} After `InvalidOutput`, the task is still held.",
         senders=Sender.TOKEN,
@@ -90,6 +91,8 @@ VERBS = (
         "Put a task back into its queue, without using a retry.",
         arguments="ticket spent",
         from_host="principal",
+        notes="`ticket`, and optionally the amounts that were `spent`. Without a token, the ticket "
+        "may also be `TASK.PARTITION.ATTEMPT.LOT`, from the answer to `why`.",
         result=_REPORTED,
         senders=Sender.TOKEN,
         repeats=ALWAYS,

@@ -190,7 +190,7 @@ CHECKS: dict[str, Check] = {
     "work.wait": work.look,
     "work.take": work.take,
     "work.renew": work.report,
-    "work.finish": work.report,
+    "work.finish": work.finish,
     "work.fail": work.report,
     "work.give_back": work.report,
     "publish": _publish,

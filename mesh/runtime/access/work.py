@@ -45,3 +45,10 @@ async def take(request: Request) -> Any:
 async def report(request: Request) -> Any:
     """Renew or end an attempt. The task's leader checks that the ticket is this principal's."""
     return await request.pass_on(principal=request.grant.principal)
+
+
+async def finish(request: Request) -> Any:
+    """Hand in a result. A vote counts its token as restricted, unless it is a trusted worker's."""
+    grant = request.grant
+    is_restricted = bool(grant.restricted or not grant.workers)
+    return await request.pass_on(principal=grant.principal, is_restricted=is_restricted)

@@ -1008,6 +1008,26 @@ class Budgets:
             self._gate.note(task, lost_tab=paid)
         self._put(task, Tab(tab.attempt, spent=said, unbilled=unbilled))
         self._gate.note(task, tab=None)
+        if task.account.hold is not None:
+            self._note_take(task, tab.attempt, tuple(map(max, tab.spent, said)))
+
+    def taker_reported(self, task: Task, attempt: Attempt, spent: Amounts) -> None:
+        """Charge what a take has cost beyond its earlier reports, even if it has ended."""
+        hold = task.account.hold
+        if attempt is task.current:
+            tab = _tab_of(task)
+            self._put(task, replace(tab, spent=tuple(map(max, tab.spent, spent))))
+        elif hold is None or (charged := hold.charged.get(attempt.number)) is None:
+            self.ended_late(task, attempt, spent, NOTHING, False)  # It began before `TAKE_COSTS`.
+        elif (more := minus(spent, charged)) != NOTHING:
+            self._note_take(task, attempt.number, plus(charged, more))
+            self._ledger.attribute(task, attempt.number, more)
+            self._charge(task, more)
+        self._gate.touch(task)
+
+    def _note_take(self, task: Task, number: int, charged: Amounts) -> None:
+        if (hold := task.account.hold) is not None and number in hold.charged:
+            self._gate.note(task, hold=replace(hold, charged=hold.charged | {number: charged}))
 
     def _may_go_on(self, task: Task) -> bool:
         """Return whether an attempt that was closed without its totals may still report them."""

@@ -6,6 +6,7 @@ from typing import Annotated, Literal
 import msgspec
 
 from mesh.definitions.limits import AFTER_LIMIT, TAKER_LABELS_LIMIT, WORK_LISTED_LIMIT, Tags
+from protocols.sources import SourcesField
 from protocols.tasks.bounds import Amounts, LeaseMs
 from protocols.tasks.messages import NIL, TaskId
 from protocols.wire import CountField, NameField, TextField, encode
@@ -84,6 +85,7 @@ class WorkItem(msgspec.Struct, frozen=True, array_like=True):
         input: In a list it is left out if it is large or sensitive.
         lease_ends_ms: When the lease of `taker` ends, by the leader's wall clock, or 0.
         last_error: How the last attempt has failed, if it has.
+        fencing_token: That of the newest take, or 0 if that is `attempts`.
     """
 
     task: TaskId
@@ -102,6 +104,7 @@ class WorkItem(msgspec.Struct, frozen=True, array_like=True):
     waits_for: TextField = ""
     progress: TextField = ""
     last_error: TextField = ""
+    fencing_token: CountField = 0
 
 
 class WorkTaken(msgspec.Struct, frozen=True, array_like=True):
@@ -117,6 +120,7 @@ class ReportWork(msgspec.Struct, frozen=True, array_like=True, tag="work.report"
         text: The progress of a renewal, or why the attempt has failed.
         lease_ms: The length of the lease from now on, or None to keep it.
         spent: What the attempt has cost in all.
+        source: The token that has made the report, if any, or None if its peer does not say.
     """
 
     task: TaskId
@@ -127,6 +131,7 @@ class ReportWork(msgspec.Struct, frozen=True, array_like=True, tag="work.report"
     text: TextField = ""
     lease_ms: LeaseMs | None = None
     spent: Amounts | None = None
+    source: SourcesField | None = None
 
 
 class ListWork(msgspec.Struct, frozen=True, array_like=True, tag="work.list"):

@@ -109,6 +109,7 @@ class Offers:
             waits_for=self._reasons.of(task, None, now)[:TEXT_LIMIT] if state == BLOCKED else "",
             progress=task.progress,
             last_error=errors[-1] if errors else "",
+            fencing_token=0 if hold is None else hold.fencing_token,
         )  # fmt: skip
 
     def _shortened(self, task: Task, now: Now) -> WorkItem:

@@ -6,6 +6,7 @@ has ended otherwise, or that nobody knows, is asked for again from time to time:
 or be submitted later under its key.
 """
 
+from mesh.definitions.limits import NEVER_UNBLOCKED
 from protocols.machine import SECOND_NS, Now
 from protocols.tasks.events import Settled
 from protocols.tasks.parameters import NEVER
@@ -86,5 +87,5 @@ def _left(task: Task) -> list[str]:
 
 def _trouble_of(end: Settled) -> str:
     if end.error_kind == LOST_TRACK:
-        return ", which no peer knows (cancel this task unless that one is yet to be submitted)"
-    return f", which has ended as {end.state} (cancel this task unless that one is redriven)"
+        return f", which no peer knows ({NEVER_UNBLOCKED} that one is yet to be submitted)"
+    return f", which has ended as {end.state} ({NEVER_UNBLOCKED} that one is redriven)"

@@ -1,22 +1,25 @@
 """Hands a queue's task to one taker, and accepts what that taker reports.
 
 A take is an attempt whose peer is `TAKER`, so no worker can report on it, and no peer's death ends
-it. Its number is the fencing number, and its lot binds the ticket to a principal. It ends with its
+it. Its number is its fencing token, and its lot binds the ticket to a principal. It ends with its
 holder's report, with its task, or when its lease runs out (`lifecycle/task_timers.py`).
 
 Clocks only decide when a lease lapses. Whose result counts follows from the attempts' numbers.
+A cost that comes with a known ticket is that attempt's total. It is charged even if the report is
+refused, because the money is spent either way.
 
 Invariants:
     newest-ticket-wins: only the newest attempt at a task can be renewed, or give its result.
 """
 
 import msgspec
+from msgspec.structs import replace
 
 from mesh.definitions.limits import TAKER_NAME_LIMIT
 from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, Now
 from protocols.sources import Sources, of_peers, of_token
-from protocols.tasks.bounds import NOTHING, QUEUES, Hold
+from protocols.tasks.bounds import NOTHING, QUEUES, TAKE_COSTS, Hold
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.events import AttemptsStarted, TaskProgressed
 from protocols.tasks.lifecycle.outcomes import Outcomes
@@ -27,6 +30,7 @@ from protocols.tasks.placement import transitions
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.scheduler import pool_of
+from protocols.tasks.routing.leaders import generation_of
 from protocols.tasks.rows.partition import Partition
 from protocols.tasks.skill_specs import fault_of
 from protocols.tasks.state.task import (
@@ -81,6 +85,7 @@ class Tickets:
         self._store = context.store
         self._partitions = context.partitions
         self._catalogue = context.catalogue
+        self._leaders = context.leaders
         self._outbox = context.outbox
         self._pools = pools
         self._gate = gate
@@ -136,16 +141,31 @@ class Tickets:
         attempt = Attempt(number, request.lot, TAKER, None, now.monotonic_ns, now.wall_ns)
         attempt.agent, task.progress = request.taker, ""
         transitions.begin(self._store, task, attempt)
+        if self._version.allows(TAKE_COSTS):
+            task.account = replace(task.account, hold=self._first_hold(task, request, now))
         self._extend(task, attempt, request.lease_ms, now)
         key = JobKey(task.id, attempt.number)
         self._outbox.emit_about(task, AttemptsStarted(TAKER, attempt.lot, task.pool.skill, (key,)))
+
+    def _first_hold(self, task: Task, request: TakeWork, now: Now) -> Hold:
+        """Return the hold of a new take, with its fencing token and nothing charged yet."""
+        last = task.account.hold or Hold(request.lease_ms, 0)
+        kept = {attempt.number for attempt in task.history}
+        charged = {number: each for number, each in last.charged.items() if number in kept}
+        # A restore or a recovery may have lost takes, whose tokens only the clock can exceed.
+        is_restored = generation_of(self._leaders.terms[task.partition]) > 1
+        token = max(last.fencing_token + 1, now.wall_ns // MILLISECOND_NS) if is_restored else 0
+        return Hold(request.lease_ms, 0, charged | {task.attempts: NOTHING}, token)
 
     def _extend(self, task: Task, attempt: Attempt, lease_ms: int, now: Now) -> None:
         """Let a lease run from now on, but not beyond its attempt's timeout."""
         until = now.wall_ns + lease_ms * MILLISECOND_NS
         if timeout_ms := task.envelope.timeout_ms:
             until = min(until, attempt.started_wall + timeout_ms * MILLISECOND_NS)
-        task.account = msgspec.structs.replace(task.account, hold=Hold(lease_ms, until))
+        hold = replace(
+            task.account.hold or Hold(lease_ms, 0), lease_ms=lease_ms, until_wall_ns=until
+        )
+        task.account = replace(task.account, hold=hold)
         self._outbox.touch(task)
         self._timers.lease(task, now)
 
@@ -167,6 +187,9 @@ class Tickets:
                 "token",
             )
         is_current = attempt is task.current
+        if report.spent is not None:
+            self._partitions.page_in_ancestors(task.envelope.parent, partition.number, now)
+            self._budgets.taker_reported(task, attempt, report.spent)
         if report.action == "finish" and (is_current or _may_finish_late(task, attempt)):
             self._finish(link, task, attempt, report, now)
         elif is_current:
@@ -200,26 +223,25 @@ class Tickets:
             text = f"the result does not fit {task.pool.skill}: {fault}. Correct it, and retry"
             raise Refused("InvalidOutput", text)
         self._before_end(task, attempt, report)
-        self._outcomes.rely(task, _sources_of(link, attempt), now)
+        source = _source_in_name(attempt) if report.source is None else report.source
+        self._outcomes.rely(task, (*of_peers(link), *source), now)
         elapsed_us = max(0, now.wall_ns - attempt.started_wall) // MICROSECOND_NS
         outcome = Outcome(task.id, attempt.number, OK, report.value, elapsed_us)
         self._outcomes.done(task, attempt, outcome, now)
 
     def _before_end(self, task: Task, attempt: Attempt, report: ReportWork) -> None:
-        """Have an attempt's cost charged, and its pool looked at."""
+        """Have an attempt's pool looked at, and what it has not spent of its reservation freed."""
         self._pools.touch(pool_of(task))
         if report.spent is not None and attempt is task.current:
             attempt.spent = report.spent
             self._gate.touched[task] = None
-        elif report.spent is not None:
-            self._budgets.ended_late(task, attempt, report.spent, NOTHING, False)
 
 
-def _sources_of(link: bytes, attempt: Attempt) -> Sources:
-    """Return the peer that has passed a result on, and the taker's principal if it has one."""
+def _source_in_name(attempt: Attempt) -> Sources:
+    """Return a taker's principal, if any, for a report from before mesh version 13."""
     principal, slash, _ = attempt.agent.partition("/")
     has_token = slash or len(principal) > TAKER_NAME_LIMIT  # The slash may have been cut off.
-    return of_peers(link) + ((of_token(principal, is_restricted=True),) if has_token else ())
+    return (of_token(principal, is_restricted=True),) if has_token else ()
 
 
 def _may_finish_late(task: Task, attempt: Attempt) -> bool:

@@ -6,6 +6,8 @@ import pytest
 
 from mesh.agent import Agent, Context
 from mesh.client import Refused, TaskFailed
+from mesh.local.notices.stranded import Queues
+from mesh.telemetry.health_metrics import of_backlog
 from mesh.testing import LocalMesh
 from protocols.tasks.bounds import QUEUES
 from protocols.versions import INTRODUCED, NEWEST_VERSION
@@ -18,6 +20,13 @@ def fix(bug: int) -> str:
 
 
 fix = agent.add_queue(fix, takers=["ada", "bot-*"], lease="60s", retries=1)
+
+
+def dear(bug: int) -> str:
+    """Fix a bug, for which money is set aside."""
+
+
+agent.add_queue(dear, reserve={"usd": 1.5})
 
 
 @agent.workflow
@@ -100,6 +109,97 @@ def test_a_lapse_uses_a_retry_and_voids_the_ticket_once_another_has_taken_the_ta
     mesh.run(2)
     client.finish(third, "late, but nobody else has it")
     assert client.task(task.id)["state"] == "done"
+
+
+@pytest.mark.parametrize("queue", ["fix", "dear"])
+def test_a_cost_is_charged_once_however_late_and_often_it_is_reported(mesh, queue):
+    client = mesh.client
+    task = client.options(budget={"usd": 20}).submit(queue, bug=1)
+
+    def bill():
+        mesh.run(1)
+        return client.task(task.id)["spent"]["usd"]
+
+    first = client.take(queue, taker="ann", lease=2, wait=5)
+    mesh.run(4)
+    second = client.take(queue, taker="bob", wait=5)
+    for usd in (2, 2, 1):
+        with refused("TicketVoid"):
+            client.fail(first, "too hard", spent={"usd": usd})
+    assert bill() == 2
+    with refused("InvalidOutput"):
+        client.finish(second, 5, spent={"usd": 3})
+    assert bill() == 5
+    client.finish(second, "fixed", spent={"usd": 3})
+    assert bill() == 5
+
+    leader = client.task(task.id)["custodian"]
+    mesh.kill(leader)
+    mesh.restart(leader)
+    mesh.run(10)
+    client.finish(second, "fixed", spent={"usd": 3})
+    with refused("TicketVoid"):
+        client.finish(first, "late", spent={"usd": 2.5})
+    assert bill() == 5.5
+
+
+def test_a_late_cost_reaches_the_caller_of_a_task_without_a_budget(mesh):
+    run = mesh.client.submit(release, bug=1)
+    work = mesh.client.take("fix", lease=1, wait=5)
+    mesh.run(3)
+    mesh.client.finish(work, "it", spent={"usd": 2})
+    run.result()
+    mesh.run(5)
+    mesh.client.finish(work, "it", spent={"usd": 3})
+    mesh.run(1)
+    assert mesh.client.task(run.id)["spent"]["usd"] == 3
+
+
+def test_only_the_host_can_give_a_task_back_by_its_id(mesh):
+    client, ada = mesh.client, mesh.connect(token=mesh.client.tokens.create("ada").token)
+    task = ada.submit("fix", bug=1)
+    for unheld in (task.id, "nonsense"):
+        with refused("UnknownTicket"):
+            client.give_back(unheld)
+    work = ada.take("fix")
+    story = client.why(task.id)
+    by_lot = f"{task.id}.{story['partition']}.1.{story['history'][0]['lot']}"
+    for report, ticket in (
+        (ada.give_back, task.id),
+        (ada.give_back, by_lot),
+        (client.fail, by_lot),
+    ):
+        with refused("UnknownTicket"):
+            report(ticket)
+    assert client.give_back(task.id)["state"] == "ready"
+    with refused("TicketVoid"):
+        ada.finish(work, "late")
+    assert client.take("fix").retries_left == 1
+
+
+@pytest.mark.parametrize("wait", [0, 1])
+def test_a_take_that_finds_nothing_warns_of_silent_partitions(mesh, caplog, wait):
+    client = mesh.connect("peer-1")
+    assert client.take("fix", wait=wait) is None
+    assert not caplog.records
+    mesh.pause("peer-2", 5)
+    assert client.take("fix", wait=wait) is None
+    assert "did not answer" in caplog.text
+
+
+def test_the_doctor_names_a_task_whose_predecessor_has_failed(mesh):
+    client = mesh.client
+    first = client.submit(fix, bug=1)
+    second = client.options(after=first).submit(fix, bug=2)
+    assert Queues(client.ask).blocked_for_good() == []
+    client.fail(client.take("fix"), retry=False)
+    mesh.run(2)
+    (warning,) = Queues(client.ask).blocked_for_good()
+    assert f"1 task blocked for good: {second.id} waits for its predecessor" in warning.found
+    assert ("mesh_backlog_blocked_tasks", {"skill": "fix"}, 1) in of_backlog(
+        client.ask("backlog", {})
+    )
+    second.cancel()
 
 
 def test_local_mesh_skips_to_the_end_of_a_long_lease(mesh):

@@ -28,7 +28,7 @@ FROZEN = [
     ),
     (
         ReportWork("t", 1, LOT, "fail", text="no", lease_ms=1000),
-        ["work.report", "t", 1, LOT, "fail", None, "no", 1000, None],
+        ["work.report", "t", 1, LOT, "fail", None, "no", 1000, None, None],
     ),
     (lot_of("ada", "secret"), LOT),
     (ShowActor(address=ADDRESS, after="n"), ["actors.show", ADDRESS, "n"]),

@@ -4,11 +4,13 @@ A take asks all partitions for their offers, and then the one with the best offe
 that second request writes, so an idle taker leaves nothing in any history.
 
 A ticket is ``TASK.PARTITION.ATTEMPT.SECRET``. The secret comes from the take's key, so a repeated
-take finds the task that it holds, and returns the same ticket.
+take finds the task that it holds, and returns the same ticket. A client without a token can give a
+task back without that secret, by naming the attempt's lot in its place.
 """
 
 import hashlib
 import json
+import math
 import re
 from collections import Counter
 from collections.abc import Callable
@@ -28,6 +30,7 @@ from mesh.runtime.local_server.refusals import unavailable
 from mesh.runtime.local_server.waits import Waits
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS
+from protocols.sources import of_token
 from protocols.tasks.bounds import QUEUES, Amounts, LeaseMs, QueueTerms
 from protocols.tasks.events import WaitingDeclared
 from protocols.tasks.options import NEEDS_QUEUES
@@ -56,7 +59,9 @@ PAUSE_MOST_S = 1.0
 """The longest time between two looks for work."""
 SPREAD_S = 3.0
 """How long a declaration waits for all leaders to know it."""
-_TICKET = re.compile(r"([a-z2-7]{1,64})\.([0-9]{1,5})\.([0-9]{1,12})\.([0-9a-f]{16})")
+_TICKET = re.compile(
+    r"([a-z2-7]{1,64})\.([0-9]{1,5})\.([0-9]{1,12})\.([0-9a-f]{16}|taken-[0-9a-f]{24})"
+)
 _Name = Annotated[str, msgspec.Meta(min_length=1, max_length=NAME_LIMIT)]
 
 
@@ -106,6 +111,7 @@ class _End(_Report):
 
 class _Finish(_End):
     value: Any = None
+    is_restricted: bool = True
 
 
 class _Fail(_End):
@@ -125,6 +131,8 @@ class WorkService:
         self._waits = waits
         self._looked_at: dict[FindWork, float] = {}
         """When a waiting taker last found nothing, so that others like it need not look too."""
+        self._missing: list[int] = []
+        """The partitions that did not answer the last look for work."""
 
     def verbs(self) -> dict[str, Callable[[Any], Any]]:
         """Return the handlers by verb."""
@@ -197,7 +205,13 @@ class WorkService:
         return {"queue": asked.queue, "counts": totals, **rows, "missing": missing}
 
     async def _find(self, request: FindWork) -> tuple[dict[int, WorkFound], list[int]]:
-        return await self._leaders.ask_each(request, WorkFound, wait_ms=FIND_MS)
+        found, self._missing = await self._leaders.ask_each(request, WorkFound, wait_ms=FIND_MS)
+        return found, list(self._missing)
+
+    def _note_nothing(self, request: FindWork) -> None:
+        now = self._waits.time()
+        self._looked_at = {it: at for it, at in self._looked_at.items() if at > now - PAUSE_MOST_S}
+        self._looked_at[request] = now
 
     async def _wait(self, arguments: Any) -> dict[str, Any]:
         asked, time = checked(arguments, _Wait), self._waits.time
@@ -205,15 +219,13 @@ class WorkService:
         request = FindWork(asked.queue, asked.labels)
         ends, pause = time() + asked.wait_ms / 1000, LOOK_S
         while True:
-            recent = time() - PAUSE_MOST_S
-            self._looked_at = {it: at for it, at in self._looked_at.items() if at > recent}
-            if self._looked_at.get(request, recent - 1) <= time() - pause:
+            if self._looked_at.get(request, -math.inf) <= time() - pause:
                 if any(it.offers for it in (await self._find(request))[0].values()):
                     self._looked_at.pop(request, None)
                     return {"ready": True}
-                self._looked_at[request] = time()
+                self._note_nothing(request)
             if time() >= ends:
-                return {"ready": False}
+                return {"ready": False, **({"missing": self._missing} if self._missing else {})}
             await self._waits.sleep(max(0.0, min(pause, ends - time())))
             pause = min(2 * pause, PAUSE_MOST_S)
 
@@ -231,13 +243,15 @@ class WorkService:
                 raise unavailable(f"the queue {asked.queue}", "no partition's leader has answered")
             offering = [number for number in found if found[number].offers]
             if not offering:
+                self._note_nothing(FindWork(asked.queue, asked.labels))
                 return None
             best = min(offering, key=lambda it: (not found[it].is_held, found[it].offers[0].order))
             take = TakeWork(asked.queue, found[best].offers, lot, taker[:NAME_LIMIT], lease_ms)
             item = (await self._leaders.ask(best, take, WorkTaken, is_write=True)).item
             if item is not None:
                 ticket = f"{item.task}.{best}.{item.attempts}.{secret}"
-                return {"ticket": ticket, "fencing_token": item.attempts, **_row(item)}
+                token = item.fencing_token or item.attempts
+                return {"ticket": ticket, "fencing_token": token, **_row(item)}
         raise Refused("Busy", "other takers were faster each time: try again", SECOND_NS // 10)
 
     # Reports.
@@ -249,7 +263,11 @@ class WorkService:
     async def _finish(self, arguments: Any) -> dict[str, Any]:
         asked = checked(arguments, _Finish)
         value = msgspec.Raw(encode(asked.value))
-        return await self._report(asked, "finish", value=value, spent=asked.spent)
+        source = None
+        if self._core.version.allows("work.report:source"):
+            token = of_token(asked.principal, is_restricted=asked.is_restricted)
+            source = (token,) if asked.principal else ()
+        return await self._report(asked, "finish", value=value, spent=asked.spent, source=source)
 
     async def _fail(self, arguments: Any) -> dict[str, Any]:
         asked = checked(arguments, _Fail)
@@ -264,10 +282,12 @@ class WorkService:
     async def _report(self, asked: _Report, action: Action, **fields: Any) -> dict[str, Any]:
         self._require_version()
         parts = _TICKET.fullmatch(asked.ticket)
-        if parts is None or int(parts[2]) >= await self._leaders.count():
+        names_lot = parts is not None and parts[4].startswith("taken-")
+        is_barred = names_lot and bool(asked.principal or action != "give back")
+        if parts is None or is_barred or int(parts[2]) >= await self._leaders.count():
             text = f"{asked.ticket[:100]!r} is no ticket: pass the whole one that the take returned"
             raise Refused("UnknownTicket", text)
-        lot = lot_of(asked.principal, parts[4])
+        lot = parts[4] if names_lot else lot_of(asked.principal, parts[4])
         report = ReportWork(parts[1], int(parts[3]), lot, action, **fields)
         row = _row(await self._leaders.ask(int(parts[2]), report, WorkItem, is_write=True))
         return {name: row[name] for name in ("task", "queue", "state", "lease_ends")}
