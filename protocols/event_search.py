@@ -1,5 +1,7 @@
 """Carries a search of a peer's event log to that peer, and one page of events back.
 
+It also carries the request to remove the transcripts of erased tasks from that log.
+
 The machine has no state. `mesh.runtime.local_server.query.event_search` repeats requests and reads
 the files.
 """
@@ -14,6 +16,7 @@ from protocols.stateless import Stateless
 from protocols.wire import CountField, Message
 
 EVENT_SEARCH = "events.search"
+ERASE_TRANSCRIPTS = "events.erase"
 IDS_LIMIT = 2048
 WORD_LIMIT = 256
 PAGE_BYTES = 1024 * 1024
@@ -52,21 +55,34 @@ class EventsFound(Message, frozen=True, array_like=True, tag="events.found"):
     has_more: bool
 
 
-KINDS = (SearchEvents, EventsFound)
+class EraseTranscripts(Message, frozen=True, array_like=True, tag=ERASE_TRANSCRIPTS):
+    """Asks to remove the transcripts of some tasks from the event log."""
+
+    request: CountField
+    tasks: Annotated[tuple[Word, ...], msgspec.Meta(max_length=IDS_LIMIT)]
+
+
+class TranscriptsErased(Message, frozen=True, array_like=True, tag="events.erased"):
+    """Says that their removal is on disk."""
+
+    request: CountField
+
+
+KINDS = (SearchEvents, EventsFound, EraseTranscripts, TranscriptsErased)
 
 
 class SendEventSearch(msgspec.Struct, frozen=True):
     """The command to send a message."""
 
     peer: bytes
-    message: SearchEvents | EventsFound
+    message: SearchEvents | EventsFound | EraseTranscripts | TranscriptsErased
 
 
 class EventSearchReceived(msgspec.Struct, frozen=True, tag="events.received"):
     """The event that a message has arrived."""
 
     peer: bytes
-    message: SearchEvents | EventsFound
+    message: SearchEvents | EventsFound | EraseTranscripts | TranscriptsErased
 
 
 class EventSearch(Stateless):

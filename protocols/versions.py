@@ -121,6 +121,8 @@ INTRODUCED: dict[str, int] = {
     "backups from followers": 9,
     "events.search": 9,
     "events.found": 9,
+    "events.erase": 13,
+    "events.erased": 13,
     "blobs.take-copy:is_routine": 9,
     "board.generation-in-epoch": 9,
     "board.ask-digest": 10,

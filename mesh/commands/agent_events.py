@@ -5,6 +5,7 @@ event with which the program itself reports a failure counts as a usage limit, a
 of its model or the output of a tool.
 """
 
+import abc
 import contextlib
 import json
 import re
@@ -57,7 +58,7 @@ def _tool(name: str, arguments: Any) -> Said:
     return Said("command", f"{name} {next(filter(None, known), None) or json.dumps(arguments)}")
 
 
-class Events:
+class Events(abc.ABC):
     """What one run of an agent has reported so far.
 
     Attributes:
@@ -67,9 +68,9 @@ class Events:
     def __init__(self) -> None:
         self.limit: Limit | None = None
 
+    @abc.abstractmethod
     def read(self, event: dict[str, Any]) -> Iterator[Said]:
         """Take the next event, and yield what it shows. Those of other programs show nothing."""
-        raise NotImplementedError
 
     def end(self, status: int) -> Iterator[Said]:
         """Take the exit status, and yield what was still incomplete."""

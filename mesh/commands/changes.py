@@ -100,9 +100,12 @@ def shortage_of(use: BlobUse) -> str:
     # The peer would evict the cached copies.
     cached = [row.size for row in use.blobs if not row.kept]
     if use.blobs_left == 0 and not cached:
-        return "the blob store has as many blobs as it may"
+        return "the blob store has as many blobs as it may: remove some with `mesh blob rm`"
     if use.quota - use.used + sum(cached) < min(LEAST_ROOM_BYTES, use.quota // 20):
-        return f"the blob store is full, with {size_text(use.used)} of {size_text(use.quota)}"
+        return (
+            f"the blob store is full, with {size_text(use.used)} of {size_text(use.quota)}: make "
+            "room with `mesh blob rm`, or with `mesh up --blobs`"
+        )
     return ""
 
 

@@ -31,7 +31,7 @@ from typing import Any, ClassVar, Generic, NamedTuple, TypeVar
 from mesh.commands.changes import Change, change_between, listed
 from mesh.commands.git import Check, GitFailed, NoPatch, line, shown, unchecked
 from mesh.commands.guard import now
-from mesh.commands.preparation import SetupFailed, copied_paths, copy_into, run_setup
+from mesh.commands.preparation import Preparation, SetupFailed, copied_paths, copy_into, run_setup
 from mesh.commands.repositories import Repository
 from mesh.commands.snapshots import (
     ABSENT,
@@ -48,6 +48,8 @@ from mesh.local.syncing import sync_file
 UNSAVED = "refs/mesh/unsaved/"
 RECORD, KEPT = ".json", ".kept"
 """The endings of a checkout's record, and of the record of one that is left to a person."""
+REPOSITORY_FILE = "repository"
+"""The file beside the purposes' folders, which names the git folder of their repository."""
 FOR_TESTS = "tests"
 """How the purpose of checkouts begins whose files are nobody's work."""
 _AUTHOR = {
@@ -100,6 +102,30 @@ class Checkouts(abc.ABC, Generic[CheckoutT]):
             GitFailed: The remote cannot be reached, or the checkout cannot be made.
         """
 
+    def open(
+        self, title: str, base: str, asked: bytes, preparation: Preparation, check: Check
+    ) -> CheckoutT:
+        """Make and prepare a checkout for an attempt, whose `title` is its task, a dash and more.
+
+        A clone gets the changes that were last saved for that task, and their base. `asked`
+        describes the task, because an idempotency key that has expired gives its id to another.
+        """
+        work = blake2b(asked, digest_size=8).hexdigest()
+        saved = self._saved(f"{title.rpartition('-')[0]}-", work)
+        checkout = self.add(title, saved[1] if saved else base, check)
+        try:
+            checkout.note(work=work)
+            checkout.prepare(*preparation, check)
+            if saved:
+                checkout.restore(saved[0], check)
+        except GitFailed:
+            checkout.remove()
+            raise
+        except BaseException:
+            checkout.release()  # The setup's processes may still be ending.
+            raise
+        return checkout
+
     def hold(self, name: str) -> CheckoutT | None:
         """Hold an existing checkout. Return None if it is gone, or somebody else holds it."""
         with self.turn(), contextlib.ExitStack() as on_failure:
@@ -151,7 +177,13 @@ class Checkouts(abc.ABC, Generic[CheckoutT]):
         name = f"{plain_title(title)}-{os.urandom(3).hex()}"
         record = FileIO(self.folder / f"{name}{RECORD}", "x+")
         fcntl.flock(record, fcntl.LOCK_EX)
+        if not (named := self.folder.parent / REPOSITORY_FILE).exists():
+            named.write_bytes(bytes(self.repository.shared))
         return self._held(name, record)
+
+    @abc.abstractmethod
+    def _saved(self, title: str, work: str) -> tuple[str, str] | None:
+        """Return the ref and the base of the saved changes that a checkout continues from."""
 
     @abc.abstractmethod
     def _held(self, name: str, record: FileIO) -> CheckoutT: ...
@@ -281,6 +313,18 @@ class Checkout(abc.ABC):
         if saved := self.notes.get("continues"):
             with contextlib.suppress(GitFailed):
                 self._view(unchecked).run("update-ref", "-d", saved)
+
+    def base_takes(self, patch: bytes, *options: str) -> bool:
+        """Return whether a patch applies to its base."""
+        try:
+            with self._view(unchecked).with_index() as view:
+                view.run("read-tree", self.base)
+                view.run(
+                    "apply", "--cached", "--check", "--whitespace=nowarn", *options, stdin=patch
+                )
+        except GitFailed:
+            return False
+        return True
 
     def is_touched(self, check: Check) -> bool:
         """Return whether anybody has changed its files since it was prepared."""

@@ -9,7 +9,7 @@ import contextlib
 import os
 import re
 import shutil
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from mesh.commands.git import git, line
@@ -29,6 +29,8 @@ _FIXED = {
     "core.splitindex": "false", "core.fsmonitor": "false", "gc.auto": "0",
     "maintenance.auto": "false",
 }  # fmt: skip
+INHERITED = "config.inherited"
+"""The file with the user's own settings, if some of them depend on where a repository is."""
 READ_LIMIT = 64 * 1024 * 1024
 """The size of a file of refs, above which it is not read."""
 
@@ -51,9 +53,18 @@ def write_folder(
     listed = line(git(repository.inside, "for-each-ref", f"--format={form}", *kinds))
     rows = [row.split(" ") for row in listed.split("\n") if row]
     refs = {name: id for name, id, target in rows if not target} | dict(fetched)
+    own = [(name, value) for scope, name, value in settings if scope in ("local", "worktree")]
+    # A condition such as gitdir: holds for the user's checkout, but not where the clone is.
+    scopes = {scope for scope, name, _ in settings if name.startswith("includeif.")}
+    wider = [
+        (name, value) for scope, name, value in settings if scope in scopes - {"local", "worktree"}
+    ]
+    submodules = [name for name, _ in own if re.fullmatch(r"submodule\..+\.url", name)]
+    inactive = {f"{name.removesuffix('url')}active": "false" for name in submodules}
     files = {name: f"ref: {target}\n" for name, _, target in rows if target} | {
         "HEAD": f"{head}\n",
-        "config": "".join(_config_lines(repository, settings)),
+        "config": _config(repository, own, _FIXED | inactive, INHERITED),
+        INHERITED: _config(repository, wider, {}),
         "packed-refs": "".join(f"{id} {name}\n" for name, id in refs.items()),
         "objects/info/alternates": f"{repository.shared / 'objects'}\n",
     }
@@ -68,22 +79,18 @@ def write_folder(
     return refs
 
 
-def _config_lines(repository: Repository, settings: Settings) -> Iterator[str]:
-    # A condition such as gitdir: holds for the user's checkout, but not where the clone is.
-    conditional = {scope for scope, name, _ in settings if name.startswith("includeif.")}
-    inherited = [
-        (name, value)
-        for scope, name, value in settings
-        if scope in ("local", "worktree", *conditional) and not _NOT_INHERITED.fullmatch(name)
-    ]
-    fixed = dict(_FIXED)
-    for name, value in inherited:
-        if re.fullmatch(r"remote\..+\.(push)?url", name) and _is_relative(repository, value):
-            value = os.path.normpath(repository.top / value)
-        elif re.fullmatch(r"submodule\..+\.url", name):
-            fixed[f"{name.removesuffix('url')}active"] = "false"  # It has not been cloned here.
-        yield _config_line(name, value)
-    yield from (_config_line(name, value) for name, value in fixed.items())
+def _config(
+    repository: Repository, given: list[tuple[str, str]], fixed: Mapping[str, str], first: str = ""
+) -> str:
+    """Return a file of settings, which includes the file `first`."""
+    lines = [_config_line("include.path", first)] if first else []
+    for name, value in given:
+        if name not in fixed and not _NOT_INHERITED.fullmatch(name):
+            is_url = re.fullmatch(r"remote\..+\.(push)?url", name)
+            is_path = is_url and _is_relative(repository, value)
+            whole = os.path.normpath(repository.top / value) if is_path else value
+            lines.append(_config_line(name, whole))
+    return "".join([*lines, *(_config_line(name, value) for name, value in fixed.items())])
 
 
 def _is_relative(repository: Repository, url: str) -> bool:

@@ -165,11 +165,7 @@ class Clones(Checkouts[Clone]):
             raise
         return clone
 
-    def saved(self, title: str, work: str) -> tuple[str, str] | None:
-        """Return the ref and the base of the latest changes that were saved with the note `work`.
-
-        Only the clones whose titles begin with `title` are considered.
-        """
+    def _saved(self, title: str, work: str) -> tuple[str, str] | None:
         pattern, form = f"{UNSAVED}{plain_title(title)}*", "--format=%(refname)%00%(body)%00"
         rows = git(self.repository.inside, "for-each-ref", "--sort=-committerdate", form, pattern)
         for row in line(rows).split("\0\n"):

@@ -4,6 +4,7 @@ import os
 import shutil
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 from mesh.agent.masking.redaction import redactor
 from mesh.commands import streams
@@ -16,6 +17,14 @@ QUOTED_LIMIT = 1500
 
 class SetupFailed(GitFailed):
     """A checkout could not be prepared."""
+
+
+class Preparation(NamedTuple):
+    """The paths to copy into a checkout, the shell line to run there, and its variables."""
+
+    copy: Sequence[str]
+    setup: str
+    env: Mapping[str, str]
 
 
 def copied_paths(repository: Repository, copy: Sequence[str]) -> list[str]:

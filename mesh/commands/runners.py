@@ -235,7 +235,7 @@ class CommandRunner:
                 self._charge_nothing(ctx)
             raise UsageLimit(attempt.at_limit(limit.message), limit.retry_in_s)
         # A command that was killed may have spent more than it has reported.
-        if status >= 0 and (self._cost_fields.usd or self._cost_fields.tokens):
+        if status >= 0:
             self._charge(ctx, costs)
         return attempt.result(ending)
 
@@ -243,8 +243,8 @@ class CommandRunner:
         for field in costs.unreported:
             text = f"the output has no cost in the field {field!r}, so the reservation is charged"
             ctx.log(text, level="warning")
-        if amounts := costs.amounts(self._reserve):
-            ctx.spend(**amounts)
+        if self._cost_fields.usd or self._cost_fields.tokens:
+            ctx.spend(**costs.amounts(self._reserve))
 
     def _charge_nothing(self, ctx: Context) -> None:
         if self._reserve and not ctx.cancelled:

@@ -1,12 +1,18 @@
 """Writes what a command says to its task's log, and reads a task's transcript from there."""
 
-from typing import Any
+import contextlib
+from typing import TYPE_CHECKING, Any
 
 from mesh.agent import Context
 from mesh.agent.masking.redaction import redactor
 from mesh.commands.agent_events import Events, Said
 from mesh.commands.guard import now
 from mesh.definitions.quantities import size_text
+from mesh.local.errors import Refused
+from mesh.local.requests.task_log import SEARCH, TaskLog, lines_of, peers_of
+
+if TYPE_CHECKING:
+    from mesh.client import Client
 
 LOG_LINES, LOG_LINES_A_SECOND = 1000, 20
 """How many lines of one stream may reach the log at once, and how quickly that grows back."""
@@ -21,8 +27,8 @@ _MARKS = {"message": "> ", "command": "$ ", "output": "  ", "error": "! "}
 class Log:
     """Writes a command's stream to its task's log, and reports what a flood has cost."""
 
-    def __init__(self, ctx: Context, stream: str) -> None:
-        self._ctx, self._stream = ctx, stream
+    def __init__(self, ctx: Context, stream: str, **fields: Any) -> None:
+        self._ctx, self._stream, self._fields = ctx, stream, fields
         self._line = b""
         self._allowed, self._counted_at = float(LOG_LINES), now()
         self._dropped = 0
@@ -53,7 +59,7 @@ class Log:
         text = redactor.clean(line.decode(errors="replace")).rstrip()
         for start in range(0, len(text), LOGGED_CHARACTERS):
             self._allowed -= 1
-            self._ctx.log(text[start : start + LOGGED_CHARACTERS])
+            self._ctx.log(text[start : start + LOGGED_CHARACTERS], **self._fields)
         if self._allowed >= LOG_LINES_A_SECOND:
             self._report_gap()
 
@@ -75,7 +81,8 @@ class Transcript:
     """
 
     def __init__(self, ctx: Context, events: Events) -> None:
-        self._ctx, self._events, self._log = ctx, events, Log(ctx, "the transcript")
+        self._ctx, self._events = ctx, events
+        self._log = Log(ctx, "the transcript", transcript=True)
         self._room = TRANSCRIPT_BYTES
         self.has_worked = False
 
@@ -109,3 +116,22 @@ class Transcript:
         else:
             limit = size_text(TRANSCRIPT_BYTES)
             self._ctx.log(f"the transcript ends here, at its limit of {limit}", level="warning")
+
+
+def transcript_of(client: "Client", task_id: str) -> list[str]:
+    """Return the readable lines of a task's attempts: their transcripts, stderr and warnings.
+
+    Raises:
+        Refused: The task is not known.
+    """
+    log, missing = TaskLog(task_id), []
+    for peer, name in peers_of(client.ask("why", {"task": task_id}), client.ask("peers")).items():
+        requests = log.requests(peer)
+        try:
+            with contextlib.suppress(StopIteration):
+                arguments = next(requests)
+                while True:
+                    arguments = requests.send(client.ask(SEARCH, arguments))
+        except Refused as refused:
+            missing.append(f"The lines at {name} are missing: {refused.message}")
+    return [*lines_of(log.events), *missing]

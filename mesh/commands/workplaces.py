@@ -5,7 +5,6 @@ import logging
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from hashlib import blake2b
 from typing import Any
 
 from mesh.agent import Context
@@ -16,7 +15,7 @@ from mesh.commands.checkouts import UNSAVED, Checkout, Checkouts
 from mesh.commands.clones import Clones, UnusableFilter
 from mesh.commands.git import Check, GitFailed, NoPatch, UnknownBase
 from mesh.commands.output import OutputTooLarge
-from mesh.commands.preparation import copied_paths
+from mesh.commands.preparation import Preparation, copied_paths
 from mesh.commands.streams import STOP_S
 from mesh.local.errors import MeshError
 
@@ -39,8 +38,8 @@ class Workplace:
     ) -> None:
         copied_paths(checkouts.repository, copy)
         self._checkouts, self._copy, self._setup, self._grace_s = checkouts, copy, setup, grace_s
-        self._clones = checkouts if isinstance(checkouts, Clones) else None
-        self._first_head = checkouts.repository.head()
+        self._is_clone = isinstance(checkouts, Clones)
+        self._first_head = checkouts.repository.head() or "HEAD"
 
     def open(
         self, ctx: Context, base: str | None, stdin: bytes, env: Mapping[str, str], check: Check
@@ -48,26 +47,19 @@ class Workplace:
         """Make and prepare an attempt's checkout. A clone gets the work that its task has saved."""
         self.sweep_later()
         self._check_room(ctx)
-        # An idempotency key that has expired gives its id to another task.
-        work = blake2b(f"{ctx.skill}\0{base}\0".encode() + stdin, digest_size=8).hexdigest()
-        title, saved = f"{ctx.task}-{ctx.attempt}", None
+        asked = f"{ctx.skill}\0{base}\0".encode() + stdin
+        default = self._first_head if self._is_clone else "HEAD"
+        if self._is_clone:
+            self._checkouts.settle(f"{ctx.task}-", self._grace_s + SAVING_S, check)
+        title, preparation = f"{ctx.task}-{ctx.attempt}", Preparation(self._copy, self._setup, env)
         with _git_errors():
-            if self._clones is not None:
-                self._clones.settle(f"{ctx.task}-", self._grace_s + SAVING_S, check)
-                saved = self._clones.saved(f"{ctx.task}-", work)
-                base = saved[1] if saved else base or self._first_head
-            checkout: Checkout = self._checkouts.add(title, base or "HEAD", check)
-            try:
-                checkout.note(work=work)
-                checkout.prepare(self._copy, self._setup, env, check)
-                if saved:
-                    checkout.restore(saved[0], check)
-                    ctx.log(f"this attempt continues from the saved work in {saved[0]}")
-                if not base:
-                    checkout.warnings += self._moved_head()
-            except BaseException:
-                self._put_away(ctx, checkout)
-                raise
+            checkout: Checkout = self._checkouts.open(
+                title, base or default, asked, preparation, check
+            )
+        if saved := checkout.notes.get("continues"):
+            ctx.log(f"this attempt continues from the saved work in {saved}")
+        if not (base or self._is_clone):
+            checkout.warnings += self._moved_head()
         return checkout
 
     def work_in(
@@ -78,11 +70,13 @@ class Workplace:
             result = run()
             with _git_errors():
                 change = checkout.change(check)
-            is_brief = self._clones is None
-            told, warnings = delivered(change, result, ctx.blobs_sync.put, is_brief=is_brief)
+            told, warnings = delivered(
+                change, result, ctx.blobs_sync.put, is_brief=not self._is_clone
+            )
         except Exception as error:
             if note := self._put_away(ctx, checkout, error):
                 ctx.log(note, level="warning")
+                ctx._last_words.append(note)  # noqa: SLF001
                 if isinstance(error, Explained):
                     error.args = (f"{error}\n{note}",)
             raise
@@ -106,7 +100,7 @@ class Workplace:
 
         threading.Thread(target=sweep, daemon=True).start()
 
-    def _put_away(self, ctx: Context, checkout: Checkout, error: Exception | None = None) -> str:
+    def _put_away(self, ctx: Context, checkout: Checkout, error: Exception) -> str:
         """Have a checkout saved and removed once its processes have ended, and say where."""
         if ctx.cancelled or isinstance(error, OutputTooLarge):
             # Its processes may still be ending, and a stopped handler has little time.
@@ -116,7 +110,7 @@ class Workplace:
                 "whatever the command has changed is saved in its host's repository: "
                 f"`git diff {checkout.base[:12]} {UNSAVED}{checkout.name}`"
             )
-        if error is None or isinstance(error, Cancelled):
+        if isinstance(error, Cancelled):
             checkout.release()
             return "; ".join(self._checkouts.settle(checkout.name, self._grace_s + SAVING_S))
         return checkout.discard()
@@ -137,11 +131,10 @@ class Workplace:
             shortage = shortage_of(ctx.blobs_sync.ls())
         except (MeshError, TimeoutError):
             return
+        if shortage and self._is_clone:
+            raise CommandFailed(f"the command was not started, because {shortage}")
         if shortage:
-            text = f"{shortage}: make room with `mesh blob rm`, or with `mesh up --blobs`"
-            if self._clones is not None:
-                raise CommandFailed(f"the command was not started, because {text}")
-            ctx.log(f"the patch may not fit, because {text}", level="warning")
+            ctx.log(f"the patch may not fit, because {shortage}", level="warning")
 
 
 @contextlib.contextmanager

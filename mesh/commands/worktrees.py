@@ -70,5 +70,8 @@ class Worktrees(Checkouts[Worktree]):
             on_failure.pop_all()
         return worktree
 
+    def _saved(self, title: str, work: str) -> None:
+        """Continue from nothing, because every attempt in a worktree starts from its base."""
+
     def _held(self, name: str, record: FileIO) -> Worktree:
         return Worktree(self, name, record)

@@ -30,7 +30,7 @@ from mesh.runtime.local_server.data.topics import TopicService
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.origins import Origins
 from mesh.runtime.local_server.sessions import Answerer, AttemptOf, Sessions
-from mesh.runtime.local_server.tasks.copies import Copies
+from mesh.runtime.local_server.tasks.copies import Copies, EraseTranscripts
 from mesh.runtime.local_server.tasks.market import MarketService
 from mesh.runtime.local_server.tasks.outcomes import OutcomeService
 from mesh.runtime.local_server.tasks.questions import QuestionService
@@ -75,6 +75,7 @@ class ServiceHost(NamedTuple):
         keyring: Verifies tokens. Neither it nor `entropy` may be one that is recorded.
         spawn: Starts a coroutine function in the background.
         log: Writes an event that does not come from the core.
+        erase_transcripts: Has a member remove transcripts from its event log, if peers have one.
     """
 
     core: PeerCore
@@ -89,6 +90,7 @@ class ServiceHost(NamedTuple):
     spawn: Callable[[Callable[[], Coroutine[Any, Any, None]]], None]
     attempt_of: AttemptOf
     log: Callable[[dict[str, Any]], None]
+    erase_transcripts: EraseTranscripts | None = None
 
 
 class Services(NamedTuple):
@@ -136,7 +138,8 @@ def wire_services(host: ServiceHost) -> Services:
     electors = ElectorWait(core, strong, now, waits)
     ballots = BallotService(core, driver, views, electors, waits)
     outcomes = OutcomeService(driver, views.name_of, waits)
-    runs = RunService(driver, views.name_of, waits, chains, Copies(core, driver, leaders, waits))
+    copies = Copies(core, driver, leaders, waits, host.erase_transcripts)
+    runs = RunService(driver, views.name_of, waits, chains, copies)
     questions = QuestionService(driver, views, host.credential, waits)
     queue = QueueService(core, leaders, driver, views.name_of, waits)
     market = MarketService(core, driver, now, waits)

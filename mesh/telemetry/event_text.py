@@ -133,7 +133,7 @@ def _cleared(event: Event, names: Names) -> str:
 
 
 def _logged(event: Event, names: Names) -> str:
-    fields = event.get("fields")
+    fields = event.get("fields") if event.get("fields") != {"transcript": True} else None
     more = " ".join(f"{k}={v}" for k, v in fields.items()) if isinstance(fields, dict) else ""
     return f"{event['task']}: {event['text']} {more}".rstrip()
 

@@ -25,6 +25,7 @@ GAUGES = {
     "mesh_peer_trouble": "1 for each kind of trouble that the peer has, such as withdrawn.",
     "mesh_board_stale": "1 if the peer serves a blackboard that may be behind, else 0.",
     "mesh_board_catching_up": "1 if requests wait while its blackboard catches up, else 0.",
+    "mesh_blobs_used_ratio": "Share of the blob store's bytes or, if more, its blobs that is used.",
     "mesh_disk_free_bytes": "Bytes that are free on the file system of the peer's folder.",
     "mesh_disk_size_bytes": "Size in bytes of the file system of the peer's folder.",
     "mesh_disk_failed": "1 if the peer has stopped on damage or an error of its disk, else 0.",
@@ -79,6 +80,9 @@ def of_peer(status: Row, ready: Row, trust: Row) -> Iterator[Sample]:
         yield "mesh_board_catching_up", {}, copy["state"] == "catching-up"
     for each in status.get("runaway_chains", ()):
         yield "mesh_runaway_chain_runs", {"chain": each["chain"]}, each["hops"]
+    if blobs := status.get("blobs"):
+        shares = (blobs["used"] / max(1, blobs["limit"]), blobs["count"] / blobs["count_limit"])
+        yield "mesh_blobs_used_ratio", {}, max(shares)
     if disk := status.get("disk"):
         yield "mesh_disk_damage_timestamp_seconds", {}, disk["damaged_at"]
         if disk["sync_seconds"] is not None:

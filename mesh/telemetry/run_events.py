@@ -8,6 +8,7 @@ from typing import Any
 
 import msgspec
 
+from mesh.local.requests.task_log import is_of_transcript
 from mesh.local.values.step_summaries import Operation, Summary, summary_row
 from mesh.storage.event_reader import Cursor, EventReader
 from mesh.telemetry import reading
@@ -59,7 +60,8 @@ class RunEvents:
         for entry in sorted(found, key=lambda entry: entry.time):
             self.stories.take(entry)
             if entry.event["event"] == "agent.log":
-                self.log.append(entry)
+                if not is_of_transcript(entry.event):  # Its task shows that.
+                    self.log.append(entry)
             elif entry.event["event"] == "agent.span":
                 self._take_span(entry)
 

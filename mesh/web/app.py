@@ -104,7 +104,7 @@ def application(folder: MeshFolder, decisions: Path, examine: Examine) -> FastAP
     async def run(task: str, step: str = "") -> None:
         viewer = Viewer(folder, "Runs")
         view = RunView(viewer, task, step)
-        await viewer.show(view.read, view.read_events, view.task.read_parts)
+        await viewer.show(view.read, view.read_events, view.task.read_parts, view.task.work.read)
 
     @page("/skills")
     async def skills(name: str = "") -> None:

@@ -106,6 +106,14 @@ groups:
           summary: "{{ $labels.peer }} has no space for new tasks."
           description: "Add disk space, or raise the quota."
 
+      - alert: MeshBlobsFilling
+        expr: mesh_blobs_used_ratio > 0.75
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.peer }} has used three quarters of its blob store."
+          description: "Remove blobs with `mesh blob rm`, or raise `mesh up --blobs`."
+
       - alert: MeshDiskFilling
         expr: mesh_disk_free_bytes / mesh_disk_size_bytes < 0.1
         for: 15m

@@ -191,6 +191,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'mesh_blobs_used_ratio{job="mesh",peer="anna"}', values: '0.1x9 0.76x200'}
+      - {series: 'mesh_blobs_used_ratio{job="mesh",peer="bert"}', values: '0.75x200'}
+    alert_rule_test:
+      - {alertname: MeshBlobsFilling, eval_time: 24m, exp_alerts: []}
+      - alertname: MeshBlobsFilling
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: mesh, peer: anna, severity: warning}
+            exp_annotations:
+              summary: "anna has used three quarters of its blob store."
+              description: "Remove blobs with `mesh blob rm`, or raise `mesh up --blobs`."
+
+  - interval: 1m
+    input_series:
       - {series: 'mesh_disk_free_bytes{job="mesh",peer="anna"}', values: '50x9 9x200'}
       - {series: 'mesh_disk_free_bytes{job="mesh",peer="bert"}', values: '10x200'}
       - {series: 'mesh_disk_size_bytes{job="mesh",peer="anna"}', values: '100x200'}

@@ -248,6 +248,8 @@ class Context(Contributing):
             self._deadline, now + job.timeout_ms / 1000 if job.timeout_ms else None
         )
         self._stops: list[str] = []
+        self._last_words: list[str] = []
+        """What the error of a stopped attempt says too, such as where its work is saved."""
         self._skipped: list[str] = []
         self._fraction = 0.0
         self._sensitive = SENSITIVE.get()  # A handler may pass its context to any thread.

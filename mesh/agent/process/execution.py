@@ -257,6 +257,8 @@ def metered(end: JobEnd, context: Context | None) -> JobEnd:
     elif context._meter.extras is not None and not any(spent or ()):  # noqa: SLF001
         _warn_of_quotes_extras()
     if is_stopped:
+        if words := context._last_words:  # noqa: SLF001
+            end = msgspec.structs.replace(end, error_message="; ".join([end.error_message, *words]))
         is_told = spent is not None and end.status == "cancelled"
         return msgspec.structs.replace(end, spent=spent) if is_told else end
     may_have_changed = context._changes_asked  # noqa: SLF001

@@ -44,6 +44,9 @@ def doctor(at: DirOption = None, as_json: JsonOption = False) -> None:
         them, changes that wait for a restart, and a retention without a unit or with a capital M.
         The check `framework` names an installed agent framework whose release was not tested.
 
+        The check `blobs` warns if a peer's blob store is three quarters full, and `checkouts` names
+        the worktrees and clones that takers with void tickets have left on this host.
+
         The check `retention` warns if the retentions of the peers that can lead differ.
 
         The check `disk-latency` names a peer on any host whose disk is slow, and `blocked-worker`
@@ -97,6 +100,7 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
     from mesh.cli.doctor import agents as agent_checks
     from mesh.cli.doctor import blackboard as board_checks
     from mesh.cli.doctor import capacity as capacity_checks
+    from mesh.cli.doctor import checkouts as checkout_checks
     from mesh.cli.doctor import disks as disk_checks
     from mesh.cli.doctor import folder as folder_checks
     from mesh.cli.doctor import hosts as host_checks
@@ -169,6 +173,7 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
         yield from workflow_checks.look(sockets)
         yield from skill_checks.look(sockets, rows, answering)
         yield from reaction_checks.look(sockets, rows)
+        yield from checkout_checks.look(sockets)
         yield from agent_checks.look(sockets)
     if answering:
         yield from vote_checks.look(folder, sockets, answering[0].status)

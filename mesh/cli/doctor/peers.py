@@ -13,6 +13,7 @@ from mesh.cli.doctor.finding import Finding
 from mesh.cli.doctor.folder import door
 from mesh.cli.observe.suspects import suspects
 from mesh.cli.terminal.hosting_limits import FORBIDDEN_REMEDY
+from mesh.definitions.quantities import size_text
 from mesh.local.errors import counted
 from mesh.local.ipc.discovery import (
     DAMAGED_FILE,
@@ -24,6 +25,8 @@ from mesh.local.ipc.discovery import (
 from mesh.local.requests.partition_status import named
 from mesh.local.wording.drain_warnings import may_hold_replicas
 
+FILLING = 0.75
+"""The share of a blob store's quota above which the doctor warns."""
 ASK_S = 2.0
 SLOW_S = 0.25
 CLOCK_OFF_S = 0.5
@@ -205,6 +208,17 @@ def _state(peer: Seen, others_run: bool) -> Finding:
 
 
 def _blobs(peer: Seen) -> Iterator[Finding]:
+    use = peer.status.get("blobs")  # An older peer does not say.
+    if use and (
+        use["used"] > FILLING * use["limit"] or use["count"] > FILLING * use["count_limit"]
+    ):
+        yield Finding(
+            "blobs", peer.name, "warning",
+            f"its blob store has {size_text(use['used'])} of {size_text(use['limit'])}, in "
+            f"{use['count']:,} of at most {use['count_limit']:,} blobs",
+            "once it is full, commands cannot deliver their patches; a patch outlives its task",
+            "see `mesh blob ls`, and make room with `mesh blob rm` or `mesh up --blobs`",
+        )  # fmt: skip
     if count := peer.status.get("blobs_lacking_copies"):
         yield Finding(
             "blobs", peer.name, "warning", f"too few peers keep {counted(count, 'blob')} of it",

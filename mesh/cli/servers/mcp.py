@@ -12,7 +12,13 @@ import typer
 from mesh.cli.observe.metrics import LOOPBACK
 from mesh.cli.servers.listening import announce, leave_signals_to_server, listening, token_in
 from mesh.cli.tasks.budgets import BudgetOption, PrincipalOption, budget_given
-from mesh.cli.terminal.options import DirOption, JsonOption, duration_option
+from mesh.cli.terminal.options import (
+    CopyOption,
+    DirOption,
+    JsonOption,
+    SetupOption,
+    duration_option,
+)
 from mesh.cli.terminal.output import USAGE, fail, say
 from mesh.cli.terminal.target import connect, gateway_arguments, is_remote
 
@@ -52,6 +58,8 @@ def mcp(
             help=f"Also offer these sets of the mesh's own tools: {', '.join(TOOLSETS)}.",
         ),
     ] = None,
+    copy: CopyOption = None,
+    setup: SetupOption = "",
     wait: Annotated[
         float,
         duration_option(
@@ -122,6 +130,10 @@ def mcp(
     if http and is_remote():
         fail("--http needs a mesh folder: run it on a peer's host, without --url", USAGE)
     chosen = _toolsets_in(tools or [])
+    if (copy or setup) and (http or "work" not in chosen):
+        fail(
+            "--copy and --setup prepare takers' checkouts: use --tools work, without --http", USAGE
+        )
     limits = budget_given(budget)
     if limits and limits.get("ask") and not no_answers:
         fail(
@@ -143,7 +155,7 @@ def mcp(
     except ModuleNotFoundError as error:
         fail(str(error), USAGE)
     offer = Offer(skills or (), long or ())
-    toolsets = Selection(chosen, None if http else Path.cwd())
+    toolsets = Selection(chosen, None if http else Path.cwd(), copy or (), setup)
     route = gateway_arguments() if is_remote() else {"dir": folder}
     transport: Transport = _over_stdio
     if http:

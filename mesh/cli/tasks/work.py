@@ -13,16 +13,24 @@ import typer
 
 from mesh.cli.inputs.arguments import value_given
 from mesh.cli.tasks.budgets import budget_given
-from mesh.cli.terminal.options import DirOption, JsonOption, duration_option
+from mesh.cli.terminal.options import (
+    CopyOption,
+    DirOption,
+    JsonOption,
+    SetupOption,
+    duration_option,
+)
 from mesh.cli.terminal.output import (
     TIMED_OUT,
     USAGE,
     fail,
     json_text,
+    line_of,
     print_json,
     print_line,
     print_table,
     say,
+    say_if_slow,
 )
 from mesh.cli.terminal.target import connect
 
@@ -183,27 +191,44 @@ def take(
         bool,
         typer.Option("--worktree", help="Make a git worktree at the task's input `base`, or HEAD."),
     ] = False,
+    clone: Annotated[
+        bool, typer.Option("--clone", help="Make a private clone instead, with its own stash.")
+    ] = False,
+    copy: CopyOption = None,
+    setup: SetupOption = "",
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
     """Take the next ready task of a queue, and print it with its ticket.
 
-    Report on it with `mesh ticket`. If no task is ready, the exit status is 4. If the worktree
+    Report on it with `mesh ticket`. If no task is ready, the exit status is 4. If the checkout
     cannot be made, the attempt fails.
 
     Notes:
         --json prints `{"ticket", "task", "queue", "input", "fencing_token", "taker", "lease_ends",
         "retries_left", "priority", "requires", "tags", "after", "last_error"}`, and with --worktree
-        also `"worktree"` and `"base"`.
+        also `"worktree"` and `"base"`. With --clone, the key is `"clone"`. If there are any,
+        `"warnings"` says for example that a predecessor's patch is not in the base.
+
+        A take with a checkout also saves and removes the checkouts on this host whose tickets are
+        void, and whose files have not changed for a day.
     """
     import msgspec
 
     from mesh.commands.git import GitFailed
-    from mesh.commands.takers import TakenWorktrees
+    from mesh.commands.takers import Lookups, TakenCheckouts
 
-    with _checking():
-        worktrees = TakenWorktrees(Path.cwd()) if worktree else None
+    if worktree and clone:
+        fail("give either --worktree or --clone, not both", USAGE)
+    if (copy or setup) and not (worktree or clone):
+        fail("--copy and --setup prepare a checkout: add --clone", USAGE)
+    checkouts = None
+    if worktree or clone:
+        with _checking():
+            checkouts = TakenCheckouts(Path.cwd(), is_clone=clone, copy=copy or (), setup=setup)
     with connect(folder) as client, _checking():
+        lookups = Lookups(client.task, client.blobs.get, client.blobs.ls)
+        _warn([] if checkouts is None else checkouts.before_take(lookups))
         work = client.take(
             queue, taker=taker or _user(), labels=labels or (), wait=wait or 0, lease=lease, key=key
         )
@@ -211,18 +236,27 @@ def take(
             fail(f"no task of {queue} is ready for you; see `mesh queue show {queue}`", TIMED_OUT)
         row = msgspec.structs.asdict(work)
         try:
-            row |= {} if worktrees is None else worktrees.open(work)
+            with say_if_slow("mesh: preparing the checkout"):
+                place, warnings = ({}, []) if checkouts is None else checkouts.open(work, lookups)
         except GitFailed as error:
-            client.fail(work, f"its worktree could not be made: {error}")
+            client.fail(work, f"its {'clone' if clone else 'worktree'} could not be made: {error}")
             fail(f"{error}; the attempt at task {work.task} has failed")
+    row |= place | ({"warnings": warnings} if warnings else {})
+    _warn(warnings)
     if as_json:
         print_json(row)
         return
     row |= {"input": json_text(work.input), "lease": f"{work.lease_ends - time.time():.0f} s"}
-    for name in ("ticket", "task", "input", "lease", "last_error", "worktree", "base"):
+    for name in ("ticket", "task", "input", "lease", "last_error", "worktree", "clone", "base"):
         if row.get(name):
             print_line(f"{name:<11}{row[name]}")
-    say(f"when it is done: mesh ticket finish {work.ticket} RESULT{' --worktree' * worktree}")
+    flag = " --worktree" * worktree + " --clone" * clone
+    say(f"when it is done: mesh ticket finish {work.ticket} RESULT{flag}")
+
+
+def _warn(warnings: list[str]) -> None:
+    for text in warnings:
+        say(line_of(f"mesh: warning: {text}"))
 
 
 def renew(
@@ -251,26 +285,27 @@ def finish(
     parse: Annotated[bool, typer.Option("--parse", help="Read the result as JSON.")] = False,
     spent: SpentOption = None,
     worktree: Annotated[
-        bool, typer.Option("--worktree", help="Fail unless the ticket's worktree is found.")
+        bool,
+        typer.Option("--worktree", "--clone", help="Fail unless the ticket's checkout is found."),
     ] = False,
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
     """Give a task that you have taken its result.
 
-    If the ticket has a worktree on this host, its changes are handed in, and it is removed. The
-    caller then gets `{"result", "base", "files", "patch"}`.
+    If the ticket has a checkout on this host, its changes are handed in, and it is removed. The
+    caller then gets `{"result", "base", "files", "patch"}`. You are warned if nothing has changed.
     """
-    from mesh.commands.takers import hand_in, hold_worktree
+    from mesh.commands.takers import hand_in, hold_checkout
 
     value, cost = None if result is None else value_given(result, parse), _cost(spent)
     with connect(folder) as client, _checking():
-        if (held := hold_worktree(ticket)) is not None:
+        if (held := hold_checkout(ticket)) is not None:
             told = hand_in(
                 held, value, client.blobs.put, lambda it: client.finish(ticket, it, spent=cost)
             )
         elif worktree:
-            fail("you have no worktree for that ticket on this host: finish it where you took it")
+            fail("you have no worktree or clone for that ticket here: finish it where you took it")
         else:
             told = client.finish(ticket, value, spent=cost)
     _report(told, as_json)
@@ -286,7 +321,7 @@ def fail_attempt(
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Fail your attempt at a task, which uses a retry. Its worktree is saved and removed."""
+    """Fail your attempt at a task, which uses a retry. Its checkout is saved and removed."""
     with connect(folder) as client, _checking(), _leaving(ticket):
         _report(client.fail(ticket, error, retry=not no_retry, spent=_cost(spent)), as_json)
 
@@ -297,7 +332,7 @@ def give_back(
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Put a task back into its queue without using a retry. Its worktree is saved and removed.
+    """Put a task back into its queue without using a retry. Its checkout is saved and removed.
 
     If the ticket is lost, give the task's id instead. That works only on a peer's host, without a
     token, and takes the task from whichever taker has it.
@@ -308,7 +343,7 @@ def give_back(
 
 @contextlib.contextmanager
 def _leaving(ticket: str) -> Iterator[None]:
-    """Discard a ticket's worktree once its attempt is known to be over."""
+    """Discard a ticket's checkout once its attempt is known to be over."""
     from mesh.local.errors import Refused
 
     try:
@@ -321,15 +356,15 @@ def _leaving(ticket: str) -> Iterator[None]:
 
 
 def _discard(ticket: str) -> None:
-    from mesh.commands.takers import hold_worktree
+    from mesh.commands.takers import hold_checkout
 
-    if (held := hold_worktree(ticket)) is not None and (note := held.discard()):
+    if (held := hold_checkout(ticket)) is not None and (note := held.discard()):
         say(note)
 
 
 @contextlib.contextmanager
 def _checking() -> Iterator[None]:
-    """End the command if an argument is not valid, or git cannot read a worktree."""
+    """End the command if an argument is not valid, or git cannot read a checkout."""
     from mesh.commands.git import GitFailed
 
     try:
@@ -341,6 +376,7 @@ def _checking() -> Iterator[None]:
 
 
 def _report(told: dict[str, Any], as_json: bool) -> None:
+    _warn(told.get("warnings", []))
     if as_json:
         print_json(told)
     else:

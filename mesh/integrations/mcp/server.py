@@ -97,7 +97,9 @@ class MeshServer(Server[Any]):
     ) -> None:
         self._toolsets = toolsets
         self._own_tools: dict[str, type[tool.Tool]] = {}
-        self._desk = tool.Desk(client, OpenVotes(client), wait_s, toolsets.repository)
+        self._desk = tool.Desk(
+            client, OpenVotes(client), wait_s, toolsets.repository, toolsets.copy, toolsets.setup
+        )
         self._client = client
         self._offer = offer
         self._wait_s = wait_s

@@ -18,7 +18,8 @@ VERBS = (
         result="The peer's status. It includes `runaway_chains` (each with `chain`, `hops` and "
         "`path`), `starved` (whether it sheds new tasks), `full_skills` (the slots of each skill "
         "that uses all of them), `suspects` (peers that signed contradictory messages), "
-        "`standing` (whether this peer votes as an elector), `blobs_lacking_copies` and "
+        "`standing` (whether this peer votes as an elector), `blobs_lacking_copies`, "
+        "`blobs` (`used` and `limit` in bytes, `count` and `count_limit`) and "
         "`electorate`. Its `blackboard` has `keys`, `used` and `limit` in bytes, a `level` (`ok`, "
         "`short` or `full`), `limited_by` (`quota`, `disk` or `memory`) and a `remedy`. Its "
         '`space` is `{"level", "used", "limit", "limited_by": "quota" or "disk"}`, with [disk '

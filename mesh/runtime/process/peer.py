@@ -459,12 +459,15 @@ class PeerProcess:
         self._signs = SignsService(self._core, self._workers.with_default_slot, self._is_loading)
         self._membership.watch_hosting_limit(self._workers.limit_to)
         self._add_agents()
+        self._event_search = EventSearchService(
+            self._driver, self._core.version, self._place.events, self._core.peer
+        )
         self._services = services = wire_services(
             ServiceHost(
                 self._core, self._driver, self._views, TrioWaits(), self._clock.now,
                 lambda: self._membership.credential, self._issuer.signer, self._keyring, os.urandom,
                 lambda work: self._nursery.start_soon(work), self._workers.attempt_of,
-                self._events.write,
+                self._events.write, self._event_search.erase,
             )
         )  # fmt: skip
         self._blobs = BlobService(
@@ -529,9 +532,6 @@ class PeerProcess:
         )
         self._backups = BackupCoordinator(
             self._core, self._driver, self._material.root, self._views.name_of
-        )
-        self._event_search = EventSearchService(
-            self._driver, self._core.version, self._place.events
         )
         self._access = Access(self._core, services.tokens, TrioWaits(), self._show)
         self._server = self._make_server(boot)
@@ -903,6 +903,10 @@ class PeerProcess:
             for process in self._workers.processes
         ]
         own = {"ready": not self._is_loading(), "agents": agents, "ailing": self._workers.ailing}
+        blobs = self._core.blobs
+        count, most = blobs.count_use
+        use = {"used": blobs.kept_bytes, "limit": blobs.quota_bytes}
+        own["blobs"] = use | {"count": count, "count_limit": most}
         own["blobs_lacking_copies"] = self._core.blobs.count_lacking_copies()
         runaways = self._core.tasks.runaway_chains(self._clock.now().monotonic_ns)
         own["runaway_chains"] = [

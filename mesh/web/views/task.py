@@ -17,6 +17,7 @@ from mesh.web.forms import Submitter, confirm, dialog, form
 from mesh.web.offers import is_workflow
 from mesh.web.skills import Skill
 from mesh.web.viewer import AT_ONCE, Viewer
+from mesh.web.views.command_work import CommandWork
 from mesh.web.views.fork import ForkButton
 from mesh.web.views.votes import VotesTable
 from mesh.web.widgets import (
@@ -187,6 +188,7 @@ class TaskCard:
             self._input = code().props("role=group aria-label=Input")
             text("Output", tag="h3")
             self._output = code().props("role=group aria-label=Output")
+            self.work = CommandWork(viewer)
             text("Attempts", tag="h3")
             self._attempts = Table("Attempts", ("Attempt", "Outcome", "Started", "Took"))
             self._bids_title = text("Bids", tag="h3")
@@ -223,6 +225,7 @@ class TaskCard:
         self._attempts.show(map(_attempt, task["history"]), "No attempt has started.")
         self._bids.show(row for attempt in task["history"] for row in _bids(attempt))
         self._bids_title.visible = self._bids.visible
+        self.work.show(task)
         await self._votes.show(task)
         if task["settled"] or not self._skill.streams:
             self._reader = None

@@ -28,11 +28,15 @@ class Selection(NamedTuple):
     """The sets of tools that an operator has chosen.
 
     Attributes:
-        repository: The folder from which takers get worktrees, if they are on this host.
+        repository: The folder from which takers get checkouts, if they are on this host.
+        copy: The paths that are copied into each checkout.
+        setup: The shell line that prepares each checkout. A model never chooses these two.
     """
 
     names: Sequence[str] = ()
     repository: Path | None = None
+    copy: Sequence[str] = ()
+    setup: str = ""
 
     def instructions(self, grant: Grant | None) -> list[str]:
         """Return the paragraphs that teach a model to use the tools that its token allows."""

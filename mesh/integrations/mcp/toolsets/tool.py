@@ -43,13 +43,17 @@ class Desk(NamedTuple):
 
     Attributes:
         wait_s: The longest that a tool may wait for others.
-        repository: The folder from which worktrees are made, if the caller is on this host.
+        repository: The folder from which checkouts are made, if the caller is on this host.
+        copy: The paths that are copied into each checkout.
+        setup: The shell line that prepares each checkout.
     """
 
     client: AsyncClient
     votes: OpenVotes
     wait_s: float
     repository: Path | None
+    copy: Sequence[str] = ()
+    setup: str = ""
 
     def waiting(self, wanted_s: float) -> float:
         """Return for how long a tool waits if its caller asks for so many seconds."""

@@ -4,6 +4,7 @@ import os
 import threading
 from collections.abc import Awaitable, Callable
 from functools import partial
+from pathlib import Path
 from typing import Annotated, Any, TypeVar
 
 import anyio
@@ -13,7 +14,7 @@ from msgspec import Meta
 
 from mesh.client import AsyncClient
 from mesh.commands.git import GitFailed, NoPatch, UnknownBase
-from mesh.commands.takers import TakenWorktrees, hand_in, hold_worktree
+from mesh.commands.takers import Lookups, TakenCheckouts, hand_in, hold_checkout
 from mesh.integrations.mcp.toolsets.pages import ROOM_BYTES, abridged, excerpt, fitting
 from mesh.integrations.mcp.toolsets.tool import (
     ANSWER_S,
@@ -90,6 +91,9 @@ class _Take(_Work):
     worktree: Annotated[
         bool, Meta(description="Whether to make a git worktree in which you do the task.")
     ] = False
+    clone: Annotated[
+        bool, Meta(description="The same with a private clone, which has its own refs and stash.")
+    ] = False
     resume: Annotated[
         str, Meta(description="Only if told so: returns the same task again.", max_length=64)
     ] = ""
@@ -104,7 +108,9 @@ class _Take(_Work):
 
     async def run(self, desk: Desk) -> Row:
         until = anyio.current_time() + ANSWER_S - 1
-        worktrees = await _worktrees(desk) if self.worktree else None
+        checkouts, warnings = None, list[str]()
+        if self.worktree or self.clone:
+            checkouts, warnings = await _checkouts(desk, is_clone=self.clone)
         work = await desk.client.take(
             self.queue, taker=self.taker, labels=self.labels, wait=desk.waiting(self.wait),
             key=self.resume,
@@ -117,13 +123,15 @@ class _Take(_Work):
             "input", work.input, self.offset
         )
         row["next"] = "Do the task, and then call work_finish or work_fail with the ticket."
-        if worktrees is not None:
-            row["worktree"] = None
+        if checkouts is not None:
+            row[kind := checkouts.kind] = None
             with anyio.CancelScope(deadline=until):
-                row |= await _opened(desk, worktrees, work)
-            row["next"] = f"Change files only under the path in worktree. {row['next']}"
-            if row["worktree"] is None:
-                row["next"] = f"You hold the task, but its worktree is not ready. {self.in_doubt}"
+                place, more = await _opened(desk, checkouts, work)
+                row, warnings = row | place, warnings + more
+            row |= {"warnings": warnings} if warnings else {}
+            row["next"] = f"Change files only under the path in {kind}. {row['next']}"
+            if row[kind] is None:
+                row["next"] = f"You hold the task, but its {kind} is not ready. {self.in_doubt}"
         if row.get("next_offset"):
             row["next"] = f"The input goes on. {self.in_doubt} Pass next_offset as offset."
         return row
@@ -142,7 +150,7 @@ class _Renew(_Work):
 
 
 class _Finish(_Work):
-    """Hands in a task's result. If it has a worktree, all changes there go along as a patch."""
+    """Hands in a task's result. If it has a checkout, all changes there go along as a patch."""
 
     NAME = "work_finish"
     ticket: Ticket
@@ -161,7 +169,7 @@ class _Finish(_Work):
         finish = partial(desk.client.finish, self.ticket)
 
         def with_patch() -> Row | None:
-            if (worktree := hold_worktree(self.ticket)) is None:
+            if (worktree := hold_checkout(self.ticket)) is None:
                 return None
             return hand_in(
                 worktree,
@@ -236,19 +244,37 @@ async def _in_thread(function: Callable[..., T], *arguments: Any) -> T:
     return await anyio.to_thread.run_sync(run, abandon_on_cancel=True)
 
 
-async def _worktrees(desk: Desk) -> TakenWorktrees:
+def _lookups(desk: Desk) -> Lookups:
+    run, client = anyio.from_thread.run, desk.client
+    return Lookups(
+        lambda task: run(client.task, task),
+        lambda ref: run(client.blobs.get, ref),
+        lambda: run(client.blobs.ls),
+    )
+
+
+async def _checkouts(desk: Desk, *, is_clone: bool) -> tuple[TakenCheckouts, list[str]]:
+    """Return the repository's checkouts, and what a taker should know before it takes a task."""
+
+    def find(repository: Path) -> tuple[TakenCheckouts, list[str]]:
+        checkouts = TakenCheckouts(repository, is_clone=is_clone, copy=desk.copy, setup=desk.setup)
+        return checkouts, checkouts.before_take(_lookups(desk))
+
     try:
         if desk.repository is None:
             raise ValueError("a server over HTTP makes no worktrees, because you may be elsewhere")
-        return await anyio.to_thread.run_sync(TakenWorktrees, desk.repository)
+        return await anyio.to_thread.run_sync(find, desk.repository)
     except ValueError as error:
-        raise ToolError(f"NoWorktree: {error}. Take the task without a worktree.") from None
+        kind = "clone" if is_clone else "worktree"
+        raise ToolError(f"NoWorktree: {error}. Take the task without a {kind}.") from None
+    except GitFailed as error:
+        raise ToolError(f"QuotaExceeded: {error}. Tell the user.") from None
 
 
-async def _opened(desk: Desk, worktrees: TakenWorktrees, work: Work) -> Row:
-    """Return a task's worktree. If it cannot have one, the attempt fails as a command's would."""
+async def _opened(desk: Desk, checkouts: TakenCheckouts, work: Work) -> tuple[Row, list[str]]:
+    """Return a task's checkout. If it cannot have one, the attempt fails as a command's would."""
     try:
-        return await _in_thread(worktrees.open, work)
+        return await _in_thread(checkouts.open, work, _lookups(desk))
     except GitFailed as error:
         await desk.client.fail(work, str(error), retry=not isinstance(error, UnknownBase))
         text = f"{type(error).__name__}: {error}. Task {work.task} is no longer yours"
@@ -275,7 +301,7 @@ async def _put_away(desk: Desk, ticket: str) -> str:
     """Save and remove a ticket's worktree, and return where its changes are."""
 
     def discard() -> str:
-        worktree = hold_worktree(ticket)
+        worktree = hold_checkout(ticket)
         return "" if worktree is None else worktree.discard()
 
     return "" if desk.repository is None else await _in_thread(discard)

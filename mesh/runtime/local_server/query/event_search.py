@@ -1,7 +1,11 @@
-"""Searches the event log of any member, for `mesh trace`, `mesh why` and `mesh logs --task`."""
+"""Searches the event log of any member, for `mesh trace`, `mesh why` and `mesh logs --task`.
+
+It also has the transcripts of erased tasks removed from the members' logs.
+"""
 
 import contextlib
 import secrets
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -12,18 +16,23 @@ from mesh.definitions.limits import UNDECODABLE
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.pending import PendingRequests
+from mesh.runtime.local_server.query.transcript_erasure import erase_transcripts
 from mesh.runtime.local_server.refusals import UNAVAILABLE
 from mesh.storage.event_filter import EventFilter
 from mesh.storage.event_reader import Cursor, CursorRefused, EventReader
 from protocols.errors import Refused
 from protocols.event_search import (
+    ERASE_TRANSCRIPTS,
     EVENT_SEARCH,
+    IDS_LIMIT,
     PAGE_BYTES,
+    EraseTranscripts,
     EventQuery,
     EventSearchReceived,
     EventsFound,
     SearchEvents,
     SendEventSearch,
+    TranscriptsErased,
     Word,
 )
 from protocols.identity import peer_of_text
@@ -57,14 +66,17 @@ class EventSearchService:
 
     hears = (EventSearchReceived,)
 
-    def __init__(self, driver: CommandSink, version: ActiveVersion, events: Path) -> None:
+    def __init__(
+        self, driver: CommandSink, version: ActiveVersion, events: Path, me: bytes = b""
+    ) -> None:
+        self._events, self._me = events, me
         self._driver = driver
         self._version = version
         self._reader = EventReader(events)
         self._requests = PendingRequests[EventSearchReceived](driver, None, secrets.randbits(48))
-        self._arrive, self._waiting = trio.open_memory_channel[tuple[bytes, SearchEvents]](
-            WAITING_LIMIT
-        )
+        self._arrive, self._waiting = trio.open_memory_channel[
+            tuple[bytes, SearchEvents | EraseTranscripts]
+        ](WAITING_LIMIT)
 
     async def search(self, arguments: Any) -> dict[str, Any]:
         """Return one page of a member's events.
@@ -78,6 +90,9 @@ class EventSearchService:
             Cursor.parse(wanted.cursor)
         except ValueError as error:
             raise Refused("InvalidInput", str(error)) from None
+        if peer == self._me:
+            own = SearchEvents(0, wanted.query, wanted.cursor)
+            return _answer(await trio.to_thread.run_sync(self._page, own))
         if not self._version.allows(EVENT_SEARCH):
             raise Refused(UNAVAILABLE, "other hosts are read only after `mesh upgrade finalize`")
 
@@ -88,14 +103,36 @@ class EventSearchService:
             with trio.move_on_after(wait_s):
                 answer = await self._requests.ask(request)
                 if answer.peer == peer and isinstance(page := answer.message, EventsFound):
-                    lines = page.lines.decode(errors="replace")
-                    return {"lines": lines, "cursor": page.cursor, "more": page.has_more}
+                    return _answer(page)
         raise Refused(UNAVAILABLE, "it did not answer; `mesh peers` shows its state")
+
+    async def erase(self, peer: bytes, tasks: Sequence[str]) -> bool:
+        """Have a member remove the transcripts of some tasks. Return whether it has said so."""
+        if peer == self._me:
+            with contextlib.suppress(OSError):
+                await trio.to_thread.run_sync(erase_transcripts, self._events, set(tasks))
+                return True
+            return False
+        batches = [tuple(tasks[at : at + IDS_LIMIT]) for at in range(0, len(tasks), IDS_LIMIT)]
+        for batch in batches:
+            if not (self._version.allows(ERASE_TRANSCRIPTS) and await self._erase_at(peer, batch)):
+                return False
+        return True
+
+    async def _erase_at(self, peer: bytes, tasks: tuple[str, ...]) -> bool:
+        for wait_s in WAITS_S:
+            with trio.move_on_after(wait_s):
+                answer = await self._requests.ask(
+                    lambda number: SendEventSearch(peer, EraseTranscripts(number, tasks))
+                )
+                if answer.peer == peer and isinstance(answer.message, TranscriptsErased):
+                    return True
+        return False
 
     def notify(self, event: msgspec.Struct) -> None:
         """Take a request or an answer."""
         assert isinstance(event, EventSearchReceived), "it hears nothing else"
-        if isinstance(event.message, EventsFound):
+        if isinstance(event.message, EventsFound | TranscriptsErased):
             self._requests.answer(event.message.request, event)
         else:
             with contextlib.suppress(trio.WouldBlock):
@@ -106,11 +143,19 @@ class EventSearchService:
         async for peer, request in self._waiting:
             began = trio.current_time()
             with contextlib.suppress(CursorRefused, OSError):
-                page = await trio.to_thread.run_sync(self._page, request)
-                self._driver.submit(SendEventSearch(peer, page))
+                answer = await trio.to_thread.run_sync(self._answer_to, request)
+                self._driver.submit(SendEventSearch(peer, answer))
                 self._driver.flush()
             # The thread competes with the event loop, so searches get at most half of the time.
             await trio.sleep(trio.current_time() - began)
+
+    def _answer_to(
+        self, request: SearchEvents | EraseTranscripts
+    ) -> EventsFound | TranscriptsErased:
+        if isinstance(request, SearchEvents):
+            return self._page(request)
+        erase_transcripts(self._events, set(request.tasks))
+        return TranscriptsErased(request.request)
 
     def _page(self, request: SearchEvents) -> EventsFound:
         cursor, wanted = Cursor.parse(request.cursor), EventFilter(request.query)
@@ -122,6 +167,11 @@ class EventSearchService:
                 lines += line + b"\n"
             cursor = end
         return EventsFound(request.request, bytes(lines), str(batch.cursor), not batch.is_end)
+
+
+def _answer(page: EventsFound) -> dict[str, Any]:
+    lines = page.lines.decode(errors="replace")
+    return {"lines": lines, "cursor": page.cursor, "more": page.has_more}
 
 
 def _is_shared(line: bytes) -> bool:

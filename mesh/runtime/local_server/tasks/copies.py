@@ -1,4 +1,4 @@
-"""Erases what runs have left outside their tasks: their ballots, events and parts of joins.
+"""Erases what runs have left outside their tasks: ballots, events, transcripts, parts of joins.
 
 Ballots and events are found by *marks*, which are digests of a task, an owner or a chain. They are
 erased before the tasks, through which a repetition finds them. An erased ballot keeps its hashes
@@ -6,7 +6,7 @@ and signatures, which still show an elector that its disk is an older copy. An e
 its offset and its time.
 """
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 
 from mesh.core.peer import PeerCore
 from mesh.runtime.driver import CommandSink
@@ -24,18 +24,27 @@ from protocols.voting.messages import MARKS_LIMIT
 PAUSES_S = (0.01, 0.05, 0.25, 0.5, 1.0, 2.0)
 """The pauses after which the members that have not answered are asked again, or named."""
 
+EraseTranscripts = Callable[[bytes, Sequence[str]], Awaitable[bool]]
+"""Has a member remove some tasks' transcripts, and returns whether it has confirmed that."""
+
 
 class Copies:
     """Reaches the members and the topics for one peer's erasures."""
 
     def __init__(
-        self, core: PeerCore, driver: CommandSink, leaders: LeaderClient, waits: Waits
+        self,
+        core: PeerCore,
+        driver: CommandSink,
+        leaders: LeaderClient,
+        waits: Waits,
+        erase_transcripts: EraseTranscripts | None = None,
     ) -> None:
         """Take the core, which is only read, and the ways to it and to the leaders."""
         self._core = core
         self._driver = driver
         self._leaders = leaders
         self._waits = waits
+        self._erase_transcripts = erase_transcripts
         self._number = 0
 
     @property
@@ -70,6 +79,12 @@ class Copies:
                     break
             silent += awaited
         return silent
+
+    async def erase_transcripts(self, ran_at: dict[bytes, list[str]]) -> list[bytes]:
+        """Have the transcripts of the tasks that each peer ran erased. Return who may keep some."""
+        if (erase := self._erase_transcripts) is None:
+            return []
+        return [peer for peer, tasks in ran_at.items() if not await erase(peer, tasks)]
 
     async def erase_parts(self, views: Sequence[TaskView]) -> None:
         """Have the parts erased that joins still hold of these tasks."""

@@ -20,6 +20,7 @@ from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.pending import PendingRequests
 from mesh.runtime.local_server.refusals import UNAVAILABLE
 from mesh.runtime.local_server.tasks.copies import Copies
+from mesh.runtime.local_server.tasks.patches import patches_of
 from mesh.runtime.local_server.tasks.recipients import recipients_of
 from mesh.runtime.local_server.tasks.related_runs import RelatedRuns, ballot_of
 from mesh.runtime.local_server.waits import Waits
@@ -27,14 +28,14 @@ from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.causes import ENTRY, decode_cause, mark_of
 from protocols.tasks.commands import ListTasks
-from protocols.tasks.events import TasksListed, TaskView
+from protocols.tasks.events import TaskLookedUp, TasksListed, TaskView
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import EraseTold, EraseWanted, RunAnswer, Selection, TaskId
 from protocols.tasks.operations.fork import FORK_KEY
 from protocols.wire import NAME_LIMIT
 
 FIRST_REQUEST = 1 << 41
-"""No other service numbers its lists from here on."""
+"""No other service numbers its lists or its lookups from here on."""
 NAMED_LIMIT = 100
 """How many caused runs are looked for, unless they are to be erased."""
 SKEW_MS = 600_000
@@ -74,7 +75,7 @@ class PostedChains(Protocol):
 class ErasureService:
     """Erases runs for the clients of one peer."""
 
-    hears = (TasksListed,)
+    hears = (TasksListed, TaskLookedUp)
 
     def __init__(
         self,
@@ -91,11 +92,14 @@ class ErasureService:
         self._chains = chains
         self._copies = copies
         self._lists = PendingRequests[TasksListed](driver, waits, FIRST_REQUEST)
+        self._lookups = PendingRequests[TaskLookedUp](driver, waits, FIRST_REQUEST)
 
     def notify(self, event: msgspec.Struct) -> None:
         """Takes an event of the core."""
         if isinstance(event, TasksListed):
             self._lists.answer(event.request, event)
+        elif isinstance(event, TaskLookedUp):
+            self._lookups.answer(event.request, event)
 
     async def erase(self, arguments: Any) -> dict[str, Any]:
         """Erases the selected runs, and returns once that is on disk."""
@@ -116,6 +120,8 @@ class ErasureService:
         remains = _remains_of(views)
         known = {*caused, *(view.task for view in views)}
         recipients = await recipients_of(views, known, related, copies)
+        if patches := await patches_of(views, self._lookups):
+            remains["patches"] = patches
         if not asked.dry_run:
             if wait_ms:
                 raise Refused(
@@ -128,6 +134,7 @@ class ErasureService:
                 remains |= await self._erase_copies(copies, asked, views)
             if copies:
                 await copies.erase_parts(views)
+            remains |= await self._erase_transcripts(views, related)
             await self._erase_all(parts)
             for chain in chains:
                 await self._posted_chains().forget(chain)
@@ -164,6 +171,17 @@ class ErasureService:
         silent = await copies.erase_ballots([*marks, *filter(None, map(ballot_of, views))])
         return {"topics": topics, "ballots_at": list(map(self._name_of, silent))}
 
+    async def _erase_transcripts(
+        self, views: list[TaskView], related: RelatedRuns
+    ) -> dict[str, list[str]]:
+        """Erases the transcripts of commands, and returns the peers that may still have some."""
+        ran_at: dict[bytes, list[str]] = {}
+        for view in views:
+            for peer in sorted(related.ran_at.get(view.task, ())):
+                ran_at.setdefault(peer, []).append(view.task)
+        silent = await self._copies.erase_transcripts(ran_at) if self._copies else []
+        return {"transcripts_at": list(map(self._name_of, silent))} if silent else {}
+
     def _posted_chains(self) -> PostedChains:
         if self._chains is None or not self._chains.are_allowed:
             raise Refused(
@@ -172,7 +190,9 @@ class ErasureService:
         return self._chains
 
     async def _list(self, limit: int, only: Selection) -> TasksListed:
-        return await self._lists.ask(partial(ListTasks, limit=limit, only=only))
+        return await self._lists.ask(
+            partial(ListTasks, limit=limit, histories=bool(only.run), only=only)
+        )
 
     async def _chains_selected(self, asked: _Erase) -> list[str]:
         """Returns the posted chains whose reports are erased after their runs."""

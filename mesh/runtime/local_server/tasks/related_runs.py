@@ -18,6 +18,7 @@ from mesh.definitions.limits import VOTER_PRINCIPAL
 from mesh.runtime.local_server.refusals import unavailable
 from mesh.runtime.local_server.tasks.tasks import page_of
 from protocols.errors import Refused
+from protocols.identity import PEER_ID_BYTES
 from protocols.tasks.causes import decode_cause
 from protocols.tasks.events import TasksListed, TaskView
 from protocols.tasks.messages import AFTER_LIMIT, NIL, Selection
@@ -43,6 +44,8 @@ class RelatedRuns:
         self._chains: set[str] = set()
         self._hops: dict[str, list[str]] = {}
         """The hops of those chains, by the hop before them."""
+        self.ran_at: dict[str, set[bytes]] = {}
+        """The peers at which each listed task of a plain skill has had attempts."""
 
     async def owned_by(self, owner: str, *, has_origins: bool) -> list[str]:
         """Return the runs of a principal, and those that its token or its posts have caused."""
@@ -83,6 +86,10 @@ class RelatedRuns:
                 names = ", ".join(map(self._name_of, listed.silent))
                 why = f"{names} may have a part of it, and did not answer"
                 raise unavailable(f"task {batch[0]}", why)
+            for view in listed.views:
+                peers = {view.producer, *(attempt.peer for attempt in view.history)}
+                if not view.is_workflow:
+                    self.ran_at[view.task] = {it for it in peers if len(it) == PEER_ID_BYTES}
             views = [replace(view, value=NIL, history=(), steps=()) for view in listed.views]
             if len(batch) == 1:
                 self._runs[batch[0]] = replace(listed, views=tuple(views))

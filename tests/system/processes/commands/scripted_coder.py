@@ -3,7 +3,8 @@
     unshare -rnp --fork … python -m tests.system.processes.commands.scripted_coder PROGRAM FOLDER
 
 The model has the agent write its prompt's last word into a file, and then answers. It refuses a
-prompt that ends with `REFUSED`. This prints what the caller saw of both tasks, as JSON.
+prompt that ends with `REFUSED`, and answers `LIMITED` with a usage limit. This prints what the
+caller saw of these tasks, as JSON.
 """
 
 import http.server
@@ -18,11 +19,12 @@ import threading
 import time
 from pathlib import Path
 
+from mesh.commands.transcripts import transcript_of
 from tests.support.pages import blocks
 from tests.support.paths import ROOT
 from tests.support.processes.commands import git, repository
 from tests.support.processes.fleet import first_line
-from tests.support.processes.rig import local_mesh, start_cli
+from tests.support.processes.rig import local_mesh, start_cli, until
 
 READ, CACHED, WRITTEN = 1000, 400, 50
 """The tokens of each request."""
@@ -92,7 +94,7 @@ def usage_limit(api):
         return {"type": "error", "error": error}, headers | {"retry-after": RESETS_IN_S}
     if api == "completions":
         error = {"type": "rate_limit_exceeded", "message": "over the limit"}
-        return {"error": error}, {"retry-after": RESETS_IN_S}
+        return {"error": error}, {"retry-after": 1}  # OpenCode itself waits for that long.
     kind = "type.googleapis.com/google.rpc"
     details = [
         {"@type": f"{kind}.QuotaFailure", "violations": [{"quotaId": "RequestsPerDay"}]},
@@ -117,12 +119,9 @@ class Model(http.server.BaseHTTPRequestHandler):
         if word == "REFUSED":
             self.answer(400, "application/json", json.dumps({"error": {"message": REFUSAL}}))
             return
-        if word == "LIMITED" or (word == "HALFWAY" and has_written):
+        if word == "LIMITED":
             body, headers = usage_limit(api)
             self.answer(429, "application/json", json.dumps(body), headers)
-            return
-        if word == "BUSY":
-            self.answer(429, "application/json", json.dumps({"error": {"message": "slow down"}}))
             return
         script = {"responses": responses_events, "completions": chat_events}
         events = (script | {"messages": messages_events}).get(api, gemini_events)
@@ -169,10 +168,11 @@ def configure(home, url):
 
 
 def documented(program):
+    page = blocks(ROOT / "docs/build/commands.md")
     [text] = [
-        it.text for it in blocks(ROOT / "docs/build/commands.md") if f"-- {program} " in it.text
+        it.text for it in page if it.text.startswith("mesh offer fix --clone --agent codex\n")
     ]
-    return shlex.split(text.replace("\\\n", ""))[1:]
+    return shlex.split(text.replace("codex", program))[1:]
 
 
 def main(program, home):
@@ -183,6 +183,10 @@ def main(program, home):
     configure(home, f"http://127.0.0.1:{server.server_port}")
     repo, seen = repository(home / "repo"), {}
     with local_mesh(home, 1) as mesh, mesh.client() as client:
+
+        def why(task):
+            return client.ask("why", {"task": task.id})
+
         verb, *words = documented(program)
         with start_cli(verb, "--json", "--dir", str(mesh.path), *words, cwd=repo) as offer:
             try:
@@ -191,7 +195,10 @@ def main(program, home):
                     caller = client.options(budget={"usd": 5}, retries=0)
                     task = caller.submit("fix", prompt=f"Write down {word}")
                     task.outcome(240)
-                    seen[word] = client.task(task.id)
+                    seen[word] = client.task(task.id) | {"lines": transcript_of(client, task.id)}
+                task = caller.submit("fix", prompt="Write down LIMITED")
+                until(lambda: any(it["ended"] for it in why(task)["history"]), "the limit", 240)
+                seen["LIMITED"] = why(task)
             finally:
                 offer.terminate()
         seen["status"] = git(repo, "status", "--short")

@@ -5,10 +5,18 @@ import pytest
 from mesh.models.tariffs import CACHE_READ, INPUT, OUTPUT, given_tariff, list_tariff
 from tests.system.processes.commands import scripted_coder
 from tests.system.processes.commands.launching import run_apart
-from tests.system.processes.commands.scripted_coder import ANSWER, CACHED, READ, REFUSAL, WRITTEN
+from tests.system.processes.commands.scripted_coder import (
+    ANSWER,
+    CACHED,
+    READ,
+    REFUSAL,
+    RESETS_IN_S,
+    WRITTEN,
+)
 
 TARIFFS = {
     "codex": list_tariff("gpt-5", ""),
+    "claude": given_tariff((3, 15, 0.3)),
     "gemini": list_tariff("gemini-2.5-flash", ""),
     "opencode": given_tariff((1, 10, 0.1)),
 }
@@ -27,3 +35,13 @@ def test_a_coding_agent_returns_its_answer_its_patch_and_its_cost(program, tmp_p
     assert done["spent"]["usd"] == pytest.approx(2 * usd)
     assert refused["error"]["kind"] == "CommandFailed"
     assert REFUSAL in refused["error"]["message"]
+    assert f"> {ANSWER}" in done["lines"]
+    assert any(line.startswith("$ ") and "new" in line for line in done["lines"])
+    limited = seen["LIMITED"]
+    assert (limited["attempts"], limited["spent"]["usd"]) == (0, 0)
+    [trouble] = limited["troubles"]
+    pause_s = trouble["until"] - limited["history"][0]["ended"]
+    assert (pause_s > RESETS_IN_S - 60) == (
+        program == "codex"
+    )  # The others name no time for a key.
+    assert "has reached a usage limit" in limited["history"][0]["message"]

@@ -1,5 +1,7 @@
 """Queues with real peers: `mesh take` and its companions, many takers, and long queues."""
 
+import json
+import os
 import random
 import subprocess
 import threading
@@ -76,6 +78,39 @@ def test_the_commands_show_holders_and_keep_changes_that_are_not_handed_in(run, 
     client.options(retries=0).submit("mend", base="nowhere")
     assert "has no commit nowhere" in run("take", "mend", "--worktree").err
     assert run("queue", "show", "mend", "--json").row["counts"]["held"] == 0
+
+
+@pytest.mark.slow
+def test_a_void_tickets_clone_is_named_and_once_idle_saved_for_the_next_taker(run, client):
+    client.add_queue("lost", retries=5)
+    task = client.submit("lost")
+    take = ("take", "lost", "--clone", "--wait", "30", "--json")
+    gone = Path(run(*take, "--lease", "1s").row["clone"])
+    (gone / "a.txt").write_text("half\n")
+
+    def named():
+        rows = map(json.loads, run("doctor", "--json").out.splitlines())
+        return [row["found"] for row in rows if row["check"] == "checkouts"]
+
+    def grow_old(top):
+        for path in (top, top.with_suffix(".json"), *top.rglob("*")):
+            os.utime(path, (0, time.time() - 2 * 86_400))
+
+    assert named() == []
+    second = run(*take).row
+    assert [str(gone) in found for found in named()] == [True]
+    grow_old(Path(second["clone"]))
+    assert (run(*take[:3]).status, gone.exists()) == (4, True)
+    grow_old(gone)
+    assert "refs/mesh/unsaved/" in run(*take[:3]).err
+    assert (gone.exists(), Path(second["clone"]).exists(), named()) == (False, True, [])
+
+    run("ticket", "give-back", second["ticket"])
+    third = run(*take).row
+    assert "an earlier attempt has saved" in third["warnings"][0]
+    assert run("ticket", "finish", third["ticket"], "--clone").status == 0
+    assert task.result()["files"] == ["a.txt"]
+    assert git(run.repository, "for-each-ref", "refs/mesh") == b""
 
 
 @pytest.mark.slow

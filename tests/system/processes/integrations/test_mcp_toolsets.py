@@ -238,6 +238,27 @@ async def test_a_local_taker_gets_a_worktree_and_loses_no_changes(mesh, operator
 
 @pytest.mark.slow
 @on_asyncio
+async def test_a_local_taker_gets_a_prepared_clone_and_its_warnings(mesh, operator, tmp_path):
+    repo, environ = repository(tmp_path / "repo"), {"XDG_STATE_HOME": str(tmp_path)}
+    (repo / ".env").write_text("KEY=1")
+    operator.add_queue("clones")
+    operator.options(after=operator.submit("clones")).submit("clones")
+    wanted = {"queue": "clones", "taker": "me", "clone": True}
+    words = ("--tools", "work", "--copy", ".env", "--setup", "cp .env made")
+    async with over_stdio(mesh, *words, cwd=repo, environ=environ) as client:
+        work = await value(client, "work_take", **wanted)
+        (Path(work["clone"]) / "new").write_text((Path(work["clone"]) / "made").read_text())
+        assert "warnings" not in await value(client, "work_finish", ticket=work["ticket"])
+        assert operator.task(work["task"])["result"]["files"] == ["new"]
+        while not (work := await value(client, "work_take", **wanted))["task"]:
+            pass
+        assert "is not in the base" in work["warnings"][0]
+        told = await value(client, "work_finish", ticket=work["ticket"])
+        assert "no change was handed in" in told["warnings"][0]
+
+
+@pytest.mark.slow
+@on_asyncio
 async def test_a_gateway_is_used_only_with_the_option(mesh, operator):
     token = operator.tokens.create("far", skills=(), locks="far/").token
     with serving.served(mesh.path) as gateway:

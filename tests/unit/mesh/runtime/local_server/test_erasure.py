@@ -7,7 +7,6 @@ import trio
 from mesh.runtime.local_server.tasks.runs import RunService
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS
-from protocols.tasks.events import RunAnswered, TasksListed
 from protocols.tasks.ids import LOCAL
 from tests.support.tasks.attempt import Attempt
 from tests.support.tasks.founded_mesh import founded
@@ -23,7 +22,7 @@ class Driver:
 
     def submit(self, command):
         request = self.made.send("b", type(command), *msgspec.structs.astuple(command)[1:])
-        event = self.made.answer("b", request, (RunAnswered, TasksListed))
+        event = self.made.answer("b", request, RunService.hears)
         self.service.notify(msgspec.structs.replace(event, request=command.request))
 
     def flush(self):

@@ -1,0 +1,127 @@
+"""What a command did for a task: its agent's transcript, and its patch as a diff."""
+
+import asyncio
+import contextlib
+import itertools
+import time
+from typing import Any
+
+from mesh.definitions.quantities import size_text
+from mesh.local.errors import Refused
+from mesh.local.requests.task_log import SEARCH, TaskLog, is_of_transcript, lines_of, peers_of
+from mesh.web.callers import sees_everything
+from mesh.web.viewer import AT_ONCE, Viewer
+from mesh.web.widgets import box, code, text
+
+LINES_LIMIT = 2000
+"""How many lines are shown from the end of a transcript, and from the start of a diff."""
+PATCH_BYTES_LIMIT = 4 * 1024 * 1024
+LINE_CHARACTERS = 500
+FOLLOW_S = 1.0
+"""How often the transcript of a running task is read."""
+_CLASSES = (
+    (("diff --git ", "+++ ", "--- "), "file"), (("@@",), "muted"), (("+",), "added"),
+    (("-",), "removed"),
+)  # fmt: skip
+
+
+class CommandWork:
+    """Shows nothing for a task that has neither."""
+
+    def __init__(self, viewer: Viewer) -> None:
+        self._viewer = viewer
+        self._task: dict[str, Any] = {}
+        self._log, self._read_at = TaskLog(""), 0.0
+        self._shown_patch: Any = None
+        self._has_news = asyncio.Event()
+        with box("stack") as self._patch:
+            text("Patch", tag="h3")
+            self._diff = code(classes="diff").props("role=group aria-label=Patch")
+            self._about_patch = text(classes="muted")
+        with box("stack") as self._transcript:
+            text("Transcript", tag="h3")
+            self._lines = code().props("role=group aria-label=Transcript")
+            self._about_lines = text(classes="muted")
+        self._patch.visible = self._transcript.visible = False
+
+    def show(self, task: dict[str, Any]) -> None:
+        """Takes a task as `mesh why` has it."""
+        if task["task"] != self._log.task:
+            self._log, self._read_at, self._shown_patch = TaskLog(task["task"]), 0.0, None
+            self._patch.visible = self._transcript.visible = False
+        self._task = task
+        self._has_news.set()
+
+    async def read(self) -> float:
+        """Follows each `show`, apart from it, because logs and blobs can be slow."""
+        await self._has_news.wait()
+        self._has_news.clear()
+        task, log = self._task, self._log
+        await self._read_patch(task)
+        is_complete = task["settled"] and self._read_at > task["settled"] + FOLLOW_S
+        if is_complete or task["workflow"] or not sees_everything(self._viewer.grant):
+            return AT_ONCE
+        self._read_at = time.time()
+        await self._read_transcript(task, log)
+        await asyncio.sleep(FOLLOW_S)
+        return AT_ONCE
+
+    async def _read_transcript(self, task: dict[str, Any], log: TaskLog) -> None:
+        notes = []
+        for peer, name in peers_of(task, await self._viewer.ask("peers")).items():
+            requests = log.requests(peer)
+            try:
+                with contextlib.suppress(StopIteration):
+                    arguments = next(requests)
+                    while True:
+                        arguments = requests.send(await self._viewer.ask_with(SEARCH, arguments))
+            except Refused:
+                notes.append(f"The lines at {name} are missing, because it does not answer.")
+        lines = lines_of(filter(is_of_transcript, log.events))
+        if log is self._log:
+            if len(lines) > LINES_LIMIT:
+                notes.append(f"These are the last {LINES_LIMIT:,} lines: “mesh logs” shows all.")
+            self._transcript.visible = bool(lines)
+            self._lines.text = "\n".join(lines[-LINES_LIMIT:])
+            self._about_lines.text = " ".join(notes)
+
+    async def _read_patch(self, task: dict[str, Any]) -> None:
+        result = task["result"] if isinstance(task["result"], dict) else {}
+        ref = result.get("patch") if "base" in result else None
+        if not (isinstance(ref, dict) and type(ref.get("size")) is int) or ref == self._shown_patch:
+            return
+        lines, note, whole = [], "", f"“mesh blob get {ref.get('blob')}” prints all of it."
+        if ref["size"] > PATCH_BYTES_LIMIT:
+            note = f"The patch has {size_text(ref['size'])}, which is too much to show. {whole}"
+        else:
+            try:
+                patch = await (await self._viewer.client()).blobs.get(ref)
+                lines = _without_binary(patch[:PATCH_BYTES_LIMIT].decode(errors="replace"))
+            except (Refused, TimeoutError, TypeError) as error:
+                note = f"The patch cannot be read: {error}"
+        if task["task"] != self._log.task:
+            return
+        if len(lines) > LINES_LIMIT:
+            note = f"These are the first {LINES_LIMIT:,} lines. {whole}"
+        self._shown_patch, self._about_patch.text = ref, note
+        self._diff.clear()
+        with self._diff:
+            for classes, group in itertools.groupby(lines[:LINES_LIMIT], _class_of):
+                cut = (it[:LINE_CHARACTERS] + "…" * (len(it) > LINE_CHARACTERS) for it in group)
+                text("\n".join(cut), classes, "span")
+        self._patch.visible, self._diff.visible = True, bool(lines)
+
+
+def _without_binary(patch: str) -> list[str]:
+    """Return a patch's lines, without the encoded contents of binary files and the ids."""
+    lines, is_binary = [], False
+    for line in patch.removesuffix("\n").split("\n"):
+        is_binary = is_binary and not line.startswith("diff --git ")
+        if not (is_binary or line.startswith("index ")):
+            is_binary = line == "GIT binary patch"
+            lines.append("The file is binary." if is_binary else line)
+    return lines
+
+
+def _class_of(line: str) -> str:
+    return next((classes for starts, classes in _CLASSES if line.startswith(starts)), "")
