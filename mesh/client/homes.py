@@ -22,7 +22,13 @@ from mesh.local.errors import (
     why_not,
 )
 from mesh.local.ipc.codec import for_local, pack
-from mesh.local.ipc.discovery import disk_faults, find_folder, is_restarting, member_sockets
+from mesh.local.ipc.discovery import (
+    ELECTOR,
+    disk_faults,
+    find_folder,
+    is_restarting,
+    member_sockets,
+)
 from mesh.local.messages import Hello, LocalMessage, Ping, Pong, Welcome
 from mesh.local.messages import Refused as RefusedMessage
 
@@ -60,6 +66,13 @@ def addresses_of(dir: PathLike | None, address: PathLike | Sequence[PathLike] | 
         address = [address]
     fixed = [str(Path(one)) for one in address]
     return lambda: fixed
+
+
+def _voter() -> tuple[str, int] | None:
+    """Return the task and the attempt of the voter whose command has started this process."""
+    task, attempt = os.environ.get("MESH_TASK", ""), os.environ.get("MESH_ATTEMPT", "")
+    is_voter = ELECTOR in os.environ and task and attempt.isdecimal()
+    return (task, int(attempt[:18])) if is_voter else None
 
 
 class Homes:
@@ -113,7 +126,8 @@ class Homes:
             is_unfit = address in self._draining or address in self._full
             return address in self._gone, is_unfit, address == self.left, address != self.kept
 
-        return sorted(addresses, key=rank)
+        own = f"{os.environ.get(ELECTOR)}.sock"
+        return sorted(sorted(addresses, key=lambda it: PurePath(it).name != own), key=rank)
 
     def tries(
         self, addresses: Sequence[str], problems: Mapping[str, Exception]
@@ -277,7 +291,7 @@ class Introduction:
         self._has_token = token is not None
         if is_remote:
             return
-        hello = Hello(role="client", name="python", pid=os.getpid(), token=token)
+        hello = Hello(role="client", name="python", pid=os.getpid(), token=token, voter=_voter())
         with contextlib.suppress(ConnectionError):  # a full peer has said so, and gone
             sock.send(pack(hello) + pack(Ping(request=0)))
 

@@ -56,7 +56,8 @@ class VoteResult(Struct):
     """A decision. Act on `choice` only if `status` is `certified`.
 
     Otherwise it is `leaning`, if dishonest or missing voters could have changed the choice, or
-    `undecided`. `relies_on` names the peers and worker tokens that could have decided alone.
+    `undecided`, and `why` gives the cause. `relies_on` names the peers and worker tokens that could
+    have decided alone.
     """
 
     status: str
@@ -69,6 +70,7 @@ class VoteResult(Struct):
     relies_on: list[str]
     warning: str
     ballot: str
+    why: str = ""
 
 
 def result_of(decision: Decision) -> VoteResult:

@@ -20,6 +20,7 @@ from mesh.commands.guard import GRACE_S, now
 from mesh.commands.guarded import Deadlines, Ending, Guard, Order, inherited_environment, located
 from mesh.commands.output import BadOutput, Output, OutputTooLarge
 from mesh.commands.transcripts import Log
+from mesh.local.ipc.discovery import ELECTOR
 
 Words = str | Sequence[str | os.PathLike[str]]
 
@@ -91,6 +92,7 @@ def variables_of(ctx: Context, program: Program) -> dict[str, str]:
         "MESH_ATTEMPT": str(ctx.attempt),
         "MESH_IDEMPOTENCY_KEY": ctx.idempotency_key,
         "MESH_FENCING_TOKEN": str(ctx.fencing_token),
+        **({ELECTOR: ctx.peer} if ctx._is_voting else {}),  # noqa: SLF001
     }
 
 

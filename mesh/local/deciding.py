@@ -30,6 +30,7 @@ PRINCIPAL_PREFIX, UNKNOWN_PARTIES = "principal:", "unknown parties"
 _ADDED = {
     **dict.fromkeys(("choice", "invalid", "unanswered", "warning"), 10),
     **dict.fromkeys(("independent", "sources", "relies_on"), 12),
+    "why": 13,
 }
 """The mesh version from which a workflow's decisions are encoded with each later field."""
 
@@ -133,6 +134,7 @@ class Decision(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     _independent: bool | UnsetType = msgspec.field(default=UNSET, name="independent")
     _sources: dict[str, list[str]] | UnsetType = msgspec.field(default=UNSET, name="sources")
     _relies_on: list[str] | UnsetType = msgspec.field(default=UNSET, name="relies_on")
+    _why: str | UnsetType = msgspec.field(default=UNSET, name="why")
     __mesh_added_fields__ = tuple(f"_{name}" for name in _ADDED)
 
     def __repr__(self) -> str:
@@ -197,6 +199,11 @@ class Decision(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         """
         return [] if self._relies_on is UNSET else self._relies_on
 
+    @cached_property
+    def why(self) -> str:
+        """A sentence that says why the vote is not certified, or an empty text if it is."""
+        return "" if self._why is UNSET else self._why
+
     @property
     def is_certified(self) -> bool:
         """Whether the outcome is certified, so that dishonest voters cannot have changed it.
@@ -231,8 +238,9 @@ def warn_of_uncounted(decision: Decision) -> None:
     failed = [it for it in decision.votes if it.abstains and it.peer in decision.unanswered]
     if not decision.is_certified and (decision.invalid or failed):
         changed_meanings.warn(
-            "a vote is not certified, and some voters have failed, no longer host the skill, or "
-            "gave no valid answer: if they mean to abstain, their skill has to `return None`"
+            "a vote is not certified, and some voters have failed, ran out of time, no longer host "
+            "the skill, or gave no valid answer: if they are only slow, give them more time with "
+            "close=; if they mean to abstain, their skill has to `return None`"
         )
 
 

@@ -51,6 +51,8 @@ class Hello(LocalMessage, frozen=True, tag="hello"):
     pid: int = 0
     token: str | None = None
     """An access token. The peer then restricts the connection to what the token grants."""
+    voter: tuple[str, int] | None = None
+    """The task and the attempt of the voter whose command runs this client."""
 
 
 class Welcome(LocalMessage, frozen=True, tag="welcome"):

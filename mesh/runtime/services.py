@@ -133,7 +133,7 @@ def wire_services(host: ServiceHost) -> Services:
     claims = Claims(core, driver, leaders, waits)
     board = BoardService(core.board, driver, now, views, waits, claims, core.version)
     strong = board.verbs()["strong"]
-    registers = RegisterService(driver, waits, leaders)
+    registers = RegisterService(driver, waits, leaders, views.absent_electors)
     chains = ChainService(core, driver, leaders, board, gate, registers, waits)
     electors = ElectorWait(core, strong, now, waits)
     ballots = BallotService(core, driver, views, electors, waits)

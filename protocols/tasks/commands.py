@@ -250,7 +250,7 @@ class JobsEnded(msgspec.Struct, frozen=True):
 
 
 class JobsGiven(msgspec.Struct, frozen=True):
-    """A remote worker has been given these attempts. `source` names the principal of its token."""
+    """These attempts rely on a party, such as the token of the remote worker that has them."""
 
     jobs: tuple[tuple[bytes, str, int], ...]
     source: bytes

@@ -53,8 +53,10 @@ from protocols.tasks.chains.waits import ChainWaits
 from protocols.tasks.events import BreakerView, RosterReceived, ScoreCommitted, TaskView
 from protocols.tasks.failover import Failover
 from protocols.tasks.handlers.ended_runs import EndedRuns
+from protocols.tasks.ids import LOCAL
 from protocols.tasks.limits.cache import Cache
 from protocols.tasks.local_store.imports import Imports
+from protocols.tasks.local_store.promotion import open_voter_above
 from protocols.tasks.local_store.replay import JournalReplay
 from protocols.tasks.messages import ANY_PARTITION, AboutAll, AboutOne
 from protocols.tasks.operations.queries import views_of
@@ -80,6 +82,7 @@ from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.skills.remote_skills import RECONNECT_NS, SILENT_RECONNECT_NS
 from protocols.tasks.state.chain_growth import Runaway
 from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.tasks.state.task import Task
 from protocols.tasks.task_leader import TaskLeader
 from protocols.tasks.worker.agent_breakers import AgentBreakers
 from protocols.tasks.worker.board_claims import BoardClaims
@@ -575,9 +578,18 @@ class Tasks:
         return self._worker.started()
 
     def waiting_calls(self) -> list[tuple[str, tuple[str, str]]]:
-        """Return the independent voters whose calls wait here, each with a call's skill."""
+        """Return the keys of the independent voters whose calls wait, each with a call's skill."""
         waiting = self._leader.kept_calls.waiting(self._worker.started())
-        return [(voter.id, (call.pool.skill, call.pool.version)) for voter, call in waiting]
+        return [(voter.key, (call.pool.skill, call.pool.version)) for voter, call in waiting]
+
+    def voter_above(self, task: str) -> Task | None:
+        """Return the open voter at the top of a local task's run. The caller only reads it."""
+        found = self._store.tasks.get(task)
+        return None if found is None else open_voter_above(found, self._store)
+
+    def is_local(self, task: str) -> bool:
+        """Return whether a task is in this peer's local store."""
+        return (found := self._store.tasks.get(task)) is not None and found.partition == LOCAL
 
     def passed_over(self, voter: str) -> list[str]:
         """Return a voter's warnings about the calls that have not used the market."""

@@ -63,6 +63,11 @@ class BallotHistory:
     def __contains__(self, ballot: bytes) -> bool:
         return ballot in self._past
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether no ballot has ever been over here."""
+        return not (self._past or self._floors)
+
     def certificate(self, ballot: bytes) -> bytes:
         """Return a ballot's certificate, or empty bytes if there is none or it is unknown."""
         past = self._past.get(ballot)

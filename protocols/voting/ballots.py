@@ -164,6 +164,11 @@ class Ballots:
         """Counts the reports of an open ballot's voters that they are waiting for a slot."""
         return sum(each.queue_reports for each in self._open.values() if request in each.callers)
 
+    @property
+    def has_voted(self) -> bool:
+        """Whether this elector knows of any ballot, open or over."""
+        return bool(self._open) or not self._history.is_empty
+
     def is_open(self, ballot: bytes) -> bool:
         """Returns whether a ballot is open here."""
         return ballot in self._open

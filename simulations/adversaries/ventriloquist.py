@@ -18,6 +18,8 @@ class Ventriloquist(Adversary):
         lie: What it says instead, in as many bytes.
     """
 
+    forges_ends = True
+
     def __init__(self, truth: object, lie: object) -> None:
         self._truth, self._lie = encode(truth), encode(lie)
         self._decoder = msgspec.msgpack.Decoder(Results | TasksEnded | CacheTold)

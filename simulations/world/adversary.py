@@ -17,6 +17,8 @@ if TYPE_CHECKING:
 class Adversary:
     """An honest peer; subclasses lie."""
 
+    forges_ends = False
+    """Whether it tells others false ends of the tasks that it leads."""
     interval_ns = 100 * MILLISECOND_NS
     """How often `act` is called."""
     never_rests = False

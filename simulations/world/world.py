@@ -158,6 +158,7 @@ class World:
         self.checkers = checkers
         self.tracer: Tracer | None = None
         """Told of every input, effect and fault, where somebody listens (`trace.py`)."""
+        self._ended_at_liars: set[str] = set()
         self._listeners: dict[type[msgspec.Struct], list[Checker]] = {}
         self._overheard: dict[bytes, type[Message]] = {}
         """The kinds of messages that checkers want to hear, by the bytes that name them."""
@@ -383,6 +384,8 @@ class World:
             self.note(peer.name, "world", event)
         if type(event) is ChildrenSettled:
             self._observe_relayed_ends(peer, event)
+        elif type(event) is TasksSettled and peer.liar is not None and peer.liar.forges_ends:
+            self._ended_at_liars.update(settled.task for settled in event.settled)
         listeners = self._listeners.get(type(event))
         if listeners is not None:
             for checker in listeners:
@@ -392,9 +395,9 @@ class World:
         """Hold the ends that a peer passes on to the same rules as those that a leader tells.
 
         An end that comes from the record of a step does not say who did the task, and may be the
-        one that a child had before it went on.
+        one that a child had before it went on. One from a lying leader proves nothing.
         """
-        for settled in event.settled:
+        for settled in [it for it in event.settled if it.task not in self._ended_at_liars]:
             is_whole = settled.attempts and (settled.producer or settled.state not in (DONE, DEAD))
             if is_whole and (
                 settled.state == DONE or not self.workflows.may_have_gone_on(self, settled.task)

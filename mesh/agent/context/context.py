@@ -60,6 +60,7 @@ from mesh.agent.records.question_records import AskOptions
 from mesh.agent.records.step_records import DONE, NOTE, Noted
 from mesh.agent.workflow.history import Request
 from mesh.agent.workflow.step_positions import RACE, Race, Wait
+from mesh.definitions.limits import VOTER_PRINCIPAL
 from mesh.definitions.topic_format import parts_in_words
 from mesh.local.deciding import (
     Choices,
@@ -1207,6 +1208,11 @@ class Context(Contributing):
             self.log(text, "warning")
         else:
             self._step_runner.history.warn(text)
+
+    @property
+    def _is_voting(self) -> bool:
+        """Whether a voter awaits this attempt. Unlike `principal`, this keeps a result shared."""
+        return self._job.principal == VOTER_PRINCIPAL
 
     @property
     def _counting_rules(self) -> int:

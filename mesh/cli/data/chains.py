@@ -229,6 +229,7 @@ def _print(report: "ChainReport", as_json: bool) -> None:
     from msgspec import to_builtins
 
     from mesh.local.wording.traces import amounts_of
+    from mesh.local.wording.votes import missing_voters
 
     if as_json:
         print_json(to_builtins(report))
@@ -236,6 +237,8 @@ def _print(report: "ChainReport", as_json: bool) -> None:
     print_line(f"chain {report.chain} is {_summary(report)}")
     if spent := amounts_of(report.spent):
         print_line(f"spent       {spent}")
+    if report.absent_electors:
+        print_line(f"bill        {missing_voters(report.absent_electors)}")
     superseded = set(report.superseded)
     for key in report.written:
         print_line(f"{'superseded' if key in superseded else 'written':<12}{key}")

@@ -129,7 +129,8 @@ def decide(
         also what the command prints without --json. The object also has
         `"independent"`, `"sources": {peer: [party]}`, and `"relies_on": [party]` for the parties
         that could have decided alone. `warning` is added if one of those is a restricted principal,
-        or if a restored mesh has decided with fewer electors than it had before.
+        or if a restored mesh has decided with fewer electors than it had before. `why` is added if
+        the vote is not certified.
     """
     from mesh.client import Refused
     from mesh.local.ipc.discovery import find_folder
@@ -241,6 +242,8 @@ def verify(
         print_value(found["outcome"])
         _tell_spelling(found["choice"], found["outcome"])
         say(_verdict(found))
+        if "why" in found:
+            say(found["why"])
         for vote in found["invalid"]:
             say(f"  {vote['peer']}: invalid answer {vote['answer']!r}")
         for peer, parties in found.get("sources", {}).items():
@@ -353,6 +356,8 @@ def _tell(decision: "Decision", path: Path, reasons: dict[str, str]) -> None:
     print_value(decision.outcome if decision.status != "undecided" else "undecided")
     _tell_spelling(decision.choice, decision.outcome)
     say(f"{decision.status}: margin {decision.margin}, needed above {decision.needed}")
+    if decision.why:
+        say(decision.why)
     for vote in decision.votes:
         said = f"{vote.answer}" if not decision.look_alikes else repr(vote.answer)
         said = said if not vote.contradicts else "signed two conflicting answers"

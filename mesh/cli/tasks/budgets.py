@@ -9,6 +9,7 @@ from mesh.cli.terminal.options import DirOption, JsonOption
 from mesh.cli.terminal.output import plain, print_json, print_table
 from mesh.cli.terminal.target import connect
 from mesh.definitions.quantities import unpriced_text, usd_text
+from mesh.local.wording.votes import missing_voters
 
 BudgetOption = Annotated[
     list[str] | None,
@@ -73,6 +74,7 @@ def budget(
         --json prints `{"principal", "spent", "reserved", "raised", "counted"}`. `spent` is the
         bill, with or without a budget. `counted` is what is compared with a limit. If some
         models or hosted tools had no known price, `"unpriced"` has the number of uses of each.
+        `"absent_electors"` names the electors that are away, whose voters the bill may lack.
     """
     from mesh.local.changed_meanings import ChangedMeaning
     from mesh.local.wording.traces import amounts_of
@@ -95,5 +97,7 @@ def budget(
         print(f"a limit counts {amounts_of(counted) or 'none of this'}")
     if unpriced := told.get("unpriced"):
         print(f"unpriced, so missing from the dollars: {plain(unpriced_text(unpriced))}")
+    if absent := told.get("absent_electors"):
+        print(f"this bill {plain(missing_voters(absent))}")
     if reset:
         print("these are the amounts before the reset; spending now starts again from zero")

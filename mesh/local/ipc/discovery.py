@@ -36,6 +36,8 @@ STARTING_S = 300.0
 """How long after that stop they wait if the new process runs, but is still reading its data."""
 FOLDER_LINK = "folder"
 """In a mesh's runtime folder: a symbolic link to its mesh folder."""
+ELECTOR = "MESH_ELECTOR"
+"""The variable that names the peer whose voter a command is. Its clients prefer that peer."""
 FORMAT = 1
 SOCKET_PATH_LIMIT = 103
 """Bytes in a Unix socket's path: 107 on Linux, 103 on macOS."""

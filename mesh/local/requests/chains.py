@@ -104,8 +104,9 @@ class ChainReport(msgspec.Struct, frozen=True, kw_only=True):
     _missed: list[FailedWork] | UnsetType = msgspec.field(default=UNSET, name="missed")
     _children: list[FailedWork] | UnsetType = msgspec.field(default=UNSET, name="failed_children")
     _incomplete: list[FailedWork] | UnsetType = msgspec.field(default=UNSET, name="incomplete")
+    _absent: list[str] | UnsetType = msgspec.field(default=UNSET, name="absent_electors")
 
-    __mesh_added_fields__: ClassVar = ("_missed", "_children", "_incomplete")
+    __mesh_added_fields__: ClassVar = ("_missed", "_children", "_incomplete", "_absent")
 
     @property
     def missed(self) -> list[FailedWork]:
@@ -124,6 +125,11 @@ class ChainReport(msgspec.Struct, frozen=True, kw_only=True):
         They do not affect `is_complete`. `Client.task` and `mesh why` tell what each one lacks.
         """
         return [] if self._incomplete is UNSET else self._incomplete
+
+    @property
+    def absent_electors(self) -> list[str]:
+        """The electors that are away. If the chain has voted, `spent` may lack their voters."""
+        return [] if self._absent is UNSET else self._absent
 
     @property
     def is_at_rest(self) -> bool:

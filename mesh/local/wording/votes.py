@@ -7,3 +7,9 @@ def reliance(parties: Sequence[str]) -> str:
     """Describe the parties in `Decision.relies_on`."""
     who = parties[0] if len(parties) == 1 else f"each of {', '.join(parties)}"
     return f"{who} could have decided this vote alone"
+
+
+def missing_voters(electors: Sequence[str]) -> str:
+    """Describe the `absent_electors` of a bill."""
+    names = ", ".join(electors)
+    return f"may be incomplete: what voters have spent at {names} is missing while they are away"

@@ -135,6 +135,8 @@ class LocalConnection:
     """Whether the other side is a `mesh worker`, which may be on another machine."""
     source = b""
     """How the answers of voters name the token of such a worker; see `protocols.sources`."""
+    voter: tuple[str, int] | None = None
+    """The task and the attempt of the voter whose command is on the other side."""
     reader: "Unpacker[FromLocal] | None" = None
     """What reads its bytes, unless the first of them choose that."""
 

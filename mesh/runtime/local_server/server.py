@@ -75,6 +75,7 @@ from mesh.runtime.local_server.unix_socket import (
     name_of_user,
     turn_away,
 )
+from mesh.runtime.local_server.voter_commands import VoterCommands
 from mesh.runtime.log import get_logger
 from mesh.runtime.overload import Overload
 from protocols.errors import Refused as RefusedCommand
@@ -167,6 +168,7 @@ class LocalServer:
         guard: Callable[["LocalServer", LocalConnection, str], Guard] | None = None,
         before: Callable[[Link, Ask, Answerer], Answerer] = lambda link, ask, answer: answer,
         clients: Session = NO_SESSION,
+        commands: VoterCommands | None = None,
         outgoing_limit: int = OUTGOING_LIMIT,
         overload: Overload | None = None,
         is_moving: Callable[[], bool] = lambda: False,
@@ -193,6 +195,7 @@ class LocalServer:
             user_of=_user_of,
             hints=hints,
             clients=clients,
+            commands=commands,
         )
         self.flusher = Flusher()
         self._connections: dict[LocalConnection, None] = {}
@@ -477,6 +480,7 @@ class LocalServer:
             self._restrict(connection, hello, hello.token)
         else:
             connection.role, connection.name, connection.pid = hello.role, hello.name, hello.pid
+            connection.voter = hello.voter if hello.role == "client" else None
             connection.send(self.greeting(connection) if hello.role == "client" else self._welcome)
             if hello.role == "worker":
                 self._workers.joined(connection)

@@ -24,6 +24,7 @@ from mesh.local.verbs import BOARD_READS, BOARD_WRITES, verbs_where
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.connection import Link
 from mesh.runtime.local_server.vector_waits import VectorWaits
+from mesh.runtime.local_server.voter_commands import VoterCommands, attempt_behind, rely_on
 from protocols.blackboard.commands import CopyUsed
 from protocols.blackboard.events import BoardWritten
 from protocols.blackboard.log.ops import Attempt
@@ -39,6 +40,7 @@ from protocols.board_vectors import (
     vector_with,
 )
 from protocols.errors import Refused
+from protocols.sources import Sources
 from protocols.tasks.causes import seen_in
 from protocols.tasks.commands import ExtendVector
 from protocols.tasks.messages import Job
@@ -105,6 +107,9 @@ class Session:
     def add(self, vector: bytes) -> None:
         """Depend on the writes of a lock's last holder, or of a chain."""
 
+    def rely(self, sources: Sources) -> None:
+        """Add to the sources of its attempt, if a voter awaits that."""
+
 
 NO_SESSION = Session()
 SESSION = ContextVar("SESSION", default=NO_SESSION)
@@ -126,6 +131,23 @@ class _ClientsSession(Session):
         new, chain = _dependency_on(written, self._core), (written.writer, written.generation)
         if self._last.get(chain, new).prefix <= new.prefix:
             self._last[chain] = new
+
+
+class _CommandSession(Session):
+    """That of a voter's command: a client like any other, whose results sway the voter."""
+
+    def __init__(self, clients: Session, rely: Callable[[Sources], None]) -> None:
+        self._clients = clients
+        self._rely = rely
+
+    def passed_on(self, *, has_cause: bool = False) -> bytes:
+        return self._clients.passed_on(has_cause=has_cause)
+
+    def add_write(self, written: BoardWritten, is_put: bool) -> None:
+        self._clients.add_write(written, is_put)
+
+    def rely(self, sources: Sources) -> None:
+        self._rely(sources)
 
 
 class _StoppedSession(Session):
@@ -187,6 +209,9 @@ class _AttemptSession(Session):
         if vector:
             self.extend(dated(vector, self._core.board.catch_up.wall_ms))
 
+    def rely(self, sources: Sources) -> None:
+        rely_on(self._held, sources, self._driver)
+
     def extend(self, vector: bytes, lapse: Lapse = "", is_put: bool = False) -> None:
         self._driver.submit(ExtendVector(*self._held.key, vector, lapse, is_put))
 
@@ -212,6 +237,7 @@ class Sessions:
         self._waits = waits
         self._attempt_of = attempt_of
         self.of_clients: Session = _ClientsSession(core)
+        self.commands = VoterCommands(core, driver)
 
     def before(self, link: Link, ask: Ask, answer: Answerer) -> Answerer:
         """Return what answers a request. The attempt is looked up now, because it may end soon."""
@@ -226,6 +252,9 @@ class Sessions:
         if not (held := attempt and self._core.tasks.held_job(*attempt)):
             if attempt and (began_ms := self._core.tasks.stopped_job_began_ms(*attempt)):
                 return partial(_within, _StoppedSession(_attempt(*attempt, began_ms)), answer)
+            if attempt_behind(link) is not None:
+                command = _CommandSession(self.of_clients, partial(self.commands.rely, link))
+                return partial(_within, command, answer)
             return partial(_within, self.of_clients, answer)
         session = _AttemptSession(self._core, self._driver, held)
         return partial(self._after_wait if ask.verb in WAITING else _within, session, answer)

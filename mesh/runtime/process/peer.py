@@ -827,6 +827,7 @@ class PeerProcess:
             is_moving=lambda: self._core.lags.is_moving(time.monotonic_ns()),
             before=services.before,
             clients=services.sessions.of_clients,
+            commands=services.sessions.commands,
             overload=self._driver.overload,
             answers={
                 **services.answers,

@@ -191,6 +191,8 @@ class DecisionView:
                     "Decided": {"time": found.decided},
                 }
             )
+            if "why" in it:
+                text(f"{it['why'][0].upper()}{it['why'][1:]}.", "notice")
             if it.get("relies_on"):
                 text(it.get("warning") or reliance(it["relies_on"]), "notice")
             code(whole(skill.shown(it["input"], is_input=True)))

@@ -10,6 +10,7 @@ from urllib.parse import urlencode
 from mesh.definitions.limits import DRAWN_MARK
 from mesh.definitions.quantities import unpriced_text
 from mesh.local.errors import Refused
+from mesh.local.wording.votes import missing_voters
 from mesh.telemetry.costs import DEPTH_LIMIT
 from mesh.telemetry.run_events import LOG_LIMIT, RunEvents
 from mesh.web.callers import sees_everything
@@ -144,7 +145,7 @@ class RunView:
         self._steering.show(top)
         self._notices.show(top, self._tasks.values())
         self._answer.props["href"] = f"/questions?{urlencode({'run': self._top})}"
-        key = top["key"] or ""
+        key, absent = top["key"] or "", top.get("absent_electors")
         self._facts.show(
             {
                 "State": badge(top["state"]),
@@ -161,6 +162,7 @@ class RunView:
                 "Mailbox": "closed" if top.get("mailbox_closed") else None,
                 "Spent": amounts(top["spent"]),
                 "Unpriced": line(unpriced_text(top.get("unpriced", {}))),
+                "Bill": line(missing_voters(absent)) if absent else None,
                 "Not limited": amounts(top["budget"] and top.get("uncounted")),
                 "Spent on undo steps": amounts(top.get("undo_spent")),
                 "Budget": amounts(top["budget"]),

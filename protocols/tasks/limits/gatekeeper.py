@@ -16,7 +16,6 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from mesh.definitions.limits import VOTER_PRINCIPAL
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.quotes import MARKET_FORMAT
 from protocols.sources import handed_by
@@ -39,7 +38,7 @@ from protocols.tasks.messages import DONE, NIL, PermitsWanted, SwapAnswer
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
 from protocols.tasks.parts import TimedPart, WorkLists
 from protocols.tasks.pause_table import SKILL
-from protocols.tasks.placement.gate import Gate, Request
+from protocols.tasks.placement.gate import Gate, Request, is_voters_call
 from protocols.tasks.placement.pause import WAITS_FOR
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.scheduler import pool_of
@@ -268,8 +267,7 @@ class Gatekeeper(TimedPart):
         if reason := self._local.holds_back(task):
             task.waits_for = reason
             return False
-        is_for_voter = envelope.principal == VOTER_PRINCIPAL and envelope.depth
-        if is_for_voter and not self._place_voters_call(task, now):
+        if is_voters_call(envelope) and not self._place_voters_call(task, now):
             return False
         if envelope.skill == SCHEDULE:
             # A new schedule has to claim its name in time, even during a pause.

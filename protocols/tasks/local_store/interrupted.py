@@ -25,8 +25,8 @@ the twin, which may still be running or may have a result.
 The only voter of a partition confirms the cancel after 5 s even if its learner is away, and a
 result that the learner has by then replaces the cancel.
 
-The voter of a posted chain has no twin, but its vote may have ended, and its chain with it. It
-waits with its calls until its client, the ballot, either submits it again or cancels it.
+A voter has no twin, but its vote may have ended. It waits with its calls until its client, the
+ballot, either submits it again or cancels it. Undo steps do not wait.
 """
 
 from collections.abc import Iterable
@@ -34,7 +34,6 @@ from collections.abc import Iterable
 import msgspec
 
 from protocols.machine import SECOND_NS
-from protocols.tasks.causes import origin_in
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.ids import HINT_LENGTH, local_hint_in
 from protocols.tasks.local_store.promotion import Promotion, group_of, open_voter_above
@@ -79,13 +78,13 @@ class InterruptedCalls(TimedPart):
         self._own_imports: dict[int, _OwnImport] = {}
         """By partition: the latest wait before this peer imports its own frozen calls."""
         self._voters: dict[Task, None] = {}
-        """The voters of posted chains that their ballots have not asked for again."""
+        """The voters that their ballots have not asked for again."""
         self.due = NEVER
 
     def hold(self) -> None:
         """Hold the open calls that were read from the journal, before any of them is queued."""
         for task in self._store.tasks.values():
-            if open_voter_above(task, self._store) is task and origin_in(task.envelope.cause).posts:
+            if open_voter_above(task, self._store) is task:
                 self._voters[task] = None
             # A call with a local id is submitted again only at this peer.
             if not task.is_awaited or local_hint_in(task.id):
@@ -98,7 +97,8 @@ class InterruptedCalls(TimedPart):
 
     def holds_back(self, task: Task) -> str:
         """Return what a task waits for if a restart has interrupted it, or ""."""
-        if self._voters and open_voter_above(task, self._store) in self._voters:
+        voter = open_voter_above(task, self._store) if self._voters else None
+        if voter in self._voters and voter is not None and voter.ending is None:
             return WAITS_FOR_VOTE
         return WAITS_FOR if task in self._promotion.interrupted else ""
 

@@ -21,6 +21,7 @@ from protocols.tasks.bounds import SCOPED_LIMITS, UNUSED, SkillTerms
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.events import TaskLimited
 from protocols.tasks.messages import DONE, StepsTold, StepsWanted, StepTold
+from protocols.tasks.options import Envelope
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.placement import transitions
 from protocols.tasks.placement.backlog import Backlog
@@ -35,6 +36,11 @@ from protocols.tasks.state.task import ACCEPTED, UNFINISHED, Task
 from protocols.wire import encode
 
 _AGE = attrgetter("accepted_wall")
+
+
+def is_voters_call(envelope: Envelope) -> bool:
+    """Return whether a voter or its command has called a task. A voter itself names its peer."""
+    return envelope.principal == VOTER_PRINCIPAL and bool(envelope.depth or not envelope.to)
 
 
 class Gate:
@@ -94,7 +100,7 @@ class Gate:
             envelope.skill, envelope.version, envelope.to
         )
         is_checked = envelope.bounds is not None or may_move or self.is_paused(task)
-        is_checked = is_checked or (envelope.principal == VOTER_PRINCIPAL and envelope.depth > 0)
+        is_checked = is_checked or is_voters_call(envelope)
         is_checked = is_checked or (envelope.is_workflow and task.ending is not None)
         is_checked = is_checked or bool(self.pauses.by_target and self.pauses.of(task))
         is_checked = is_checked or bool(self.space.exhausted and self.space.cause(task))

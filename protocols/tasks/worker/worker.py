@@ -792,7 +792,7 @@ class Worker(Part):
         self._touched[job.hosted] = None
 
     def given(self, command: commands.JobsGiven) -> None:
-        """Name the principal of a remote worker's token among the sources of its jobs."""
+        """Name a party, such as a remote worker's token, among the sources of some jobs."""
         for key in command.jobs:
             if (job := self._named(*key)) is not None:
                 job.rely((command.source,))

@@ -84,6 +84,20 @@ def deciders(
     )
 
 
+def behind(
+    request: Request, electors: Sequence[bytes], voters: int, answers: AnswerSet
+) -> sources.Sources:
+    """Return the sources that a decision passes on to a voter that has asked for it.
+
+    No other party could have changed a certified outcome, so honest nested votes stay independent.
+    That does not hold for a panel which tolerates fewer liars than all electors do.
+    """
+    is_certified = tally_for(request, electors, voters, answers).status == CERTIFIED
+    if is_certified and tolerated(voters) == tolerated(len(electors)):
+        return deciders(request, electors, voters, answers)
+    return sources.merged(*[sources_of(answered, electors) for answered in answers])
+
+
 def _could_decide(request: Request, voters: int, answers: AnswerSet, its: list[Answered]) -> bool:
     rule, liars = parse_rule(request.rule), tolerated(voters)
     others = choices_in(tuple([answered for answered in answers if answered not in its]))

@@ -11,7 +11,6 @@ from protocols.tasks.lifecycle.kept_calls import KeptCalls
 from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.worker import worker
 from simulations.adversaries.ventriloquist import Ventriloquist
-from simulations.checkers.tasks.accepted import AcceptedTasksEnd
 from simulations.handlers.token_holder import TokenHolder
 
 PEERS = [f"peer-{n}" for n in (1, 2, 3, 4)]
@@ -33,6 +32,18 @@ async def verdict(ctx: Context, tool: str = "", key: bool = False, calls: int = 
 async def durable(ctx: Context, tool: str = "") -> str:
     await ctx.sleep(12)
     return await ctx.call(tool, number=0)
+
+
+@judges.skill(slots=8)
+async def nested(ctx: Context, tool: str = "", voters: int = 0) -> str:
+    return (await ctx.decide("verdict", {"tool": tool}, voters=voters)).choice
+
+
+@judges.workflow(slots=8)
+async def nested_durably(ctx: Context, tool: str = "") -> str:
+    inner = await ctx.decide("verdict", {"tool": tool})
+    await ctx.sleep(12)
+    return inner.choice
 
 
 def tools(cost=1.0, slots=8, takes=1, ran=None):
@@ -70,12 +81,6 @@ def running(tools_at, seed=1):
 
 def everywhere(**how):
     return {peer: tools(**how) for peer in PEERS} | {"peer-4": tools(**how | {"cost": 0.01})}
-
-
-@pytest.fixture(autouse=True)
-def leaders_may_lie(monkeypatch):
-    """A task ends only once if its leader is honest, and the simulator assumes that."""
-    monkeypatch.setattr(AcceptedTasksEnd, "_may_end_again", lambda *_: True)
 
 
 def world_of(mesh):
@@ -133,6 +138,23 @@ def test_a_tool_at_one_peer_is_reported_and_is_not_independent(tool):
         decision = vote(mesh, independent=True, tool=tool, calls=3)
         assert not decision.is_certified
         assert len(decision.unanswered) >= 2
+
+
+@pytest.mark.parametrize("skill", ["nested", "nested_durably"])
+def test_an_inner_vote_passes_on_the_party_that_could_have_decided_it(skill):
+    with running({"peer-4": tools()}) as mesh:
+        assert "peer-4" in vote(mesh, skill, tool="plain").relies_on
+        decision = vote(mesh, skill, independent=True, tool="plain")
+        assert not decision.is_certified
+        assert "shared a source" in decision.why
+
+
+def test_honest_inner_votes_are_independent_unless_their_panel_tolerates_no_liar():
+    with running(everywhere()) as mesh:
+        decision = vote(mesh, "nested", independent=True, tool="plain")
+        assert (decision.status, decision.sources) == ("certified", {it: [it] for it in PEERS})
+        decision = vote(mesh, "nested", tool="plain", voters=2)
+        assert all(len(each) >= 2 for each in decision.sources.values())
 
 
 def test_a_voter_that_needs_a_partition_names_its_replicas():
@@ -216,13 +238,36 @@ def test_the_judge_finds_a_restricted_token_that_gets_the_calls(monkeypatch):
         assert any(is_wrong(vote(mesh, tool="plain")) for _ in range(3))
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", range(6))
-def test_a_lying_peer_is_named_or_powerless_whatever_the_voters_do(seed):
-    with running(dict(list(everywhere(slots=1).items())[seed % 4 :]), seed) as mesh:
-        corrupted(mesh)
-        for tool in ("plain", "cached", "quoted"):
-            for how in ({}, {"key": True}, {"calls": 6}):
-                assert not is_wrong(vote(mesh, independent=True, close=12, tool=tool, **how))
-                decision = vote(mesh, close=12, tool=tool, **how)
-                assert not is_wrong(decision) or "peer-4" in decision.relies_on
+def strike(mesh, rng):
+    """Disturbs the mesh for the next vote. The client's peer stays, and so does the liar."""
+    mesh.heal()
+    fault, peer = rng.choice(["none", "loss", "pause", "restart"]), rng.choice(PEERS[1:3])
+    if fault == "loss":
+        mesh.loss(0.05)
+    elif fault == "pause":
+        mesh.pause(peer, rng.uniform(1, 8))
+    elif fault == "restart":
+        mesh.kill(peer)
+        mesh.restart(peer)
+
+
+@pytest.mark.sweep(2)
+@pytest.mark.parametrize("liar", ["peer", "token"])
+@pytest.mark.parametrize("case", range(12))
+def test_a_liar_is_named_or_powerless_whatever_the_voters_do(case, liar, rng):
+    hosts = dict(list(everywhere(slots=1).items())[case % 4 :])
+    with running(hosts, rng.randrange(2**32)) as mesh:
+        if liar == "peer":
+            corrupted(mesh)
+        else:
+            holders(mesh, declared(tools(), "plain"), is_restricted=rng.random() < 0.5)
+        for _ in range(3):
+            tool = rng.choice(["plain", "cached", "quoted"]) if liar == "peer" else "plain"
+            skill = rng.choice(["verdict", "durable", "nested", "nested_durably"])
+            how = rng.choice([{}, {"key": True}, {"calls": 6}]) if skill == "verdict" else {}
+            if liar == "peer":  # A restarted peer would lose the token's workers.
+                strike(mesh, rng)
+            assert not is_wrong(vote(mesh, skill, independent=True, close=25, tool=tool, **how))
+            decision = vote(mesh, skill, close=25, tool=tool, **how)
+            named = {"peer-4" if liar == "peer" else "principal:partner", "unknown parties"}
+            assert not is_wrong(decision) or named & set(decision.relies_on)

@@ -90,6 +90,8 @@ class Diary:
     is_calm: bool = True
     """There was no fault, so no attempt was given up."""
     had_kill: bool = False
+    takes_first_spelling: bool = False
+    """A tally chooses the first of equal answers, as it did in release 0.5."""
     join: JoinRule | None = None
     clock: Callable[[], float] = float
 
@@ -244,7 +246,13 @@ def the_most_answers_win(diary):
         votes = Counter(it.strip(" .").lower() for it in answers)
         best = [it for it in answers if votes[it.strip(" .").lower()] == max(votes.values())]
         is_tie = list(votes.values()).count(max(votes.values())) > 1
-        if jury.counted != (best[0], is_tie, *map(jury.heard.count, ("abstains", "fails"))):
+        choice = best[0]
+        if not diary.takes_first_spelling:  # The commonest, by its punctuation and then its case.
+            won = [it for it in best if it.strip(" .").lower() == choice.strip(" .").lower()]
+            forms = [it.strip().lower() for it in won]
+            won = [it for it in won if it.strip().lower() == max(forms, key=forms.count)]
+            choice = max(won, key=won.count)
+        if jury.counted != (choice, is_tie, *map(jury.heard.count, ("abstains", "fails"))):
             yield f"{jury.task} has counted {jury.heard} as {jury.counted}"
 
 

@@ -1,6 +1,6 @@
 """Plays a program's customers and faults on `LocalMesh`, and returns the diary."""
 
-from mesh import Refused
+from mesh import Context, Refused
 from mesh.testing import LocalMesh
 from tests.support.swarms.agents import SLOW_S, Swarm
 from tests.support.swarms.judge import Diary, JoinRule, Order, Report, Rule, Version, judge
@@ -19,7 +19,7 @@ def check(program: Program) -> None:
 def play(program: Program, *, edits_at_rest=False) -> Diary:
     """With `edits_at_rest`, no edit races with the work for an earlier one of its order."""
     rules = [Rule(f"r{n}", it.selects, it.keep_state) for n, it in enumerate(program.reactions)]
-    diary = Diary(rules)
+    diary = Diary(rules, takes_first_spelling=not hasattr(Context, "accept_gaps"))
     if program.join:
         diary.join = JoinRule(program.join.parts, program.join.within)
     agents = Swarm(program, diary).by_peer()

@@ -42,7 +42,7 @@ def test_the_judge_notices_a_wrong_count_and_a_gap_that_is_not_reported(monkeypa
     jury = Reaction(("new",), jury=("no", "yes", "Yes.", "abstains", "fails"))
     program = Program((jury,), (Edit(0, how="wait"),))
     assert verdict_on(program) == {}
-    monkeypatch.setattr(counting, "answer_key", str)
+    monkeypatch.setattr(counting, "caseless_key", str)
     monkeypatch.setattr(ChainRows, "note_incomplete", lambda *_: None)
     assert set(verdict_on(program)) == {"the_most_answers_win", "a_report_lists_the_runs_with_gaps"}
 

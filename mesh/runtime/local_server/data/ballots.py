@@ -38,6 +38,7 @@ from protocols.sources import UNKNOWN, Sources, merged, of_peers
 from protocols.tasks.causes import origin_in, with_vector
 from protocols.tasks.commands import CancelTasks, SubmitTasks, TaskSpec
 from protocols.tasks.events import (
+    AttemptsFailed,
     ChildrenAccepted,
     ChildrenSettled,
     Settled,
@@ -59,6 +60,7 @@ from protocols.voting.commands import (
     ProposeElectorate,
     ReportQueued,
 )
+from protocols.voting.counting.parties import behind
 from protocols.voting.electorate import BUNDLE_LIMIT
 from protocols.voting.events import AnswerCast, BallotDecided, BallotEnded
 from protocols.voting.requests import ORIGIN_LIMIT
@@ -82,6 +84,7 @@ NOT_HOSTED = ("UnknownSkill", "MissingLabel")
 RELOAD_S = 10.0
 """How long a voter waits for a skill that it has hosted before, or hosts in another version."""
 TOO_LATE = "the vote has ended without this voter, and its chain pays for no later work"
+NO_RETRY = "the vote has ended without this voter, so it does not run again"
 REASONS_KEPT = 1_000
 """Ballots of which it is remembered why this peer abstained; the oldest make room."""
 
@@ -149,6 +152,8 @@ class _Answering(msgspec.Struct):
     since: float
     replicas: Sources = ()
     """The peers that have held its partition meanwhile, any of which may have led the task."""
+    has_failed: bool = False
+    """Whether one of its attempts has ended without an answer."""
 
     @property
     def is_in_chain(self) -> bool:
@@ -171,7 +176,7 @@ class BallotService:
 
     hears = (
         TasksAccepted, ChildrenAccepted, SubmissionRefused, TasksSettled, ChildrenSettled,
-        BallotDecided, BallotEnded, AnswerCast,
+        AttemptsFailed, BallotDecided, BallotEnded, AnswerCast,
     )  # fmt: skip
 
     def __init__(
@@ -285,7 +290,11 @@ class BallotService:
                 f"{end.reason}, so there is no decision; `mesh peers` shows who is alive",
             )
         decision = self._read(end.certificate)
+        voters = len(decision.voters)
+        SESSION.get().rely(behind(decision.request, decision.electors, voters, decision.answers))
         told = described(decision, self._views.name_of, wanted.options)
+        if "why" in told and (own := self._reasons.get(decision.ballot)):
+            told["why"] += f" (at {self._views.name_of(self._me)}: {own})"
         if lacks := lack_in(decision):
             told["lacks"] = lacks
         if lacking is not None and len(decision.electors) < lacking.expected:
@@ -526,14 +535,15 @@ class BallotService:
         self._number -= 1
         number = self._number
         self._asked[number] = job
-        hint = self._core.tasks.local_hint()
+        # Its voter's own: the other voters' answers are tasks of other ids.
+        name = f"{VOTER_PRINCIPAL}/{job.ballot.hex()}/{text_id(self._me)}{DRAWN_MARK}"
+        interrupted = (it for it in self._core.tasks.held_voters().values() if it.startswith(name))
         terms = decoded(job.origin, VoterTerms, VoterTerms()) if job.origin else None
         task = TaskSpec(
             job.skill,
             msgspec.Raw(job.question),
             version=job.version,
-            # Its voter's own: the other voters' answers are tasks of other ids.
-            key=f"{VOTER_PRINCIPAL}/{job.ballot.hex()}/{text_id(self._me)}{DRAWN_MARK}{hint}",
+            key=next(interrupted, name + self._core.tasks.local_hint()),
             strategy="direct",
             to=self._me,
             deadline_ms=job.timeout_ms + job.extension_ms,
@@ -568,12 +578,18 @@ class BallotService:
             case TasksSettled() | ChildrenSettled(custodian=b"") if self._tasks:
                 for end in event.settled:
                     self._settled(end, is_from_here=isinstance(event, TasksSettled))
+            case AttemptsFailed() if self._tasks:
+                for task, *_, is_retried in event.attempts:
+                    if is_retried and (failed := self._tasks.get(task)) is not None:
+                        failed.has_failed = True
+                        if not self._core.voting.is_open(failed.job.ballot):
+                            self._cancel(task, NO_RETRY)
             case BallotDecided() | BallotEnded():
                 if isinstance(event, BallotDecided):
                     self._decided.append((event.ballot, time.time()))
-                    for task, answering in list(self._tasks.items()):
-                        if answering.job.ballot == event.ballot and answering.is_in_chain:
-                            self._cancel(task, TOO_LATE)
+                for task, answering in list(self._tasks.items()):
+                    if answering.job.ballot == event.ballot:
+                        self._vote_ended(task, answering)
                 for request in event.requests:
                     waiting = self._waiting.get(request)
                     if waiting is not None:
@@ -636,8 +652,8 @@ class BallotService:
             for job in [job for job in self._away if job not in self._asked.values()]:
                 self.execute(job)
             for task, key in self._core.tasks.held_voters().items():
-                if not self._core.voting.is_open(bytes.fromhex(key.split("/")[1])):
-                    self._cancel(task, TOO_LATE)
+                if not self._core.voting.is_open(_ballot_of(key)):
+                    self._cancel(task, NO_RETRY)
             now, queued = self._waits.time(), self._queued_tasks()
             for task, answering in list(self._tasks.items()):
                 job = answering.job
@@ -647,10 +663,17 @@ class BallotService:
                     self._driver.submit(ReportQueued(job.ballot))
                 elif task in queued:
                     self._cancel(task, "the ballot ended before this voter had a free slot")
-                elif not self._core.voting.is_open(job.ballot) and answering.is_in_chain:
-                    self._cancel(task, TOO_LATE)
                 elif job.extension_ms and now >= answering.since + job.timeout_ms / 1000:
                     self._cancel(task, "no answer before voting closed")
+                elif not self._core.voting.is_open(job.ballot):
+                    self._vote_ended(task, answering)
+
+    def _vote_ended(self, task: str, answering: _Answering) -> None:
+        """Cancel a voter that nobody awaits any more, unless it may finish its running attempt."""
+        if answering.is_in_chain:
+            self._cancel(task, TOO_LATE)
+        elif answering.has_failed and task not in self._core.tasks.started_here():
+            self._cancel(task, NO_RETRY)
 
     def _queued_tasks(self) -> set[str]:
         """Return the voters that wait for a slot, also for that of an independent vote's call."""
@@ -659,7 +682,8 @@ class BallotService:
         waiting = {
             task for task, each in self._tasks.items() if (each.job.skill, each.job.version) in full
         }
-        callers = {voter for voter, skill in tasks.waiting_calls() if skill in full}
+        ballots = {_ballot_of(key) for key, skill in tasks.waiting_calls() if skill in full}
+        callers = {task for task, each in self._tasks.items() if each.job.ballot in ballots}
         return (waiting and waiting - tasks.started_here()) | callers
 
     def _cancel(self, task: str, reason: str) -> None:
@@ -706,6 +730,11 @@ def _with_callers_vector(origin: bytes) -> bytes:
         return origin
     terms = decoded(origin or None, VoterTerms, VoterTerms())
     return encode(msgspec.structs.replace(terms, cause=with_vector(terms.cause, vector)))
+
+
+def _ballot_of(key: str) -> bytes:
+    """Return the ballot in the key of a voter's task, or of its command's call."""
+    return bytes.fromhex(key.split("/")[1])
 
 
 def _traceparent(ballot: bytes) -> str:

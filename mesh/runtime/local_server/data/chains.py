@@ -399,6 +399,7 @@ class ChainService:
             _missed=[_missed(each) for each in view.notices if not each.task] or msgspec.UNSET,
             _children=[_failed(each) for each in view.notices if each.task] or msgspec.UNSET,
             _incomplete=list(map(_incomplete, view.incomplete)) or msgspec.UNSET,
+            _absent=self._registers.absent_electors() or msgspec.UNSET,
         )  # fmt: skip
 
 

@@ -32,6 +32,7 @@ from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.data.strong import transaction_in
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.pending import PendingRequests
+from mesh.runtime.local_server.views.core_views import absent_key
 from mesh.runtime.local_server.waits import Waits
 from protocols.errors import Refused
 from protocols.tasks.bounds import CALLS, CHAIN_ACCOUNTS, LEDGER, NOTHING, Amounts, minus, plus
@@ -76,9 +77,14 @@ class RegisterService:
     hears = (RegisterSwapped,)
 
     def __init__(
-        self, driver: CommandSink, waits: Waits | None = None, leaders: LeaderClient | None = None
+        self,
+        driver: CommandSink,
+        waits: Waits | None = None,
+        leaders: LeaderClient | None = None,
+        absent_electors: Callable[[], list[str]] = list,
     ) -> None:
-        """Takes the way to the core, how to wait, and the way to the ledger's totals."""
+        """Takes the way to the core, how to wait, the way to the ledger, and what that may lack."""
+        self.absent_electors = absent_electors
         self._leaders = leaders
         self._requests = PendingRequests[RegisterSwapped](driver, waits)
 
@@ -114,6 +120,7 @@ class RegisterService:
             "raised": has.raised,
             "counted": by_unit(has.spent),
             **({"unpriced": dict(unpriced.most_common())} if unpriced else {}),
+            **absent_key(self.absent_electors()),
         }
 
     async def _account(

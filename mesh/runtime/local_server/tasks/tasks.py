@@ -50,6 +50,7 @@ from mesh.runtime.local_server.tasks.merged_submissions import Merger, Submissio
 from mesh.runtime.local_server.tasks.token_limits import raises_budget
 from mesh.runtime.local_server.token_link import TokenLink
 from mesh.runtime.local_server.views.core_views import contributions, seconds
+from mesh.runtime.local_server.voter_commands import VoterCommands, attempt_behind
 from protocols.errors import Refused
 from protocols.identity import PEER_ID_BYTES, text_id
 from protocols.machine import MILLISECOND_NS
@@ -161,16 +162,18 @@ class TaskService:
         user_of: Callable[[Link], str] = lambda link: "",
         hints: Hints | None = None,
         clients: Session = NO_SESSION,
+        commands: VoterCommands | None = None,
     ) -> None:
         """Takes the driver, how peers are found and named, and whether agents are up.
 
         `new_trace` begins one for work that came without; `user_of` names the system user behind
         a connection; `hints` says what clients are to end their drawn keys with; `clients` knows
-        what they have written.
+        what they have written; `commands` follows those that vote.
         """
         self._driver = driver
         self._find_peer = find_peer
         self._clients = clients
+        self._commands = commands
         self._name_of = name_of
         self._agents_are_up = agents_are_up
         self.may_restart = False
@@ -219,6 +222,8 @@ class TaskService:
             0, specs, message.again, homes, message.awaited, message.local, message.wait_ms,
             is_detached, connection.actors if isinstance(connection, TokenLink) else None,
         )  # fmt: skip
+        if self._commands is not None and attempt_behind(connection):
+            command = self._commands.kept(connection, command)
         submission = Submission(connection, message.request, command)
         connection.unanswered += 1
         if not (may_merge and self._merger.takes(submission)):
@@ -646,6 +651,10 @@ class TaskService:
                 connection.tasks.pop(name, None)
                 batches.setdefault(connection, []).append(task)
         for connection, tasks in batches.items():
+            if self._commands is not None and attempt_behind(connection):
+                told = {task.task for task in tasks}
+                for end in [end for end in settled if end.task in told]:
+                    self._commands.told(connection, end)
             _send_settled(connection, tasks)
 
     # Bookkeeping.

@@ -22,7 +22,7 @@ from protocols.voting.certificate import Decision, verify
 from protocols.voting.counting.parties import countable, deciders, sources_of
 from protocols.voting.normalising import NUMBERS, choice_of, normalised_text, number_value
 from protocols.voting.requests import Request3
-from protocols.voting.rules import CERTIFIED, NO_CHOICE, number_choice, parse_rule
+from protocols.voting.rules import CERTIFIED, MEDIAN, NO_CHOICE, number_choice, parse_rule
 from protocols.voting.rules import tally as count
 from protocols.wire import encode
 
@@ -65,7 +65,9 @@ def described(
     there = {answered.elector for answered in decision.answers}
     counts = [[_shown(decision, choice), votes] for choice, votes in tally.counts]
     counted = countable(request, decision.electors, decision.answers)
+    why = {} if tally.status == CERTIFIED else {"why": _why_uncertified(decision, name_of)}
     return {
+        **why,
         "ballot": decision.ballot.hex(),
         "outcome": winner,
         "choice": _spelled(decision, [*map(encode, options)] or decision.options),
@@ -98,6 +100,30 @@ def described(
         "signers": [name_of(decision.electors[signer]) for signer in decision.signers],
         **_parties(decision, name_of),
     }  # fmt: skip
+
+
+def _why_uncertified(decision: Decision, name_of: Callable[[bytes], str]) -> str:
+    """Return one sentence that names everything which has cost a vote its certainty."""
+    tally, answers, electors = decision.tally, decision.answers, decision.electors
+    counted = countable(decision.request, electors, answers)
+    voted = [each for each in answers if not (each.is_unanswered or each.is_invalid)]
+    groups = {
+        "did not answer in time": {*decision.voters} - {each.elector for each in answers},
+        "failed, or ran out of time or budget": {it.elector for it in answers if it.is_unanswered},
+        "gave no valid answer": {each.elector for each in answers if each.is_invalid},
+        "abstained": {each.elector for each in voted if each.counted == NO_CHOICE},
+        "shared a source with an equal answer": {it.elector for it in voted if it not in counted},
+    }
+    causes = [
+        f"{', '.join(sorted(name_of(electors[it]) for it in group))} {what}"
+        for what, group in groups.items()
+        if group
+    ]
+    if len(tally.counts) > 1 and decision.request.rule != MEDIAN:
+        split = " to ".join(str(votes) for _, votes in tally.counts)
+        causes.insert(0, f"the voters disagree by {split}")
+    text = ", and ".join(causes) or f"too few answers count under the rule {decision.request.rule}"
+    return f"the vote is not certified, because {text}"
 
 
 def _parties(decision: Decision, name_of: Callable[[bytes], str]) -> dict[str, Any]:

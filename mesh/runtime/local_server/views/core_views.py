@@ -172,6 +172,18 @@ class Views:
         electors = () if roll is None else roll.electors
         return [(self.name_of(elector), labels.get(elector, ())) for elector in electors]
 
+    def absent_electors(self) -> list[str]:
+        """Return the electors that are away, and whose voters' costs may be missing from bills.
+
+        A voter's costs are only on its elector's disk until that reports them, and nobody else
+        knows whether it had begun. Only an elector knows that no vote has been held at all.
+        """
+        core, roll = self._core, self._core.voting.electorate
+        if roll is None or (core.peer in roll.electors and not core.voting.has_voted):
+            return []
+        here = {core.peer, *(it.peer for it in core.gossip.members() if it.state == "alive")}
+        return sorted(self.name_of(each) for each in roll.electors if each not in here)
+
     def _electorate(self) -> dict[str, Any] | None:
         """Return the electorate, as far as this peer knows it."""
         roll = self._core.voting.electorate
@@ -400,6 +412,7 @@ class Views:
             **_charged_for_others(view),
             **ledger_line(view.line),
             **unpriced_keys(*view.unpriced),
+            **absent_key(self.absent_electors() if any(view.voted) else []),
             **({"uncounted": by_unit(view.uncounted)} if any(view.uncounted) else {}),
             **({"inherits_sensitive": True} if view.sensitive else {}),
         }
@@ -617,6 +630,11 @@ def ledger_line(line: LedgerLine | None) -> dict[str, Any]:
         return {}
     cost = {unit: by_unit(line.cost).get(unit) for unit in ("tokens", "usd")}
     return {"ledger": {"owner": line.owner or None, "caller": line.caller or None, **cost}}
+
+
+def absent_key(electors: list[str]) -> dict[str, Any]:
+    """Return the key of a bill that may lack the voters of these electors, if there are any."""
+    return {"absent_electors": electors} if electors else {}
 
 
 def unpriced_keys(run: Unpriced, own: Unpriced) -> dict[str, Any]:

@@ -1,5 +1,6 @@
 """Votes on real peers, at each of which a partner has a worker with one restricted token."""
 
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
@@ -39,3 +40,15 @@ def test_a_restricted_token_decides_nothing_unnoticed(tmp_path):
         assert verified["relies_on"] == ["principal:partner"]
         assert verified["warning"] == shared["warning"]
         assert "principal:partner could have decided" in mesh.cli("doctor", expect=None).out
+
+
+def test_two_hundred_honest_votes_with_a_slow_and_flaky_tool_are_all_certified(tmp_path):
+    with (
+        local_mesh(tmp_path / "mesh", 4, [str(AGENTS / "jury.py")]) as mesh,
+        mesh.client() as client,
+        ThreadPoolExecutor(200) as threads,
+    ):
+        burst = threads.map(
+            lambda n: client.decide("judge", {"claim": n}, independent=True), range(200)
+        )
+        assert Counter((each.status, each.why) for each in burst) == {("certified", ""): 200}

@@ -1,0 +1,81 @@
+"""Treats the calls that a voter's command makes with `mesh` like those of `ctx.call`.
+
+The command's client connects to its elector, and names the voter's attempt in its `Hello`. Every
+result that it is then told adds to that attempt's sources.
+
+A call that the client awaits becomes a task of the ballot, like the voter's own. So it stays in the
+local store and at the own agents, and collects sources. It has no parent, owner or payer, as it had
+none before. Any other task is left as it is, and so its result comes from unknown parties.
+"""
+
+from hashlib import blake2b
+
+from msgspec.structs import replace
+
+from mesh.core.peer import PeerCore
+from mesh.definitions.limits import DRAWN_MARK, VOTER_PRINCIPAL
+from mesh.runtime.driver import CommandSink
+from mesh.runtime.local_server.connection import Link, LocalConnection
+from protocols.sources import UNKNOWN, Sources, merged, of_peers
+from protocols.tasks.commands import JobsGiven, SubmitTasks, TaskSpec
+from protocols.tasks.events import Settled
+from protocols.tasks.ids import drawn_hint
+from protocols.tasks.worker.jobs import HeldJob
+
+
+def attempt_behind(link: Link) -> tuple[str, int] | None:
+    """Return the task and the attempt of the voter whose command is behind a link, if any is."""
+    return link.voter if isinstance(link, LocalConnection) else None
+
+
+def rely_on(held: HeldJob, sources: Sources, driver: CommandSink) -> None:
+    """Add to the sources of an attempt that runs here, if a voter awaits it."""
+    for source in sources if held.sources else ():
+        if source not in held.sources:
+            driver.submit(JobsGiven(((held.custodian, *held.key),), source))
+
+
+class VoterCommands:
+    """The calls and results of the commands that vote at one peer."""
+
+    def __init__(self, core: PeerCore, driver: CommandSink) -> None:
+        """Take the core, which is only read, and the way to it."""
+        self._tasks = core.tasks
+        self._driver = driver
+
+    def kept(self, link: Link, command: SubmitTasks) -> SubmitTasks:
+        """Return a submission that stays at this elector, if its sender is a voter's command."""
+        attempt = attempt_behind(link)
+        if attempt is None or not command.is_awaited or not all(map(_may_stay, command.tasks)):
+            return command
+        if (voter := self._tasks.voter_above(attempt[0])) is None:
+            return command
+        ballot, hint = voter.key.split("/")[1], self._tasks.local_hint()
+
+        def key_of(spec: TaskSpec) -> str:
+            name = blake2b(spec.key.encode(), digest_size=16).hexdigest()
+            return f"{VOTER_PRINCIPAL}/{ballot}/call-{name}{DRAWN_MARK}{hint}"
+
+        tasks = [replace(it, key=key_of(it), principal=VOTER_PRINCIPAL) for it in command.tasks]
+        return replace(
+            command, tasks=tuple(tasks), is_local=True, voting_ms=voter.voting_ms,
+            is_independent=voter.is_independent,
+        )  # fmt: skip
+
+    def told(self, link: Link, end: Settled) -> None:
+        """Note that a link is about to be told the end of a task."""
+        replicas = (
+            () if self._tasks.is_local(end.task) else of_peers(*self._tasks.replicas_for(end.task))
+        )
+        self.rely(link, merged(end.sources or (UNKNOWN,), replicas))
+
+    def rely(self, link: Link, sources: Sources) -> None:
+        """Add to the sources of the voter whose command is behind a link."""
+        attempt = attempt_behind(link)
+        if attempt is not None and (held := self._tasks.held_job(*attempt)) is not None:
+            rely_on(held, sources, self._driver)
+
+
+def _may_stay(spec: TaskSpec) -> bool:
+    """Return whether a task has neither a caller's key, which others may share, nor an owner."""
+    return bool(drawn_hint(spec.key)) and not (spec.principal or spec.parent or spec.to)
