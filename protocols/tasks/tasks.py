@@ -53,7 +53,6 @@ from protocols.tasks.chains.waits import ChainWaits
 from protocols.tasks.events import BreakerView, RosterReceived, ScoreCommitted, TaskView
 from protocols.tasks.failover import Failover
 from protocols.tasks.handlers.ended_runs import EndedRuns
-from protocols.tasks.ids import LOCAL
 from protocols.tasks.limits.cache import Cache
 from protocols.tasks.local_store.imports import Imports
 from protocols.tasks.local_store.promotion import open_voter_above
@@ -586,10 +585,6 @@ class Tasks:
         """Return the open voter at the top of a local task's run. The caller only reads it."""
         found = self._store.tasks.get(task)
         return None if found is None else open_voter_above(found, self._store)
-
-    def is_local(self, task: str) -> bool:
-        """Return whether a task is in this peer's local store."""
-        return (found := self._store.tasks.get(task)) is not None and found.partition == LOCAL
 
     def passed_over(self, voter: str) -> list[str]:
         """Return a voter's warnings about the calls that have not used the market."""

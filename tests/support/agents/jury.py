@@ -8,7 +8,7 @@ from mesh import Agent, Context
 agent = Agent("jury")
 
 
-@agent.skill(retries=10)
+@agent.skill(retries=10, slots=8)
 async def look_up(claim: int) -> str:
     await asyncio.sleep(2)
     if random.random() < 0.1:

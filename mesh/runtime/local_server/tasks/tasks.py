@@ -541,9 +541,9 @@ class TaskService:
             case Committed() | events.AttemptsStarted() | events.AttemptsRan():
                 pass  # every step or task has them
             case events.TasksSettled():
-                self._settled(event.settled, b"")
+                self._settled(event.settled, b"", is_from_here=True)
             case events.ChildrenSettled():
-                self._settled(event.settled, event.custodian)
+                self._settled(event.settled, event.custodian, is_from_here=False)
             case events.TasksAccepted() | events.ChildrenAccepted():
                 self._accepted(event)
             case events.SubmissionRefused():
@@ -627,7 +627,9 @@ class TaskService:
             refusal = msgspec.structs.replace(refusal, hint=hint, local_hint=local_hint)
         connection.send(refusal)
 
-    def _settled(self, settled: tuple[events.Settled, ...], custodian: bytes) -> None:
+    def _settled(
+        self, settled: tuple[events.Settled, ...], custodian: bytes, *, is_from_here: bool
+    ) -> None:
         names: dict[bytes, str] = {}
         batches: dict[Link, list[SettledTask]] = {}
         unread: dict[Link, int] = {}
@@ -654,7 +656,7 @@ class TaskService:
             if self._commands is not None and attempt_behind(connection):
                 told = {task.task for task in tasks}
                 for end in [end for end in settled if end.task in told]:
-                    self._commands.told(connection, end)
+                    self._commands.told(connection, end, is_from_here=is_from_here)
             _send_settled(connection, tasks)
 
     # Bookkeeping.

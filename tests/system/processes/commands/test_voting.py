@@ -25,7 +25,7 @@ def test_a_commands_calls_and_votes_are_those_of_its_voter(tmp_path):
 
             for words in ("call look_up claim:=1", "call judge claim:=1", "decide judge claim:=1"):
                 decision = vote(words)
-                assert (decision.status, decision.choice) == ("certified", "yes"), errors(client)
+                assert (decision.status, decision.choice) == ("certified", "yes"), (words, decision)
                 assert all(each == [peer] for peer, each in decision.sources.items())
             calls = [client.task(it["task"]) for it in client.tasks(skill="judge")]
             assert calls
@@ -39,7 +39,3 @@ def test_a_commands_calls_and_votes_are_those_of_its_voter(tmp_path):
 
 def hosts_of(mesh, skill):
     return next((row["hosts"] for row in mesh.cli("skills").rows if row["skill"] == skill), ())
-
-
-def errors(client):
-    return [client.task(it["task"])["error"] for it in client.tasks(skill="voter")]
