@@ -70,7 +70,7 @@ class VoteResult(Struct):
     relies_on: list[str]
     warning: str
     ballot: str
-    why: str = ""
+    why: str
 
 
 def result_of(decision: Decision) -> VoteResult:

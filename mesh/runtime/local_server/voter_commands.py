@@ -62,11 +62,10 @@ class VoterCommands:
             is_independent=voter.is_independent,
         )  # fmt: skip
 
-    def told(self, link: Link, end: Settled) -> None:
+    def told(self, link: Link, end: Settled, *, is_from_here: bool) -> None:
         """Note that a link is about to be told the end of a task."""
-        replicas = (
-            () if self._tasks.is_local(end.task) else of_peers(*self._tasks.replicas_for(end.task))
-        )
+        # As its leader, this peer has named the replicas already if the task was in a partition.
+        replicas = () if is_from_here else of_peers(*self._tasks.replicas_for(end.task))
         self.rely(link, merged(end.sources or (UNKNOWN,), replicas))
 
     def rely(self, link: Link, sources: Sources) -> None:
