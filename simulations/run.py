@@ -102,6 +102,7 @@ from simulations.clients.voting import VotingClients
 from simulations.faults.injector import Injector
 from simulations.faults.interruptions import Interruptions
 from simulations.handlers.chain_clients import ChainClients
+from simulations.handlers.coders import Coders
 from simulations.handlers.hosting import Handlers
 from simulations.handlers.operators import Operators
 from simulations.handlers.remote_workers import RemoteWorkers
@@ -244,7 +245,7 @@ def _can_fail(plan: Plan) -> bool:
     harm = sick.failing or sick.hanging or sick.crashing or sick.garbled or sick.slow
     harm = harm or plan.scenario.agents.poison or plan.scenario.runs.is_any
     harm = harm or plan.scenario.actors.is_any or plan.scenario.topics.batches
-    harm = harm or plan.scenario.agents.priced_calls
+    harm = harm or plan.scenario.agents.priced_calls or plan.scenario.coders.batches
     harm = harm or plan.scenario.limits.tasks or plan.scenario.reactions.is_any
     harm = harm or plan.scenario.quotes.is_any or plan.scenario.chains.posts
     is_slow = any(isinstance(fault, Slow) for fault in plan.faults)
@@ -255,7 +256,7 @@ def _may_run_anywhere(plan: Plan) -> bool:
     """Returns whether each task may run at each peer, and each peer is well."""
     scenario = plan.scenario
     load, agents = scenario.load, scenario.agents
-    if scenario.quotes.is_any:
+    if scenario.quotes.is_any or scenario.coders.batches:
         return False
     is_bound = load.direct or load.rare or load.nested or agents != AgentLoad()
     return _is_peaceful(plan) and not (is_bound or scenario.liars or scenario.workers.count)
@@ -412,6 +413,9 @@ class Run:
         self.takers = Takers(
             scenario.takers, callers, random.Random(f"{scenario.name} {plan.seed} takers")
         )
+        self._coders = Coders(
+            scenario.coders, callers, random.Random(f"{scenario.name} {plan.seed} coders")
+        )
         searchers = Searchers(
             scenario.load.indexed, random.Random(f"{scenario.name} {plan.seed} searches")
         )
@@ -444,6 +448,7 @@ class Run:
                 erasers,
                 self.operators,
                 self.takers,
+                self._coders,
                 searchers,
                 self.archivers,
                 RunsAreArchivedOnce(self.archivers),
@@ -494,6 +499,7 @@ class Run:
         world, scenario = self.world, self.plan.scenario
         duration_ns = round(scenario.duration_s * SECOND_NS)
         self.agents.prepare(world)
+        self._coders.prepare(world)
         self._start_peers()
         self._workers.start(world)
         world.run(SETTLING_NS)
@@ -525,6 +531,7 @@ class Run:
         self.archivers.begin(world, duration_ns)
         self.operators.begin(world, duration_ns)
         self.takers.begin(world, duration_ns)
+        self._coders.begin(world, duration_ns)
         self.voters.begin(world, duration_ns)
         world.run(duration_ns)
         self.injector.make_peace(world)

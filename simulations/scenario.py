@@ -28,6 +28,7 @@ from simulations.clients.tenants import TenantLoad
 from simulations.clients.voting import VotingLoad
 from simulations.schedule import DiskKind, Fault, Milliseconds, Share
 from simulations.workloads.chains import ChainLoad
+from simulations.workloads.coders import CoderLoad
 from simulations.workloads.operators import OperatorLoad
 from simulations.workloads.quotes import QuoteLoad
 from simulations.workloads.reactions import ReactionLoad
@@ -210,6 +211,7 @@ class Scenario(
     erasure: EraseLoad = EraseLoad()
     operators: OperatorLoad = OperatorLoad()
     takers: TakerLoad = TakerLoad()
+    coders: CoderLoad = CoderLoad()
     board: BoardLoad = BoardLoad()
     blobs: BlobLoad = BlobLoad()
     voting: VotingLoad = VotingLoad()

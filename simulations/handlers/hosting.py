@@ -34,6 +34,7 @@ from simulations.executor.hosted_agents import HandlerSkill, HostedAgents
 from simulations.executor.services import VirtualServices
 from simulations.handlers import chains, counters, limited, plain, subscribers, tenants, workflows
 from simulations.handlers.attempt import ATTEMPT, Attempt
+from simulations.handlers.coders import coder, coders_at
 from simulations.handlers.reactors import reactor
 from simulations.handlers.specialists import specialist
 from simulations.scenario import Scenario
@@ -60,6 +61,7 @@ class Handlers:
         self._reactors = [
             reactor(version, scenario.reactions.orders > 0) for version in reactor_versions
         ]
+        self._has_coders = scenario.coders.batches > 0
         self._has_specialists = scenario.quotes.is_any
         self._specialist = partial(specialist, takes_orders=bool(scenario.quotes.orders))
         agent.skill(slots=1, retries=5, timeout=60)(plain.nest)
@@ -92,6 +94,7 @@ class Handlers:
                     self._agent,
                     *self._reactors,
                     *map(self._specialist, agents_at(at) * self._has_specialists),
+                    *map(coder, coders_at(world, at) * self._has_coders),
                 ]
                 for at, peer in enumerate(world.peers)
             }

@@ -48,6 +48,7 @@ from simulations.world.world import Violation, World
 
 EXPECTED = (
     "ConnectionError", "NoRetry", "StepFailed", "Unanswered", "OutcomeUnknown", "TaskFailed",
+    "UsageLimit",
     "Refused", "Cancelled", "BudgetExceeded",
 )  # fmt: skip
 """The errors that the handlers of runs raise themselves, or get from their context."""
