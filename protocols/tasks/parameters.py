@@ -10,6 +10,8 @@ NEVER = 1 << 62
 
 TERM = 1
 """The term of attempts at tasks in a local store. The terms of partitions are higher."""
+LAST_ATTEMPT_NS = 600 * SECOND_NS
+"""How long a last attempt without a timeout waits for another agent that finishes nothing."""
 CLOCK_LOOK_NS = 30 * SECOND_NS
 """Wall-clock timers are checked at least this often, because that clock can be changed."""
 LOOKUPS_LIMIT = 1024

@@ -185,7 +185,8 @@ class TaskLeader:
             context, pools, breakers, exclusion, gate, outcomes, workflow_outcomes, timers, local,
             self.strays, self.records, readoption,
         )  # fmt: skip
-        last_attempts = LastAttempts(context, breakers, gate, self.attempts, outcomes)
+        absent = AbsentHosts(context, boot)
+        last_attempts = LastAttempts(context, breakers, gate, self.attempts, outcomes, absent)
         self.reclaiming = Reclaiming(context, gate.pauses, last_attempts)
         ids = Ids(me, boot, drawn)
         self.submissions = Submissions(
@@ -201,7 +202,6 @@ class TaskLeader:
             context, timers, pools, outcomes, self.attempts, self.stopping, gate.pauses
         )
         self.liveness = WorkerLiveness(context, pools, self.attempts, self.reclaiming)
-        absent = AbsentHosts(context, boot)
         self.quoted = QuotedTasks(
             context, pools, gate, absent, self.attempts, outcomes, rng, self.records
         )

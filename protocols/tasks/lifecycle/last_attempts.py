@@ -9,12 +9,15 @@ The wait ends when the failed agent has succeeded at another task, which shows t
 host ends it when the other agents finish nothing within the task's timeout, or when half of the
 time until its deadline has passed (`worker/agent_choice.py`). The attempt then goes anywhere.
 
+If no other agent takes tasks just now, the task waits at its leader for one that has only just
+gone, or whose pause ends within those limits. A restart would otherwise end all that waited there.
+
 Tasks that are placed by quotes need none of this, because the ranking puts the agents that have
 failed last, and a task waits in its winner's line. `_is_exempt` lists the other exceptions.
 """
 
 from mesh.definitions.limits import AMOUNT_LIMIT, VOTER_PRINCIPAL
-from protocols.machine import Now
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.signals import JUDGED_AGENTS
 from protocols.tasks.awards import claim_of
 from protocols.tasks.bounds import SECONDS
@@ -22,14 +25,19 @@ from protocols.tasks.context import LeaderContext
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.fallbacks import has_limited_tries
 from protocols.tasks.lifecycle.outcomes import Outcomes
-from protocols.tasks.messages import WAITED, other_than
+from protocols.tasks.messages import LIMITED, WAITED, other_than
 from protocols.tasks.options import QUEUE
+from protocols.tasks.parameters import LAST_ATTEMPT_NS
+from protocols.tasks.placement.absent_hosts import AbsentHosts
 from protocols.tasks.placement.breakers import OPEN, Breakers
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.scheduler import Pool, pool_of
 from protocols.tasks.skills.adverts import eligible
 from protocols.tasks.state.failures import failed_attempts
 from protocols.tasks.state.task import REFUSED, Attempt, Task
+
+LOOK_NS = 2 * SECOND_NS
+"""How often a task checks whether an agent that has gone is back."""
 
 
 class LastAttempts:
@@ -42,7 +50,9 @@ class LastAttempts:
         gate: Gate,
         attempts: Attempts,
         outcomes: Outcomes,
+        absent: AbsentHosts,
     ) -> None:
+        self._absent = absent
         self._store = context.store
         self._catalogue = context.catalogue
         self._breakers = breakers
@@ -54,17 +64,51 @@ class LastAttempts:
         """Send those of a pool's newly queued retries that have to wait for another agent."""
         retried, pool.retried = pool.retried, {}
         for task in [task for task in retried if task in pool.queue]:
-            agent = self._failed_agent(task)
-            if not agent or not (hosts := self._hosts_of_others(task, agent)):
+            task.waits_for = ""
+            if not (agent := self._failed_agent(task)):
                 continue
-            peer = min(hosts, key=self._catalogue.load_of)
-            pool.queue.remove(task)
-            if self._attempts.readoption.precedes(task, peer, now):
-                continue
-            if self._gate.may_run(task, now):
-                self._attempts.send_to(task, peer, other_than(agent), now)
-                warning = f"its last attempt was kept for another agent, because {agent} had failed"
-                self._outcomes.warn(task, (f"{warning} all the earlier ones",), now)
+            if hosts := self._hosts_of_others(task, agent):
+                self._send(task, agent, min(hosts, key=self._catalogue.load_of), now)
+            elif pause_ns := self._pause_for_other(task, agent, now):
+                self._outcomes.hold_back(task, pause_ns, now)
+                why = f"{agent} has failed all its attempts but the last"
+                task.waits_for = f"another agent to return, because {why}"
+                self._warn(task, agent, now)
+
+    def _send(self, task: Task, agent: str, peer: bytes, now: Now) -> None:
+        pool_of(task).queue.remove(task)
+        if not self._attempts.readoption.precedes(task, peer, now) and self._gate.may_run(
+            task, now
+        ):
+            self._attempts.send_to(task, peer, other_than(agent), now)
+            self._warn(task, agent, now)
+
+    def _warn(self, task: Task, agent: str, now: Now) -> None:
+        why = f"{agent} had failed all the earlier ones"
+        self._outcomes.warn(
+            task, (f"its last attempt was kept for another agent, because {why}",), now
+        )
+
+    def _pause_for_other(self, task: Task, agent: str, now: Now) -> int:
+        """Return how long to wait for another agent that is expected back in time, or 0."""
+        skill, requires = pool_of(task).key[:2], task.pool.requires
+        pauses = [
+            LOOK_NS
+            for name, labels in self._absent.agents_of(skill, now.monotonic_ns)
+            if name != agent and set(requires).issubset(labels)
+        ]
+        pauses += [
+            max(other.until_ms * MILLISECOND_NS - now.wall_ns, 0) + LOOK_NS // 8
+            for peer in self._catalogue.hosts(*skill, requires)
+            for other in eligible(self._catalogue.agents_at(peer, skill), requires)
+            if other.name != agent and other.until_ms and not other.quotes
+        ]
+        since = next(it for it in reversed(task.history) if it.status != LIMITED).ended_wall
+        patience_ns = task.envelope.timeout_ms * MILLISECOND_NS or LAST_ATTEMPT_NS
+        if task.expires_wall:
+            patience_ns = min(patience_ns, (task.expires_wall - since) // 2)
+        pause_ns = min(pauses, default=0)
+        return pause_ns if since <= now.wall_ns <= since + patience_ns - pause_ns else 0
 
     def should_move(self, task: Task, attempt: Attempt) -> bool:
         """Return whether a waiting last attempt has no reason to wait, or an idle host to go to."""

@@ -763,6 +763,12 @@ class Outcomes:
             self.changed.append(Change(task, "failed", task.steps))
         self._shorten(task, attempt)
 
+    def hold_back(self, task: Task, pause: int, now: Now) -> None:
+        """Take a task out of its queue, and let it wait as it does for a retry."""
+        self.leave(task)
+        self._delay(task, pause, now)
+        self._outbox.touch(task)
+
     def begin_anew(
         self, task: Task, state: msgspec.Raw, now: Now, move: Callable[[], None]
     ) -> None:
@@ -825,6 +831,9 @@ class Outcomes:
 
     def _wait(self, task: Task, pause: int, now: Now) -> int:
         self.release(task)
+        return self._delay(task, pause, now)
+
+    def _delay(self, task: Task, pause: int, now: Now) -> int:
         transitions.delay(task)
         task.due_wall = now.wall_ns + pause
         due = now.monotonic_ns + pause

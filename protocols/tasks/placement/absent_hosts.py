@@ -1,13 +1,17 @@
-"""Says which hosts of a skill are merely away, so that a task waits for their quotes."""
+"""Says which hosts and agents of a skill are merely away, so that a task waits for them."""
 
 from protocols.machine import NEVER, SECOND_NS, Now
-from protocols.signals import MemberUp
+from protocols.signals import AgentAdvert, Labels, MemberDown, MemberUp
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.parts import Part
 
 RETURN_NS = 30 * SECOND_NS
 """How long the agents of a peer may take to come back after it, or its workers, have restarted."""
+GONE_LIMIT = 4096
+"""How many agents that have gone are expected back. The one that went first makes room."""
 Skill = tuple[str, str]
+Agent = tuple[Skill, str, Labels]
+"""A healthy agent without a quote handler: its skill, its name and its labels."""
 
 
 class AbsentHosts(Part):
@@ -23,14 +27,49 @@ class AbsentHosts(Part):
         self._awaited: dict[bytes, tuple[int, frozenset[Skill]]] = {}
         """Until when a peer may still be about to offer these skills again."""
         self._starting_until: int | None = None
+        self._agents: dict[bytes, list[Agent]] = {}
+        self._gone: dict[Agent, int] = {}
+        """The agents of each live peer, and until when those that have gone may be back."""
 
     def member_up(self, member: MemberUp, now: Now) -> None:
         """Note what a member hosts."""
         self._see(member.peer, member.boot, frozenset([it.key for it in member.skills]), now)
+        self._see_agents(member.peer, {it.key: it.agents for it in member.skills if it.agents}, now)
+
+    def member_down(self, member: MemberDown, now: Now) -> None:
+        """Expect a member's agents back."""
+        self._see_agents(member.peer, {}, now)
 
     def specs_changed(self, now: Now) -> None:
         """Note what this peer hosts."""
-        self._see(self._me, self._boot, self._catalogue.own_skills(), now)
+        own, agents_at = self._catalogue.own_skills(), self._catalogue.agents_at
+        self._see(self._me, self._boot, own, now)
+        self._see_agents(self._me, {key: agents_at(self._me, key) for key in sorted(own)}, now)
+
+    def _see_agents(
+        self, peer: bytes, by_skill: dict[Skill, tuple[AgentAdvert, ...]], now: Now
+    ) -> None:
+        agents = [
+            (skill, it.name, it.labels)
+            for skill, adverts in by_skill.items()
+            for it in adverts
+            if not (it.is_sick or it.quotes)
+        ]
+        present = frozenset(agents)
+        for agent in self._agents.pop(peer, ()):
+            if agent not in present:
+                self._gone.pop(agent, None)
+                self._gone[agent] = now.monotonic_ns + RETURN_NS
+        if agents:
+            self._agents[peer] = agents
+        while self._gone and (
+            len(self._gone) > GONE_LIMIT or next(iter(self._gone.values())) <= now.monotonic_ns
+        ):
+            del self._gone[next(iter(self._gone))]
+
+    def agents_of(self, skill: Skill, now: int) -> list[tuple[str, Labels]]:
+        """Return the names and labels of a skill's agents that have just gone, or fallen sick."""
+        return [key[1:] for key, until in self._gone.items() if key[0] == skill and now < until]
 
     def _see(self, peer: bytes, boot: int, skills: frozenset[Skill], now: Now) -> None:
         mono = now.monotonic_ns

@@ -10,11 +10,12 @@ apart. The host does. A job waits in its group's queue until one of these has a 
 Jobs that the free agents may not run are overtaken.
 """
 
-from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.machine import MILLISECOND_NS
 from protocols.quotes import agent_of, is_own
 from protocols.signals import Labels
 from protocols.tasks.commands import HostSkills
 from protocols.tasks.messages import other_than
+from protocols.tasks.parameters import LAST_ATTEMPT_NS
 from protocols.tasks.skill_specs import PlainAgent
 from protocols.tasks.skills.adverts import agents_in
 from protocols.tasks.worker.jobs import QUEUED, HeldJob, Hosted, HostedKey
@@ -22,8 +23,6 @@ from protocols.wire import fitted
 
 LAST_ATTEMPTS_LIMIT = 128
 """How many last attempts may wait in one group. Their leaders offer further ones again."""
-PATIENCE_NS = 600 * SECOND_NS
-"""How long a last attempt without a timeout waits for an agent that finishes nothing."""
 
 
 class LocalAgents:
@@ -103,5 +102,5 @@ def has_waited_enough(job: HeldJob, now: int) -> bool:
     hosted = job.hosted
     finished = [hosted.succeeded_at.get(agent.id, 0) for agent in allowed(hosted, job)]
     since = max(job.taken_at, *finished, 0)
-    is_stuck = now - since >= (job.job.timeout_ms * MILLISECOND_NS or PATIENCE_NS)
+    is_stuck = now - since >= (job.job.timeout_ms * MILLISECOND_NS or LAST_ATTEMPT_NS)
     return is_stuck or now - job.taken_at >= (job.deadline - job.taken_at) // 2

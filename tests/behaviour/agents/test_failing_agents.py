@@ -3,8 +3,10 @@
 import pytest
 
 from mesh.agent import RetryAfter
+from mesh.agent.outcome import UsageLimit
 from mesh.client import TaskFailed
 from mesh.local.notices.agent_troubles import of_agent
+from mesh.testing import LocalMesh
 from tests.behaviour.agents.coders import LAYOUTS, Coder, broken, mesh_of, troubles
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*kept for another agent")
@@ -118,3 +120,23 @@ def test_an_agent_that_asks_for_a_retry_gets_it(busy):
     ann.error = lambda ctx, issue: RetryAfter(0.1)
     with pytest.raises(TaskFailed):
         mesh.client.submit("fix", issue=1).result(timeout=3)
+
+
+def test_last_attempts_outlast_a_restart_of_the_healthy_agents_host():
+    ann, bob = Coder("ann", error=broken), Coder("bob", seconds=5)
+    with LocalMesh(peers=4, electors=3, agents={"peer-1": ann.agent, "peer-4": bob.agent}) as mesh:
+        client = mesh.connect("peer-1")
+        handles = [client.submit("fix", issue=n) for n in range(3)]
+        mesh.run(2)
+        mesh.kill("peer-4")
+        mesh.run(10)
+        mesh.restart("peer-4")
+        assert [handle.result() for handle in handles] == ["bob"] * 3
+
+
+@pytest.mark.parametrize(("pause", "result"), [(20, "bob"), (3600, "ann")])
+def test_a_last_attempt_waits_for_a_paused_agent_only_if_that_returns_in_time(pause, result):
+    ann = Coder("ann", error=lambda ctx, issue: None if ann.issues[2:] else broken(ctx, issue))
+    bob = Coder("bob", error=lambda ctx, issue: None if bob.issues[1:] else UsageLimit("no", pause))
+    with mesh_of("", ann, bob) as mesh:
+        assert mesh.client.call("fix", issue=0) == result

@@ -19,7 +19,7 @@ def as_failure(outcomes, task, message, now):
     ("owner", "name", "broken", "invariant"),
     [
         (LastAttempts, "_is_exempt", lambda *_: True, "rival-is-reached"),
-        (Outcomes, "limited", as_failure, "limit-is-free"),
+        (Outcomes, "limited", as_failure, "limit-is-free|rival-is-reached"),
     ],
 )
 def test_the_checker_notices(monkeypatch, owner, name, broken, invariant):
