@@ -1,6 +1,7 @@
 """The ways in which unfinished work passes between a release and the version at hand."""
 
 import pytest
+from pyrage import x25519
 
 from protocols.versions import NEWEST_VERSION
 from tests.support.releases.release import LATEST, at_hand
@@ -22,6 +23,13 @@ def journeys(*releases):
     ]
 
 
+def _backup_keys(folder):
+    """Return the options that encrypt a backup to a new key, and those that open it."""
+    key = x25519.Identity.generate()
+    (folder / "backup.key").write_text(f"{key}\n")
+    return ("--recipient", str(key.to_public())), ("--identity", "backup.key")
+
+
 def travel(release, journey, folder, agents, begin, how="down"):
     """Call `begin` with the version that runs first, change versions, and return its result."""
     older, newer = release.at(folder), at_hand(folder)
@@ -31,13 +39,14 @@ def travel(release, journey, folder, agents, begin, how="down"):
     first.mesh(*up)
     assert first.mesh("upgrade", "status").rows[0]["mesh_version"] == release.mesh_version
     begun = begin(first)
-    if journey == "restored":
-        older.mesh("backup", "backups")
+    recipient, identity = _backup_keys(folder) if journey == "encrypted" else ((), ())
+    if is_restored := journey in ("restored", "encrypted"):
+        older.mesh("backup", "backups", *recipient)
     first.stop("kill -9" if journey == "killed" else how)
-    if journey == "restored":
+    if is_restored:
         (folder / "mesh").rename(folder / "lost")
-        newer.mesh("backup", "backups", "--verify")
-        newer.mesh("restore", "backups", "--name", "peer-1")
+        newer.mesh("backup", "backups", "--verify", *identity)
+        newer.mesh("restore", "backups", "--name", "peer-1", *identity)
     second.mesh(*up)
     if journey == "finalised":
         assert newer.mesh("upgrade", "finalize").rows[0]["mesh_version"] == NEWEST_VERSION

@@ -13,6 +13,7 @@ from tests.compatibility.released.claims import CLAIMS, CLAIMS_COMMANDS, Claims
 from tests.compatibility.released.flows import AGENT, EXPECTED, Runs, result_of
 from tests.compatibility.released.json_keys import differences, missing, shapes
 from tests.compatibility.released.orders import ORDERS, Orders
+from tests.compatibility.released.workshop import WORKSHOP, WORKSHOP_COMMANDS, Workshop
 from tests.support.releases.release import (
     FIRST,
     FOURTH,
@@ -21,6 +22,7 @@ from tests.support.releases.release import (
     RELEASES,
     ROLLING,
     SECOND,
+    SEVENTH,
     SIXTH,
     THIRD,
     at_hand,
@@ -35,6 +37,7 @@ SINCE = {
     BANK: THIRD,
     CLAIMS: FOURTH,
     ORDERS: SIXTH,
+    WORKSHOP: SEVENTH,
 }
 """The first release that can run each agent file."""
 
@@ -49,9 +52,12 @@ def test_all_that_a_killed_peer_has_stored_is_there_and_goes_on(release):
         bank = BANK in agents and Bank(older)
         claims = CLAIMS in agents and Claims(older)
         orders = ORDERS in agents and Orders(older)
+        workshop = WORKSHOP in agents and Workshop(older)
         runs = AGENT in agents and Runs(older, address, folder / "logs", EXPECTED)
         left = older.program("store.py")
-        keys = release == LATEST and shapes(older, BANK_COMMANDS + CLAIMS_COMMANDS)
+        keys = release == LATEST and shapes(
+            older, BANK_COMMANDS + CLAIMS_COMMANDS + WORKSHOP_COMMANDS
+        )
         seen = older.program("look.py", json.dumps(left))
         older.stop("kill -9")
 
@@ -73,5 +79,7 @@ def test_all_that_a_killed_peer_has_stored_is_there_and_goes_on(release):
                 claims.finish(client)
             if orders:
                 orders.finish(client)
+            if workshop:
+                workshop.finish(client, newer)
             for name, result in (("running", "held on"), ("waiting", "up again")):
                 assert result_of(client, left["tasks"][name]) == result

@@ -15,6 +15,7 @@ from tests.compatibility.released.claims import CLAIMS, Claims
 from tests.compatibility.released.flows import AGENT, EXPECTED, PATIENCE_S, Runs
 from tests.compatibility.released.orders import ORDERS, Orders
 from tests.compatibility.released.studies import STUDIES, Studies
+from tests.compatibility.released.workshop import WORKSHOP, Workshop
 from tests.support.processes import rig
 from tests.support.processes.fleet import first_line
 from tests.support.processes.rig import until
@@ -34,7 +35,7 @@ from tests.support.releases.rolling_work import result_of
 pytestmark = [pytest.mark.slow, pytest.mark.processes]
 AGENTS = {THIRD: [BANK], FOURTH: [BANK, CLAIMS], FIFTH: [BANK, CLAIMS, STUDIES]}
 AGENTS[SIXTH] = [*AGENTS[FIFTH], ORDERS]
-AGENTS[SEVENTH] = AGENTS[SIXTH]
+AGENTS[SEVENTH] = [*AGENTS[SIXTH], WORKSHOP]
 PANEL = str(rig.AGENTS / "panel.py")
 
 
@@ -129,6 +130,7 @@ def test_hosts_roll_forward_and_back_and_are_then_finalised(release, hosts):
     claims = Claims(older) if CLAIMS in AGENTS[release] else None
     studies = Studies(older) if STUDIES in AGENTS[release] else None
     orders = Orders(older) if ORDERS in AGENTS[release] else None
+    workshop = Workshop(older) if WORKSHOP in AGENTS[release] else None
     with under_load(hosts, claims):
         assert bert.install(at_hand)["state"] == "rolling"
         assert "anna" in bert.version.mesh("upgrade", "finalize", expect=1).err
@@ -137,6 +139,8 @@ def test_hosts_roll_forward_and_back_and_are_then_finalised(release, hosts):
                 studies.finish_open_vote(client)
                 if orders:
                     orders.finish_open_vote(client)
+                if workshop:
+                    workshop.finish_open_vote(client)
         cleo.install(at_hand, "kill -9")
         with worker(newer, token):
             runs = start_runs(bert, "mixed")
@@ -169,6 +173,8 @@ def test_hosts_roll_forward_and_back_and_are_then_finalised(release, hosts):
             check(studies, client)
         if orders:
             orders.finish(client)
+        if workshop:
+            workshop.finish(client, newer)
     bank.check_tokens(cleo.address)
     anna.version.stop("down")
     (anna.folder / "mesh.toml").write_text(f"dir = {str(anna.folder / 'mesh')!r}")

@@ -81,7 +81,7 @@ MODULES[FIFTH] = (
     "mesh.local.requests.strong_requests:Transaction",
 )
 MODULES[SIXTH] = (*MODULES[FIFTH], "mesh.local.changed_meanings:ChangedMeaning")
-MODULES[SEVENTH] = MODULES[SIXTH]
+MODULES[SEVENTH] = (*MODULES[SIXTH], "mesh.commands.skills:add_command")
 
 
 @pytest.fixture(scope="module")

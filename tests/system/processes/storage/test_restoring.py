@@ -227,10 +227,13 @@ def test_a_first_backup_at_a_new_host_misses_a_host_that_gossip_has_forgotten(tm
         joined(carl, mesh)
         target = str(tmp_path / "backups")
         assert carl.cli("backup", target).row["absent"] == [lost]
-        carl.cli("backup", target, "--list", "--max-age", "1h", expect=1)
+        # It had no replicas, so the backup still counts, but its absence is never passed over.
+        checked = carl.cli("backup", target, "--verify", "--max-age", "1h")
+        assert f"taken without {lost}" in checked.err
         mesh.cli("revoke", lost)
         whole = mesh.cli("backup", target).row["backup"]
-        assert carl.cli("backup", target, "--verify", "--max-age", "1h").row["backup"] == whole
+        checked = carl.cli("backup", target, "--verify", "--max-age", "1h")
+        assert (checked.row["backup"], checked.row["absent"]) == (whole, [])
 
 
 @pytest.mark.mounts
