@@ -36,4 +36,4 @@ with Client() as client:
             for name in ("running", "waiting")
         ),
     }
-print(json.dumps(seen))
+print(json.dumps(seen, default=repr))  # A queue has an entry with bytes.
