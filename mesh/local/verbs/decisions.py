@@ -87,8 +87,8 @@ VERBS = (
         "Run transactions and handle leases on the strong board.",
         arguments="actions",
         from_host="quotas",
-        notes="A token may only acquire, renew and release, one lease in each request. The peer "
-        "then adds `quotas`, which bound the number of its leases.",
+        notes="A token may only read, acquire, renew and release, one lease in each request. The "
+        "peer then adds `quotas`, which bound the number of its leases.",
         result="One object for each action, as [the local "
         "protocol](local-protocol.md#decisions-and-the-strong-board) describes it.",
         senders=Sender.TOKEN | Sender.WORKER,

@@ -1,4 +1,4 @@
-"""Which leases a token may acquire, renew and release.
+"""Which leases a token may read, acquire, renew and release.
 
 The peer starts the holder's name with the token's principal, which cannot contain a slash. So every
 peer can tell from a lease alone whose it is, and the ledger can count a principal's leases.
@@ -11,11 +11,19 @@ from typing import Any
 
 from mesh.local.grants import ALL_LEASES_LIMIT, LEASE_LIMIT_S, LEASES_LIMIT
 from mesh.runtime.access.requests import Request, forbidden
-from mesh.runtime.local_server.data.strong import actions_in
+from mesh.runtime.local_server.data.strong import actions_in, is_lease_read
 from protocols.errors import Refused
 from protocols.voting.ledger import KEY_LIMIT, Acquire, Release, Renew
 
 HOLDER_MARK = "token:"
+
+
+def only_reads(arguments: Any) -> bool:
+    """Return whether a ``strong`` request only asks who holds leases."""
+    try:
+        return all(map(is_lease_read, actions_in(arguments)))
+    except Refused:
+        return False
 
 
 async def lease(request: Request) -> Any:

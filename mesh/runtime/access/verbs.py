@@ -217,6 +217,8 @@ CHECKS: dict[str, Check] = {
     "decide": _decide,
     "certificates": masking.certificates,
 }
+ONLY_READS = {"strong": locks.only_reads}
+"""For requests that may write, whether they only read with the arguments that they have."""
 RULES = rules_for(Sender.TOKEN, CHECKS) | rules_for(Sender.ALL_RUNS, CHECKS)
 
 
@@ -238,9 +240,9 @@ async def answer(request: Request, ask: Ask, rules: Mapping[str, Rule] = RULES) 
     if rule.needs_all_runs and not request.grant.all_runs:
         raise forbidden(what, OPERATORS)
     verb = VERBS[ask.verb]
-    if verb.writes:
-        require_writer(request.grant)
     request.verb, request.arguments = ask.verb, arguments_of(ask, "task")
+    if verb.writes and not (ask.verb in ONLY_READS and ONLY_READS[ask.verb](request.arguments)):
+        require_writer(request.grant)
     for name in request.arguments:
         if rule.arguments is not None and name not in rule.arguments:
             raise forbidden(f"{what} with {name[:64]!r}", "leave that out")

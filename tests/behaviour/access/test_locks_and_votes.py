@@ -36,7 +36,7 @@ def test_other_tokens_gain_nothing(mesh, connect):
     for client in (
         connect("plain"),
         connect("operator", all_runs=True, board_read="repo/", board_write="repo/"),
-        connect("viewer", read_only=True, locks="repo/", votes="judge"),
+        connect("viewer", read_only=True, locks="docs/", votes="judge"),
     ):
         strong = client.board.strong
         assert {
@@ -46,6 +46,22 @@ def test_other_tokens_gain_nothing(mesh, connect):
             kind(strong.release, held),
             kind(client.decide, "judge"),
         } == {"Forbidden"}
+
+
+def test_a_read_only_token_sees_who_holds_a_lock_and_changes_none(mesh, connect):
+    held = connect("al", locks="repo/").board.strong.lease("repo/main", holder="editor")
+    viewer = connect("al", read_only=True, locks="repo/")
+    strong = viewer.board.strong
+    assert (strong.held("repo/main").holder, strong.held("repo/free")) == ("token:al/editor", None)
+    read = {"do": "release", "name": "repo/main", "token": 0}
+    assert {
+        kind(strong.lease, "repo/free"),
+        kind(strong.renew, held),
+        kind(strong.release, held),
+        kind(strong.held, "docs/main"),
+        kind(viewer.ask, "strong", {"actions": [read, read | {"token": held.token}]}),
+    } == {"Forbidden"}
+    assert strong.held("repo/main").token == held.token
 
 
 def test_only_its_principal_renews_or_releases_a_lock(mesh, connect):

@@ -220,8 +220,13 @@ def transaction_in(arguments: Any) -> Transact | None:
     return actions[0] if len(actions) == 1 and isinstance(actions[0], Transact) else None
 
 
+def is_lease_read(action: Action) -> bool:
+    """Return whether an action only asks who holds a lease. No lease has the token 0."""
+    return isinstance(action, Release) and not action.token
+
+
 def _is_read(action: Action) -> bool:
-    return isinstance(action, Transact) and not action.writes
+    return is_lease_read(action) or (isinstance(action, Transact) and not action.writes)
 
 
 def _action(asked: _Transact | _Acquire | _Renew | _Release, quotas: Quotas) -> Action:
