@@ -16,9 +16,7 @@ from mesh.local.requests.strong_requests import Grant, Holding
 POLL_S = 0.5
 
 Name = Annotated[str, Meta(min_length=1, max_length=256, description="Such as repo/main.")]
-Fence = Annotated[
-    int, Meta(ge=1, le=2**63 - 1, description="The number that acquiring has returned.")
-]
+Fence = Annotated[int, Meta(ge=1, le=2**62, description="The number that acquiring has returned.")]
 Ttl = Annotated[float, Meta(gt=0, le=LEASE_LIMIT_S, description="Seconds until it expires.")]
 
 

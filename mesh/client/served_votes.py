@@ -15,6 +15,7 @@ CLOSE_LIMIT_S = 1800
 OPEN_VOTES_LIMIT = 16
 KEPT_S = 600.0
 """How long a decision is kept for a caller that has not asked for it again."""
+_RULES = "^(majority|unanimous|median|supermajority(:[0-9]{1,4}/[0-9]{1,4}(:(fakes|vetoes))?)?)$"
 
 
 class WantedVote(Struct, forbid_unknown_fields=True):
@@ -25,9 +26,13 @@ class WantedVote(Struct, forbid_unknown_fields=True):
     options: Annotated[
         list[str | bool | int | float], Meta(description="The valid answers. By default, any.")
     ] = []
-    rule: Annotated[str, Meta(description="majority, supermajority:2/3, unanimous or median.")] = (
-        "majority"
-    )
+    rule: Annotated[
+        str,
+        Meta(
+            description="majority, supermajority:2/3, unanimous or median.",
+            extra_json_schema={"pattern": _RULES},
+        ),
+    ] = "majority"
     voters: Annotated[int, Meta(ge=0, le=1024, description="How many vote. 0 means all.")] = 0
     close: Annotated[
         float, Meta(gt=0, le=CLOSE_LIMIT_S, description="The seconds that voters have to answer.")

@@ -62,7 +62,11 @@ class _Status(msgspec.Struct, forbid_unknown_fields=True):
 class _Answer(msgspec.Struct, forbid_unknown_fields=True):
     """Gives the user's answer to a question that `status` listed. The first answer is final."""
 
-    question: Annotated[str, msgspec.Meta(min_length=1, description="The question's id.")]
+    question: Annotated[
+        str,
+        msgspec.Meta(min_length=1, description="The question's id."),
+        tool.stating(maxLength=tool.ID_LIMIT),
+    ]
     value: Annotated[
         str | bool | int | float | dict[str, Any] | list[Any] | None,
         msgspec.Meta(description="One of its options, or a value that fits its schema."),

@@ -183,7 +183,10 @@ def _grant(name: str, told: Mapping[str, Any], ends: float) -> Grant | None:
 def _has_room(told: Mapping[str, Any]) -> Mapping[str, Any]:
     """Returns an answer, or raises `Full`, which would otherwise look like a conflict."""
     if told["reason"] == "full":
-        raise Refused("Full", "the strong board is full: delete what is not needed")
+        text = "the strong board is full: delete what is not needed"
+        raise Refused(
+            "Full", f"{text}. It also refuses a lease whose name and holder pass 512 bytes"
+        )
     return told
 
 

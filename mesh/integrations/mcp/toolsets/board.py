@@ -5,12 +5,17 @@ from typing import Annotated, Any
 from msgspec import Meta
 
 from mesh.integrations.mcp.toolsets.pages import abridged, excerpt, fitting
-from mesh.integrations.mcp.toolsets.tool import Desk, Offset, Row, Tool, Toolset
+from mesh.integrations.mcp.toolsets.tool import Desk, Offset, Row, Tool, Toolset, stating
 from mesh.local.grants import Grant
+from mesh.local.parsing.durations import SECONDS_LIMIT
 from mesh.local.requests.board_prefixes import portion_asked
 from mesh.local.requests.board_requests import Entry, Found
 
-Key = Annotated[str, Meta(min_length=1, description="A key, such as notes/parser.")]
+Key = Annotated[
+    str,
+    Meta(min_length=1, description="A printable key of up to 256 bytes, such as notes/parser."),
+    stating(maxLength=256, pattern=r"^[^/\x00-\x1f\x7f]+(/[^\x00-\x1f\x7f]+)?$"),
+]
 Prefix = Annotated[str, Meta(description="The start of the keys, such as notes/.")]
 Limit = Annotated[int, Meta(ge=1, le=100, description="The most entries to return.")]
 Value = Annotated[
@@ -66,9 +71,11 @@ class _Search(_Reading):
     """Finds entries of the shared blackboard by words in their values, best first."""
 
     NAME = "board_search"
-    text: Annotated[str, Meta(min_length=1, description="The words to find.")]
+    text: Annotated[
+        str, Meta(min_length=1, description="The words to find."), stating(maxLength=4096)
+    ]
     prefix: Prefix = ""
-    offset: Offset = 0
+    offset: Annotated[Offset, stating(maximum=9800)] = 0  # Only the best 10,000 have pages.
     limit: Limit = 10
 
     async def run(self, desk: Desk) -> Row:
@@ -86,7 +93,11 @@ class _Put(_Writing):
     NAME = "board_put"
     key: Key
     value: Value
-    ttl: Annotated[float, Meta(ge=0, description="Seconds until it expires. 0 means never.")] = 0
+    ttl: Annotated[
+        float,
+        Meta(ge=0, description="Seconds until it expires. 0 means never."),
+        stating(maximum=SECONDS_LIMIT),
+    ] = 0
 
     async def run(self, desk: Desk) -> Row:
         await desk.client.board.put(self.key, self.value, ttl=self.ttl or None)

@@ -65,6 +65,7 @@ class _Holder(_Lock):
     """Tells who holds a lock, and for how many more seconds."""
 
     NAME = "lock_holder"
+    ONLY_READS = True
 
     async def run(self, desk: Desk) -> Row:
         return await locking.holder_of(desk.client, self.name)
@@ -75,4 +76,5 @@ TOOLSET = Toolset(
     "lock_release as soon as you are done. A lock expires after its ttl, so call lock_renew during "
     "long work. Never release a lock that another agent holds.",
     (_Acquire, _Renew, _Release, _Holder),
+    for_readers="Call lock_holder to see who holds a lock.",
 )

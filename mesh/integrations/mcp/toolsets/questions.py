@@ -6,10 +6,21 @@ import anyio
 from msgspec import Meta
 
 from mesh.integrations.mcp.toolsets.pages import abridged, excerpt, fitting
-from mesh.integrations.mcp.toolsets.tool import Desk, Offset, Row, Tool, ToolError, Toolset, Wait
+from mesh.integrations.mcp.toolsets.tool import (
+    ID_LIMIT,
+    Desk,
+    Offset,
+    Row,
+    Tool,
+    ToolError,
+    Toolset,
+    Wait,
+    stating,
+)
 from mesh.local.grants import Grant
 
 POLL_S = 0.5
+Id = Annotated[str, stating(maxLength=ID_LIMIT)]
 _TEXTS = ("question", "options", "schema", "about")
 
 
@@ -26,7 +37,7 @@ class _List(_ForRoles):
     ONLY_READS = True
     role: Annotated[str, Meta(description="The role that you answer for. By default, all.")] = ""
     wait: Wait = 20
-    id: Annotated[str, Meta(description="A question of which a list has omitted parts.")] = ""
+    id: Annotated[Id, Meta(description="A question of which a list has omitted parts.")] = ""
     offset: Offset = 0
 
     async def run(self, desk: Desk) -> Row:
@@ -59,7 +70,7 @@ class _Answer(_ForRoles):
 
     NAME = "questions_answer"
     ANSWERS = True
-    id: Annotated[str, Meta(min_length=1, description="The question's id.")]
+    id: Annotated[Id, Meta(min_length=1, description="The question's id.")]
     value: Annotated[
         str | bool | int | float | dict[str, Any] | list[Any] | None,
         Meta(description="One of its options, or a value that fits its schema."),

@@ -41,7 +41,12 @@ class Selection(NamedTuple):
     def instructions(self, grant: Grant | None) -> list[str]:
         """Return the paragraphs that teach a model to use the tools that its token allows."""
         chosen = [TOOLSETS[name] for name in self.names]
-        texts = [it.instructions for it in chosen if any(_is_for(tool, grant) for tool in it.tools)]
+        only_reads = grant is not None and grant.read_only
+        texts = [
+            (only_reads and it.for_readers) or it.instructions
+            for it in chosen
+            if any(_is_for(tool, grant) for tool in it.tools)
+        ]
         return [*texts, CAUTION] if texts else []
 
     async def tools(

@@ -3,10 +3,11 @@
 from abc import abstractmethod
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Annotated, Any, ClassVar, NamedTuple
+from typing import Annotated, Any, ClassVar, NamedTuple, TypeVar, cast
 
 import anyio
 import msgspec
+import msgspec.inspect
 
 from mesh.client import AsyncClient
 from mesh.client.served_votes import OpenVotes
@@ -19,13 +20,17 @@ WAIT_LIMIT_S = 20.0
 QUOTED_LIMIT = 2000
 """The characters of an error that may quote the arguments."""
 
+S = TypeVar("S", bound=msgspec.Struct)
 Row = dict[str, Any]
 Wait = Annotated[
     float, msgspec.Meta(ge=0, description=f"The seconds to wait. At most {WAIT_LIMIT_S:g} count.")
 ]
 Offset = Annotated[
-    int, msgspec.Meta(ge=0, description="The next_offset of the last page, to read on.")
+    int, msgspec.Meta(ge=0, le=2**53, description="The next_offset of the last page, to read on.")
 ]
+
+ID_LIMIT = 64
+"""The characters of a question's id."""
 
 _ADVICE = {
     "Forbidden": "Trying again will not help: tell the user.",
@@ -36,6 +41,11 @@ _ADVICE = {
         "Nothing has changed. Wait a few seconds, and call again.",
     ),
 }
+
+
+def stating(**keywords: Any) -> msgspec.Meta:
+    """Return keywords of JSON Schema for a limit that the peer enforces, with its better error."""
+    return msgspec.Meta(extra_json_schema=keywords)
 
 
 class Desk(NamedTuple):
@@ -90,15 +100,34 @@ class Toolset(NamedTuple):
 
     Attributes:
         is_open: Asks the mesh whether a token has any use for them, if its grant does not say.
+        for_readers: What the instructions say instead to a read-only token, if anything.
     """
 
     instructions: str
     tools: Sequence[type[Tool]]
     is_open: Callable[[AsyncClient], Awaitable[bool]] | None = None
+    for_readers: str = ""
 
 
 class ToolError(MeshError):
     """A call has failed. The message tells the model what to do next."""
+
+
+def converted(arguments: Row, kind: type[S]) -> S:
+    """Return the arguments of a call as a struct. As in JSON Schema, 5.0 is an integer.
+
+    Raises:
+        msgspec.ValidationError: They do not fit.
+    """
+    fields = cast(msgspec.inspect.StructType, msgspec.inspect.type_info(kind)).fields
+    whole = {
+        field.name: int(value)
+        for field in fields
+        if isinstance(value := arguments.get(field.name), float)
+        and value.is_integer()
+        and isinstance(getattr(field.type, "type", field.type), msgspec.inspect.IntType)
+    }
+    return msgspec.convert(arguments | whole, kind)
 
 
 async def call(kind: type[Tool], arguments: Row, desk: Desk) -> Row:
@@ -108,7 +137,7 @@ async def call(kind: type[Tool], arguments: Row, desk: Desk) -> Row:
         ToolError: It has failed, for whatever reason.
     """
     try:
-        tool = msgspec.convert(arguments, kind)
+        tool = converted(arguments, kind)
     except msgspec.ValidationError as error:
         raise ToolError(_invalid(error)) from None
     try:

@@ -1,6 +1,7 @@
 """The tools with which an agent takes tasks from queues."""
 
 import os
+import re
 import threading
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -15,6 +16,7 @@ from msgspec import Meta
 from mesh.client import AsyncClient
 from mesh.commands.git import GitFailed, NoPatch, UnknownBase
 from mesh.commands.takers import Lookups, TakenCheckouts, hand_in, hold_checkout
+from mesh.definitions.limits import AFTER_LIMIT
 from mesh.integrations.mcp.toolsets.pages import ROOM_BYTES, abridged, excerpt, fitting
 from mesh.integrations.mcp.toolsets.tool import (
     ANSWER_S,
@@ -25,17 +27,22 @@ from mesh.integrations.mcp.toolsets.tool import (
     ToolError,
     Toolset,
     Wait,
+    stating,
 )
 from mesh.integrations.mcp.tracebacks import without_traceback
 from mesh.local.errors import Refused
 from mesh.local.grants import Grant
+from mesh.local.options import LABEL_LIMIT
 from mesh.local.requests.work import Work
 
 T = TypeVar("T")
 
-Queue = Annotated[str, Meta(min_length=1, description="The queue's name.")]
+_NAME = stating(maxLength=128)
+Queue = Annotated[str, Meta(min_length=1, description="The queue's name."), _NAME]
 Ticket = Annotated[str, Meta(min_length=1, description="The ticket that work_take has returned.")]
-Labels = Annotated[tuple[str, ...], Meta(max_length=32)]
+Label = Annotated[str, stating(maxLength=LABEL_LIMIT, pattern=r"^[^\s,]+$")]
+Labels = Annotated[tuple[Label, ...], Meta(max_length=32)]
+TaskId = Annotated[str, stating(pattern="^[a-z2-7]{16,64}$")]
 
 _LOST = ("Cancelled", "TicketVoid")
 """The refusals after which an attempt can deliver nothing any more."""
@@ -64,7 +71,7 @@ class _List(_Work):
 
     NAME = "work_list"
     ONLY_READS = True
-    queue: Annotated[str, Meta(description="Leave it out to list the queues.")] = ""
+    queue: Annotated[str, Meta(description="Leave it out to list the queues."), _NAME] = ""
     offset: Offset = 0
 
     async def run(self, desk: Desk) -> Row:
@@ -101,6 +108,7 @@ class _Take(_Work):
 
     def __post_init__(self) -> None:
         self.resume = self.resume or os.urandom(12).hex()
+        self.taker = re.sub(r"[^\w.@:+-]", "-", self.taker)  # Lists show it, and nothing checks it.
 
     @property
     def in_doubt(self) -> str:
@@ -216,7 +224,9 @@ class _Add(_Work):
         str, Meta(min_length=1, description="A name for it. The same key never adds it twice.")
     ]
     after: Annotated[
-        tuple[str, ...], Meta(description="The ids of tasks that must be done first.")
+        tuple[TaskId, ...],
+        Meta(description="The ids of tasks that must be done first."),
+        stating(maxItems=AFTER_LIMIT),
     ] = ()
     requires: Annotated[Labels, Meta(description="The labels that its taker needs.")] = ()
 

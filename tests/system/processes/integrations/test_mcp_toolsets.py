@@ -87,7 +87,10 @@ async def test_only_the_tools_that_a_token_allows_are_listed_and_taught(url, url
     locks = {"lock_acquire", "lock_renew", "lock_release", "lock_holder"}
     for grant, expected in (
         ({}, set()),
-        ({"board_read": "a/", "board_write": "a/", "locks": "a/", "read_only": True}, reads),
+        (
+            {"board_read": "a/", "board_write": "a/", "locks": "a/", "read_only": True},
+            reads | {"lock_holder"},
+        ),
         ({"board_write": "a/"}, {"board_put", "board_append", "board_delete"}),
         ({"locks": "a/"}, locks),
         ({"votes": "review", "roles": "reviewer"}, {"vote", "questions_list", "questions_answer"}),
