@@ -44,14 +44,19 @@ def backup_ids(store: Store, mesh: str = "") -> list[str]:
     ids = sorted(match[1] for match in matches if match)
     if not mesh:
         return ids
-    try:
-        mark = peer_of_text(mesh)[:4].hex()
-    except ValueError:
-        mark = mesh.lower()
+    whole = _whole_id(mesh)
+    mark = whole[:4].hex() if whole else mesh.lower()
     if own := [each for each in ids if layout.mesh_mark(each) == mark]:
         return own
     marks = ", ".join(sorted(set(map(layout.mesh_mark, ids)))) or "none"
     raise BackupError(f"there is no backup of the mesh {mesh!r}. The meshes with backups: {marks}")
+
+
+def _whole_id(mesh: str) -> bytes | None:
+    try:
+        return peer_of_text(mesh)
+    except ValueError:
+        return None
 
 
 def open_backup(
@@ -70,7 +75,7 @@ def open_backup(
     if backup and backup not in ids:
         wanted = f"{backup!r} of that mesh" if mesh else repr(backup)
         raise BackupError(f"{source} has no backup {wanted}. `mesh backup --list` shows them")
-    return Backup(store, backup or ids[-1], identities)
+    return Backup(store, backup or ids[-1], identities, mesh)
 
 
 def open_recent(
@@ -81,7 +86,7 @@ def open_recent(
     advice = "Check that `mesh backup` still runs, and what it warns of"
     for each in reversed(backup_ids(store, mesh)):
         try:
-            backup = Backup(store, each, identities)
+            backup = Backup(store, each, identities, mesh)
         except BackupDamaged:
             continue
         age_s = time.time() - backup.manifest.started_wall_ns / SECOND_NS
@@ -101,11 +106,20 @@ def open_recent(
 class Backup:
     """One backup. Every read raises `BackupError` if it finds damage, or lacks the key."""
 
-    def __init__(self, store: Store, backup: str, identities: Identities | None = None) -> None:
+    def __init__(
+        self, store: Store, backup: str, identities: Identities | None = None, mesh: str = ""
+    ) -> None:
+        """Read the manifest. If `mesh` is a whole id, the backup must be of that mesh."""
         self._identities = identities
         self._store = store
         self._id = backup
         self.manifest = self._read_manifest()
+        if _whole_id(mesh) not in (None, _whole_id(self.manifest.mesh)):
+            raise BackupError(
+                f"the backup {backup} is named like those of the mesh {mesh}, but is of the mesh "
+                f"{self.manifest.mesh[:64]!r}. Find out who has put it there, and remove it, or "
+                "choose another one with --backup"
+            )
 
     @property
     def is_locked(self) -> bool:

@@ -15,6 +15,7 @@ from mesh.cli.cluster.backup_sources import (
     IdentityOption,
     other_meshes,
     tell_choice,
+    warn_if_clear,
 )
 from mesh.cli.terminal.interrupts import on_interrupt
 from mesh.cli.terminal.options import DirOption, JsonOption, duration_option
@@ -279,6 +280,7 @@ def _verify(
         )
     else:
         print(f"the backup {found.manifest.backup} is intact")
+    warn_if_clear(found.manifest, identities)
     _warn_of_gaps(found.manifest)
 
 
@@ -289,7 +291,7 @@ def _list(target: str, mesh: str, max_age: float | None, as_json: bool) -> None:
     store, rows, errors = backup_store(target), [], []
     for each in backup_ids(store, mesh):
         try:
-            rows.append(_row_of(Backup(store, each).manifest, "manifest"))
+            rows.append(_row_of(Backup(store, each, mesh=mesh).manifest, "manifest"))
         except BackupError as error:
             errors.append(str(error))
     if as_json:

@@ -1,11 +1,15 @@
 """The options with which `mesh backup` and `mesh restore` choose a mesh's backups and open them."""
 
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from mesh.cli.terminal.output import line_of, say
+
+if TYPE_CHECKING:
+    from mesh.backup.encryption import Identities
+    from mesh.backup.format import Manifest
 
 FromMeshOption = Annotated[
     str,
@@ -48,3 +52,13 @@ def tell_choice(target: str, backup: str, *, is_asked_for: bool) -> list[str]:
     """Say which mesh was chosen among several, unless the user chose it. Return the others."""
     warning = "This chose the mesh {own}. --from-mesh ID chooses another: {others}"
     return other_meshes(target, backup, "" if is_asked_for else warning)
+
+
+def warn_if_clear(manifest: "Manifest", identities: "Identities | None") -> None:
+    """Warn if a key was given for a backup that is not encrypted."""
+    if identities is not None and not manifest.recipients:
+        say(
+            f"mesh: warning: the backup {manifest.backup} is not encrypted, so --identity was not "
+            "used, and anybody who can read its files has its data. `mesh backup --recipient KEY` "
+            "takes an encrypted one"
+        )

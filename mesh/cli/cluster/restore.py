@@ -5,7 +5,12 @@ from typing import Annotated, Any
 
 import typer
 
-from mesh.cli.cluster.backup_sources import FromMeshOption, IdentityOption, tell_choice
+from mesh.cli.cluster.backup_sources import (
+    FromMeshOption,
+    IdentityOption,
+    tell_choice,
+    warn_if_clear,
+)
 from mesh.cli.cluster.hosts import NameOption, NewDirOption, host_name, new_folder
 from mesh.cli.terminal.local_peers import ask_peer, open_folder, some_peer
 from mesh.cli.terminal.options import JsonOption
@@ -87,7 +92,9 @@ def restore(
 
     path, peer = new_folder(at), host_name() if name is None else name
     placed = place_agents(agents or [], [peer])[peer] or [PROBE]
-    found = open_backup(source, backup, from_mesh, Identities.read(identity or []))
+    identities = Identities.read(identity or [])
+    found = open_backup(source, backup, from_mesh, identities)
+    warn_if_clear(found.manifest, identities)
     others = tell_choice(source, found.manifest.backup, is_asked_for=bool(backup or from_mesh))
     work = Restore(found, paused)
     if dry_run:

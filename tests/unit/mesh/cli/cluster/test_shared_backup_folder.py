@@ -54,6 +54,35 @@ def test_the_chosen_mesh_is_named_and_another_can_be_chosen(mesh, both, command)
     assert mesh(*command, "--from-mesh", "6d6d6d6d", "--backup", staging.backup)[0] == 1
 
 
+@pytest.mark.parametrize(
+    "command",
+    [
+        ("restore", "b", "--dry-run"),
+        ("backup", "b", "--verify"),
+        ("backup", "b", "--verify", "--max-age", "9h"),
+        ("backup", "b", "--list"),
+    ],
+)
+def test_a_whole_id_refuses_a_backup_that_only_ends_like_the_meshs(mesh, both, tmp_path, command):
+    sections = SECTIONS | {"partition/0": []}
+    planted = written(tmp_path / "b", 1, mesh=b"mmmm" + b"y" * 28, sections=sections)
+    status, out = mesh(*command, "--from-mesh", both[0].mesh)
+    assert (status, planted.backup in out, planted.mesh in out) == (1, True, True), out
+    assert mesh(*command, "--from-mesh", "6d6d6d6d")[0] == 0
+
+
+@pytest.mark.parametrize("command", [("restore", "b", "--dry-run"), ("backup", "b", "--verify")])
+def test_a_key_for_a_backup_in_the_clear_gets_a_warning(mesh, both, tmp_path, command):
+    sections, key = SECTIONS | {"partition/0": []}, tmp_path / "key"
+    recipients = Recipients.read([new_key(key)])
+    command = (*command, "--from-mesh", both[0].mesh)
+    status, out = mesh(*command, "--identity", str(key), "--json")
+    assert (status, "is not encrypted" in out) == (0, True), out
+    written(tmp_path / "b", 1, sections=sections, recipients=recipients)
+    status, out = mesh(*command, "--identity", str(key))
+    assert (status, "is not encrypted" in out) == (0, False)
+
+
 @pytest.mark.parametrize("mode", ["--list", "--verify"])
 def test_another_meshs_backup_does_not_pass_an_age_check_silently(mesh, both, mode):
     check = "backup", "b", mode, "--max-age", "3h"
