@@ -172,7 +172,8 @@ def list_issuers(at: DirOption = None, as_json: JsonOption = False) -> None:
         if row["id"] in here and not row["host"]:
             row["host"] = [local.name for local in folder.peers()]
     for root in told["roots"]:
-        place = keys.where_root() if root["retires"] is None else {"host": [], "address": None}
+        place = keys.where_root(was_rotated=root["id"] != folder.read().mesh)
+        place = place if root["retires"] is None else {"host": [], "address": None}
         rows.append(
             {"id": root["id"], "name": None, "ends": root["retires"], "state": "root"} | place
         )

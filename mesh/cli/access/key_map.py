@@ -104,9 +104,14 @@ class KeyMap:
         """Return the names of the peers beside which a key lives, and an address of theirs."""
         return _place(self._rows(self.host_of(key)))
 
-    def where_root(self) -> Row:
-        """Return the same for the folders in which a root key was last reported."""
-        return _place([row for row in self.peers.values() if row["has_root"]])
+    def where_root(self, *, was_rotated: bool) -> Row:
+        """Return the same for the folders in which a root key was last reported.
+
+        A report does not say which root key that is. A revoked peer cannot report any more, so
+        after a rotation its last report is taken to be about an earlier key.
+        """
+        rows = [row for row in self.peers.values() if row["has_root"]]
+        return _place([row for row in rows if not was_rotated or row["state"] != "revoked"])
 
     def described(self, key: str) -> Row:
         """Return a key as the commands print it with --json."""

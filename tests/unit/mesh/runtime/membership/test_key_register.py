@@ -91,6 +91,16 @@ FIRST_HOST = {
 }
 
 
+def test_a_new_root_key_is_not_placed_on_a_revoked_host(bert):
+    bert.meet_all()
+    known = KeyMap(bert.register.describe())
+    assert known.where_root(was_rotated=True)["host"] == ["anna", "anna-2"]
+    for peer in (ANNA, ANNA_2):
+        known.peers[text_id(peer.peer)]["state"] = "revoked"
+    assert known.where_root(was_rotated=False)["host"] == ["anna", "anna-2"]
+    assert known.where_root(was_rotated=True) == {"host": [], "address": None}
+
+
 @pytest.mark.parametrize("named", [ANNA, ANNA_2, FILE], ids=["first", "second", "key"])
 def test_a_host_is_found_by_any_of_its_keys(bert, named):
     bert.meet_all()
