@@ -163,10 +163,10 @@ def _watch(folder: Any, names: list[str], file: Path | None, as_json: bool) -> N
     """Replaces what changed, until no peer runs."""
     from mesh.runtime.process import launcher
 
-    seen: dict[Path, tuple[int, int]] | None = None
+    seen: dict[Path, tuple[int, int, int]] | None = None
     while running := [folder.peer(name) for name in names if name in launcher.running(folder)]:
         runs = {path: None for entry in running for path in _files(entry)}
-        now = _stamps([path for path in runs if file is None or path == file.resolve()])
+        now = _stamps([path for path in runs if file is None or path.resolve() == file.resolve()])
         if seen is None:
             say(f"watching {', '.join(map(str, now)) or 'nothing'}; press Ctrl-C to stop")
         for path in [path for path in now if seen is not None and seen.get(path) != now[path]]:
@@ -195,16 +195,16 @@ def _meant(said: Path) -> Path:
         fail(str(error), USAGE)
     if len(found) > 1:
         fail(f"{said} has {len(found)} agent files: name one, or leave --agents out", USAGE)
-    return split_target(found[0])[0].resolve()
+    return split_target(found[0])[0]
 
 
-def _stamps(files: list[Path]) -> dict[Path, tuple[int, int]]:
-    """Return each file's time of change and size, leaving out one that is being replaced."""
+def _stamps(files: list[Path]) -> dict[Path, tuple[int, int, int]]:
+    """Return each file's inode, time of change and size, leaving out one that is being replaced."""
     stamps = {}
     for path in files:
         with contextlib.suppress(OSError):
             status = path.stat()
-            stamps[path] = (status.st_mtime_ns, status.st_size)
+            stamps[path] = (status.st_ino, status.st_mtime_ns, status.st_size)
     return stamps
 
 

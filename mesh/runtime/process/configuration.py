@@ -117,14 +117,14 @@ class Configuration:
         name = self._entry.name
         for written in agents:
             try:
-                wanted |= dict.fromkeys(
-                    map(resolved_target, place_agents([written], [name])[name]), ""
-                )
+                wanted |= dict.fromkeys(place_agents([written], [name])[name], "")
             except ConfigurationError as error:
-                wanted[resolved_target(written)] = str(error)
+                wanted[written] = str(error)
         loaded = {resolved_target(each) for each in self._entry.agents if each != PROBE}
-        added = {target: error for target, error in wanted.items() if target not in loaded}
-        return _Changes(fingerprints(table), added, sorted(loaded - wanted.keys()))
+        found = {resolved_target(target): target for target in wanted}
+        # What is added keeps its links, so that later reloads follow them.
+        added = {it: wanted[it] for real, it in found.items() if real not in loaded}
+        return _Changes(fingerprints(table), added, sorted(loaded - found.keys()))
 
     def _pending(self) -> dict[str, str]:
         """Return how each setting differs from what a restart would find."""

@@ -40,6 +40,7 @@ from mesh.local.messages import (
     Submit,
     Waiting,
 )
+from mesh.local.workers.agent_files import split_target
 from mesh.local.workers.handler_slot import host_here
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.connection import Link, LocalConnection
@@ -205,7 +206,12 @@ class WorkerHost:
         Returns:
             For each file `{"target", "replaced", "error", "kept"}`; see `replacing`.
         """
-        wanted = [p for p in self.processes if not p.is_lazy and file in ("", str(p.path))]
+        wanted = [
+            p
+            for p in self.processes
+            if not p.is_lazy
+            and file in ("", str(p.path), str(split_target(p.written)[0].resolve()))
+        ]
         return [await self._replacements.replace(process) for process in wanted]
 
     async def try_file(self, target: str) -> dict[str, Any]:
@@ -291,16 +297,17 @@ class WorkerHost:
 
     # What a replacement needs.
 
-    def start_trial(self, old: WorkerProcess) -> WorkerProcess:
-        """Starts a worker that shall take another one's place."""
-        process = self._process(old.target, python="" if old.is_lazy else self._python)
+    def start_trial(self, old: WorkerProcess, target: str) -> WorkerProcess:
+        """Starts a worker of `target` that shall take another one's place."""
+        process = self._process(target, python="" if old.is_lazy else self._python)
+        process.written, process.first_target = old.written, old.first_target
         process.is_trial, process.is_lazy = True, old.is_lazy
         self._add_process(process)
         return process
 
     def draining(self, target: str) -> list[WorkerProcess]:
         """Returns a file's replaced workers, which are still finishing their jobs."""
-        return [p for p in self._processes if p.successor and p.target == target]
+        return [p for p in self._processes if p.successor and p.first_target == target]
 
     def workers_of(self, process: WorkerProcess) -> list[WorkerLink]:
         """Returns the connection of a process, if it has one."""

@@ -127,7 +127,7 @@ class HostedSkills(Generic[L]):
                 self._links.setdefault(key, []).append(link)
             mine[key] = skill
             if skill.quote is not None:
-                group = own_group(agent, "" if process is None else process.target)
+                group = own_group(agent, "" if process is None else process.first_target)
                 groups = self._quoting.setdefault(process or link, (link, {}))[1]
                 groups[*key, group] = SlotGroup(*key, group, skill.slots, quote_terms(skill))
             self._agents[process or link, key] = agent
@@ -141,7 +141,7 @@ class HostedSkills(Generic[L]):
         if key in mine:
             mine[key] = msgspec.structs.replace(mine[key], slots=count)
             _, groups = self._quoting.get(process or link, (link, {}))
-            own = (*key, own_group(agent, "" if process is None else process.target))
+            own = (*key, own_group(agent, "" if process is None else process.first_target))
             if own in groups:
                 groups[own] = msgspec.structs.replace(groups[own], slots=count)
 
@@ -393,7 +393,7 @@ def with_worker(agent: PlainAgent, slots: int, seller: str) -> PlainAgent:
 
 
 def _seller(owner: object, agent: str) -> str:
-    file = owner.target if isinstance(owner, WorkerProcess) else ""
+    file = owner.first_target if isinstance(owner, WorkerProcess) else ""
     return f"own-{crc32(ascii((file, agent)).encode()):x}"
 
 

@@ -16,6 +16,7 @@ import msgspec
 import trio
 
 from mesh.local.messages import Goodbye, Register
+from mesh.local.workers.agent_files import resolved_target
 from mesh.local.workers.worker_command import (
     BEING_REPLACED,
     REPLACE_S,
@@ -34,8 +35,8 @@ DRAINING_LIMIT = 4
 class Host(Protocol):
     """Who has the workers."""
 
-    def start_trial(self, old: WorkerProcess) -> WorkerProcess:
-        """Starts a worker that shall take another one's place."""
+    def start_trial(self, old: WorkerProcess, target: str) -> WorkerProcess:
+        """Starts a worker of `target` that shall take another one's place."""
 
     def draining(self, target: str) -> list[WorkerProcess]:
         """The workers of a file that have made way and finish what they run."""
@@ -57,6 +58,7 @@ class _Replacement:
     def __init__(self, old: WorkerProcess, *, is_stuck: bool = False) -> None:
         self.old = old
         self.is_stuck = is_stuck
+        self.target = old.target
         self.registered: list[tuple[WorkerLink, Register]] = []
         self.kept: list[str] = []
         self.error = ""
@@ -71,7 +73,7 @@ class _Replacement:
     def told(self) -> dict[str, Any]:
         """How it went, as a plain value."""
         return {
-            "target": os.path.normpath(self.old.target),
+            "target": os.path.normpath(self.target),
             "replaced": not self.error,
             "error": self.error,
             "kept": self.kept,
@@ -113,13 +115,18 @@ class Replacements:
         for other in self._under_way.values():
             if other.old is old and other.is_stuck:
                 other.settle("a reload replaces it instead")  # The file may have changed since.
-        draining = sum(not each.is_stuck for each in self._host.draining(old.target))
+        draining = sum(not each.is_stuck for each in self._host.draining(old.first_target))
         if draining >= DRAINING_LIMIT:
             replacement.settle(f"{draining} {STILL_FINISHING}")
         elif self._is_under_way(old):
             replacement.settle(BEING_REPLACED)
         else:
-            await self._try(replacement)
+            try:
+                replacement.target = resolved_target(old.written)  # A link may have been repointed.
+            except (OSError, RuntimeError, ValueError) as error:
+                replacement.settle(f"the links in {old.written} cannot be followed: {error}")
+            else:
+                await self._try(replacement)
         return self._tell(replacement)
 
     async def replace_stuck(self, old: WorkerProcess) -> bool:
@@ -127,7 +134,7 @@ class Replacements:
 
         Such workers have a limit of their own, so that callers cannot prevent a reload.
         """
-        retiring = sum(each.is_stuck for each in self._host.draining(old.target))
+        retiring = sum(each.is_stuck for each in self._host.draining(old.first_target))
         if retiring >= RETIRING_LIMIT or old.is_retired or self._is_under_way(old):
             return True
         replacement = _Replacement(old, is_stuck=True)
@@ -143,7 +150,7 @@ class Replacements:
         return told
 
     async def _try(self, replacement: _Replacement) -> None:
-        new = self._host.start_trial(replacement.old)
+        new = self._host.start_trial(replacement.old, replacement.target)
         self._under_way[new] = replacement
         try:
             with trio.move_on_after(REPLACE_S):

@@ -79,6 +79,10 @@ class WorkerProcess:
         path, name = split_target(target)
         self.path = path.resolve()
         self.target = resolved_target(target)
+        self.written = target
+        """The target with its links, which a reload follows anew. A restart does not."""
+        self.first_target = self.target
+        """That of the first of the workers that have replaced each other. It names them all."""
         self.state: State = "asleep" if lazy else "starting"
         self.pid = 0
         self.restarts = 0
@@ -249,10 +253,13 @@ class WorkerProcess:
             log.truncate(0)
 
     def _fail(self, status: int) -> None:
-        with self._log_path.open("rb") as log:
-            # What others wrote before is not about this one.
-            log.seek(min(self._log_begins, log.seek(0, os.SEEK_END)))
-            text = log.read().decode(errors="replace")
+        try:
+            with self._log_path.open("rb") as log:
+                # What others wrote before is not about this one.
+                log.seek(min(self._log_begins, log.seek(0, os.SEEK_END)))
+                text = log.read().decode(errors="replace")
+        except OSError as error:
+            text = f"it ended with status {status}, and its log cannot be read: {error}"
         if self.overfull[1]:
             text = (
                 f"it used {size_text(self.overfull[1])} of memory, over its limit of "

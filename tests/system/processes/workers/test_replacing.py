@@ -1,5 +1,6 @@
 """Agents are replaced while a map runs over them, on real peers."""
 
+import itertools
 import json
 import os
 import signal
@@ -24,6 +25,40 @@ def mark(ctx: Context, index: int, folder: str) -> list:
     return [index, {version}]
 """
 ENOUGH = 200
+
+
+@pytest.mark.slow
+def test_a_reload_follows_a_link_that_was_repointed_and_a_restart_does_not(tmp_path: Path) -> None:
+    for version, code in ((1, AGENT), (2, AGENT), (3, "raise RuntimeError('out of ink')")):
+        (tmp_path / str(version)).mkdir()
+        (tmp_path / f"{version}/counter.py").write_text(code.format(version=version))
+    link, numbers = tmp_path / "current", itertools.count()
+    link.symlink_to("1")
+
+    def deploy(release):
+        (tmp_path / "next").symlink_to(release)
+        (tmp_path / "next").replace(link)
+
+    with local_mesh(tmp_path, 1, [f"{link}/counter.py"]) as mesh, mesh.client() as client:
+
+        def answering():
+            return client.call("mark", index=next(numbers), folder=str(tmp_path / "1"))[1]
+
+        assert answering() == 1
+        deploy("2")
+        (worker,) = mesh.workers("peer-1")
+        worker.kill()
+        until(lambda: "worker-ended" in mesh.log("peer-1"), "the peer to notice")
+        assert answering() == 1
+        row = mesh.cli("reload", "--all", "--agents", f"{link}/counter.py").row
+        assert (row["target"], answering()) == (str((link / "counter.py").resolve()), 2)
+        for broken in ("3", "missing"):
+            deploy(broken)
+            assert not mesh.cli("reload", "--all", expect=1).row["replaced"]
+        assert answering() == 2
+        deploy("1")
+        mesh.cli("reload", "--all")
+        assert answering() == 1
 
 
 @pytest.mark.slow
