@@ -22,6 +22,7 @@ from mesh.definitions.quantities import size_text
 from mesh.gateway import limits
 from mesh.gateway.problems import response_for
 from mesh.local.errors import Refused
+from mesh.local.ipc.descriptors import is_reserved
 
 CHECK_S = 1.0
 SLICE_BYTES = 128 * 1024
@@ -47,8 +48,9 @@ class LimitedConnection(HttpToolsProtocol):
         self._unsent, self._read_at = 0, self.loop.time()
         self._timer = self.loop.call_later(CHECK_S, self._check)
         self._idle[self] = None
-        if len(self.connections) > limits.CONNECTIONS_LIMIT:
-            text = f"this gateway has {limits.CONNECTIONS_LIMIT} connections: try again"
+        tcp = transport.get_extra_info("socket")
+        if len(self.connections) > limits.CONNECTIONS_LIMIT or (tcp and is_reserved(tcp.fileno())):
+            text = f"this gateway has {len(self.connections) - 1} connections: try again"
             next(iter(self._idle)).refuse(Refused("Busy", text))
 
     def connection_lost(self, exc: Exception | None) -> None:

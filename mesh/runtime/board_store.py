@@ -4,6 +4,7 @@ An error ends `BoardStore.run`, and with it the peer. The journal still has all 
 written, so nothing is lost.
 """
 
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +13,8 @@ import trio
 from mesh.runtime.disk_space import STEPS, DiskSpace
 from mesh.runtime.driver import Driver, end_hung_process
 from mesh.storage.board_file import BoardFile
+from mesh.storage.errors import StorageFailed
+from mesh.storage.files import is_out_of_descriptors
 from mesh.storage.watchdog import Watchdog
 from protocols.blackboard.blackboard import Blackboard
 from protocols.blackboard.commands import RoomMeasured, RowsWritten, WriteRows
@@ -23,6 +26,7 @@ DISK_FACTOR = 3
 LEAST_BYTES = 4 * 1024 * 1024
 """A blackboard of this size is left to the disk's reserve, as the journal is."""
 SHORT_SHARE, FULL_SHARE = 0.8, 0.98
+OPEN_AGAIN_S = 0.5
 _UNLIMITED = 2**62
 
 
@@ -64,12 +68,23 @@ class BoardStore:
         """Write until cancelled. A write that is under way is finished first."""
         own_thread = trio.CapacityLimiter(1)
         while True:
-            await trio.to_thread.run_sync(
-                self.file.write, await self._waiting.receive(), limiter=own_thread
-            )
+            job = await self._waiting.receive()
+            write = partial(self._try_write, job)
+            while not await trio.to_thread.run_sync(write, limiter=own_thread):  # noqa: ASYNC110
+                await trio.sleep(OPEN_AGAIN_S)
             self._count_unused()
             self._driver.submit(RowsWritten())
             self._space.measure()
+
+    def _try_write(self, job: WriteRows) -> bool:
+        """Write, or return False if there is no descriptor for the file that is to be created."""
+        try:
+            self.file.write(job)
+        except StorageFailed as error:
+            if self.file.is_open or not is_out_of_descriptors(error):
+                raise
+            return False
+        return True
 
     def _count_unused(self) -> None:
         used, whole = self.file.sizes()

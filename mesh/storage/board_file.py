@@ -56,9 +56,18 @@ class BoardFile:
 
     def _open(self) -> StoreWriter:
         writer = StoreWriter(self._path, *self._owner, self._write_watchdog, kind=BOARD_STORE)
-        self._reader = StoreReader(self._path, self._read_watchdog, BOARD_STORE)
+        try:
+            self._reader = StoreReader(self._path, self._read_watchdog, BOARD_STORE)
+        except BaseException:
+            writer.close()
+            raise
         self._reader.on_failure = lambda error: self.on_failure(error)
         return writer
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the file has been opened. Until then, a write that has failed may be repeated."""
+        return self._writer is not None
 
     def get(self, space: int, key: bytes) -> bytes | None:
         """Return the value of one row, or None if there is no such row."""

@@ -12,12 +12,34 @@ from protocols.errors import ConfigurationError, ResourceUnavailable
 
 PRIVATE_FOLDER = 0o700
 PRIVATE_FILE = 0o600
-_SHORTAGES = (errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EIO)
+_NO_DESCRIPTOR, _FEW = (errno.EMFILE, errno.ENFILE), 16
+_SHORTAGES = (*_NO_DESCRIPTOR, errno.ENOSPC, errno.EDQUOT, errno.ENOMEM, errno.EIO)
 
 
 def error_type_for(error: OSError) -> type[ConfigurationError]:
     """Return the exception that reports a failed file operation, by whether the cause may pass."""
     return ResourceUnavailable if error.errno in _SHORTAGES else ConfigurationError
+
+
+def is_out_of_descriptors(error: BaseException | None) -> bool:
+    """Return whether an error, or one that led to it, came from a lack of file descriptors."""
+    while error is not None:
+        if getattr(error, "errno", None) in _NO_DESCRIPTOR:
+            return True
+        if getattr(error, "sqlite_errorname", "").startswith("SQLITE_CANTOPEN"):
+            return _has_few_descriptors()  # SQLite does not say why.
+        error = error.__cause__ or error.__context__
+    return False
+
+
+def _has_few_descriptors() -> bool:
+    try:
+        with contextlib.ExitStack() as opened:
+            for _ in range(_FEW):
+                opened.callback(os.close, os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC))
+    except OSError as error:
+        return error.errno in _NO_DESCRIPTOR
+    return False
 
 
 def make_private_folder(path: Path) -> None:

@@ -70,10 +70,11 @@ from mesh.runtime.local_server.tasks.tasks import Lookups, TaskService, refusal_
 from mesh.runtime.local_server.tasks.token_limits import token_limits
 from mesh.runtime.local_server.token_link import TokenLink
 from mesh.runtime.local_server.unix_socket import (
-    CONNECTIONS_LIMIT,
+    ACCEPT_PAUSE_S,
     listen,
     name_of_user,
     turn_away,
+    why_full,
 )
 from mesh.runtime.local_server.voter_commands import VoterCommands
 from mesh.runtime.log import get_logger
@@ -232,7 +233,8 @@ class LocalServer:
                 while True:
                     with contextlib.suppress(trio.ClosedResourceError):  # it has moved
                         await trio.lowlevel.wait_readable(self._listener)
-                    self._accept(self._listener, nursery)
+                    if not self._accept(self._listener, nursery):
+                        await trio.sleep(ACCEPT_PAUSE_S)
         finally:
             for connection in list(self._connections):
                 connection.flush()
@@ -304,18 +306,18 @@ class LocalServer:
         if self._watchers:
             self._show(event)
 
-    def _accept(self, listener: socket.socket, nursery: trio.Nursery) -> None:
+    def _accept(self, listener: socket.socket, nursery: trio.Nursery) -> bool:
+        """Accept all who wait, and return False if the system has failed to."""
         while True:
             try:
                 sock, _ = listener.accept()
-            except BlockingIOError:
-                return
+            except (BlockingIOError, ConnectionAbortedError):
+                return True
             except OSError as error:
-                # Out of descriptors, or the client is gone again: others must not suffer.
                 self._log.warning("local-accept-failed", error=str(error))
-                return
-            if len(self._connections) >= CONNECTIONS_LIMIT:
-                turn_away(sock)
+                return False
+            if why := why_full(sock, len(self._connections)):
+                turn_away(sock, why)
                 continue
             connection = LocalConnection(sock, self.flusher, self._outgoing_limit)
             self._connections[connection] = None

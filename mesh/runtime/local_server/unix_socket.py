@@ -15,6 +15,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from mesh.local.ipc.codec import pack
+from mesh.local.ipc.descriptors import descriptor_limit, is_reserved
 from mesh.local.ipc.discovery import FOLDER_LINK
 from mesh.local.messages import Refused
 from mesh.runtime.log import get_logger
@@ -25,6 +26,8 @@ LOOK_EVERY_S = 2.0
 SOCKET_PATH_LIMIT = 107 if os.uname().sysname == "Linux" else 103
 """Bytes in the path of a Unix socket."""
 CONNECTIONS_LIMIT = 1024
+ACCEPT_PAUSE_S = 0.5
+"""How long new clients wait in the backlog when the process has no descriptor left."""
 FULL_RETRY_MS = 1000
 """When a client that was turned away may come again."""
 GREETING_BYTES = 4096
@@ -57,9 +60,21 @@ def user_behind(sock: socket.socket) -> int:
     return int(user)
 
 
-def turn_away(sock: socket.socket) -> None:
+def why_full(sock: socket.socket, connected: int) -> str:
+    """Return why there is no room for a new connection beside some others, or "" if there is."""
+    text = f"{connected} clients and workers are connected to this peer already"
+    if connected >= CONNECTIONS_LIMIT:
+        return text
+    if is_reserved(sock.fileno(), reserves=2):  # The second one is for the links to other peers.
+        return (
+            f"{text}, and it needs the rest of its {descriptor_limit()} file descriptors itself: "
+            "raise its hard limit (ulimit -Hn, LimitNOFILE= in a unit)"
+        )
+    return ""
+
+
+def turn_away(sock: socket.socket, text: str) -> None:
     """Closes a connection that is too many; says when to come again, as far as it can."""
-    text = f"{CONNECTIONS_LIMIT} clients and workers are connected to this peer already"
     refusal = Refused(request=0, kind="Busy", message=text, retry_after_ms=FULL_RETRY_MS)
     sock.setblocking(False)
     with contextlib.suppress(OSError):

@@ -30,7 +30,7 @@ from protocols.credentials import (
     RoleField,
     decode_chain,
 )
-from protocols.errors import ConfigurationError, Refused
+from protocols.errors import ConfigurationError, Refused, ResourceUnavailable
 from protocols.gossip.commands import Contact
 from protocols.hosting import (
     ISSUERS_HAVE_NO_LIMIT,
@@ -181,7 +181,7 @@ class Renewal:
                     return self._taken(answer.credential)
                 if isinstance(answer, TurnedAway) and answer.kind != NO_ISSUER:
                     said.append(f"{name}: {answer.kind}: {answer.reason}")
-            except (DialFailed, CredentialRefused) as error:
+            except (DialFailed, CredentialRefused, ResourceUnavailable) as error:
                 said.append(f"{name}: {error}")
         why = "; ".join(said) or "no live peer can sign credentials"
         if self._membership.has_ended():
@@ -196,7 +196,7 @@ class Renewal:
         """Return the credential in the peer's folder, if it is newer than the one in use."""
         try:
             newer = self._membership.take_kept()
-        except (OSError, CredentialRefused) as error:
+        except (OSError, CredentialRefused, ResourceUnavailable) as error:
             said.append(f"the credential in the peer's folder cannot be used: {error}")
             return None
         return (

@@ -12,13 +12,16 @@ from http import HTTPStatus
 
 import trio
 
+from mesh.local.ipc.descriptors import is_reserved, share_of_descriptors
 from mesh.runtime.process.metrics_process import MetricsUnavailable
+from mesh.runtime.transport.crowd import Crowd
 from protocols.errors import ConfigurationError, ResourceUnavailable
 
 REQUEST_LIMIT = 8192
 """The size in bytes of a request's first line and headers together."""
-CONNECTIONS_LIMIT = 64
-"""Beyond this the oldest connection is closed, so that idle ones cannot keep a probe out."""
+CONNECTIONS_LIMIT, DESCRIPTORS_SHARE = 64, 16
+"""Beyond this, or one for every 16 descriptors, a `Crowd` chooses a connection to close. So idle
+ones cannot keep a probe out, and it is answered even when only reserved descriptors are left."""
 CONNECTION_S = 30.0
 ACCEPT_PAUSE_S = 0.1
 
@@ -50,7 +53,8 @@ class MonitorPort:
         """Take the peer's readiness, which is "" if it is ready, and the source of its metrics."""
         self._why_not_ready = why_not_ready
         self._scrape = scrape
-        self._open: dict[trio.CancelScope, None] = {}
+        self._asking: set[trio.CancelScope] = set()
+        self._open: Crowd[trio.CancelScope] = Crowd(self._asking.__contains__)
 
     async def serve(self, listening: socket.socket) -> None:
         """Serve until cancelled, and then close the socket."""
@@ -58,28 +62,29 @@ class MonitorPort:
             async with trio.open_nursery() as nursery:
                 while True:
                     try:
-                        connection, _ = await listener.accept()
+                        connection, (host, *_) = await listener.accept()
                     except OSError:  # The process has no descriptor left, or the caller has gone.
                         await trio.sleep(ACCEPT_PAUSE_S)
                     else:
-                        nursery.start_soon(self._converse, connection)
+                        nursery.start_soon(self._converse, connection, host)
 
-    async def _converse(self, connection: trio.socket.SocketType) -> None:
-        if len(self._open) >= CONNECTIONS_LIMIT:
-            oldest = next(iter(self._open))
-            del self._open[oldest]
-            oldest.cancel()
+    async def _converse(self, connection: trio.socket.SocketType, host: str) -> None:
         with (
             connection,
             contextlib.suppress(trio.BrokenResourceError, OSError),
             trio.move_on_after(CONNECTION_S) as scope,
         ):
-            self._open[scope] = None
+            self._open.add(scope, host, trio.current_time())
+            most = share_of_descriptors(DESCRIPTORS_SHARE, CONNECTIONS_LIMIT)
+            if len(self._open) > (1 if is_reserved(connection.fileno()) else most):
+                self._open.pop(trio.current_time()).cancel()
             stream = trio.SocketStream(connection)
             method, path = await _read_request(stream)
+            self._asking.add(scope)
             status, body = await self._answer(method, path)
             await stream.send_all(_head(status, len(body)) + (b"" if method == b"HEAD" else body))
-        self._open.pop(scope, None)
+        self._open.discard(scope)
+        self._asking.discard(scope)
 
     async def _answer(self, method: bytes, path: bytes) -> tuple[HTTPStatus, bytes]:
         if not method:

@@ -12,8 +12,14 @@ so any ZeroMQ DEALER can talk to it. libsodium does the cryptography.
        |<-- READY, or ERROR --------|
        |<-- MESSAGE ... ----------->|
 
-Deviations: the client's metadata is never read, so its routing id means nothing. The cookie is
-random, because the server keeps its temporary key anyway. A message has exactly one part.
+Deviations:
+
+- The client's metadata is never read. So its routing id means nothing, and any Socket-Type passes.
+- The cookie is random, because the server keeps its temporary key anyway.
+- A message has exactly one part.
+- The padding of HELLO need not be zero. Its length, which prevents amplification, is checked.
+- Of a frame's flags, only the one for a long size is read, so reserved ones may be set. The flags
+  inside a MESSAGE, which are authenticated, are all checked.
 """
 
 import hmac

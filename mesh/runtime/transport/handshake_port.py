@@ -19,6 +19,8 @@ from typing import Protocol
 
 import trio
 
+from mesh.local.ipc.descriptors import is_reserved, share_of_descriptors
+from mesh.runtime.transport.crowd import TIME_TO_SPEAK_S, Crowd
 from mesh.runtime.transport.curve_server import (
     SIGNATURE,
     CurveServer,
@@ -28,8 +30,8 @@ from mesh.runtime.transport.curve_server import (
 from mesh.runtime.transport.sockets import BOUND_HEARTBEAT_MS, BOUND_HEARTBEAT_TIMEOUT_MS, CurveKeys
 from mesh.runtime.transport.worker_frames import KEY_QUESTION
 
-CONNECTIONS_LIMIT = 128
-"""Connections without a stay; the oldest makes room."""
+CONNECTIONS_LIMIT, DESCRIPTORS_SHARE = 128, 8
+"""Connections without a stay, and at most one for every eight descriptors; see `Crowd`."""
 LIFETIME_S = 10.0
 """How long such a connection may last."""
 BYTES_LIMIT = 128 * 1024
@@ -44,6 +46,7 @@ LOOK_EVERY_S = 0.1
 HEARTBEAT_S = BOUND_HEARTBEAT_MS / 1000
 UNANSWERED_LIMIT = BOUND_HEARTBEAT_TIMEOUT_MS // BOUND_HEARTBEAT_MS
 """Heartbeats are counted instead of seconds, so that a pause of this process ends no connection."""
+_PEEK = socket.MSG_PEEK | socket.MSG_DONTWAIT
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,8 +83,9 @@ class _Connection:
 
     curve: CurveServer
 
-    def __init__(self, tcp: socket.socket, route: bytes, nursery: trio.Nursery) -> None:
+    def __init__(self, tcp: socket.socket, host: str, route: bytes, nursery: trio.Nursery) -> None:
         self.tcp = tcp
+        self.host = host
         self.route = route
         self.scope = trio.CancelScope()
         self.stay: Stay | None = None
@@ -93,6 +97,13 @@ class _Connection:
     @property
     def is_full(self) -> bool:
         return len(self._unsent) >= UNSENT_LIMIT
+
+    def has_spoken(self) -> bool:
+        """Return whether anything has come, even if it has not been read yet."""
+        try:
+            return bool(self.said or self.curve.key or self.tcp.recv(1, _PEEK))
+        except OSError:
+            return False
 
     def write(self, data: bytes) -> None:
         """Write at once, or as soon as there is room. Heartbeats are dropped if much is waiting."""
@@ -153,6 +164,7 @@ class HandshakePort:
         self._open: dict[bytes, _Connection] = {}
         self._since: dict[_Connection, float] = {}
         """The connections without a stay, oldest first."""
+        self._crowd = Crowd(_Connection.has_spoken)
         self._somebody = trio.Event()
 
     def send(self, route: bytes, data: bytes) -> bool:
@@ -168,6 +180,7 @@ class HandshakePort:
         connection = self._open.get(route)
         if connection is None or self._since.pop(connection, None) is None:
             return False
+        self._crowd.discard(connection)
         connection.stay = stay
         return True
 
@@ -188,18 +201,33 @@ class HandshakePort:
                 nursery.start_soon(self._look_around)
                 while True:
                     await trio.lowlevel.wait_readable(listening)
-                    try:
-                        for _ in range(ACCEPTS_PER_TURN):
-                            self._accept(listening.accept()[0], nursery)
-                    except (BlockingIOError, ConnectionAbortedError):
-                        pass
-                    except OSError:  # The process has no descriptor left.
-                        await trio.sleep(ACCEPT_PAUSE_S)
+                    await trio.sleep(self._accept_some(listening, nursery))
         finally:
             self._open.clear()
 
-    def _accept(self, tcp: socket.socket, nursery: trio.Nursery) -> None:
-        connection = _Connection(tcp, next(self._numbers).to_bytes(16, "big"), nursery)
+    def _accept_some(self, listening: socket.socket, nursery: trio.Nursery) -> float:
+        """Accept waiting connections, and return the seconds until more may be accepted.
+
+        While each newcomer pushes another out, they come in slowly enough to have time to speak.
+        """
+        before = self.ended
+        try:
+            for _ in range(ACCEPTS_PER_TURN):
+                tcp, (host, *_) = listening.accept()
+                if is_reserved(tcp.fileno()):
+                    tcp.close()
+                    self.ended += 1
+                    self._make_room(1)
+                    break
+                self._accept(tcp, host, nursery)
+        except (BlockingIOError, ConnectionAbortedError):
+            pass
+        except OSError:  # The process has no descriptor left.
+            return ACCEPT_PAUSE_S
+        return TIME_TO_SPEAK_S * (self.ended - before) / _connections_limit()
+
+    def _accept(self, tcp: socket.socket, host: str, nursery: trio.Nursery) -> None:
+        connection = _Connection(tcp, host, next(self._numbers).to_bytes(16, "big"), nursery)
         connection.curve = CurveServer(
             self._keys, self._frame_limit, self._listener.listens_to, connection.write
         )
@@ -211,12 +239,17 @@ class HandshakePort:
     def _limit(self, connection: _Connection) -> None:
         connection.said = 0
         self._since[connection] = trio.current_time()
-        if len(self._since) > CONNECTIONS_LIMIT:
-            self._end(next(iter(self._since)))
+        self._crowd.add(connection, connection.host, trio.current_time())
+        self._make_room(_connections_limit())
+
+    def _make_room(self, most: int) -> None:
+        if len(self._crowd) > most:
+            self._end(self._crowd.pop(trio.current_time()))
 
     def _end(self, connection: _Connection) -> None:
         self.ended += 1
         self._since.pop(connection, None)
+        self._crowd.discard(connection)
         connection.scope.cancel()
 
     async def _serve(self, connection: _Connection) -> None:
@@ -229,6 +262,7 @@ class HandshakePort:
                 self._take(connection, data)
         del self._open[connection.route]
         self._since.pop(connection, None)
+        self._crowd.discard(connection)
         if connection.stay is not None:
             connection.stay.ended()
 
@@ -268,6 +302,10 @@ class HandshakePort:
                     _beat(connection, now)
             if not self._open:
                 self._somebody = trio.Event()
+
+
+def _connections_limit() -> int:
+    return share_of_descriptors(DESCRIPTORS_SHARE, CONNECTIONS_LIMIT)
 
 
 async def _read(connection: _Connection) -> bytes:

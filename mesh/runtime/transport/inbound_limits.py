@@ -25,7 +25,9 @@ from collections.abc import Callable
 import msgspec
 import trio
 
+from mesh.local.ipc.descriptors import is_reserved, share_of_descriptors
 from mesh.runtime.ticks import next_tick
+from mesh.runtime.transport.crowd import Crowd
 from mesh.runtime.transport.sockets import Socket, Sockets
 from mesh.runtime.transport.tcp_statistics import TcpConnection, TcpConnections
 
@@ -35,8 +37,9 @@ UNHEARD_TOTAL_LIMIT = 128 * 1024 * 1024
 """Bytes of whole messages that wait to be heard; who said most of them goes first."""
 SENDER_CONNECTIONS_LIMIT = 2
 """Connections of one peer: its link, and one that broke unseen; the newest stay."""
-UNPROVEN_CONNECTIONS_LIMIT = 1024
-"""Connections that have brought no message, so that strangers cannot use up the descriptors."""
+UNPROVEN_CONNECTIONS_LIMIT, DESCRIPTORS_SHARE = 1024, 16
+"""Connections that have brought no message, and at most one for every 16 descriptors. Each takes
+two, and ZeroMQ needs room for those that it accepts before they are counted; see `Crowd`."""
 SILENT_CONNECTIONS_LIMIT = 16
 """Connections that said nothing for a while; the newest stay."""
 SILENT_LOOKS = 50
@@ -99,6 +102,7 @@ class InboundLimits:
         self._dismiss = dismiss
         self._connections = TcpConnections(sockets, watched)
         self._accounts: dict[int, _Account] = {}
+        self._crowd = Crowd(self._has_spoken)
         self._somebody = trio.Event()
         self._all_heard = trio.Event()
         self._taken_before = 0
@@ -145,6 +149,7 @@ class InboundLimits:
         """
         if isinstance(number, int) and self._accounts.pop(number, None) is not None:
             self.ended += 1
+            self._crowd.discard(number)
             self._connections.end(number)
 
     async def run(self, port: int) -> None:
@@ -155,25 +160,33 @@ class InboundLimits:
                 while True:
                     number, said, has_come = await self._connections.next(port)
                     account = self._accounts.pop(number, None)
+                    self._crowd.discard(number)
                     if account is not None:
                         self._count(number, account, said)
                     if has_come:
                         self._accounts[number] = _Account()
-                        self._make_room()
+                        self._make_room(number)
                         self._somebody.set()
         finally:
             self._connections.close()
 
-    def _make_room(self) -> None:
-        """End the oldest connection that has brought no message, if there are too many such."""
-        if len(self._accounts) > UNPROVEN_CONNECTIONS_LIMIT:
-            unproven = [
-                number
-                for number, account in self._accounts.items()
-                if not (account.sender or number in self._senders)
-            ]
-            if len(unproven) > UNPROVEN_CONNECTIONS_LIMIT:
-                self.end(unproven[0])
+    def _make_room(self, newcomer: int) -> None:
+        """End a connection that has brought no message, if there are too many such."""
+        connection, now = self._connections.open[newcomer], trio.current_time()
+        self._crowd.add(newcomer, connection.remote_host(), now)
+        most = share_of_descriptors(DESCRIPTORS_SHARE, UNPROVEN_CONNECTIONS_LIMIT)
+        is_short = is_reserved(max(newcomer, connection.fileno()))
+        if is_short or len(self._crowd) > most:
+            for number in self._senders:
+                if isinstance(number, int) and number != newcomer:
+                    self._crowd.discard(number)
+        if len(self._crowd) > (1 if is_short else most):
+            self.end(self._crowd.pop(now))
+        if is_short:  # An honest peer dials again, and gets the descriptors that are free by then.
+            self.end(newcomer)
+
+    def _has_spoken(self, number: int) -> bool:
+        return self._connections.open[number].received() > 0
 
     async def _look_around(self) -> None:
         while True:
@@ -206,6 +219,7 @@ class InboundLimits:
         """Counts what came by a connection as its sender's, once that is known."""
         account.sender = self._senders.get(number, account.sender)
         if account.sender:
+            self._crowd.discard(number)
             self._came[account.sender] += taken - account.counted
             account.counted = taken
 

@@ -23,9 +23,11 @@ import termios
 import zmq
 from zmq.utils.monitor import parse_monitor_message
 
-from mesh.runtime.transport.sockets import Socket, Sockets, until_readable
+from mesh.runtime.transport.sockets import Socket, Sockets, events, until_readable
 
 _EVENTS = zmq.EVENT_ACCEPTED | zmq.EVENT_DISCONNECTED
+EVENTS_PER_TURN = 512
+"""ZeroMQ accepts in a thread of its own, so one event for each turn of a busy loop is too slow."""
 _RECEIVED_AT = 128
 """Where Linux's `struct tcp_info` holds `tcpi_bytes_received`."""
 
@@ -57,6 +59,17 @@ class TcpConnection:
             return int(name()[1])
         except (OSError, IndexError, TypeError, ValueError):
             return 0
+
+    def remote_host(self) -> str:
+        """Returns the other side's numeric address, or "" if it has gone."""
+        try:
+            return str(self._socket.getpeername()[0])
+        except (OSError, IndexError):
+            return ""
+
+    def fileno(self) -> int:
+        """Returns the number of the duplicate."""
+        return self._socket.fileno()
 
     def received(self) -> int:
         """Returns how many bytes have arrived so far, or 0 if the system does not tell."""
@@ -111,6 +124,7 @@ class TcpConnections:
         """Start monitoring the connections of `watched`, which must not be bound yet."""
         self.open: dict[int, TcpConnection] = {}
         self._events = sockets.monitor(watched, _EVENTS)
+        self._left_in_turn = 0
 
     async def next(self, port: int) -> tuple[int, int, bool]:
         """Waits until a connection came or went.
@@ -122,7 +136,10 @@ class TcpConnections:
             Its descriptor, the bytes that came by the one that was watched under that number
             until now, and whether there is a new one.
         """
-        await until_readable(self._events)
+        if not (self._left_in_turn and events(self._events) & zmq.POLLIN):
+            await until_readable(self._events)
+            self._left_in_turn = EVENTS_PER_TURN
+        self._left_in_turn -= 1
         message = parse_monitor_message(self._events.recv_multipart(zmq.NOBLOCK))
         number = int(message["value"])
         said = self.open[number].received() if number in self.open else 0

@@ -21,6 +21,7 @@ from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.views.core_views import software_fields
 from mesh.runtime.membership.absentees import absentees, known_electors
 from mesh.runtime.ticks import next_tick
+from mesh.storage.files import is_out_of_descriptors
 from mesh.storage.version_file import VERSION_FILE, read_version, write_version
 from protocols.errors import ConfigurationError, Refused
 from protocols.identity import text_id
@@ -98,7 +99,11 @@ class VersionService:
         """
         while True:
             self._pause = trio.CancelScope()
-            self._raise_to(self._learned)
+            try:
+                self._raise_to(self._learned)
+            except ConfigurationError as error:
+                if not is_out_of_descriptors(error):  # That passes, and the next round stores it.
+                    raise
             self.refresh()
             with self._pause:
                 await next_tick(REFRESH_S)

@@ -22,6 +22,8 @@ class Watched:
     def __init__(self, lifetime_s):
         self.ours, self.theirs = Sockets(new_curve_keys()), Sockets(new_curve_keys())
         self.listening = self.ours.listen("test", HOST, 0)
+        # With a large buffer and a quick reader, a connection might never be full.
+        self.listening.setsockopt(os_socket.SOL_SOCKET, os_socket.SO_SNDBUF, 64 * 1024)
         self.address = self.listening.getsockname()
         self.port = HandshakePort(self.ours.keys, 4160, self, lifetime_s)
         self.heard, self.ended, self.is_wanted = [], [], True
@@ -96,6 +98,25 @@ async def test_the_door_holds_so_many_and_the_oldest_makes_room():
             assert (watched.port.ended, watched.ended) == (1, [])
 
 
+async def test_silent_connections_make_room_before_an_older_one_that_speaks(monkeypatch):
+    monkeypatch.setattr(handshake_port, "CONNECTIONS_LIMIT", 4)
+    async with watched_port() as watched, watched.visitor(b"hello") as visitor:
+        with contextlib.ExitStack() as stack:
+            for _ in range(20):
+                stack.enter_context(os_socket.create_connection(watched.address))
+            await eventually(lambda: watched.port.ended == 17)
+            visitor.send(b"still here")
+            await eventually(lambda: b"still here" in watched.heard)
+
+
+async def test_a_connection_does_not_keep_a_reserved_descriptor(monkeypatch):
+    async with watched_port() as watched, watched.visitor(b"stay"):
+        monkeypatch.setattr(handshake_port, "is_reserved", lambda number: True)
+        with os_socket.create_connection(watched.address) as late:
+            await has_ended(late)
+        assert (watched.port.ended, watched.ended) == (1, [])
+
+
 async def test_who_leaves_by_itself_is_not_counted():
     async with watched_port() as watched, watched.visitor(b"stay") as visitor:
         visitor.hang_up()
@@ -119,6 +140,7 @@ async def test_a_full_connection_refuses_messages_and_loses_none_that_it_took():
         taken = 0  # Nothing that waits is written until this task yields.
         while watched.port.send(watched.route, bytes([taken % 256]) * 1_000_000):
             taken += 1
+            assert taken < 200, "it never fills"
         assert taken >= handshake_port.UNSENT_LIMIT
         for number in range(taken):
             with trio.fail_after(PATIENCE_S):
