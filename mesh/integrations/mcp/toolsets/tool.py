@@ -26,7 +26,7 @@ Wait = Annotated[
     float, msgspec.Meta(ge=0, description=f"The seconds to wait. At most {WAIT_LIMIT_S:g} count.")
 ]
 Offset = Annotated[
-    int, msgspec.Meta(ge=0, le=2**53, description="The next_offset of the last page, to read on.")
+    int, msgspec.Meta(ge=0, description="The next_offset of the last page, to read on.")
 ]
 
 ID_LIMIT = 64
