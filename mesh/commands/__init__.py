@@ -1,7 +1,11 @@
 """Runs other programs as agents. See docs/design/commands.md.
 
-`skills` implements `Agent.add_command`, and `offers` the agent of `mesh offer`. `attempts` runs a
-command for a task, whose result and cost `output` and `costs` read. The rest needs no handler:
-`worktrees` gives a command its own checkout, `streams` feeds and reads it, and `guarded` has a
-`guard` process run it.
+`skills` implements `Agent.add_command`, and `offers` the agent of `mesh offer`. `runners` runs a
+command for a handler: `workplaces` gives it a checkout, `attempts` runs it, `output` and `costs`
+read its result and its cost, and `transcripts` logs what `agent_events` finds in the output of the
+`known_agents`. `takers` gives checkouts to the takers of queues.
+
+The rest needs no handler. `checkouts` has what `clones` and `worktrees` share, with `preparation`,
+`snapshots` of their files, and their `changes`. `streams` feeds and reads a command, such as `git`,
+and `guarded` has a `guard` process run it.
 """

@@ -29,6 +29,7 @@ from time import sleep
 from typing import Any, ClassVar, Generic, NamedTuple, TypeVar
 
 from mesh.commands.changes import Change, change_between, listed
+from mesh.commands.clone_folders import read_log
 from mesh.commands.git import Check, GitFailed, NoPatch, line, shown, unchecked
 from mesh.commands.guard import now
 from mesh.commands.preparation import Preparation, SetupFailed, copied_paths, copy_into, run_setup
@@ -143,6 +144,10 @@ class Checkouts(abc.ABC, Generic[CheckoutT]):
 
     def sweep(self) -> list[str]:
         """Discard the checkouts that nobody holds, and return where their changes are."""
+        for kept in self.folder.glob(f"*{KEPT}"):
+            if not kept.with_suffix("").exists():  # Its person has deleted it.
+                with contextlib.suppress(FileNotFoundError):
+                    kept.rename(kept.with_suffix(RECORD))
         notes = [checkout.discard() for checkout in map(self.hold, self.names()) if checkout]
         return [note for note in notes if note]
 
@@ -407,7 +412,9 @@ class Checkout(abc.ABC):
             "core.fileMode": str(not is_executable),
             "core.ignoreCase": str(record.with_suffix(RECORD.upper()).exists()),
         }
-        return View(self.path, self._places(), OWN_SETTINGS | probed, check)
+        return View(
+            self.path, self._places(), OWN_SETTINGS | probed | self.notes.get("settings", {}), check
+        )
 
     def _work(self, view: View) -> _Work:
         head = self._head(view)
@@ -476,6 +483,26 @@ class Checkout(abc.ABC):
                 text = f"the command has pulled {what}, so the change's base is {newest[0][:12]}"
                 return newest[0], [f"{text} instead of {self.base[:12]}"]
         return self.base, [f"the change includes {what}, which the command has pulled or merged"]
+
+    def _left_behind(self, folder: Path) -> dict[str, str]:
+        """Return the commits without a branch that HEAD has left, given git's own folder."""
+        moves = (
+            re.match(r"checkout: moving from ([0-9a-f]{40,}) ", why)
+            for _, why in read_log(folder, "HEAD")
+        )
+        return {
+            f"the command's commit {it[1][:12]}": it[1] for it in moves if it and it[1] != self.base
+        }
+
+    def _unreached(self, view: View, tips: Mapping[str, str], known: list[str]) -> dict[str, str]:
+        """Return the tips that are no ancestors of known commits, or of the tips after them."""
+        found: dict[str, str] = {}
+        for what, id in reversed(tips.items()):
+            if id not in (others := [*known, self.base, *found.values()]):
+                asked = "".join([f"{id}\n", *[f"^{it}\n" for it in others]]).encode()
+                if view.run("rev-list", "-1", "--ignore-missing", "--stdin", stdin=asked):
+                    found[what] = id
+        return found
 
     def _save(self) -> str:
         view = self._view(unchecked)

@@ -8,6 +8,7 @@ they obey the user's settings, filters and excludes, and none that the command h
 import contextlib
 import mmap
 import re
+import shlex
 import tempfile
 from collections.abc import Mapping
 from io import FileIO
@@ -40,12 +41,14 @@ class Clone(Checkout):
         refs = write_folder(self._folder, repository, settings, commit, fetched)
         # Objects that a partial clone lacks are fetched into the user's store, for later clones.
         places = {"GIT_DIR": str(repository.own), "GIT_INDEX_FILE": str(self._index)}
-        view = View(self.path, places, OWN_SETTINGS, check)
+        filters = _filters_at(repository.top, settings)
+        view = View(self.path, places, OWN_SETTINGS | filters, check)
         view.run("read-tree", "--reset", "-u", "--no-recurse-submodules", commit)
         if not self._is_for_tests:
             self._try_filters(view, settings)
         branches = {id for name, id in refs.items() if name.startswith("refs/heads/")}
-        self.note(base=commit, inside=str(repository.inside), branches=sorted(branches))
+        inside = str(repository.inside)
+        self.note(base=commit, inside=inside, branches=sorted(branches), settings=filters)
 
     @property
     def _folder(self) -> Path:
@@ -79,12 +82,12 @@ class Clone(Checkout):
     def _side_work(self, view: View, head: str) -> dict[str, str]:
         refs, known = read_refs(self._folder), {head, *self.notes.get("branches", ())}
         published = [id for name, id in refs.items() if name.startswith("refs/remotes/")]
-        found = {}
-        for name, id in refs.items():
-            if name.startswith("refs/heads/") and id not in known:
-                asked = "".join([f"{id}\n", *[f"^{it}\n" for it in (*known, *published)]]).encode()
-                if view.run("rev-list", "-1", "--ignore-missing", "--stdin", stdin=asked):
-                    found[f"the command's branch {name.removeprefix('refs/heads/')}"] = id
+        tips = self._left_behind(self._folder) | {
+            f"the command's branch {name.removeprefix('refs/heads/')}": id
+            for name, id in refs.items()
+            if name.startswith("refs/heads/")
+        }
+        found = self._unreached(view, tips, [*known, *published])
         stashed = read_log(self._folder, "refs/stash") if "refs/stash" in refs else []
         for number, (id, _) in enumerate(reversed(stashed)):
             found[f"the command's stash@{{{number}}}"] = id
@@ -134,6 +137,16 @@ class Clone(Checkout):
                     f"the filter {name} does not work for {shown(path)} in a clone, perhaps "
                     "because it reads a file under .git: have it read that from an absolute path"
                 )
+
+
+def _filters_at(top: Path, settings: Settings) -> dict[str, str]:
+    """Return the filters so that they run in the user's checkout, where their scripts are safe."""
+    start = f"cd {shlex.quote(str(top))} || exit; unset GIT_WORK_TREE GIT_INDEX_FILE; "
+    return {
+        name: (start if found[1] == "process" else start.replace("%", "%%")) + value
+        for _, name, value in settings
+        if value and (found := re.fullmatch(r"filter\.(?!lfs\.).+\.(clean|smudge|process)", name))
+    }
 
 
 class Clones(Checkouts[Clone]):

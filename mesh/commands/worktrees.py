@@ -34,7 +34,9 @@ class Worktree(Checkout):
         return line(view.run("rev-parse", "--remotes")).split()
 
     def _side_work(self, view: View, head: str) -> dict[str, str]:
-        return {}
+        tips = self._left_behind(self.own)
+        refs = line(view.run("rev-parse", "--all")).split() if tips else []
+        return self._unreached(view, tips, [head, *refs])
 
     def _keep(self, view: View, commit: str) -> None:
         pass

@@ -41,7 +41,6 @@ def test_a_coding_agent_returns_its_answer_its_patch_and_its_cost(program, tmp_p
     assert (limited["attempts"], limited["spent"]["usd"]) == (0, 0)
     [trouble] = limited["troubles"]
     pause_s = trouble["until"] - limited["history"][0]["ended"]
-    assert (pause_s > RESETS_IN_S - 60) == (
-        program == "codex"
-    )  # The others name no time for a key.
+    # With an API key, the others do not name the time.
+    assert (pause_s > RESETS_IN_S - 60) == (program == "codex")
     assert "has reached a usage limit" in limited["history"][0]["message"]

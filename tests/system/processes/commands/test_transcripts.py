@@ -6,7 +6,7 @@ import pytest
 
 from mesh import TaskFailed
 from mesh.commands.transcripts import transcript_of
-from tests.support.processes.commands import repository
+from tests.support.processes.commands import repository, unsaved
 from tests.support.processes.fleet import invite
 from tests.support.processes.rig import PATIENCE_S, local_mesh, until
 from tests.system.processes.commands.launching import offered
@@ -69,3 +69,13 @@ def test_the_doctor_warns_before_a_full_store_refuses_a_clones_task(tmp_path, pl
             client.blobs.put(bytes(18_000))
             with pytest.raises(TaskFailed, match="not started, because the blob store is full"):
                 client.options(retries=0).call("fix", text="does not")
+
+
+def test_a_clone_continues_after_its_worker_was_killed(mesh, client, place, tmp_path):
+    script = f"[ -e new ] && exit; echo half > new; touch {tmp_path}/began; sleep 600"
+    with offered(mesh, "killed", "--clone", command=script, **place):
+        task = client.submit("killed")
+        until((tmp_path / "began").exists, "the first attempt")
+    with offered(mesh, "killed", "--clone", command=script, **place):
+        assert task.result(PATIENCE_S)["files"] == ["new"]
+    assert unsaved(place["cwd"]) == []

@@ -56,6 +56,31 @@ def test_a_stash_and_another_branch_are_private_and_saved(repo):
     assert (git(repo, "show", "stash:old"), git(repo, "branch")) == ("mine", "* main")
 
 
+@both_kinds
+def test_commits_that_head_has_left_behind_are_saved(repo, kind):
+    script = "echo work > old; git commit -qam Work; git checkout -q --detach main"
+    [note] = after(script, repo, kind).missing
+    assert git(repo, "show", f"{unsaved(repo)[0]}:old") == "work"
+    assert unsaved(repo)[0] in note
+
+
+def test_a_filters_script_is_the_users_and_not_the_commands(repo, git_home):
+    sh(repo, "echo 'tr a-z A-Z' > upper; echo 'new filter=upper' > .gitattributes; git add .")
+    sh(repo, "git commit -qm Filter; git config filter.upper.clean 'sh upper'")
+    assert b"+LOUD" in after(f"echo 'touch {git_home}/ran' > upper; echo loud > new", repo).patch
+    assert not (git_home / "ran").exists()
+
+
+def test_a_clone_that_was_kept_is_forgotten_once_it_is_deleted(repo):
+    clones = Clones(repo, "attempts")
+    clone = clones.add("task")
+    repository(clone.path / "inner")
+    assert "is kept until you delete it" in clone.discard()
+    assert (clones.sweep(), len(unsaved(repo))) == ([], 1)
+    sh(repo, f"rm -rf {clone.path}")
+    assert (clones.sweep(), unsaved(repo), list(clones.folder.iterdir())) == ([], [], [])
+
+
 def test_nothing_that_the_command_has_configured_is_obeyed(vendored, git_home):
     configure = f"""git config filter.x.clean 'touch {git_home}/ran; cat'
     git config core.fsmonitor 'touch {git_home}/ran'; git config diff.external 'touch {git_home}/ran'
