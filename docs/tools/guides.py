@@ -38,6 +38,7 @@ GUIDES = {
     "mesh history archive": "docs/operate/manage-data.md#archive-runs",
     "mesh history sql": "docs/operate/manage-data.md#archive-runs",
     "mesh init": "docs/operate/many-hosts.md",
+    "mesh crew run": "docs/build/crew.md",
     "mesh invite": "docs/operate/many-hosts.md",
     "mesh join": "docs/operate/many-hosts.md",
     "mesh lock": "docs/build/commands.md#run-a-command-under-a-lock",

@@ -68,6 +68,15 @@ def _group(summary: str, verbs: dict[str, Verb | Group], default: str = "") -> G
     return Group(summary, {"Commands": verbs}, default)
 
 
+_CREW = _group(
+    "Have coding agents turn a backlog into tested commits.",
+    {
+        "run": Verb("crew.run:run"),
+        "show": Verb("crew.items:show"),
+        "revise": Verb("crew.items:revise"),
+        "work": Verb("crew.work:lend"),
+    },
+)
 _SCHEDULE = _group(
     "Manage cron schedules. The mesh stores them, and never fires one twice for the same time.",
     {
@@ -278,6 +287,7 @@ MESH = Group(
     "Run a decentralised mesh of agents, without a broker, head node or database server.",
     {
         "Start here": {
+            "crew": _CREW,
             "dev": Verb("dev.command:dev"),
             "skills": Verb("tasks.skills:skills", remote=True),
             "call": Verb("tasks.call_and_submit:call", remote=True),

@@ -137,7 +137,7 @@ def work(
     outlast_hangups()
     reporter = _Reporter(name, ready_file, as_json)
     try:
-        read = read_token(_token_text(token))
+        read = read_token(token_text(token))
         targets = [resolved_target(target) for each in agents for target in targets_of(each)]
         start = partial(HandlerProcess, targets, options)
         gc.freeze()  # A collection would write to the pages that the two processes share.
@@ -174,7 +174,8 @@ def labels_given(words: list[str] | None) -> list[str]:
         fail(f"--label: {error}", USAGE)
 
 
-def _token_text(given: str | None) -> str:
+def token_text(given: str | None) -> str:
+    """Return the worker token that an argument or the environment gives."""
     from mesh.runtime.access.worker_token import TEXT_LIMIT
 
     inherited = os.environ.pop(TOKEN_VARIABLE, "")  # Programs that handlers start must not get it.

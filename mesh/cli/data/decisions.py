@@ -220,9 +220,6 @@ def verify(
         `epoch` and more.
     """
     from mesh.local.parsing.texts import read_at_most
-    from mesh.runtime.local_server.views.certificates import read_decision
-    from protocols.identity import text_id
-    from protocols.voting.certificate import CertificateRefused
 
     try:
         with file.open("rb") as opened:
@@ -231,11 +228,7 @@ def verify(
         fail(f"{file}: {error.strerror}", USAGE)
     except ValueError as error:
         fail(f"{file} is not a valid certificate: {error}", USAGE)
-    root = _root(mesh, folder)
-    try:
-        found = read_decision(data, root, text_id)
-    except CertificateRefused as error:
-        found = {"valid": False, "outcome": None, "reason": str(error)}
+    found = verified(data, mesh, folder)
     if as_json:
         print_json(found)
     elif found["valid"]:
@@ -260,6 +253,18 @@ def verify(
         say(f"mesh: {file} failed verification: {found['reason']}")
     if not found["valid"]:
         raise SystemExit(FAILED)
+
+
+def verified(certificate: bytes, root: Path | None, folder: Path | None) -> dict[str, Any]:
+    """Return what a certificate proves under a root key, or else under that of a mesh folder."""
+    from mesh.runtime.local_server.views.certificates import read_decision
+    from protocols.identity import text_id
+    from protocols.voting.certificate import CertificateRefused
+
+    try:
+        return read_decision(certificate, _root(root, folder), text_id)
+    except CertificateRefused as error:
+        return {"valid": False, "outcome": None, "reason": str(error)}
 
 
 def _save(decision: "Decision", kept: Path, wanted: Path | None) -> Path:

@@ -6,11 +6,14 @@ peer ever learns enough to act as a worker.
 
 import base64
 import zlib
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import msgspec
 
 from protocols.errors import ConfigurationError
+
+if TYPE_CHECKING:
+    from mesh.local.grants import Grant
 
 PREFIX = "mesh_worker_"
 TEXT_LIMIT = 16_384
@@ -29,6 +32,21 @@ class WorkerToken(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
     def __repr__(self) -> str:
         return "WorkerToken(<hidden>)"
+
+    def grant(self) -> "Grant":
+        """Return what the token says that it grants. Only a peer can tell whether that is true.
+
+        Raises:
+            ConfigurationError: It cannot be read.
+        """
+        # A worker's handlers load this module, and need no cryptography.
+        from mesh.local.grants import Grant
+        from protocols.identity import SIGNATURE_BYTES
+        from protocols.tasks.tokens.proofs import read_description
+
+        if (token := read_description(self.proof[:-SIGNATURE_BYTES])) is None:
+            raise ConfigurationError("the worker token is damaged: copy the whole token again")
+        return msgspec.msgpack.decode(token.description.grant, type=Grant)
 
     def text(self) -> str:
         """Return the token as people pass it on."""

@@ -15,7 +15,7 @@ FAILED = 1
 
 ELSEWHERE = {
     "bootstrap prepare", "bootstrap maintain", "bootstrap roll",
-    "worker", "dev",
+    "worker", "dev", "crew run", "crew show", "crew revise", "crew work",
     "up", "init", "join", "verify", "serve", "demo", "sim list", "sim run", "sim sweep",
     "sim invariants", "sim replay", "sim shrink", "sim report", "sim experiment", "sim explore",
     "migrate",

@@ -1,0 +1,202 @@
+"""Prints a crew's progress, its summary, and the details of one item."""
+
+import shlex
+import sys
+import time
+from collections import Counter
+from collections.abc import Sequence
+from typing import Any
+
+import msgspec
+from rich.console import Console, Group
+from rich.live import Live
+from rich.table import Table
+from rich.text import Text
+
+from mesh.cli.terminal.output import line_of, plain, print_json, print_table, say
+from mesh.crew.records import Header
+from mesh.crew.reports import ACTIVE, Bill, Details, Row
+from mesh.definitions.quantities import amounts_text, usd_text
+
+LISTED_LIMIT = 20
+"""How many items that have only waited a summary names."""
+_COLOURS = {"landed": "green", "needs-person": "yellow", "blocked": "dim", "ready": "dim"}
+_STAGES = ("landed", *ACTIVE, "needs-person", "ready", "blocked", "cancelled")
+_COLUMNS = ["item", "stage", "agent", "round", "time", "cost", "note"]
+
+
+def _clock(seconds: float) -> str:
+    minutes, rest = divmod(round(seconds), 60)
+    return (
+        f"{minutes // 60}:{minutes % 60:02}:{rest:02}" if minutes >= 60 else f"{minutes}:{rest:02}"
+    )
+
+
+def _cells(row: Row) -> dict[str, str]:
+    has_begun = row.round > 0
+    note = row.note.partition("\n")[0] or (row.commit or "")[:10]
+    return {
+        "item": row.item, "stage": row.stage, "agent": row.agent or "",
+        "round": str(row.round) * has_begun, "time": _clock(row.seconds) * has_begun,
+        "cost": usd_text(row.usd) * has_begun, "note": note,
+    }  # fmt: skip
+
+
+def _counts(rows: Sequence[Row]) -> str:
+    counts = Counter[str](row.stage for row in rows)
+    return (
+        ", ".join(f"{counts[stage]:,} {stage}" for stage in _STAGES if counts[stage]) or "no items"
+    )
+
+
+class Watcher:
+    """Shows a run's progress: a live table on a terminal, and otherwise a line for each change."""
+
+    def __init__(self, rows: Sequence[Row], as_json: bool) -> None:
+        self._as_json = as_json
+        self._said = {row.item: _state(row) for row in rows if row.stage not in ACTIVE}
+        console = Console(stderr=True)
+        is_live = sys.stderr.isatty() and not (as_json or console.is_dumb_terminal)
+        self._live = Live(console=console, auto_refresh=False, transient=True) if is_live else None
+        self._unsaid = ("ready", "blocked", *(ACTIVE if is_live else ()))
+
+    def __enter__(self) -> "Watcher":
+        """Begin."""
+        if self._live is not None:
+            self._live.start()
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        """Remove the table."""
+        if self._live is not None:
+            self._live.stop()
+
+    def show(self, rows: Sequence[Row]) -> None:
+        """Show what has changed."""
+        for row in rows:
+            is_news = self._said.get(row.item) != (state := _state(row))
+            self._said[row.item] = state
+            if is_news and self._as_json:
+                print_json({"event": "item", **msgspec.to_builtins(row)})
+            elif is_news and row.stage not in self._unsaid:
+                say(_line(row))
+        if self._live is not None:
+            self._live.update(_table(rows, self._live.console.height), refresh=True)
+
+
+def _state(row: Row) -> tuple[object, ...]:
+    return row.stage, row.agent, row.round, row.note
+
+
+def _line(row: Row) -> str:
+    cells = _cells(row)
+    facts = [cells["agent"], f"round {row.round}" * (row.round > 0), cells["time"], cells["cost"]]
+    said = f" ({', '.join(filter(None, facts))})" * any(facts)
+    return line_of(f"{row.item}: {row.stage}{said}{': ' * bool(cells['note'])}{cells['note']}")
+
+
+def _table(rows: Sequence[Row], height: int) -> Group:
+    table = Table(box=None, pad_edge=False, header_style="bold", expand=True)
+    for column in _COLUMNS:
+        is_note = column == "note"
+        table.add_column(
+            column.upper(), no_wrap=True, max_width=None if is_note else 32, ratio=is_note or None
+        )
+    shown = [row for stage in (ACTIVE, ("ready", "blocked")) for row in rows if row.stage in stage]
+    for row in shown[: max(1, min(height - 4, 30))]:
+        table.add_row(
+            *(Text(line_of(it)) for it in _cells(row).values()), style=_COLOURS.get(row.stage)
+        )
+    return Group(table, Text(f"{_counts(rows)} · {usd_text(sum(row.usd for row in rows))}", "bold"))
+
+
+def report(header: Header, rows: Sequence[Row], bill: Bill) -> dict[str, Any]:
+    """Return a crew as ``--json`` has it."""
+    told = {"backlog": header.backlog, "branch": header.branch, "items": rows, "bill": bill}
+    return dict(msgspec.to_builtins(told))
+
+
+def print_rows(header: Header, rows: Sequence[Row], bill: Bill) -> None:
+    """Print the table of a crew's items."""
+    print_table([_cells(row) for row in rows], _COLUMNS)
+    print(f"\n{header.backlog} on {header.branch}: {_counts(rows)}")
+    _print_bill(bill)
+
+
+def print_summary(header: Header, rows: Sequence[Row], bill: Bill, earlier: set[str]) -> None:
+    """Print what a run has landed, what needs a person and why, and the bill."""
+    landed = [row for row in rows if row.stage == "landed"]
+    before = sum(row.item in earlier for row in landed)
+    total = sum(row.stage != "cancelled" for row in rows)
+    lines = [f"{len(landed)} of {total} items have landed on {header.branch}"]
+    lines[0] += f", {before} of them before this run." if before else "."
+    for row in landed:
+        if row.item not in earlier or row.note:
+            facts = [
+                row.agent,
+                f"round {row.round}" * (row.round > 1),
+                usd_text(row.usd) * (row.usd > 0),
+            ]
+            said = f" ({', '.join(filter(None, facts))})" * any(facts)
+            lines.append(f"  {(row.commit or '')[:10]:10}  {row.item}{said}")
+            lines += _indented([row.note, *row.warnings], 16)
+    if stuck := [row for row in rows if row.stage == "needs-person"]:
+        lines += ["", f"{len(stuck)} need{'s' * (len(stuck) == 1)} a person:"]
+        for row in stuck:
+            lines += [f"  {row.item}", *_indented([row.note, *row.warnings], 6)]
+    if others := [row for row in rows if row.stage not in ("landed", "needs-person", "cancelled")]:
+        lines += ["", f"{len(others)} {'is' if len(others) == 1 else 'are'} left:"]
+        for row in others[:LISTED_LIMIT]:
+            lines.append(f"  {row.item}: {row.note if row.stage == 'blocked' else row.stage}")
+        lines += [f"  and {len(others) - LISTED_LIMIT:,} more"] * (len(others) > LISTED_LIMIT)
+    print(plain("\n".join(lines)) + "\n")
+    _print_bill(bill)
+
+
+def print_choices(item: str) -> None:
+    """Print the commands with which a person answers an item."""
+    name = shlex.quote(item)
+    print(f'  mesh crew revise {name} "what to do"    # to have an agent try again')
+    print(f"  mesh crew revise {name} --accept        # to land it as it is, if its tests pass")
+
+
+def _indented(texts: Sequence[str], width: int) -> list[str]:
+    return [" " * width + line for text in texts for line in text.splitlines()]
+
+
+def _print_bill(bill: Bill) -> None:
+    tokens = f" for {bill.tokens:,} tokens" * bool(bill.tokens)
+    print(f"The bill is {usd_text(bill.usd)}{tokens}, of a budget of {amounts_text(bill.budget)}.")
+    for each in bill.agents:
+        attempts = f"{each.attempts} attempt{'s' * (each.attempts != 1)}"
+        cost = usd_text(each.usd) if each.usd else "no cost reported"
+        print(line_of(f"  {each.agent}: {each.landed} landed, {attempts}, {cost}"))
+
+
+def print_details(row: Row, details: Details) -> None:
+    """Print all about one item, with its diff last."""
+    history = (
+        f"{time.strftime('%b %d %H:%M:%S', time.localtime(it.time))}  {it.text}"
+        for it in details.history
+    )
+    reviews = (
+        f"{it.reviewer} {'approved' if it.approved else 'rejected'} it:\n{it.text}"
+        for it in details.reviews
+    )
+    sections = {
+        "Text": details.text,
+        "Further instructions": "\n\n".join(details.instructions),
+        "History": "\n".join(history),
+        f"Transcript (mesh logs --task {details.task})": "\n".join(details.transcript),
+        "The agent's summary": details.summary,
+        "Tests": details.tests,
+        "Reviews": "\n\n".join(reviews),
+        "Warnings": "\n".join(row.warnings),
+        f"Change (tree {(details.tree or '')[:10]})": details.diff,
+    }
+    print(line_of(row.title))
+    print(_line(msgspec.structs.replace(row, note="")))
+    print(plain(row.note), end="\n" * bool(row.note))
+    for heading, text in sections.items():
+        if text.strip():
+            print(f"\n== {heading}\n{plain(text.rstrip())}")

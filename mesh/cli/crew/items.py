@@ -1,0 +1,114 @@
+"""The commands `mesh crew show` and `mesh crew revise`."""
+
+import getpass
+from typing import Annotated
+
+import typer
+
+from mesh.cli.crew.options import CrewDirOption
+from mesh.cli.terminal.options import JsonOption
+from mesh.cli.terminal.output import USAGE, fail, print_json, print_line
+
+_ITEM = "An item's id, or BACKLOG/ID if several backlogs have it."
+
+
+def show(
+    item: Annotated[
+        str,
+        typer.Argument(
+            metavar="[ITEM]", help=f"{_ITEM} BACKLOG/ lists that backlog.", show_default=False
+        ),
+    ] = "",
+    folder: CrewDirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """List the items of the latest backlog, or show one with its diff, tests and transcript.
+
+    Notes:
+        --json prints `{"backlog", "branch", "items", "bill"}`. Each item has the keys `item`,
+        `title`, `stage`, `agent`, `round`, `seconds`, `usd`, `tokens`, `commit`, `note`, `warnings`
+        and `is_settled`. The stages are blocked, ready, working, testing, reviewing, landing,
+        needs-person, landed and cancelled. The bill has `usd`, `tokens`, `budget`, and for its
+        `agents` each `agent` with its `attempts`, how many items it has `landed`, and its `usd`.
+
+        With an ITEM, it prints that item's keys, and also `text`, `after`, `instructions`,
+        `summary`, `tree`, `diff`, `tests`, `reviews`, `transcript`, `history`, `task` and
+        `certificate`. That is the vote's in base64, which `mesh verify` takes once it is decoded.
+    """
+    import msgspec
+
+    from mesh.cli.crew import display
+    from mesh.cli.crew.machine import explained, opened_crews
+    from mesh.crew.errors import CrewError
+    from mesh.crew.reports import read_bill, read_details, read_rows
+
+    with explained(), opened_crews(folder) as crews:
+        board, id = crews.find(item)
+        if not id:
+            if (header := board.header()) is None:
+                raise CrewError("this backlog's crew has not begun: start it with `mesh crew run`")
+            rows = read_rows(board)
+            bill = read_bill(board)
+            if as_json:
+                print_json(display.report(header, rows, bill))
+            else:
+                display.print_rows(header, rows, bill)
+            return
+        row, details = read_details(board, id)
+        if crews.home is not None and row.stage == "needs-person":
+            with crews.home.changing() as memory:
+                memory.shown.setdefault(board.names.crew, {})[id] = details.tree or ""
+        if as_json:
+            print_json(msgspec.to_builtins(row) | msgspec.to_builtins(details))
+            return
+        display.print_details(row, details)
+        if row.stage == "needs-person":
+            print("\nNext:")
+            display.print_choices(item)
+
+
+def revise(
+    item: Annotated[str, typer.Argument(metavar="ITEM", help=_ITEM)],
+    text: Annotated[
+        str | None,
+        typer.Argument(metavar="[TEXT]", help="What the agent should do.", show_default=False),
+    ] = None,
+    accepts: Annotated[
+        bool,
+        typer.Option(
+            "--accept",
+            help="Land the change that was shown, without a review and although it is protected or "
+            "from a lent machine. Its tests still have to pass.",
+        ),
+    ] = False,
+    folder: CrewDirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Give an item further instructions, or accept its change.
+
+    With a TEXT, an agent continues from the item's change, and the item gets all its rounds again.
+    A run that is going acts on this at once, and otherwise the next one does.
+
+    Notes:
+        An accepted item without a change lands as an empty commit.
+
+        --json prints `{"item", "accepted", "tree"}`.
+    """
+    from mesh.cli.crew.machine import explained, opened_crews
+    from mesh.crew import orders
+
+    if accepts == (text is not None):
+        fail("give either the TEXT of your instructions, or --accept", USAGE)
+    with explained(), opened_crews(folder) as crews:
+        (board, id), tree = crews.find(item), ""
+        if text is not None:
+            orders.revise(board, id, text, getpass.getuser())
+        else:
+            shown = crews.home.read().shown.get(board.names.crew, {}) if crews.home else {}
+            tree = orders.accept(board, id, shown.get(id), getpass.getuser())
+    if as_json:
+        print_json({"item": id, "accepted": accepts, "tree": tree or None})
+    else:
+        what = f"the tree {tree[:10]} of {id}" if tree else f"{id}, without a change,"
+        done = f"{what} is accepted" if accepts else f"{id} is revised"
+        print_line(f"{done}: it goes on in a `mesh crew run` that is going, or in the next one")

@@ -1,0 +1,158 @@
+"""The command `mesh crew run`."""
+
+import os
+import shlex
+import signal
+import sys
+import threading
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from mesh.cli.crew.options import AgentOption, CrewDirOption, TestOption
+from mesh.cli.terminal.interrupts import INTERRUPTED, TERMINATED
+from mesh.cli.terminal.options import JsonOption
+from mesh.cli.terminal.output import FAILED, REFRESH_S, print_json, say, say_if_slow
+
+if TYPE_CHECKING:
+    from mesh.crew.reports import Row
+    from mesh.crew.scheduler import Scheduler
+    from mesh.crew.session import Session
+
+
+def run(
+    backlog: Annotated[
+        Path,
+        typer.Argument(
+            metavar="BACKLOG",
+            help="A Markdown file in which each ## heading or open checkbox is an item, or the "
+            "JSON of `gh issue list` or of beads.",
+        ),
+    ],
+    agents: AgentOption = None,
+    test: TestOption = None,
+    folder: CrewDirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Have coding agents turn a backlog into tested commits.
+
+    Each item is done in a private clone, tested on the tip of the branch crew/BACKLOG, and lands
+    there as one commit. Your files are never touched. The tests run what agents have written, and a
+    clone is no sandbox. Further settings go into crew.toml.
+
+    Running it again continues where it was. The first Ctrl-C lets the running attempts finish, and
+    the second saves their work.
+
+    Notes:
+        It exits with status 0 if all items have landed, with 1 if some need a person, and with 2
+        if it has refused to start.
+
+        --json prints `{"event": "start", "backlog", "branch", "items", "landed", "agents",
+        "budget", "timeout", "dir"}`, then `{"event": "item"}` with an item's keys whenever it
+        changes, and last `{"event": "end", "halted"}` with the keys of `mesh crew show`.
+    """
+    from mesh.cli.crew import display
+    from mesh.cli.crew.machine import ThisMachine, explained, mesh_for_run
+    from mesh.crew.reports import read_bill
+    from mesh.crew.session import Session
+
+    with explained():
+        session = Session(backlog, agents or [], test, lambda text: say(f"mesh: warning: {text}"))
+        with session.home.running(session.settings.backlog):
+            folder = mesh_for_run(session.home, folder)
+            _announce(session, folder, as_json)
+            with say_if_slow("mesh: running the tests in a clean clone, before any agent is paid"):
+                session.check_repository()
+            earlier = session.landed
+            with session.opened(folder, ThisMachine()) as scheduler:
+                signals = _follow(session, scheduler, as_json)
+                rows, header = scheduler.rows(), session.board.header()
+                bill = read_bill(session.board)
+    assert header is not None, "this run has written it"
+    if as_json:
+        halted = scheduler.halted or None
+        print_json({"event": "end", **display.report(header, rows, bill), "halted": halted})
+    else:
+        display.print_summary(header, rows, bill, earlier)
+        _advise(session, rows, scheduler.halted)
+    if session.is_backlog_edited:
+        say(f"mesh: {backlog} has been edited meanwhile: run this again to take that in")
+    if not all(row.is_settled for row in rows):
+        statuses = {signal.SIGINT: INTERRUPTED, signal.SIGTERM: TERMINATED}
+        raise SystemExit(statuses[signals[0]] if signals else FAILED)
+
+
+def _announce(session: "Session", folder: Path, as_json: bool) -> None:
+    from mesh.definitions.quantities import amounts_text, exact_duration
+
+    settings, items, landed = session.settings, session.size, len(session.landed)
+    if as_json:
+        print_json({
+            "event": "start", "backlog": settings.backlog, "branch": settings.branch,
+            "items": items, "landed": landed, "agents": settings.workers,
+            "budget": settings.budget, "timeout": settings.timeout, "dir": str(folder),
+        })  # fmt: skip
+        return
+    done = f" ({landed:,} landed)" * bool(landed)
+    say(
+        f"{items:,} item{'s' * (items != 1)}{done} for {settings.branch}, with "
+        f"{', '.join(settings.workers) or 'the agents of other machines'}\n"
+        f"The budget is {amounts_text(settings.budget)}, and an attempt or a test may take "
+        f"{exact_duration(settings.timeout)}. The mesh is in {folder}"
+    )
+
+
+def _follow(session: "Session", scheduler: "Scheduler", as_json: bool) -> list[signal.Signals]:
+    """Show the run until nothing can go on, and return the signals that have come."""
+    from mesh.cli.crew.display import Watcher
+
+    signals: list[signal.Signals] = []
+
+    def note(number: int, *_: object) -> None:
+        signals.append(signal.Signals(number))
+        if len(signals) > 1:
+            session.stop_attempts()
+        if len(signals) > 2:
+            os._exit(INTERRUPTED)  # The guards end the commands, and the next run saves their work.
+
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, note)
+    with Watcher(scheduler.rows(), as_json) as watcher:
+        shown_at = 0.0
+        while not signals and scheduler.step():
+            if time.monotonic() > shown_at + REFRESH_S:
+                watcher.show(scheduler.rows())
+                shown_at = time.monotonic()
+        if signals:
+            say("mesh: letting the running attempts finish; a second Ctrl-C saves their work")
+            finishing = threading.Thread(target=session.finish_attempts, daemon=True)
+            finishing.start()
+            while finishing.is_alive():
+                scheduler.step(starts=False)
+                watcher.show(scheduler.rows())
+            scheduler.step(starts=False)
+        watcher.show(scheduler.rows())
+    return signals
+
+
+def _advise(session: "Session", rows: "list[Row]", halted: str) -> None:
+    from mesh.cli.crew.display import print_choices
+
+    settings, again = session.settings, shlex.join(["mesh", *sys.argv[1:]])
+    if halted:
+        print(f"\nNo further item was started, because {halted}.")
+    print("\nNext:")
+    if stuck := [row.item for row in rows if row.stage == "needs-person"]:
+        print(f"  mesh crew show {shlex.quote(stuck[0])}")
+        if not halted:
+            print_choices(stuck[0])
+    if not all(row.is_settled for row in rows):
+        print(f"  {again}")
+    elif settings.separate:
+        print(f"  git branch --all --list {shlex.quote(f'{settings.branch}-*')}")
+    else:
+        fetch = f"git fetch {shlex.quote(session.branch.remote)} && " * bool(session.branch.remote)
+        print(f"  {fetch}git log --stat {shlex.quote(f'HEAD..{settings.branch}')}")
+        print(f"  git merge {shlex.quote(settings.branch)}")

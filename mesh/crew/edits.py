@@ -1,0 +1,63 @@
+"""Brings the crew's items in line with one host's backlog, without undoing another host's edits.
+
+This is a three-way merge of the file, the items in the mesh, and the file as this host last read
+it. A host applies only what has changed in its own file. A host that has never read the file only
+adds the items that the mesh has never had.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from mesh.commands.changes import listed
+from mesh.crew.records import Item, digest
+
+
+class Edits(NamedTuple):
+    """The result of a merge.
+
+    Attributes:
+        items: The items that have to be written.
+        read: What this host has to remember of its file.
+        notices: What has been revised or cancelled, and where the hosts differ.
+    """
+
+    items: list[Item]
+    read: dict[str, str]
+    notices: list[str]
+
+
+def _digest(item: Item) -> str:
+    return digest(item.title, item.text, *item.after)[:16]
+
+
+def merge_edits(
+    file: Sequence[Item], shared: Mapping[str, Item], read: Mapping[str, str] | None
+) -> Edits:
+    """Merge a file's items into the crew's. `read` is from the last merge, if any."""
+    written = {item.id: _digest(item) for item in file}
+    items, differing = {}, []
+    for position, item in enumerate(file):
+        known = shared.get(item.id)
+        is_edited_here = read is not None and read.get(item.id) != written[item.id]
+        if known is None or is_edited_here:
+            items[item.id] = replace(item, position=position)
+        elif known.is_removed or _digest(known) != written[item.id]:
+            differing.append(item.id)
+        else:
+            items[item.id] = replace(known, position=position)
+    absent = [item for item in shared.values() if not item.is_removed and item.id not in written]
+    removed = [item for item in absent if item.id in (read or ())]
+    differing += [item.id for item in absent if item.id not in (read or ())]
+    former = {item.text_digest: item.id for item in removed if item.text.strip()}
+    for item in [item for item in items.values() if item.id not in shared]:
+        items[item.id] = replace(item, former_id=former.pop(item.text_digest, ""))
+    items |= {item.id: replace(item, is_removed=True) for item in removed}
+    notices = []
+    if differing:
+        notices.append(
+            f"this host's backlog differs from the crew's in {listed(differing)}. The crew's "
+            "stays: pull the other host's file, or edit those items here to overrule it"
+        )
+    return Edits([it for it in items.values() if it != shared.get(it.id)], written, notices)

@@ -1,0 +1,224 @@
+"""Tests a change on the tip of its branch, and lands it. One gate works at a time.
+
+A gate may be stopped at any moment and run again, also on another host, so it always begins by
+asking git whether the item has landed.
+
+Invariants:
+    crew-tested: the commit that lands is the very commit on which the tests have passed.
+    crew-once: an item with one text lands at most once, because its trailers are looked for on the
+        tip from which the compare-and-swap moves the branch.
+    crew-blame: a failure counts against an item only if the tip passes without it.
+"""
+
+import time
+from collections.abc import Sequence
+from typing import Literal, NamedTuple
+
+import msgspec
+
+from mesh import BlobRef, Context
+from mesh.commands.changes import listed
+from mesh.commands.git import Check, GitFailed
+from mesh.crew import certificates
+from mesh.crew.checks import Checks, Ran
+from mesh.crew.commits import Landings, message
+from mesh.crew.errors import CrewError, Unreachable
+from mesh.crew.host import Host
+from mesh.crew.records import Change, Item, Question, Tested, clipped
+from mesh.crew.stages import Facts
+
+EVIDENCE_BYTES = 6000
+RETEST_FIRST_S, RETEST_MOST_S = 5.0, 600.0
+"""The pause before a failing tip that has not moved is tested again. It doubles."""
+
+
+class Job(msgspec.Struct, frozen=True):
+    """What a gate is asked to do.
+
+    Attributes:
+        change: None for an accepted item without a change.
+        lands: Whether the change lands if it passes. Otherwise it has yet to be reviewed.
+    """
+
+    item: str
+    revision: str
+    change: Change | None
+    lands: bool
+    tested: Tested | None
+    certificate: BlobRef | None
+
+
+class Verdict(msgspec.Struct, frozen=True):
+    """What a gate has found.
+
+    Attributes:
+        kind: With ``held`` the job is repeated after a pause, with ``unapproved`` the change is
+            reviewed again, and with ``obstacle`` it waits for a person.
+        evidence: The end of the output of tests that have failed.
+    """
+
+    kind: Literal[
+        "landed", "passed", "failed", "conflict", "held", "outdated", "unapproved", "obstacle"
+    ]
+    note: str = ""
+    tested: Tested | None = None
+    evidence: str = ""
+
+
+class _Broken(NamedTuple):
+    """A tip on which the tests fail."""
+
+    note: str
+    pause_s: float
+    until: float
+
+
+class Gate:
+    """One host's gate."""
+
+    def __init__(self, host: Host, checks: Checks) -> None:
+        self._host, self._checks = host, checks
+        self._repository, self._branch = host.repository, host.branch
+        self._broken: dict[tuple[str, ...], _Broken] = {}
+
+    def judge(self, ctx: Context, job: Job) -> Verdict:
+        """Test a change, and land it if the job says so."""
+        check = self._host.check_for(ctx)
+        try:
+            while (verdict := self._try(job, check)).kind == "passed" and job.lands:
+                check()  # The tip has moved during the tests.
+                job = msgspec.structs.replace(job, tested=verdict.tested)
+        except Unreachable as error:
+            return Verdict("held", str(error))
+        except (CrewError, GitFailed) as error:
+            return Verdict("obstacle", str(error))
+        return verdict
+
+    def _try(self, job: Job, check: Check) -> Verdict:
+        host, repository = self._host, self._repository
+        self._branch.refresh()
+        facts = host.read_facts(job.item)
+        item = facts.item
+        if _is_outdated(job, facts):
+            return Verdict("outdated")
+        bases = self._branch.bases(item)
+        tip = repository.joined(bases)
+        if job.change is None:
+            tree = repository.resolve(tip, "tree")
+        else:
+            base, tree = repository.tree_of(job.change.snapshot, host.board.client.blobs.get)
+            question = Question(item.id, job.revision, base, tree, job.change.snapshot)
+            merged = repository.merge(base, tree, tip)
+            if merged.conflicts:
+                return Verdict(
+                    "conflict", f"it conflicts with the branch in {listed(merged.conflicts)}"
+                )
+            tree = merged.tree
+            if refusal := self._refusal(job, facts, question, tip, tree):
+                return refusal
+        tested = job.tested
+        if tested is None or not self._is_valid(tested, bases, tree):
+            verdict = self._test(item, job.change, bases, tree, check)
+            if verdict.kind != "passed":
+                return verdict
+            tested = verdict.tested
+        assert tested is not None, "the tests have passed"
+        return self._land(job, bases, tested) if job.lands else Verdict("passed", tested=tested)
+
+    def _refusal(
+        self, job: Job, facts: Facts, question: Question, tip: str, tree: str
+    ) -> Verdict | None:
+        """Return why a change needs a person or a vote, unless a person has accepted it."""
+        host = self._host
+        if any(not order.note and order.tree == question.tree for order in facts.orders):
+            return None
+        if paths := self._repository.changes(tip, tree, host.settings.protected):
+            return Verdict("obstacle", f"it changes protected files: {listed([*paths])}")
+        if job.lands and host.settings.vote:
+            if job.certificate is None:
+                return Verdict("unapproved", "it has no certificate")
+            proved = host.verify(host.board.client.blobs.get(job.certificate))
+            if objection := certificates.objection(proved, host.names, question):
+                return Verdict("unapproved", objection)
+        return None
+
+    def _is_valid(self, tested: Tested, bases: Sequence[str], tree: str) -> bool:
+        """Return whether an earlier test was of this tree on these commits, on this host."""
+        if not tested.commit or tested.settings != self._host.settings.tests_digest:
+            return False
+        repository = self._repository
+        if repository.resolve(tested.commit, "tree") != tree:
+            return False
+        parent = f"{tested.commit}^" if len(bases) > 1 else tested.commit
+        return repository.git("rev-parse", f"{parent}^@").split() == list(bases)
+
+    def _test(
+        self, item: Item, change: Change | None, bases: Sequence[str], tree: str, check: Check
+    ) -> Verdict:
+        settings, repository, checks = self._host.settings, self._repository, self._checks
+        broken = self._broken.get(tuple(bases))
+        if broken is not None and time.monotonic() < broken.until:
+            return Verdict("held", broken.note)
+        parent, branch = bases[0], self._branch.of(item.id)
+        if len(bases) > 1:
+            merged = repository.resolve(repository.joined(bases), "tree")
+            parent = repository.commit(merged, bases, f"Merge what {item.id} builds on\n")
+        agent, summary = (change.agent, change.summary) if change else ("", "")
+        commit = repository.commit(tree, [parent], message(settings.backlog, item, agent, summary))
+        landed = [each for each in self._landed_on(parent) if each != item.id]
+        lines = checks.lines(item.id, [item.id, *landed])
+        ran, is_flaky = checks.run_twice(commit, lines, branch, check)
+        header = f"The tests of {item.id} on {commit}:\n\n"
+        output = self._host.board.put_blob(item.id, (header + ran.output).encode())
+        if ran.failure:
+            on_tip = checks.run(parent, checks.lines(item.id, landed), branch, check)
+            if on_tip.failure:
+                return self._blame_tip(bases, on_tip, Tested("", settings.tests_digest, output))
+            evidence = clipped(ran.output, EVIDENCE_BYTES, keeps_end=True)
+            return Verdict(
+                "failed", ran.failure, Tested("", settings.tests_digest, output), evidence
+            )
+        self._broken.pop(tuple(bases), None)
+        failed_before = None
+        if settings.item_test:
+            failed_before = bool(checks.run(parent, lines[1:2], branch, check).failure)
+        return Verdict(
+            "passed", "", Tested(commit, settings.tests_digest, output, is_flaky, failed_before)
+        )
+
+    def _landed_on(self, commit: str) -> list[str]:
+        settings, landings = self._host.settings, self._branch.landings
+        if settings.separate and settings.item_test:
+            landings = Landings(self._repository, settings.backlog)
+            landings.read([commit])
+        return landings.ids
+
+    def _blame_tip(self, bases: Sequence[str], ran: Ran, tested: Tested) -> Verdict:
+        if len(bases) > 1:
+            return Verdict("obstacle", f"on the merge of its predecessors, {ran.failure}", tested)
+        note = (
+            f"the branch itself fails at {bases[0][:10]}, where {ran.failure}: commit a fix to it"
+        )
+        earlier = self._broken.get(tuple(bases))
+        pause_s = min(2 * earlier.pause_s, RETEST_MOST_S) if earlier else RETEST_FIRST_S
+        self._broken[tuple(bases)] = _Broken(note, pause_s, time.monotonic() + pause_s)
+        return Verdict("held", note, tested)
+
+    def _land(self, job: Job, bases: Sequence[str], tested: Tested) -> Verdict:
+        """Move the branch. ``passed`` means that somebody else has moved it first."""
+        if _is_outdated(job, self._host.read_facts(job.item)):
+            return Verdict("outdated")
+        if why := self._branch.checked_out(job.item):
+            return Verdict("held", why, tested)
+        try:
+            has_moved = self._branch.move(job.item, bases, tested.commit)
+        except Unreachable as error:
+            return Verdict("held", str(error), tested)
+        except (CrewError, GitFailed) as error:
+            return Verdict("obstacle", str(error), tested)
+        return Verdict("landed" if has_moved else "passed", tested=tested)
+
+
+def _is_outdated(job: Job, facts: Facts) -> bool:
+    has_landed = facts.item.text_digest in facts.landed
+    return has_landed or facts.item.is_removed or facts.revision != job.revision

@@ -1,0 +1,82 @@
+"""What the parts of one `mesh crew run` share."""
+
+import threading
+import time
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from mesh import Cancelled, Context
+from mesh.commands.git import Check
+from mesh.crew.board import ITEMS, CrewBoard
+from mesh.crew.branches import Branch
+from mesh.crew.records import Item, Names, Order
+from mesh.crew.repository import Repository
+from mesh.crew.settings import Settings
+from mesh.crew.stages import Facts, Rules
+
+
+@dataclass
+class Host:
+    """A machine that runs a crew, and so may test and land.
+
+    Attributes:
+        verify: Returns what a certificate proves, as ``mesh verify --json`` prints it.
+        began: When this run began. The time before that is no item's.
+        stopped: Is set when the running attempts and tests have to stop.
+    """
+
+    settings: Settings
+    repository: Repository
+    branch: Branch
+    board: CrewBoard
+    verify: Callable[[bytes], Mapping[str, Any]]
+    began: float = field(default_factory=time.time)
+    stopped: threading.Event = field(default_factory=threading.Event)
+
+    @property
+    def names(self) -> Names:
+        """The names of the crew's skills and entries."""
+        return self.board.names
+
+    @property
+    def rules(self) -> Rules:
+        """The settings that `stages` needs."""
+        settings = self.settings
+        has_review, has_publish = bool(settings.reviewers), bool(settings.publish)
+        return Rules(settings.rounds, has_review, has_publish, settings.trusted)
+
+    def agents(self) -> list[str]:
+        """Return the agents that can work now, on any machine."""
+        rows = self.board.client.agents(self.names.skill("code"))
+        return sorted(row["agent"] for row in rows if row["hosts"])
+
+    def facts(
+        self, item: Item, orders: Sequence[Order], present: Collection[str], agents: Sequence[str]
+    ) -> Facts:
+        """Return what decides an item's way. `present` are the ids that the backlog has."""
+        landings = self.branch.landings
+        return Facts(item, orders, landings.of(item.id), landings.renamed(item, present), agents)
+
+    def read_facts(self, id: str, agents: Sequence[str] = ()) -> Facts:
+        """Return an item's facts, as the blackboard has them now."""
+        if (item := self.board.item(id)) is None:
+            raise LookupError(f"the item {id} has not reached this peer's blackboard yet")
+        present: Collection[str] = ()
+        if self.branch.landings.renamed(item, present):
+            present = {it.id for it in self.board.all(ITEMS, Item).values() if not it.is_removed}
+        return self.facts(item, self.board.orders(id), present, agents)
+
+    def obtain(self, commits: Sequence[str]) -> None:
+        """Fetch the branch if it has commits that another host has seen, and this one lacks."""
+        if self.branch.remote and not all(map(self.repository.resolve, commits)):
+            self.branch.refresh()
+
+    def check_for(self, ctx: Context | None) -> Check:
+        """Return a function that raises `Cancelled` once a handler, or this host, has to stop."""
+
+        def check() -> None:
+            if self.stopped.is_set() or (ctx is not None and ctx.cancelled):
+                raise Cancelled("the crew was stopped")
+
+        return check

@@ -1,0 +1,51 @@
+"""Takes what a person decides about an item. No run has to be going: the next one acts on it."""
+
+from mesh.crew.board import CrewBoard
+from mesh.crew.errors import CrewError
+from mesh.crew.records import Item, Order
+
+NOTE_BYTES, ORDERS_LIMIT = 16 * 1024, 100
+
+
+def revise(board: CrewBoard, id: str, note: str, by: str) -> None:
+    """Give an item further instructions, and with them new rounds.
+
+    Raises:
+        CrewError: The item has landed, or the text is empty or too long.
+    """
+    item = _open_item(board, id)
+    if not note.strip() or len(note.encode(errors="replace")) > NOTE_BYTES:
+        raise CrewError(f"say what the agent should do, in up to {NOTE_BYTES // 1024} KiB")
+    board.order(id, Order(item.text_digest, by, note=note.strip()))
+
+
+def accept(board: CrewBoard, id: str, shown: str | None, by: str) -> str:
+    """Waive the review and `protected` for an item's change, and return its tree, or "".
+
+    Args:
+        board: The crew.
+        id: The item.
+        shown: The tree that the person has seen, "" if that was no change, or None for any.
+        by: The person.
+
+    Raises:
+        CrewError: The item does not wait for a person, or has another change by now.
+    """
+    item, progress = _open_item(board, id), board.progress(id)
+    if progress.stage != "needs-person":
+        raise CrewError(f"{id} does not wait for a person, so there is nothing to accept")
+    if shown not in (None, progress.tree):
+        raise CrewError(f"{id} has another change than the one that was shown: look at it again")
+    board.order(id, Order(item.text_digest, by, tree=progress.tree))
+    return progress.tree
+
+
+def _open_item(board: CrewBoard, id: str) -> Item:
+    item, progress = board.item(id), board.progress(id)
+    if item is None or item.is_removed:
+        raise CrewError(f"the backlog has no item {id!r}: `mesh crew show` lists them")
+    if progress.commit and progress.stage in ("landed", "landing"):
+        raise CrewError(f"{id} has landed as {progress.commit[:10]}: add a new item to the backlog")
+    if len(board.orders(id)) >= ORDERS_LIMIT:
+        raise CrewError(f"{id} has been revised {ORDERS_LIMIT} times: replace it with a new item")
+    return item

@@ -1,0 +1,252 @@
+"""Says how a crew's items stand, for the terminal and the web UI. It needs no repository.
+
+The fields of `Row`, `Details` and `Bill` are keys of ``--json``, so they stay.
+"""
+
+import base64
+import time
+from collections import Counter, defaultdict
+from collections.abc import Mapping
+from typing import NamedTuple
+
+import msgspec
+
+from mesh import BlobRef, Client, MeshError
+from mesh.commands.changes import listed
+from mesh.commands.transcripts import transcript_of
+from mesh.crew.board import ITEMS, PROGRESS, CrewBoard
+from mesh.crew.errors import CrewError
+from mesh.crew.records import HEADERS, Event, Header, Item, Progress, Stage
+
+ACTIVE = ("working", "testing", "reviewing", "landing")
+TASKS_LIMIT = 10_000
+
+
+class Activity(NamedTuple):
+    """The open task of an item's stage. `agent` is only what that task says of itself."""
+
+    job: str
+    task: str
+    is_running: bool
+    agent: str
+    waits_for: str
+    run_began: float
+
+
+class Row(msgspec.Struct, frozen=True):
+    """One item.
+
+    Attributes:
+        round: One more than its setbacks, or 0 before it has begun.
+        seconds: How long it has been under way, without its waits for a person.
+        note: What it waits for, or what there is to know about its end.
+        warnings: What a person should check, such as changed tests.
+        is_settled: Whether it is done with. One that has landed may have yet to be published.
+    """
+
+    item: str
+    title: str
+    stage: Stage
+    agent: str | None
+    round: int
+    seconds: float
+    usd: float
+    tokens: int
+    commit: str | None
+    note: str
+    warnings: list[str]
+    is_settled: bool
+
+
+class Said(msgspec.Struct, frozen=True):
+    """One review."""
+
+    reviewer: str
+    approved: bool
+    text: str
+
+
+class Details(msgspec.Struct, frozen=True):
+    """All there is to know about one item, beside its row.
+
+    Attributes:
+        tree: The id of its change's tree, which is what an acceptance names.
+        tests: The output of its latest tests.
+        certificate: The certificate of its vote in base64, which `mesh verify` takes decoded.
+    """
+
+    text: str
+    after: list[str]
+    instructions: list[str]
+    summary: str
+    tree: str | None
+    diff: str
+    tests: str
+    reviews: list[Said]
+    certificate: str | None
+    transcript: list[str]
+    history: list[Event]
+    task: str | None
+
+
+class AgentBill(msgspec.Struct, frozen=True):
+    """One agent's work. Its dollars are what its own program has reported."""
+
+    agent: str
+    attempts: int
+    landed: int
+    usd: float
+
+
+class Bill(msgspec.Struct, frozen=True):
+    """What a crew has cost over all its runs and hosts. The total includes the reviews."""
+
+    usd: float
+    tokens: int
+    budget: dict[str, float]
+    agents: list[AgentBill]
+
+
+def headers(client: Client) -> list[Header]:
+    """Return the crews of a mesh."""
+    return [msgspec.convert(entry.value, Header) for entry in client.board.ls(HEADERS)]
+
+
+def read_activities(board: CrewBoard) -> dict[str, Activity]:
+    """Return what is going on for each item."""
+    found: dict[str, Activity] = {}
+    names, header = board.names, board.header()
+    tags, began = {"crew": names.crew}, header.began if header else 0.0
+    for row in board.client.tasks("accepted", "running", tags=tags, limit=TASKS_LIMIT):
+        job = row["skill"].removeprefix(names.skill("")).partition("@")[0]
+        is_running, item = row["state"] == "running", row["tags"].get("item", "")
+        if job != "item" and (is_running or item not in found):
+            agent = (row["progress"] or "")[:80] if is_running else ""
+            found[item] = Activity(
+                job, row["task"], is_running, agent, row["waits_for"] or "", began
+            )
+    return found
+
+
+def read_rows(board: CrewBoard) -> list[Row]:
+    """Return a crew's items in the order of its backlog."""
+    progress = board.all(PROGRESS, Progress)
+    is_active = any(each.workflow for each in progress.values())
+    activities = read_activities(board) if is_active else {}
+    return rows_of(board.all(ITEMS, Item), progress, activities)
+
+
+def rows_of(
+    items: Mapping[str, Item], progress: Mapping[str, Progress], activities: Mapping[str, Activity]
+) -> list[Row]:
+    """Return the rows of a backlog's items, and of those that were cancelled after some work."""
+    undone = {
+        id
+        for id, item in items.items()
+        if not item.is_removed and (id not in progress or progress[id].stage != "landed")
+    }
+    rows = []
+    for item in sorted(items.values(), key=lambda item: (item.is_removed, item.position)):
+        own = progress.get(item.id) or Progress(item.id)
+        if not item.is_removed or (own.runs and not own.commit):
+            awaited = [each for each in item.after if each in undone]
+            rows.append(_row(item, own, awaited, activities.get(item.id)))
+    return rows
+
+
+def _row(item: Item, progress: Progress, awaited: list[str], activity: Activity | None) -> Row:
+    stage, note, change = progress.stage, progress.note, progress.change
+    agent = change.agent if change is not None else None
+    if stage == "ready" and awaited:
+        stage, note = "blocked", f"it comes after {listed(awaited)}"
+    elif stage == "working":
+        agent = (activity.agent or None) if activity is not None else None
+    if stage in ACTIVE and activity is not None and not activity.is_running and not note:
+        note = f"it waits for {activity.waits_for or 'its turn'}"
+    seconds = progress.seconds
+    if progress.workflow and activity is not None and activity.is_running:
+        seconds += max(0.0, time.time() - max(progress.turned, activity.run_began))
+    is_over = stage == "needs-person" and progress.needs_work and bool(progress.setbacks)
+    return Row(
+        item.id, item.title, stage, agent, len(progress.setbacks) + (progress.runs > 0) - is_over,
+        round(seconds, 3), progress.spent.get("usd", 0.0), int(progress.spent.get("tokens", 0)),
+        progress.commit if stage in ("landed", "landing") and progress.commit else None, note,
+        _warnings(progress), stage in ("landed", "cancelled") and not progress.obstacle,
+    )  # fmt: skip
+
+
+def _warnings(progress: Progress) -> list[str]:
+    change, tested, found = progress.change, progress.tested, []
+    if change is not None:
+        deleted = [each[2:] for each in change.tests if each.startswith("D ")]
+        changed = [
+            each.removeprefix("M ").removeprefix("T ") for each in change.tests if each[:2] != "D "
+        ]
+        found += [f"it deletes the tests {', '.join(deleted)}"] * bool(deleted)
+        found += [f"it changes the tests {', '.join(changed)}"] * bool(changed)
+        found += change.warnings
+    if tested is not None and tested.is_flaky:
+        found.append("its tests are flaky: they failed, and then passed in a fresh clone")
+    if tested is not None and tested.failed_before is not None:
+        before = (
+            "failed before the change" if tested.failed_before else "passed without the change too"
+        )
+        found.append(f"its item_test {before}")
+    return found
+
+
+def read_bill(board: CrewBoard) -> Bill:
+    """Return a crew's bill, which is the same at every host."""
+    attempts, landed, usd = Counter[str](), Counter[str](), defaultdict[str, float](float)
+    for progress in board.all(PROGRESS, Progress).values():
+        if progress.commit and progress.change is not None:
+            landed[progress.change.agent] += 1
+        for agent, (count, dollars) in progress.shares.items():
+            attempts[agent] += count
+            usd[agent] += dollars
+    agents = [AgentBill(it, attempts[it], landed[it], round(usd[it], 9)) for it in sorted(attempts)]
+    header, spent = board.header(), board.client.budget(board.names.principal)["spent"]
+    return Bill(spent["usd"], spent["tokens"], header.budget if header else {}, agents)
+
+
+def read_details(board: CrewBoard, id: str) -> tuple[Row, Details]:
+    """Return all about one item. Its diff and its tree are from the same moment.
+
+    Raises:
+        CrewError: There is no such item.
+    """
+    if (item := board.item(id)) is None:
+        raise CrewError(f"there is no item {id!r}: `mesh crew show` lists them")
+    client, progress = board.client, board.progress(id)
+    activity = read_activities(board).get(id) if progress.workflow else None
+    others = [(board.item(each), board.progress(each)) for each in item.after]
+    awaited = [it.id for it, own in others if it and not it.is_removed and own.stage != "landed"]
+    change, tested = progress.change, progress.tested
+    is_working = activity is not None and activity.job == "code"
+    task = activity.task if activity is not None and is_working else progress.last_task
+    certificate = _blob(client, progress.certificate)
+    details = Details(
+        item.text, item.after, [order.note for order in board.orders(id) if order.note],
+        change.summary if change else "", progress.tree or None,
+        _text(client, change.snapshot.patch if change else None).partition("\n\n")[2],
+        _text(client, tested.output if tested else None),
+        [Said(it.reviewer, it.is_approved, it.text) for it in progress.reviews],
+        base64.b64encode(certificate).decode() if certificate else None,
+        _transcript(client, task), progress.history, task or None,
+    )  # fmt: skip
+    return _row(item, progress, awaited, activity), details
+
+
+def _blob(client: Client, blob: BlobRef | None) -> bytes:
+    return b"" if blob is None else client.blobs.get(blob)
+
+
+def _text(client: Client, blob: BlobRef | None) -> str:
+    return _blob(client, blob).decode(errors="replace")
+
+
+def _transcript(client: Client, task: str) -> list[str]:
+    try:
+        return transcript_of(client, task) if task else []
+    except MeshError as error:
+        return [f"(it cannot be read: {error})"]

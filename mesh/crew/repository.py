@@ -1,0 +1,247 @@
+"""Merges, compares and commits in the user's repository, with git's plumbing.
+
+Nothing here touches a file, an index, a stash or a ref. It only adds objects, and pins none of
+them, because a `Snapshot` can rebuild whatever `git gc` removes.
+"""
+
+import os
+import re
+import tempfile
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from mesh import BlobRef
+from mesh.commands.changes import listed, tree_of_change
+from mesh.commands.git import GitFailed, fields, git, line, shown
+from mesh.crew.errors import CrewError
+from mesh.crew.records import Snapshot
+
+OLDEST_GIT = (2, 38)
+"""The first release that merges without a checkout."""
+ID = re.compile(r"[0-9a-f]{40}([0-9a-f]{24})?")
+_MARKER = r"^(<{7,}|>{7,}) [0-9a-f]{40}"
+"""Our conflict markers, whose labels are the ids of commits."""
+_DIFF = ("diff-tree", "-r", "--no-ext-diff", "--no-textconv", "--ignore-submodules=none")
+
+ReadBlob = Callable[[BlobRef], bytes]
+
+
+class Merge(NamedTuple):
+    """The result of a merge. With conflicts, the tree has markers, and `report` describes them."""
+
+    tree: str
+    conflicts: Sequence[str] = ()
+    report: str = ""
+
+
+class Diverged(CrewError):
+    """Commits that an item has to start from conflict with each other."""
+
+
+class Repository:
+    """The repository that a folder is in.
+
+    Attributes:
+        top: The top of the user's checkout.
+        shared: Git's folder, which all its worktrees share.
+
+    Raises:
+        CrewError: Git is missing or too old, or the folder is in no checkout.
+    """
+
+    def __init__(self, inside: Path) -> None:
+        try:
+            version = line(git(inside, "version"))
+        except GitFailed:
+            raise CrewError("a crew needs git, which is not on the PATH: install it") from None
+        if tuple(map(int, re.findall(r"\d+", version)[:2])) < OLDEST_GIT:
+            oldest = ".".join(map(str, OLDEST_GIT))
+            raise CrewError(f"a crew needs git {oldest} or newer, and this is {version}")
+        try:
+            found = line(git(inside, "rev-parse", "--show-toplevel", "--git-common-dir"))
+        except GitFailed as error:
+            raise CrewError(
+                f"{inside} is not in a checkout of a git repository ({error}): go to your "
+                "project's folder, or run `git init` and make a first commit"
+            ) from None
+        top, _, shared = found.rpartition("\n")
+        self.top, self.shared = Path(top), (inside / shared).resolve()
+
+    def git(self, *words: str, stdin: str = "", env: dict[str, str] | None = None) -> str:
+        """Run git at the top, and return what it has printed."""
+        return line(git(self.top, *words, stdin=os.fsencode(stdin), env=env))
+
+    # Reading.
+
+    def resolve(self, name: str, kind: str = "commit") -> str:
+        """Return the id of a commit or of its tree, or "" if there is none."""
+        try:
+            return self.git("rev-parse", "-q", "--verify", "--end-of-options", f"{name}^{{{kind}}}")
+        except GitFailed:
+            return ""
+
+    def setting(self, name: str, kind: str = "") -> str:
+        """Return one of git's settings, or "" if it is not set."""
+        try:
+            return self.git("config", *[f"--type={kind}"] * bool(kind), "--get", name)
+        except GitFailed:
+            return ""
+
+    def contains(self, tips: Iterable[str], commits: Iterable[str]) -> bool:
+        """Return whether each of some commits is one of `tips`, or an ancestor of one."""
+        try:
+            return not self.git("rev-list", "-1", "--stdin", stdin=_revisions(commits, tips))
+        except GitFailed:
+            return False
+
+    def messages(
+        self, tips: Iterable[str], known: Iterable[str], text: str
+    ) -> Iterator[tuple[str, str]]:
+        """Yield the id and the message of each new commit that has a text, the oldest first."""
+        words = ("rev-list", "--reverse", "--encoding=UTF-8", "--no-commit-header", "-F")
+        found = self.git(
+            *words,
+            f"--grep={text}",
+            "--format=%H%n%B%x00",
+            "--stdin",
+            stdin=_revisions(tips, known),
+        )
+        for row in filter(str.strip, found.split("\0")):
+            commit, _, message = row.lstrip().partition("\n")
+            yield commit, shown(message)
+
+    def message(self, commit: str) -> str:
+        """Return a commit's message."""
+        return shown(self.git("rev-list", "-1", "--no-commit-header", "--format=%B", commit))
+
+    def changes(self, base: str, tree: str, globs: Sequence[str] | None = None) -> dict[str, str]:
+        """Return the letter of git's status for each path that differs, or for those that match.
+
+        A glob without a slash matches in any folder, and one that names a folder matches all in it.
+        """
+        patterns = [
+            f":(top,glob,icase){'' if '/' in glob.rstrip('/') else '**/'}{glob.strip('/')}{inside}"
+            for glob in globs or ()
+            for inside in ("", "/**")
+        ]
+        if globs is not None and not patterns:
+            return {}
+        words = (*_DIFF, "--no-renames", "--name-status", "-z", base, tree, "--", *patterns)
+        found = fields(git(self.top, *words))
+        return {shown(path): status for status, path in zip(found[::2], found[1::2], strict=True)}
+
+    def patch(self, base: str, tree: str) -> bytes:
+        """Return the whole difference, as `git apply` takes it."""
+        words = (*_DIFF, "--no-renames", "--submodule=short", "-p", "--binary", "--full-index")
+        return git(self.top, *words, base, tree, env={"GIT_DIFF_OPTS": ""})
+
+    def diff(self, base: str, tree: str) -> str:
+        """Return the difference for a reader, without the contents of binary files."""
+        return shown(self.git(*_DIFF, "-M", "-p", base, tree))
+
+    def with_markers(self, base: str, tree: str) -> list[str]:
+        """Return the paths to which a change adds conflict markers of ours."""
+        words = (*_DIFF, "--no-renames", "--name-only", "-z", "--pickaxe-regex", f"-S{_MARKER}")
+        return [*map(shown, fields(git(self.top, *words, base, tree)))]
+
+    # Merging.
+
+    def merge(self, base: str, tree: str, onto: str) -> Merge:
+        """Put the change from `base` to `tree` on a commit, which need not descend from `base`."""
+        if onto == base:
+            return Merge(tree)
+        sides = [self.stand_in(each, [base], "Merge") for each in (f"{onto}^{{tree}}", tree)]
+        return self._merge(*sides)
+
+    def joined(self, bases: Sequence[str]) -> str:
+        """Return a commit that merges some commits. It is the same on every host.
+
+        Raises:
+            Diverged: They conflict.
+        """
+        commit = bases[0]
+        for other in bases[1:]:
+            merged = self._merge(commit, other)
+            if merged.conflicts:
+                raise Diverged(f"its predecessors conflict in {listed(merged.conflicts)}")
+            commit = self.stand_in(merged.tree, [commit, other], "Merge the predecessors")
+        return commit
+
+    def _merge(self, ours: str, theirs: str) -> Merge:
+        words = ("merge-tree", "--write-tree", "--name-only", "-z", ours, theirs)
+        try:
+            return Merge(fields(git(self.top, *words))[0])
+        except GitFailed as error:
+            if error.status != 1 or not error.stdout:
+                raise
+            tree, *rest = map(shown, fields(error.stdout))
+        paths = rest[: rest.index("")] if "" in rest else rest
+        said = [each.strip() for each in rest[len(paths) :] if re.match(r"CONFLICT .*\n", each)]
+        report = "\n".join(said).replace(ours, "the branch").replace(theirs, "the change")
+        return Merge(tree, paths or ["a renamed folder"], report)
+
+    # Committing.
+
+    def stand_in(self, tree: str, parents: Sequence[str], message: str) -> str:
+        """Return a commit that never lands. It is the same on every host and at any time."""
+        seconds = self.git("rev-list", "-1", "--no-commit-header", "--format=%ct", parents[0])
+        fixed = {"NAME": "stigmesh", "EMAIL": "stigmesh@localhost", "DATE": f"@{seconds} +0000"}
+        env = {f"GIT_{it}_{key}": fixed[key] for it in ("AUTHOR", "COMMITTER") for key in fixed}
+        words = ("commit-tree", "--no-gpg-sign", *_parents(parents), "-m", message, tree)
+        return line(git(self.top, *words, env=env, settings={"i18n.commitEncoding": "UTF-8"}))
+
+    def commit(self, tree: str, parents: Sequence[str], message: str) -> str:
+        """Return a commit with the user's identity, which is signed if the user's commits are."""
+        signing = ["-S"] * (self.setting("commit.gpgSign", "bool") == "true")
+        words = ("commit-tree", *signing, *_parents(parents), tree)
+        utf8 = {"i18n.commitEncoding": "UTF-8"}
+        return line(git(self.top, *words, stdin=message.encode(), settings=utf8))
+
+    def tree_of(self, snapshot: Snapshot, read_blob: ReadBlob) -> tuple[str, str]:
+        """Rebuild a snapshot, and return its base and its tree."""
+        base = self.joined(snapshot.bases)
+        change = {"base": base, "patch": snapshot.patch, "lfs": snapshot.contents}
+        return base, tree_of_change(self.top, change, read_blob)
+
+    def commit_of(self, snapshot: Snapshot, read_blob: ReadBlob) -> str:
+        """Rebuild a snapshot as a commit, which is the same on every host."""
+        if snapshot.patch is None:
+            return self.joined(snapshot.bases)
+        base, tree = self.tree_of(snapshot, read_blob)
+        return self.stand_in(tree, [base], "The change for this task so far")
+
+    # Commits for other machines.
+
+    def bundle(self, commits: Sequence[str], known: Iterable[str]) -> bytes:
+        """Return a pack of what some commits need beyond those of `known` that are here."""
+        asked = "".join(f"{each}\n" for each in known)
+        rows = self.git("cat-file", "--batch-check", stdin=asked).split("\n")
+        shared = [row.split()[0] for row in rows if row.split()[1:2] == ["commit"]]
+        with tempfile.TemporaryDirectory() as folder:
+            # A bundle needs refs, which a repository that borrows our objects can have.
+            kind = self.git("rev-parse", "--show-object-format")
+            git(Path(folder), "init", "--quiet", "--bare", "--template=", f"--object-format={kind}")
+            env = {"GIT_ALTERNATE_OBJECT_DIRECTORIES": str(self.shared / "objects")}
+            if (self.shared / "shallow").exists():
+                Path(folder, "shallow").write_bytes((self.shared / "shallow").read_bytes())
+            refs = [f"refs/heads/{number}" for number in range(len(commits))]
+            for ref, commit in zip(refs, commits, strict=True):
+                git(Path(folder), "update-ref", ref, commit, env=env)
+            words = ("bundle", "create", "--quiet", "-", "--stdin")
+            return git(Path(folder), *words, stdin=_revisions(refs, shared).encode(), env=env)
+
+    def unbundle(self, bundle: bytes) -> None:
+        """Add the objects of a bundle, and none of its refs."""
+        with tempfile.NamedTemporaryFile() as file:
+            file.write(bundle)
+            file.flush()
+            git(self.top, "bundle", "unbundle", file.name)
+
+
+def _parents(commits: Sequence[str]) -> list[str]:
+    return [word for commit in commits for word in ("-p", commit)]
+
+
+def _revisions(wanted: Iterable[str], unwanted: Iterable[str]) -> str:
+    return "".join([*(f"{each}\n" for each in wanted), *(f"^{each}\n" for each in unwanted)])

@@ -1,0 +1,243 @@
+"""One `mesh crew run`: the checks before anything is paid, the agents, and the way to stop them."""
+
+import contextlib
+import socket
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
+from pathlib import Path
+from typing import Any, Protocol
+
+import msgspec
+
+import mesh
+from mesh import Agent, Client
+from mesh.commands.git import GitFailed, unchecked
+from mesh.crew import cleanup, coders
+from mesh.crew.backlog import name_of, read_backlog
+from mesh.crew.board import ITEMS, CrewBoard
+from mesh.crew.branches import open_branch
+from mesh.crew.certificates import ELECTORS_LEAST
+from mesh.crew.checks import Checks
+from mesh.crew.edits import merge_edits
+from mesh.crew.errors import CrewError
+from mesh.crew.home import Home
+from mesh.crew.host import Host
+from mesh.crew.lending import lender
+from mesh.crew.records import Header, Item, clipped
+from mesh.crew.repository import Repository
+from mesh.crew.scheduler import Scheduler
+from mesh.crew.settings import FILE, read_settings
+from mesh.crew.workflow import coordinator
+
+DRAIN_S = 86_400.0
+"""An attempt has its own timeout, and stopping it would waste what it has cost."""
+QUOTED_BYTES = 3000
+
+
+class Machine(Protocol):
+    """What a run needs from the command line, because the public API does not offer it."""
+
+    def verify(self, folder: Path, certificate: bytes) -> Mapping[str, Any]:
+        """Return what a certificate proves, as ``mesh verify --json`` prints it."""
+
+    def sockets(self, folder: Path) -> Sequence[Path]:
+        """Return the sockets of the peers that run in a mesh folder."""
+
+    def host_at_each_peer(
+        self, folder: Path, agents: Sequence[Agent]
+    ) -> AbstractContextManager[None]:
+        """Host agents at each of those peers."""
+
+
+class Session:
+    """A run of one backlog. Creating it checks all that needs neither a mesh nor a test.
+
+    Args:
+        file: The backlog.
+        agents: The values of ``--agent``.
+        test: The value of ``--test``.
+        warn: Takes each warning.
+
+    Raises:
+        CrewError: Something cannot be used.
+        Unreachable: The branch's remote does not answer.
+    """
+
+    def __init__(
+        self, file: Path, agents: Sequence[str], test: str | None, warn: Callable[[str], None]
+    ) -> None:
+        self._file, self._warn = file, warn
+        self._repository = repository = Repository(Path.cwd())
+        self.settings = settings = read_settings(repository.top, name_of(file), agents, test)
+        for other in {Path.cwd(), file.absolute().parent}:
+            if (other / FILE).exists() and other.resolve() != repository.top:
+                warn(
+                    f"{other / FILE} is not read: the settings belong into {repository.top / FILE}"
+                )
+        self.branch = open_branch(repository, settings)
+        self.branch.refresh()
+        self._items = self._read_items(warn)
+        if not settings.test:
+            raise CrewError(
+                f'a crew needs the command of your tests: add --test "…", or `test` in {FILE}'
+            )
+        if not settings.agents:
+            raise CrewError(f"a crew needs an agent: add --agent codex, or [agents.NAME] in {FILE}")
+        self._commands = {
+            name: coders.Command(name, settings, repository) for name in settings.agents
+        }
+        self._checks, self.home = Checks(repository, settings), Home(repository)
+        self._workers, self._others = contextlib.ExitStack(), contextlib.ExitStack()
+
+    @property
+    def size(self) -> int:
+        """How many items the backlog has."""
+        return len(self._items)
+
+    @property
+    def landed(self) -> set[str]:
+        """The ids of those that have landed."""
+        landings = self.branch.landings
+        return {item.id for item in self._items if item.text_digest in landings.of(item.id)}
+
+    @property
+    def is_backlog_edited(self) -> bool:
+        """Whether the file has changed since this run has read it."""
+        try:
+            return self._read_items(lambda _: None) != self._items
+        except CrewError:
+            return True
+
+    def _read_items(self, warn: Callable[[str], None]) -> list[Item]:
+        backlog = read_backlog(self._file, self.branch.landings.ids)
+        for warning in backlog.warnings:
+            warn(warning)
+        return backlog.items
+
+    def check_repository(self) -> None:
+        """Check that commits can be made and landed, and that the tests pass before any change."""
+        repository, branch, checks = self._repository, self.branch, self._checks
+        if not (tip := branch.tip or repository.resolve("HEAD")):
+            raise CrewError("the repository has no commit to start from: make a first one")
+        try:
+            repository.commit(f"{tip}^{{tree}}", [tip], "A trial\n")
+        except GitFailed as error:
+            raise CrewError(
+                f"git cannot make a commit with your identity and key: {error}"
+            ) from None
+        if branch.remote and repository.git("rev-parse", "--is-shallow-repository") == "true":
+            raise CrewError(
+                "a remote's branch needs its whole history: run `git fetch --unshallow`"
+            )
+        checks.sweep()
+        if len(self.landed) < self.size:
+            self._test(tip)
+        if branch.create() and repository.git("status", "--porcelain", "--untracked-files=no"):
+            self._warn(f"{self.settings.branch} starts at HEAD, without your uncommitted changes")
+        branch.check_access()
+        if not self.settings.separate and (why := branch.checked_out("")):
+            self._warn(f"nothing can land while {why}")
+
+    def _test(self, tip: str) -> None:
+        checks, landed = self._checks, [] if self.settings.separate else self.branch.landings.ids
+        ran, is_flaky = checks.run_twice(tip, checks.lines("", landed), self.branch.name, unchecked)
+        if ran.failure:
+            raise CrewError(
+                f"{clipped(ran.output, QUOTED_BYTES, keeps_end=True).rstrip()}\n\nthe tests fail "
+                f"before any change: in a clean clone of {tip[:10]}, {ran.failure}. Commit a fix, "
+                f"or have `setup` and `copy` in {FILE} prepare what the clone lacks"
+            )
+        if is_flaky:
+            self._warn("the tests are flaky: they have failed, and then passed in a fresh clone")
+        if folder := checks.imported_checkout(unchecked):
+            self._warn(
+                f"Python imports from {folder}, as after `pip install -e`. So the tests may run "
+                "your checkout's code instead of a change: install the project in `setup`, or put "
+                "PYTHONPATH=src or the like before the test command"
+            )
+
+    @contextlib.contextmanager
+    def opened(self, folder: Path, machine: Machine) -> Iterator[Scheduler]:
+        """Put the backlog into a mesh, and host the agents there."""
+        with mesh.embedded(dir=folder) as client, self._others, self._workers:
+            repository, branch = self._repository, self.branch
+            roots = ("rev-list", "--first-parent", "--max-parents=0", branch.tip)
+            origin = repository.git(*roots) if branch.remote else ""
+            self.board = CrewBoard(
+                client, self.home.names(self.settings.backlog, branch.name, origin)
+            )
+            self._host = host = Host(
+                self.settings, repository, branch, self.board, lambda it: machine.verify(folder, it)
+            )
+            try:
+                self._check_electors(client)
+                self._share_backlog()
+                self._remove_old_blobs(machine.sockets(folder))
+                self._host_agents(folder, machine)
+                yield Scheduler(host)
+            finally:
+                host.stopped.set()
+
+    def finish_attempts(self) -> None:
+        """Take no more work, and wait for the running attempts and tests."""
+        self._workers.close()
+        self._others.close()
+
+    def stop_attempts(self) -> None:
+        """Stop the running attempts, whose work is saved, and the running tests."""
+        self._host.stopped.set()
+
+    def _check_electors(self, client: Client) -> None:
+        count = len(client.ask("electorate")["electors"]) if self.settings.vote else ELECTORS_LEAST
+        if count < ELECTORS_LEAST:
+            raise CrewError(
+                f"`vote = true` needs {ELECTORS_LEAST} electors, so that one may lie, and this "
+                f"mesh has {count}: add peers with `mesh electors add`, or use `reviewers` without "
+                "a vote"
+            )
+
+    def _share_backlog(self) -> None:
+        board, settings, crew = self.board, self.settings, self.board.names.crew
+        earlier, here = board.header(), f"{socket.gethostname()}:{self._repository.top}"
+        with self.home.changing() as memory:
+            read = memory.read.get(crew) if earlier is not None else None
+            if earlier is not None and not self.branch.remote:
+                # No other host can run this branch, so the file alone counts.
+                read = dict.fromkeys(board.all(ITEMS, Item), "") | (read or {})
+            edits = merge_edits(self._items, board.all(ITEMS, Item), read)
+            board.put(ITEMS, edits.items)
+            memory.read[crew] = edits.read
+        for notice in edits.notices:
+            self._warn(notice)
+        if earlier is not None and earlier.host != here and self.branch.remote:
+            names = [it for it, own in settings.shared.items() if earlier.settings.get(it) != own]
+            if names:
+                self._warn(
+                    f"the run at {earlier.host} has another {', '.join(names)}. Each host follows "
+                    f"its own {FILE} for what it does itself, so make them the same"
+                )
+        header = Header(
+            crew, settings.backlog, self._repository.top.name, settings.branch, settings.budget,
+            settings.shared, here, self._host.began,
+        )  # fmt: skip
+        board.client.board.put(board.names.header, msgspec.to_builtins(header))
+
+    def _remove_old_blobs(self, sockets: Sequence[Path]) -> None:
+        before = time.time() - cleanup.retention_s(self.board.client)
+        with contextlib.ExitStack() as opened:
+            peers = [opened.enter_context(Client(address=each)) for each in sockets]
+            cleanup.remove_old_blobs(self.board, peers, before)
+
+    def _host_agents(self, folder: Path, machine: Machine) -> None:
+        host, settings, commands = self._host, self.settings, self._commands
+        workers = [coders.coder_at(host, commands[name]) for name in settings.workers]
+        reviewers = [coders.reviewer(host, commands[name]) for name in settings.reviewers]
+        if settings.vote:
+            voting = [*reviewers, coders.voter(host)]
+            self._others.enter_context(machine.host_at_each_peer(folder, voting))
+        else:
+            workers += reviewers
+        self._workers.enter_context(mesh.embedded(*workers, dir=folder, drain=DRAIN_S))
+        own = (lender(host), coordinator(host, self._checks))
+        self._others.enter_context(mesh.embedded(*own, dir=folder, drain=DRAIN_S))

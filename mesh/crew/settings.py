@@ -1,0 +1,272 @@
+"""Reads `crew.toml` and the options of the command line.
+
+Settings come from the user's checkout when a command starts. They never come from a change, from
+the branch or from the mesh, because they contain shell lines.
+"""
+
+import difflib
+import re
+import shlex
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
+from typing import Annotated, Any, TypeVar
+
+import msgspec
+
+from mesh.commands.known_agents import KNOWN_AGENTS
+from mesh.crew.errors import CrewError
+from mesh.crew.records import digest
+from mesh.local.parsing.durations import checked_seconds, not_a_flag
+from mesh.local.parsing.texts import parse_toml, read_at_most
+
+FILE = "crew.toml"
+NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,31}")
+"""The name of an agent or of a lent machine."""
+PROTECTED = (
+    FILE, ".github", ".gitlab", ".gitlab-ci.yml", ".circleci", ".buildkite", ".ci", ".forgejo",
+    ".gitea", ".woodpecker*", ".drone.yml", ".travis.yml", "azure-pipelines.yml",
+    "bitbucket-pipelines.yml", "Jenkinsfile",
+)  # fmt: skip
+REVIEWERS_LIMIT = 8
+_LISTS = ("copy", "protected", "reviewers", "trusted")
+_SHARED = (
+    "test", "item_test", "setup", "prompt", "protected", "rounds", "vote", "separate", "trusted",
+    "budget",
+)  # fmt: skip
+
+StructT = TypeVar("StructT", bound=msgspec.Struct)
+Amount = Annotated[float, msgspec.Meta(gt=0, le=1e12)]
+
+
+class AgentSettings(msgspec.Struct, frozen=True):
+    """One table ``[agents.NAME]``. What is None is left to the known agent, or to the default.
+
+    Attributes:
+        agent: The known agent that it is, unless it has a `command`.
+        slots: How many items it works on at once. With 0, it only reviews.
+    """
+
+    command: list[str] | None = None
+    agent: str = ""
+    slots: Annotated[int, msgspec.Meta(ge=0, le=256)] = 1
+    bid: dict[str, Any] = {}
+    timeout: float | None = None
+    retries: Annotated[int, msgspec.Meta(ge=0, le=25)] = 2
+    model: str | None = None
+    prices: list[float] | None = None
+    reserve: dict[str, Amount] | None = None
+    env: dict[str, str] | None = None
+    output: str | None = None
+    result: str | None = None
+    error: str | None = None
+    cost: str | None = None
+    tokens: str | None = None
+    limit_status: int | None = None
+    later: float | None = None
+    grace: float | None = None
+
+
+class Settings(msgspec.Struct, frozen=True):
+    """A crew's settings. docs/build/crew.md explains each.
+
+    Attributes:
+        backlog: The backlog's name. This and `workers` are not in the file.
+        workers: The names of the agents that work on this machine.
+    """
+
+    backlog: str = ""
+    workers: list[str] = []
+    branch: str = ""
+    test: str = ""
+    item_test: str = ""
+    setup: str = ""
+    copy: list[str] = []
+    prompt: str = ""
+    protected: list[str] = msgspec.field(default_factory=lambda: list(PROTECTED))
+    rounds: Annotated[int, msgspec.Meta(ge=1, le=20)] = 3
+    reviewers: Annotated[list[str], msgspec.Meta(max_length=REVIEWERS_LIMIT)] = []
+    vote: bool = False
+    separate: bool = False
+    publish: str = ""
+    trusted: list[str] = []
+    budget: dict[str, Amount] = msgspec.field(default_factory=lambda: {"usd": 100.0})
+    timeout: float = 1800.0
+    agents: dict[str, AgentSettings] = {}
+
+    @property
+    def tests(self) -> list[str]:
+        """The shell lines that have to pass."""
+        return [line for line in (self.test, self.item_test) if line]
+
+    @property
+    def tests_digest(self) -> str:
+        """A digest of the settings on which the result of a test depends."""
+        return digest(self.test, self.item_test, self.setup, *self.copy)
+
+    @property
+    def shared(self) -> dict[str, str]:
+        """A digest of each setting on which the hosts of one crew should agree."""
+        found = {name: getattr(self, name) for name in _SHARED} | {
+            "reviewers": bool(self.reviewers)
+        }
+        return {name: digest(repr(value))[:8] for name, value in found.items()}
+
+
+def read_settings(top: Path, backlog: str, agents: Sequence[str], test: str | None) -> Settings:
+    """Return the settings of a checkout, with the options ``--agent`` and ``--test``.
+
+    Raises:
+        CrewError: The file cannot be read, or something in it or in the options is not valid.
+    """
+    try:
+        settings = _from_file(top / FILE)
+    except OSError as error:
+        raise CrewError(f"cannot read {top / FILE}: {error.strerror}") from None
+    except (TypeError, ValueError) as error:
+        raise CrewError(f"{top / FILE}: {error}") from None
+    known = dict(settings.agents)
+    workers = [_agent_given(each, known) for each in agents] or list(known)
+    for name in settings.reviewers:
+        if name not in known and name not in KNOWN_AGENTS:
+            raise CrewError(f"{FILE}: there is no reviewer {_among(name, [*known, *KNOWN_AGENTS])}")
+        known.setdefault(name, AgentSettings(agent=name))
+    return msgspec.structs.replace(
+        settings,
+        backlog=backlog,
+        workers=[name for name in dict.fromkeys(workers) if known[name].slots],
+        branch=settings.branch.removeprefix("refs/heads/") or f"crew/{backlog}",
+        test=(settings.test if test is None else test).strip(),
+        agents={name: known[name] for name in (*workers, *settings.reviewers)},
+    )
+
+
+def _from_file(path: Path) -> Settings:
+    if not path.exists():
+        return Settings()
+    with path.open("rb") as file:
+        data = parse_toml(read_at_most(file))
+    table = _keys(data, set(Settings.__struct_fields__) - {"backlog", "workers"}, "")
+    table |= {name: [table[name]] for name in _LISTS if isinstance(table.get(name), str)}
+    if "budget" in table:
+        table["budget"] = _amounts("budget", table["budget"])
+    agents = table.pop("agents", {})
+    if not (isinstance(agents, dict) and all(isinstance(it, dict) for it in agents.values())):
+        raise ValueError("give each agent a table, such as [agents.codex], or use --agent")
+    settings = _converted(table, Settings, "")
+    if not all(glob.strip("/ ") and ".." not in glob.split("/") for glob in settings.protected):
+        raise ValueError("each glob of `protected` has to name paths inside the repository")
+    if settings.vote and not settings.reviewers:
+        raise ValueError('`vote` needs this host\'s `reviewers`, such as reviewers = ["claude"]')
+    return msgspec.structs.replace(
+        settings,
+        protected=[
+            glob.removeprefix(".") if glob[:2] == "./" else glob for glob in settings.protected
+        ],
+        agents={name: _agent(name, each) for name, each in agents.items()},
+    )
+
+
+def _agent(name: str, given: Mapping[str, Any]) -> AgentSettings:
+    place = f" in [agents.{name}]"
+    if not NAME.fullmatch(name):
+        raise ValueError(f"{name!r} cannot name an agent: use up to 32 letters, digits, - and _")
+    table = _keys(given, AgentSettings.__struct_fields__, place)
+    if isinstance(table.get("command"), str):
+        table["command"] = shlex.split(table["command"])
+    if "reserve" in table:
+        table["reserve"] = _amounts("reserve", table["reserve"])
+    if "bid" in table:
+        table["bid"] = _fields("bid", table["bid"], "cost")
+    if "command" in table and "agent" in table:
+        raise ValueError(f"give either `command` or `agent`{place}, not both")
+    if "command" not in table:
+        table["agent"] = str(table.get("agent", name)).lower()
+        if table["agent"] not in KNOWN_AGENTS:
+            raise ValueError(
+                f"[agents.{name}] needs a `command`, or one of {', '.join(KNOWN_AGENTS)} as `agent`"
+            )
+    return _converted(table, AgentSettings, place)
+
+
+def _agent_given(text: str, known: dict[str, AgentSettings]) -> str:
+    """Return the name of the agent that ``--agent`` stands for, which is added if it is new."""
+    if text in known:
+        return text
+    if text.lower() in KNOWN_AGENTS:
+        known.setdefault(text.lower(), AgentSettings(agent=text.lower()))
+        return text.lower()
+    try:
+        words = shlex.split(text)
+    except ValueError as error:
+        raise CrewError(f"--agent {text!r} cannot be read as a command: {error}") from None
+    if len(words) < 2 and "/" not in text:
+        raise CrewError(
+            f"there is no agent {_among(text, [*known, *KNOWN_AGENTS])}. For a program of your "
+            f"own, give its path or its whole command, as in --agent ./{text or 'coder'}"
+        )
+    # A path means what it means in the shell, although the command runs in a clone.
+    words[0] = str(Path(words[0]).absolute()) if "/" in words[0] else words[0]
+    stem = re.sub("[^A-Za-z0-9]+", "-", Path(words[0]).stem).strip("-")[:28] or "agent"
+    names = (stem if number == 1 else f"{stem}-{number}" for number in range(1, len(known) + 2))
+    name = next(each for each in names if each not in known)
+    known[name] = AgentSettings(command=words)
+    return name
+
+
+def _keys(table: Mapping[str, Any], allowed: Iterable[str], place: str) -> dict[str, Any]:
+    """Return a table whose keys are in lower case, and whose durations are seconds."""
+    found: dict[str, Any] = {}
+    for written, value in table.items():
+        key = written.strip().lower().replace("-", "_")
+        if key not in allowed:
+            advice = ""
+            if place and key in Settings.__struct_fields__:
+                advice = ". A setting for the whole crew has to stand above the first table"
+            raise ValueError(f"there is no setting {_among(written, allowed, place)}{advice}")
+        if key in found:
+            raise ValueError(f"`{key}` is set twice{place}")
+        if key in ("timeout", "later", "grace"):
+            value = checked_seconds(key, not_a_flag(key, value))
+        found[key] = value
+    return found
+
+
+def _converted(table: Mapping[str, Any], kind: type[StructT], place: str) -> StructT:
+    try:
+        return msgspec.convert(table, kind)
+    except msgspec.ValidationError as error:
+        why, _, key = str(error).partition(" - at `$.")
+        raise ValueError(f"`{key.rstrip('`')}`{place} is not valid: {why}") from None
+
+
+def _fields(name: str, given: Any, usual: str) -> dict[str, Any]:
+    """Return a table that may be written as a number, or as `mesh offer` takes it."""
+    if isinstance(given, dict):
+        return {key.lower(): value for key, value in given.items()}
+    found: dict[str, Any] = {}
+    for word in str(given).split(","):
+        key, _, value = word.strip().rpartition("=")
+        try:
+            is_text = key in ("seconds", "category")
+            found[key.lower() or usual] = value if is_text else float(value.removeprefix("$"))
+        except ValueError:
+            raise ValueError(
+                f"`{name}` needs a number, or a table such as {{ {usual} = 5 }}"
+            ) from None
+    if len(found) <= str(given).count(","):
+        raise ValueError(f"`{name}` has a comma in its number: write it as 1000 or 2.5")
+    return found
+
+
+def _amounts(name: str, given: Any) -> dict[str, Any]:
+    found = _fields(name, given, "usd")
+    if not found or found.keys() - {"usd", "tokens"}:
+        raise ValueError(f"`{name}` takes dollars, or a table with usd and tokens")
+    return found
+
+
+def _among(name: str, names: Iterable[str], place: str = "") -> str:
+    listed = sorted(set(names))
+    if close := difflib.get_close_matches(name.lower(), listed, 1):
+        return f"{name!r}{place}: did you mean {close[0]}?"
+    return f"{name!r}{place}: there are {', '.join(listed)}"

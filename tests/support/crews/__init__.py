@@ -1,0 +1,1 @@
+"""Repositories in which the tests run crews."""

@@ -1,0 +1,1 @@
+"""`mesh crew` with real processes and real repositories."""

@@ -1,0 +1,1 @@
+"""The parts of a crew that need no mesh."""
