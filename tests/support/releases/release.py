@@ -6,6 +6,7 @@ is downloaded.
 
 import contextlib
 import fcntl
+import io
 import json
 import os
 import re
@@ -13,6 +14,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import tarfile
 import tempfile
 import tomllib
 from pathlib import Path
@@ -54,12 +56,16 @@ class Release(NamedTuple):
         return tomllib.loads(text)["project"]["version"]
 
     def pages(self, *paths):
-        """Its pages below these paths; none where it is not in the history."""
+        """The texts of its pages below these paths, by name; none if it is not in the history."""
         if not self.is_in_history():
-            return []
+            return {}
         asked = ["git", "ls-tree", "-r", "--name-only", self.commit, *paths]
         names = subprocess.run(asked, cwd=ROOT, capture_output=True, text=True, check=True).stdout
-        return [name for name in names.splitlines() if name.endswith(".md")]
+        names = [name for name in names.splitlines() if name.endswith(".md")]
+        asked = ["git", "archive", self.commit, *names]
+        archive = subprocess.run(asked, cwd=ROOT, capture_output=True, check=True).stdout
+        with tarfile.open(fileobj=io.BytesIO(archive)) as files:
+            return {name: files.extractfile(name).read().decode() for name in names}
 
     def at(self, folder):
         """This version, working in a folder."""
