@@ -35,6 +35,9 @@ Name = Annotated[str, msgspec.Meta(pattern=NAME_PATTERN)]
 EventId = Annotated[str, msgspec.Meta(min_length=1, max_length=LABEL_LIMIT)]
 EventKey = Annotated[str, msgspec.Meta(max_length=LABEL_LIMIT)]
 Count = Annotated[int, msgspec.Meta(ge=0, le=2**62)]
+RESTRICTED_AUTHOR = "principal:"
+"""How the author of a part begins if a restricted worker has made it."""
+Author = Annotated[str, msgspec.Meta(max_length=256)]
 
 
 class Missed(msgspec.Struct, frozen=True):
@@ -118,6 +121,7 @@ class BoardChange(msgspec.Struct, frozen=True, omit_defaults=True):
         present: Internal: the version and the clock of the entry, if this state is a kept one.
         missing: The names of the parts that a join lacked when its time was up.
         lacks: How many parts it lacked, which also counts those of a join without names.
+        authors: Internal: the name and the author of each part that a join is given.
     """
 
     reaction: Name
@@ -132,8 +136,11 @@ class BoardChange(msgspec.Struct, frozen=True, omit_defaults=True):
     present: tuple[EventKey, bytes] | None = None
     missing: Annotated[tuple[Name, ...], msgspec.Meta(max_length=PARTS_LIMIT)] = ()
     lacks: Count = 0
+    authors: Annotated[tuple[tuple[Name, Author], ...], msgspec.Meta(max_length=PARTS_LIMIT)] = ()
 
-    __mesh_added_fields__: ClassVar = ("follows_yield", "basis", "present", "missing", "lacks")
+    __mesh_added_fields__: ClassVar = (
+        "follows_yield", "basis", "present", "missing", "lacks", "authors",
+    )  # fmt: skip
 
     def unchecked(self) -> "BoardChange":
         """Returns it for a handler that runs whatever has become of the entry. Internal."""
@@ -192,8 +199,13 @@ def waits_in_words(row: Mapping[str, Any]) -> str:
     return f"{row['reaction']} waits for {awaited} of {first['key']}{more}"
 
 
-def missed_advice(reaction: str, rival: str) -> str:
+def missed_advice(reaction: str, rival: str, *, is_join: bool = False) -> str:
     """Return what to do about a reaction that misses entries which another one writes back."""
+    if is_join:  # It cannot keep a state.
+        return (
+            f"let {rival} select a state that {reaction} writes, or write under another key, "
+            f"because a new version drops the parts of {reaction}"
+        )
     return (
         f"if both must run, declare {reaction} with keep_state=True, or let {reaction} select the "
         f"state that {rival} writes"

@@ -18,7 +18,7 @@ NAME_LIMIT, PATTERN_LIMIT = 128, 512
 DEFAULT_LIFETIME, LIFETIME_LIMIT_S = "30d", 3650 * 86_400
 WORKERS_LIFETIME = "365d"
 BOARD_FIELDS, BOARD_PREFIXES_LIMIT = ("board_read", "board_write"), 64
-LATER_FIELDS = ("locks", "votes")
+LATER_FIELDS = ("locks", "votes", "parts")
 """The fields since mesh version 12. Earlier releases refuse a grant that has one."""
 LEASES_LIMIT, ALL_LEASES_LIMIT = 64, 5000
 """The leases that the tokens of one principal may hold at once, and those of all principals."""
@@ -29,6 +29,7 @@ _FORMS = {
     "skills": _PATTERN,
     "topics": _PATTERN,
     "votes": _PATTERN,
+    "parts": _PATTERN,
     "actors": (r"(?!:)[^*:]*\*?:(?=.)[^*]*\*?", "TYPE:KEY, where each half may end in *"),
     "roles": (r"[a-z0-9][a-z0-9._-]{0,63}", "up to 64 lower-case letters, digits, ., _ or -"),
 }
@@ -66,6 +67,8 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         locks: The prefixes of the names of the leases that it may hold. Each ends with a slash. It
             is unset if there are none.
         votes: The patterns of the skills on which it may hold votes. It is unset if there are none.
+        parts: The patterns of the parts that a restricted worker may contribute to joins. If it is
+            unset, all names are allowed.
     """
 
     id: str = ""
@@ -88,6 +91,7 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     restricted: bool | msgspec.UnsetType = msgspec.UNSET
     locks: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     votes: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    parts: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
 
     def __post_init__(self) -> None:
         """Fill in the principal and the person from the name."""
@@ -112,6 +116,8 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             _check_prefixes(field, getattr(self, field) or ())
         if self.restricted and (not self.workers or self.all_runs or self.read_only):
             raise ValueError("a restricted worker token must name the skills that it may host")
+        if self.parts is not msgspec.UNSET and not self.restricted:
+            raise ValueError("only a restricted worker token can be limited to some parts")
         if self.rate is not None and rate_of(self.rate).unit != REQUESTS:
             raise ValueError("a token's rate counts requests; use a budget to limit model tokens")
         limits = (0,) * len(UNITS) if self.budget is None else self.budget
@@ -125,6 +131,10 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     def may_decide(self, skill: str) -> bool:
         """Returns whether the token covers votes on this skill. This ignores `read_only`."""
         return any(_matches(pattern, skill) for pattern in self.votes or ())
+
+    def may_contribute(self, name: str) -> bool:
+        """Returns whether a restricted worker may contribute a part of this name."""
+        return self.parts is msgspec.UNSET or any(_matches(it, name) for it in self.parts)
 
     def is_among(self, principals: Sequence[str]) -> bool:
         """Returns whether one of these patterns matches the token's principal."""
@@ -166,6 +176,7 @@ def restricted_grant(
     *,
     principal: str | None = None,
     budget: Mapping[str, Any] | None = None,
+    parts: Sequence[str] | None = None,
     **lists: Sequence[str],
 ) -> Grant:
     """Returns the grant of a restricted worker token. `lists` are fields of `Grant`.
@@ -179,7 +190,8 @@ def restricted_grant(
     given: dict[str, Any] = {field: tuple(names) for field, names in lists.items() if names}
     grant = Grant(
         name=name, principal=principal or name, workers=hosting_limit, restricted=True,
-        budget=limits, budget_asks=asks, **({"skills": ()} | given),
+        budget=limits, budget_asks=asks, parts=msgspec.UNSET if parts is None else tuple(parts),
+        **({"skills": ()} | given),
     )  # fmt: skip
     grant.check()
     return grant

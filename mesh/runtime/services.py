@@ -151,6 +151,7 @@ def wire_services(host: ServiceHost) -> Services:
         )
     )  # fmt: skip
     token_admin = TokenAdmin(tokens, host.signer, views.name_of(core.peer), core.version)
+    joins = JoinService(core, leaders, host.spawn)
     answers: dict[str, Answerer] = {
         "peers": lambda _: views.peers(),
         "skills": lambda _: views.skills(),
@@ -165,7 +166,7 @@ def wire_services(host: ServiceHost) -> Services:
         **WorkService(core, driver, leaders, waits).verbs(),
         **TopicService(core, leaders).verbs(),
         **ReactionService(core, leaders).verbs(),
-        **JoinService(core, leaders).verbs(),
+        **joins.verbs(),
         **ActorService(leaders).verbs(),
         **PauseService(leaders, electors.accept).verbs(),
     }
@@ -175,7 +176,7 @@ def wire_services(host: ServiceHost) -> Services:
         lookups={"task": views.task, "tasks": views.listed, "why": views.why},
         listeners=(
             origins, board, questions, outcomes, runs, registers, ballots, leaders, queue, gate,
-            market, chains,
+            market, chains, joins,
         ),
         origins=origins,
         sessions=Sessions(core, driver, board.vectors, host.attempt_of),

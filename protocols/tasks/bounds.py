@@ -323,6 +323,7 @@ KEPT_STATES = "protocols.tasks.reactions.key_state.KeptState"
 REACTION_HISTORY = "protocols.tasks.reactions.share.ShareHistory"
 """The entry for their failed entries, their starts and their renames."""
 JOINS = "joins and batches"
+PAYERS_AND_AUTHORS = "payers of batches and authors of parts"
 """The entry for `parts=`, `within=` and `$size`."""
 
 
@@ -365,6 +366,11 @@ class ReactionTerms(msgspec.Struct, frozen=True, omit_defaults=True):
         """Return whether it is a join that takes a part of this name for a key."""
         has_name = self.parts > 0 if isinstance(self.parts, int) else part in self.parts
         return has_name and key.startswith(self.prefix)
+
+    @property
+    def is_batch(self) -> bool:
+        """Whether it works off a level that also ends by time."""
+        return bool(self.within_ms) and not self.parts
 
     @property
     def needs_joins(self) -> bool:

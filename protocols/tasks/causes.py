@@ -45,6 +45,7 @@ from protocols.tasks.bounds import (
     CHAIN_ACCOUNTS,
     UNBOUND,
     UNLIMITED,
+    VOTE_ACCOUNTS,
     Amount,
     Amounts,
     Budget,
@@ -297,6 +298,18 @@ def billed_to(encoded: bytes, principal: str) -> bytes:
     if above.owner or above.payer:
         return encoded
     return _fitted(replace(cause, origin=_checked(replace(above, payer=principal))))
+
+
+def of_owner(encoded: bytes) -> bytes:
+    """Return a cause that begins no hop, and has only the owner of another and its tokens' budgets.
+
+    Work with it is on the same principal's bill, but in no posted chain and no run's budget.
+    """
+    origin = origin_in(encoded)
+    budgets = [it for it in origin.budgets if it.is_of_principal and not it.run]
+    budgets = [it for it in budgets if not it.principal.startswith(VOTE_ACCOUNTS)]
+    own = Origin(origin.owner, tuple(budgets), payer=origin.payer)
+    return b"" if own == HOUSE else _fitted(replace(_BEFORE_HOPS, origin=own))
 
 
 def without_payer(encoded: bytes) -> bytes:

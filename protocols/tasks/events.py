@@ -497,6 +497,14 @@ class EntryDropped(msgspec.Struct, frozen=True, tag="tasks.entry-dropped"):
     message: str
 
 
+class JoinTimedOut(msgspec.Struct, frozen=True, tag="tasks.join-timed-out"):
+    """A join has got a task for a key although it lacks parts."""
+
+    task: str
+    partition: int
+    key: str
+
+
 class DeletedEarly(msgspec.Struct, frozen=True, tag="tasks.deleted-early"):
     """Ended runs were deleted before their time, for the ``quota`` or the ``disk`` of a peer.
 

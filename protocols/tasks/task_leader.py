@@ -236,8 +236,9 @@ class TaskLeader:
         self.schedules = ScheduleControl(context, gate, firing, self.submissions.checks, outcomes)
         self.topics = LedTopics(context)
         self.reactions = Reactions(
-            context, pools, gate, self.versions, self.attempts, self.submissions, self.quoted, board
-        )
+            context, pools, gate, self.versions, self.attempts, self.submissions, outcomes,
+            self.quoted, board,
+        )  # fmt: skip
         self.deliveries = Deliveries(
             context, pools, gate, self.versions, self.attempts, self.submissions, self.topics,
             self.reactions,
@@ -330,7 +331,7 @@ class TaskLeader:
         self.partition_handlers = PartitionHandlers(
             context, gate, self.cleaning, self.retention, topic_requests,
             ReactionRequests(context, self.cleaning, self.reactions),
-            JoinRequests(context, self.reactions), token_registration,
+            JoinRequests(context, self.reactions, outcomes), token_registration,
             self.pause_replication, self.chains, tickets,
         )  # fmt: skip
 

@@ -526,6 +526,10 @@ class Tasks:
         """The names of the reactions that hosted skills are known to declare."""
         return tuple(self._catalogue.reactions)
 
+    def known_joins(self) -> set[str]:
+        """Return the names of the known reactions that are joins."""
+        return {terms.name for terms in self.known_reactions() if terms.parts}
+
     def known_reactions(self) -> list[ReactionTerms]:
         """Return the declared reactions and those whose hosts are away, with repeats."""
         catalogue, stored = self._catalogue, self._leader.reactions.shares

@@ -25,9 +25,10 @@ class Contributing(Reviewing):
         """Adds a part to the version of the entry that this reaction was given.
 
         Each join on that entry which takes this name gets the part; see `Agent.on`. The first part
-        of a name counts, so a retry does no harm. A part is dropped if the entry has changed since,
-        or if the join has run already. The run gets a warning if no join takes the name, or if a
-        join that names it has run already.
+        of a name counts, so a retry does no harm. It yields only to the part of the agent to which
+        its task has fallen back. A part is dropped if the entry has changed since, or if the join
+        has run already. The run gets a warning if no join takes the name, or if a join that would
+        have used the part has run already.
 
         In a workflow this is a step. During an outage it keeps waiting.
 

@@ -252,7 +252,9 @@ class Skill:
         if self._is_join and type(inputs.get("parts")) is dict:
             change = job.event.change if job.event else None
             missing, lacks = (change.missing, change.lacks) if change else ((), 0)
-            inputs["parts"] = Parts(inputs["parts"], missing, not lacks)
+            inputs["parts"] = Parts(
+                inputs["parts"], missing, not lacks, change.authors if change else ()
+            )
         return inputs
 
     def _begin_reaction(self, job: LocalJob, change: BoardChange) -> None:

@@ -16,6 +16,8 @@ class Parts(dict[str, T]):
         missing: The names in the join's ``parts=`` that had not arrived when its time was up. It is
             empty if ``parts=`` is a number.
         is_complete: Whether the join has all the parts, or as many as it has waited for.
+        authors: Who has made each part, by its name: the name of the specialist's reaction, or
+            ``principal:NAME`` if a worker with a restricted token has run that.
     """
 
     def __init__(
@@ -23,7 +25,9 @@ class Parts(dict[str, T]):
         parts: Mapping[str, T] | Iterable[tuple[str, T]] = (),
         missing: Iterable[str] = (),
         is_complete: bool = True,
+        authors: Mapping[str, str] | Iterable[tuple[str, str]] = (),
     ) -> None:
         super().__init__(parts)
         self.missing = list(missing)
         self.is_complete = is_complete and not self.missing
+        self.authors = dict(authors)

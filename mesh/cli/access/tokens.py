@@ -185,6 +185,7 @@ def _permits(row: dict[str, Any]) -> str:
         return words[0]
     lists = ("skills", "topics", "actors", "roles", "board_read", "board_write", "locks", "votes")
     words += [f"{field}={','.join(row[field])}" for field in lists if row.get(field)]
+    words += [f"parts={','.join(row['parts'])}"] if "parts" in row else []
     words += [f"{unit}={amount}" for unit, amount in (row["budget"] or {}).items()]
     words += [f"rate={row['rate']}"] if row["rate"] else []
     words += [flag.replace("_", "-") for flag in FLAGS if row.get(flag)]

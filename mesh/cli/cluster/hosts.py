@@ -183,6 +183,7 @@ def invite(
     asks: grants.AsksOption = None,
     board_read: grants.BoardReadOption = None,
     board_write: grants.BoardWriteOption = None,
+    parts: grants.PartsOption = None,
     principal: grants.WorkersPrincipalOption = None,
     budget: grants.WorkersBudgetOption = None,
     peer: Annotated[
@@ -218,6 +219,7 @@ def invite(
     grant = grants.requested_grant(
         name if workers else None, limit, restricted, principal, budget, skills=calls,
         topics=topics, actors=actors, roles=asks, board_read=board_read, board_write=board_write,
+        parts=parts,
     )  # fmt: skip
     if workers:
         from mesh.cli.cluster.worker import invite_workers

@@ -44,6 +44,10 @@ BoardWriteOption = Annotated[
     list[str] | None,
     _option("--board-write", "A/,B/", "The blackboard prefixes that they may write to."),
 ]
+PartsOption = Annotated[
+    list[str] | None,
+    _option("--parts", "A,B*", "The parts that they may contribute to joins. Defaults to all."),
+]
 WorkersPrincipalOption = Annotated[
     str | None,
     _option("--principal", "NAME", "The only principal that they may name. Defaults to --name."),
@@ -74,6 +78,7 @@ def requested_grant(
     split = {
         field: [each.strip() for word in words or () if word for each in word.split(",")]
         for field, words in lists.items()
+        if words
     }
     try:
         return restricted_grant(

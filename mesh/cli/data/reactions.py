@@ -68,7 +68,8 @@ def ls(folder: DirOption = None, as_json: JsonOption = False) -> None:
             if last := row.get("last_missed"):
                 lost = f"{name} has missed {_entries(row['missed'])}"
                 why = f"the latest is {last['key']}, which {last['rival']} wrote back first"
-                say(line_of(f"{lost}; {why}: {missed_advice(name, last['rival'])}"))
+                advice = missed_advice(name, last["rival"], is_join="is_join" in last)
+                say(line_of(f"{lost}; {why}: {advice}"))
             if last := row.get("last_expired"):
                 lost = f"{_entries(row['expired'])} expired before {name} began"
                 say(line_of(f"{lost}; the latest is {last['key']}: {EXPIRED_ADVICE}"))

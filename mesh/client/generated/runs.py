@@ -36,6 +36,7 @@ class RunCalls(SharedStateCalls, TopicCalls):
 
         ``spent`` is its bill, with or without a budget. ``counted`` is what its limit counts.
         If some models or hosted tools had no known price, ``unpriced`` counts the uses of each.
+        ``absent_electors`` names the electors that are away, whose voters the bill may lack.
 
         Args:
             principal: The name that work is charged to, such as a tenant; see `options`.

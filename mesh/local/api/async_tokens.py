@@ -113,6 +113,7 @@ class AsyncTokens:
         asks: Iterable[str] = (),
         board_read: Iterable[str] = (),
         board_write: Iterable[str] = (),
+        parts: Iterable[str] | None = None,
         principal: str | None = None,
         budget: Mapping[str, Any] | None = None,
         expires: Duration = WORKERS_LIFETIME,
@@ -132,6 +133,7 @@ class AsyncTokens:
             board_read: The prefixes of the blackboard under which they may read, watch, search
                 and react.
             board_write: The prefixes under which they may write and delete.
+            parts: The names of the parts that they may contribute to joins. None allows all.
             principal: The only principal that they may name. It owns their blobs and keys, and
                 has the budget. The default is `name`.
             budget: The limits on all that their calls, votes, events and writes cause.
@@ -153,6 +155,7 @@ class AsyncTokens:
             name, limit, principal=principal, budget=budget, skills=_names(calls),
             topics=_names(topics), actors=_names(actors), roles=_names(asks),
             board_read=_names(board_read), board_write=_names(board_write),
+            parts=None if parts is None else _names(parts),
         )  # fmt: skip
         wanted = {"name": name, "valid_s": _lifetime_s(expires), "hosting_limit": limit}
         told = await self._request("invite-workers", wanted | {"grant": msgspec.to_builtins(grant)})

@@ -37,7 +37,7 @@ def of_reaction(row: Row) -> Iterator[Finding]:
             f"has missed {row['missed']} of its entries; the latest is {last['key']}, which "
             f"{last['rival']} wrote back first",
             "it does not run for those entries, which the log lists as tasks.entry-missed",
-            missed_advice(name, last["rival"]),
+            missed_advice(name, last["rival"], is_join="is_join" in last),
         )  # fmt: skip
     if (last := row.get("last_expired")) and time.time() < last["time"] + MISSED_S:
         yield Finding(

@@ -166,6 +166,7 @@ VERBS = (
         "contribute",
         "Add a part to the joins of the entry that a reaction's attempt was given.",
         arguments="name value",
+        from_host="principal",
         notes="The part's `name` and `value`. The entry and its version are those of the `job`.",
         result='`{"joins", "is_late"}`, once each join that takes this name has committed or '
         "declined the part: their number, and whether one that names the part has begun already. "

@@ -118,8 +118,11 @@ async def _contribute(request: Request) -> Any:
     """Contribute a part to the entry of the worker's job, which `check_job` has allowed."""
     if (event := _of_worker(request)[1].event) is None or event.change is None:
         raise forbidden("contribute a part", "it may do so only for the entry of its own reaction")
+    if not request.grant.may_contribute(name := request.argument("name", str)):
+        advice = f"use a token that was created with --parts {name[:64]}"
+        raise forbidden(f"contribute the part {name[:64]!r}", advice)
     request.caller.use.charge(1)
-    return await request.pass_on()
+    return await request.pass_on(principal=request.grant.principal)
 
 
 async def _send(request: Request) -> Any:

@@ -106,6 +106,9 @@ class TokenAdmin:
         if grant != grant.without_board() and not self._version.allows("tokens for the blackboard"):
             text = "a token for the blackboard needs mesh version 9: run `mesh upgrade finalize`"
             raise Refused("OlderPeer", text)
+        if grant.parts is not msgspec.UNSET and not self._version.allows("tokens for parts"):
+            text = "a token for some parts needs mesh version 13: run `mesh upgrade finalize`"
+            raise Refused("OlderPeer", text)
         if grant.later_rights() and not self._version.allows("tokens for locks and votes"):
             text = "a token for locks or votes needs mesh version 12: run `mesh upgrade finalize`"
             raise Refused("OlderPeer", text)

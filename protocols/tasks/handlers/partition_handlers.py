@@ -52,8 +52,10 @@ from protocols.tasks.reactions.joins import (
     AddPart,
     EraseParts,
     FindJoins,
+    FindQueued,
     JoinRequest,
     JoinRequests,
+    WarnJoin,
 )
 from protocols.tasks.reactions.requests import (
     AwaitReactions,
@@ -252,7 +254,7 @@ class PartitionHandlers:
                 return self._chains.list_owned(partition, request)
             case ForgetChain():
                 return self._chains.erase(partition, request, now)
-            case FindJoins() | AddPart() | EraseParts():
+            case FindJoins() | AddPart() | EraseParts() | FindQueued() | WarnJoin():
                 return self._joins.answer(partition, request, now)
             case ListReactions():
                 return self._reaction_requests.list_reactions(partition)

@@ -9,6 +9,7 @@ names.py         which stored reaction a declaration continues, also after a ren
 start.py         which entries a reaction with start="now" skips
 failures.py      the entries whose latest state has failed
 waits.py         what the key of a join or a batch waits for, and the rows of parts and timers
+payers.py        who pays for a batch
 reactions.py     looking at keys, and starting and ending their tasks
 requests.py      listing and removing reactions, and retrying their failed entries
 joins.py         the requests that add and erase the parts of joins

@@ -71,7 +71,8 @@ class DroppedWork:
             self._count(share, key, "expired", text, now)
             return
         text = f"{name} has missed {key}, because {mover} wrote it back first; "
-        self._outbox.emit(EntryMissed(name, key, mover, text + missed_advice(name, mover)))
+        text += missed_advice(name, mover, is_join=bool(share.terms.parts))
+        self._outbox.emit(EntryMissed(name, key, mover, text))
         if self._version.allows(REACTION_HISTORY):
             share.count_missed(key, mover, now.wall_ns // MILLISECOND_NS)
 

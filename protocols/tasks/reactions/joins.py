@@ -3,7 +3,11 @@
 A specialist's peer first asks the leader of the specialist's own key which joins take the part.
 It then sends the part to the leader of each join's key, which stores it only if its copy of the
 blackboard has the writes that the specialist was given, and still shows that version. The first
-part of a name counts, so a repeated or late request changes nothing. `waits.py` has the states.
+part of a name counts, so a repeated or late request changes nothing. It yields only to that of
+another agent for the same task, which has then fallen back. `waits.py` has the states.
+
+When a join times out, its leader's peer asks all leaders which reactions have not begun for the
+key, and has the join's task warned of those.
 """
 
 from typing import Annotated
@@ -13,25 +17,37 @@ from msgspec.structs import replace
 
 from mesh.definitions.limits import NotAValue, check_value
 from mesh.definitions.quantities import size_text
-from mesh.definitions.topic_format import PARTS_BYTES, PARTS_LIMIT, EventKey, Name
+from mesh.definitions.topic_format import (
+    PARTS_BYTES,
+    PARTS_LIMIT,
+    RESTRICTED_AUTHOR,
+    Author,
+    EventKey,
+    Name,
+)
 from protocols.board_vectors import extended, joined
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.signals import VECTOR_BYTES_LIMIT
 from protocols.tasks.bounds import JOINS
 from protocols.tasks.context import LeaderContext
+from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.reactions.key_state import KeyState, Part, Wait
 from protocols.tasks.reactions.reactions import Reactions
 from protocols.tasks.reactions.share import Share, partition_of_key
-from protocols.tasks.reactions.waits import lacking
+from protocols.tasks.reactions.waits import displaced, lacking
 from protocols.tasks.rows.partition import Partition
-from protocols.wire import CountField, NameField
+from protocols.tasks.state.failures import winner_of
+from protocols.tasks.state.task import steps_of
+from protocols.wire import NAME_LIMIT, CountField, NameField
 
 STARTING_NS = 30 * SECOND_NS
 """For so long after a specialist's start, its parts wait for joins that are being deployed too."""
 RETRY_NS = 500 * MILLISECOND_NS
 ERASED_RUNS_LIMIT = 256
 """The most runs that one `EraseParts` names."""
+QUEUED_LIMIT = 8
+"""The most reactions that a join names as queued."""
 
 Vector = Annotated[bytes, msgspec.Meta(max_length=VECTOR_BYTES_LIMIT)]
 
@@ -42,12 +58,18 @@ class FindJoins(msgspec.Struct, frozen=True, array_like=True, tag="joins.find"):
     key: EventKey
     name: Name
     specialist: Name
+    task: NameField = ""
+    attempt: CountField = 0
 
 
 class JoinList(msgspec.Struct, frozen=True, array_like=True):
-    """The answer to `FindJoins`: the origin of each join, and the partition that has its key."""
+    """The answer to `FindJoins`: the origin of each join, and the partition that has its key.
+
+    `agent` is the one that runs the specialist's attempt, if it has bid for that.
+    """
 
     joins: tuple[tuple[Name, CountField], ...]
+    agent: NameField = ""
 
 
 class AddPart(msgspec.Struct, frozen=True, array_like=True, tag="joins.add"):
@@ -57,6 +79,7 @@ class AddPart(msgspec.Struct, frozen=True, array_like=True, tag="joins.add"):
         needs: The version vector with which a copy shows that version, or a later one.
         task: The specialist's task.
         seen: The writes that the join's handler has to see, such as the specialist's.
+        author, attempt, agent: As in `Part`.
     """
 
     origin: Name
@@ -67,6 +90,28 @@ class AddPart(msgspec.Struct, frozen=True, array_like=True, tag="joins.add"):
     value: bytes
     task: NameField
     seen: Vector
+    author: Author = ""
+    attempt: CountField = 0
+    agent: NameField = ""
+
+
+class FindQueued(msgspec.Struct, frozen=True, array_like=True, tag="joins.find-queued"):
+    """List the reactions other than joins whose handlers have yet to begin for a key."""
+
+    key: EventKey
+
+
+class QueuedList(msgspec.Struct, frozen=True, array_like=True):
+    """The answer to `FindQueued`."""
+
+    names: Annotated[tuple[Name, ...], msgspec.Meta(max_length=QUEUED_LIMIT)]
+
+
+class WarnJoin(msgspec.Struct, frozen=True, array_like=True, tag="joins.warn"):
+    """Tell the task of a join that has timed out which reactions were still queued."""
+
+    task: NameField
+    queued: QueuedList
 
 
 class EraseParts(msgspec.Struct, frozen=True, array_like=True, tag="joins.erase"):
@@ -78,22 +123,24 @@ class EraseParts(msgspec.Struct, frozen=True, array_like=True, tag="joins.erase"
 
 
 class PartsChanged(msgspec.Struct, frozen=True):
-    """The answer to `AddPart` and `EraseParts`.
+    """The answer to `AddPart`, `EraseParts` and `WarnJoin`.
 
     Attributes:
-        is_late: The join names this part, and has had its task for this version already.
+        is_late: The join would have used this part, but has had its task for this version already.
     """
 
     is_late: bool = False
 
 
-JoinRequest = FindJoins | AddPart | EraseParts
+JoinRequest = FindJoins | AddPart | EraseParts | FindQueued | WarnJoin
 
 
 class JoinRequests:
     """Answers for the joins of the partitions that are led here."""
 
-    def __init__(self, context: LeaderContext, reactions: Reactions) -> None:
+    def __init__(self, context: LeaderContext, reactions: Reactions, outcomes: Outcomes) -> None:
+        self._tasks = context.store.tasks
+        self._outcomes = outcomes
         self._partitions = context.partitions
         self._catalogue = context.catalogue
         self._leaders = context.leaders
@@ -111,6 +158,33 @@ class JoinRequests:
                 return self._add(partition.number, request, now)
             case EraseParts():
                 return self._erase(partition.number, request)
+            case FindQueued():
+                return self._find_queued(partition.number, request.key)
+            case WarnJoin():
+                text = (
+                    "its time was up while these reactions were still queued for its entry: "
+                    f"{', '.join(request.queued.names)}; give them more slots, or a longer within="
+                )
+                self._warn(partition.number, request.task, text, now)
+                return PartsChanged()
+
+    def _warn(self, partition: int, task: str, text: str, now: Now) -> None:
+        found = self._tasks.get(task)
+        is_join = found is not None and found.partition == partition and found.bounds.event
+        if found is not None and is_join and text not in steps_of(found).status.warnings:
+            self._partitions.change(partition)
+            self._outcomes.warn(found, (text,), now)
+
+    def _find_queued(self, partition: int, key: str) -> QueuedList:
+        names = []
+        for share in self._reactions.of_partition(partition):
+            if share.terms.parts or (state := share.get(key)) is None:
+                continue
+            task = self._tasks.get(state.task) if state.is_running else None
+            is_unbegun = task is not None and task.current is None and not task.may_have_begun
+            if is_unbegun or state.needs_task:
+                names.append(share.terms.name)
+        return QueuedList(tuple(names[:QUEUED_LIMIT]))
 
     def _find(self, partition: int, request: FindJoins, now: Now) -> JoinList:
         shares, key = self._reactions.of_partition(partition), request.key
@@ -119,9 +193,12 @@ class JoinRequests:
         is_starting = own is not None and now.monotonic_ns - own.led_since < STARTING_NS
         if is_starting and (not joins or self._catalogue.lacks_specs):
             raise Refused("Busy", f"the joins of {key} may not have been declared yet", RETRY_NS)
-        count = self._leaders.count
+        count, task = self._leaders.count, self._tasks.get(request.task)
+        attempt = None if task is None else task.attempt(request.attempt)
+        agent = winner_of(attempt) if attempt is not None and attempt.award else ""
         return JoinList(
-            tuple([(it.origin, partition_of_key(it.origin, key, count)) for it in joins])
+            tuple([(it.origin, partition_of_key(it.origin, key, count)) for it in joins]),
+            agent[:NAME_LIMIT],
         )
 
     def _add(self, partition: int, request: AddPart, now: Now) -> PartsChanged | None:
@@ -142,17 +219,35 @@ class JoinRequests:
         state = share.get(key)
         if state is None or version.digest.hex() != request.version:
             return PartsChanged()  # The entry has changed, or is not selected.
-        if not state.is_due:
-            had_task = state.recent[-1:] == (version.digest,)
-            return PartsChanged(had_task and request.name in lacking(share.terms, state.wait)[0])
         wait = state.wait or Wait(now.latest_wall_ns // MILLISECOND_NS, version=version.digest)
-        if all(part.name != request.name for part in wait.parts):
-            self._store(share, state, wait, request)
+        first = next((part for part in wait.parts if part.name == request.name), None)
+        takes_over = first is not None and _has_fallen_back(first, request)
+        if first is not None and _displaces(first, request) and not takes_over:
+            self._note_displaced(share, key, state, first, now)
+        if not state.is_due:
+            is_wanted = takes_over or request.name in lacking(share.terms, state.wait)[0]
+            return PartsChanged(state.recent[-1:] == (version.digest,) and is_wanted)
+        if first is None or takes_over:
+            others = tuple([part for part in wait.parts if part is not first])
+            self._store(share, state, replace(wait, parts=others), request)
             reactions.look_now(share, key, now)
         return PartsChanged()
 
+    def _note_displaced(
+        self, share: Share, key: str, state: KeyState, part: Part, now: Now
+    ) -> None:
+        """Have a join warned, now or when it begins, that a restricted author's part has won."""
+        assert state.wait is not None, "it has that part"
+        parts = [replace(it, has_displaced=True) if it is part else it for it in state.wait.parts]
+        state.wait = replace(state.wait, parts=tuple(parts))
+        self._partitions.change(share.partition)
+        share.put(key, state)
+        if not state.is_due:
+            self._warn(share.partition, state.task, displaced(part), now)
+
     def _store(self, share: Share, state: KeyState, wait: Wait, request: AddPart) -> None:
-        parts = (*wait.parts, Part(request.name, request.task, len(request.value)))
+        maker = request.author, request.attempt, request.agent
+        parts = (*wait.parts, Part(request.name, request.task, len(request.value), *maker))
         if len(parts) > PARTS_LIMIT:
             return  # No join waits for more, so this one is about to run.
         if (size := sum([part.size for part in parts])) > PARTS_BYTES:
@@ -183,3 +278,15 @@ class JoinRequests:
                     share.note_changed(key)
                     self._reactions.touch((share,))
         return PartsChanged()
+
+
+def _has_fallen_back(first: Part, request: AddPart) -> bool:
+    """Return whether the task that has made a part now runs at another agent."""
+    is_later = first.task == request.task and first.attempt < request.attempt
+    return is_later and bool(first.agent) and request.agent not in ("", first.agent)
+
+
+def _displaces(first: Part, request: AddPart) -> bool:
+    """Return whether a restricted author's part is in the place of an unrestricted one's."""
+    is_unrestricted = bool(request.author) and not request.author.startswith(RESTRICTED_AUTHOR)
+    return is_unrestricted and first.author.startswith(RESTRICTED_AUTHOR)

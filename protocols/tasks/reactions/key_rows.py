@@ -13,6 +13,7 @@ from protocols.tasks.reactions.key_state import (
     Run,
     Wait,
     WriteBack,
+    Writers,
 )
 from protocols.wire import encode
 
@@ -49,6 +50,7 @@ class KeyRow(msgspec.Struct, array_like=True):
     kept: tuple[KeptState, ...] = ()
     overflow: Overflow | None = None
     wait: Wait | None = None
+    writers: Writers | None = None
 
 
 _FIELDS_OF_10 = KeyRow.__struct_fields__.index("is_yield_new")
@@ -72,6 +74,7 @@ def decode_state(value: bytes) -> KeyState:
         seen=row.seen, own_states=row.own_states, merged=row.merged, carried=row.carried,
         counted=row.counted, yields=row.yields, lost_to=row.lost_to, level=row.level,
         judged=row.judged, kept=row.kept, overflow=row.overflow, wait=row.wait,
+        writers=row.writers,
     )  # fmt: skip
 
 
@@ -90,10 +93,12 @@ def encode_state(state: KeyState, may_extend: bool) -> bytes:
         written_turn=state.written_turn, seen=state.seen, own_states=state.own_states,
         merged=state.merged, carried=state.carried, counted=state.counted, yields=state.yields,
         lost_to=state.lost_to, level=state.level, judged=state.judged, kept=state.kept,
-        overflow=state.overflow, wait=state.wait,
+        overflow=state.overflow, wait=state.wait, writers=state.writers,
     )  # fmt: skip
     fields = astuple(row)
-    if state.wait is not None:
+    if state.writers is not None:
         return encode(fields)
+    if state.wait is not None:
+        return encode(fields[:-1])
     is_extended = may_extend and fields[_FIELDS_OF_10:] != _LATER_DEFAULTS
-    return encode(fields[:-1] if is_extended else fields[:_FIELDS_OF_10])
+    return encode(fields[:-2] if is_extended else fields[:_FIELDS_OF_10])

@@ -131,11 +131,34 @@ class Overflow(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Part(msgspec.Struct, frozen=True, array_like=True):
-    """A part of a join, the task that has contributed it, and the bytes of its value."""
+    """A part of a join, the task that has contributed it, and the bytes of its value.
+
+    Attributes:
+        author: As in `Parts.authors`.
+        attempt: The attempt that has made it.
+        agent: The name under which the agent of that attempt has bid, or "".
+        has_displaced: A restricted worker has made it, and another author's part has lost to it.
+    """
 
     name: str
     task: str
     size: int
+    author: str = ""
+    attempt: int = 0
+    agent: str = ""
+    has_displaced: bool = False
+
+
+class Writers(msgspec.Struct, frozen=True, array_like=True):
+    """Who has added to a batch (`payers`).
+
+    Attributes:
+        newest: The cause of the newest write that is not the reaction's own.
+        parties: How many owners or chains were seen since the last task began, up to two.
+    """
+
+    newest: bytes
+    parties: int
 
 
 class Wait(msgspec.Struct, frozen=True, array_like=True):
@@ -202,6 +225,7 @@ class KeyState(msgspec.Struct):
     kept: tuple[KeptState, ...] = ()
     overflow: Overflow | None = None
     wait: Wait | None = None
+    writers: Writers | None = None
 
     @property
     def is_running(self) -> bool:

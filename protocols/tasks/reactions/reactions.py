@@ -34,6 +34,7 @@ from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.bounds import (
     JOINS,
     KEPT_STATES,
+    PAYERS_AND_AUTHORS,
     REACTION_HISTORY,
     REACTIONS_FORMAT,
     UNBOUND,
@@ -43,9 +44,11 @@ from protocols.tasks.causes import ENTRY, TOPIC, Link, caused, chains_in, decode
 from protocols.tasks.chain_messages import CHAINS
 from protocols.tasks.commands import HostSkills
 from protocols.tasks.context import LeaderContext
+from protocols.tasks.events import JoinTimedOut
 from protocols.tasks.ids import hint_for
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.feeder import Feeder, Stranded
+from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.quoted_tasks import QuotedTasks
 from protocols.tasks.lifecycle.submission import Group, Planned, Submissions
 from protocols.tasks.options import Envelope, TaskSpec
@@ -91,14 +94,18 @@ from protocols.tasks.reactions.late_reads import (
 )
 from protocols.tasks.reactions.merged_changes import hand_on, note_merged, note_unjudged
 from protocols.tasks.reactions.names import match_names, repeated_by
+from protocols.tasks.reactions.payers import MIXED, choose_payer, note_writers, take_batch
 from protocols.tasks.reactions.share import REACTIONS, ReactionProgress, Share, partition_of_key
 from protocols.tasks.reactions.start import ALWAYS, Start, start_at
 from protocols.tasks.reactions.waits import (
+    STARTED_AGAIN,
+    displaced,
     end_wait,
     follow_batch,
     follow_join,
     is_gathering,
     is_unsent,
+    keep_unsent,
     lacking,
 )
 from protocols.tasks.rows.chain_rows import failure_of
@@ -106,7 +113,7 @@ from protocols.tasks.rows.index import BY_STATE
 from protocols.tasks.rows.kinds import Kind
 from protocols.tasks.skill_specs import reactions_in
 from protocols.tasks.skills.declarations import NO_CLASH
-from protocols.tasks.state.task import CANCELLED, DEAD, DONE, FINISHED, SUPERSEDED, Task
+from protocols.tasks.state.task import CANCELLED, DEAD, DONE, FINISHED, SUPERSEDED, Task, steps_of
 from protocols.wire import encode
 
 REACTIONS_LIMIT = 1024
@@ -169,12 +176,14 @@ class Reactions(Feeder[Share]):
         versions: Versions,
         attempts: Attempts,
         submissions: Submissions,
+        outcomes: Outcomes,
         quoted: QuotedTasks,
         board: BoardView | None,
     ) -> None:
         super().__init__(context, pools, gate, versions, attempts, submissions)
         self.late_reads = LateReads(context, self, board, versions, attempts, quoted)
         self._dropped = DroppedWork(context)
+        self._outcomes = outcomes
         self._view = board
         self.shares: dict[str, dict[int, Share]] = {}
         self.refusals: dict[int, dict[str, str]] = {}
@@ -606,6 +615,8 @@ class Reactions(Feeder[Share]):
         share.progress.started += 1
         new = self._submissions.ids.next(hint_for(share.partition))
         envelope, data = self.describe(share, template.envelope, new, key, state, version)
+        if share.terms.parts and lacking(share.terms, state.wait)[1]:
+            self._outbox.emit(JoinTimedOut(new, share.partition, key))
         if state.kept and (kept := earlier_state(state, version)):
             give_task(state, kept.digest, new)
         else:
@@ -678,10 +689,14 @@ class Reactions(Feeder[Share]):
             state.maker = Maker.LAST_TASK if is_own else Maker.OTHER
         state.set_due(state.is_due and share.covers(self._board, key, state, version))
         is_late = state.wait is not None and state.wait.is_over and not state.wait.version
-        if is_late and self._is_unsent(share, key, state, version):
+        if is_timed := is_late and not state.is_due and self._is_unsent(share, key, state, version):
             state.set_due(True)
-        earlier = (state.cause,) if was_due else ()
-        note_cause(state, version, Link(ENTRY, key, share.terms.name), was_due)
+        earlier, link = (state.cause,) if was_due else (), Link(ENTRY, key, share.terms.name)
+        note_cause(state, version, link, was_due)
+        if self._has_payer(share):
+            note_writers(state, version, link)
+            if state.is_due:
+                choose_payer(state, version, link, is_timed=is_timed)
         note_merged(state, version, earlier)
         note_yield(state, version)
         if share.where and share.terms.above is None and self.has_history:
@@ -696,6 +711,11 @@ class Reactions(Feeder[Share]):
                 state.lost_to = ""
             else:
                 state.lost_to = state.lost_to or mover_of(key, version, share.names)
+
+    def _has_payer(self, share: Share) -> bool:
+        """Return whether a reaction is a batch that its writers pay for."""
+        is_batch = share.terms.is_batch and not share.terms.principal
+        return is_batch and self._store.version.allows(PAYERS_AND_AUTHORS)
 
     def is_behind(self, share: Share, state: KeyState, version: KeyVersion, now: int) -> bool:
         """Return whether this copy may show an older state than recorded, or a false expiry."""
@@ -759,7 +779,8 @@ class Reactions(Feeder[Share]):
         if share.terms.parts and (wait := state.wait) is not None:
             assert wait.version == version.digest, "parts-of-one-version"
             missing, lacks = lacking(share.terms, wait)
-            change = replace(change, missing=missing, lacks=lacks)
+            authors = {part.name: part.author for part in wait.parts if part.author}
+            change = replace(change, missing=missing, lacks=lacks, authors=tuple(authors.items()))
             parts = share.waits.values(key, wait)
         event = TopicEvent(
             BOARD_TOPIC,
@@ -803,11 +824,33 @@ class Reactions(Feeder[Share]):
             return False
         share.held_runs.pop(task.id, None)
         if self.late_reads.is_up_to_date(task, now):
+            if share.has_waits and not task.attempts:
+                self._warn_of_wait(share, task, change, now)
             return True
         if is_as_if_unbegun(task) and (state := share.get(change.key)):
             self._report_if_missed(share, task, change.key, state, now)
         self.late_reads.supersede(share, task, change.key, now)
         return False
+
+    def _warn_of_wait(self, share: Share, task: Task, change: BoardChange, now: Now) -> None:
+        """Warn the task of a batch or a join that is about to begin, of how it has come about."""
+        state, found = share.get(change.key) or KeyState(), []
+        if state.writers is not None and state.writers.parties:
+            found += [MIXED] * take_batch(state)
+            self._partitions.change(task.partition)
+            share.put(change.key, state)
+        if share.terms.parts:
+            parts = state.wait.parts if state.wait else ()
+            found += [displaced(part) for part in parts if part.has_displaced]
+            cause, link = (
+                decode_cause(task.envelope.cause),
+                Link(ENTRY, change.key, change.reaction),
+            )
+            if cause is not None and link in cause.path[:-1] and share.terms.chain.is_relative:
+                found.append(STARTED_AGAIN)
+        known = steps_of(task).status.warnings if found else ()
+        if new := [text for text in found if text not in known]:
+            self._outcomes.warn(task, new, now)
 
     def _report_if_missed(
         self, share: Share, task: Task, key: str, state: KeyState, now: Now
@@ -889,6 +932,8 @@ class Reactions(Feeder[Share]):
         share.held_runs.pop(task.id, None)
         may_have_changed = self._note_end(share, task, event, state)
         self._release_chains(share, task, event.key, state)
+        if share.terms.is_batch and event.change and self._is_cancelled_with_chain(task):
+            keep_unsent(state, event.change.version)
         if state.wait is not None and event.change and task.error_kind != SUPERSEDED:
             end_wait(state, event.change.version)
         if event.change and event.change.lacks and task.state == DONE:
@@ -904,6 +949,11 @@ class Reactions(Feeder[Share]):
         if has_news or has_work or share.has_waits or event.key in share.troubles:
             share.note_changed(event.key)
         self._ended(share)
+
+    def _is_cancelled_with_chain(self, task: Task) -> bool:
+        chains = self._partitions.by_number[task.partition].chains
+        is_stopped = task.state == CANCELLED and task.error_kind != SUPERSEDED
+        return is_stopped and bool(chains.cancelled(task.envelope.cause))
 
     def _release_chains(self, share: Share, task: Task, key: str, state: KeyState) -> None:
         """Tell the chains whose changes a task had of its end, or hand those on to the next."""

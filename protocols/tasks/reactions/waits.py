@@ -26,9 +26,23 @@ from msgspec.structs import replace
 from mesh.definitions.where import Where
 from protocols.board_view import KeyVersion
 from protocols.tasks.bounds import ReactionTerms
-from protocols.tasks.reactions.key_state import KeyState, Run, Wait, passes
+from protocols.tasks.reactions.key_state import KeyState, Part, Run, Wait, passes
 from protocols.tasks.rows.index import NUMBER_LENGTH, number_key
 from protocols.tasks.rows.rows import PartitionRows
+
+STARTED_AGAIN = (
+    "this join runs again because its own write has changed its entry, and so did its specialists: "
+    "write the result under another key, or select a state with where= that the write leaves. If "
+    "the loop is meant, state hops="
+)
+
+
+def displaced(part: Part) -> str:
+    """Return the warning that another author's part has lost to this one."""
+    return (
+        f"the part {part.name!r} is that of the restricted {part.author}, and an unrestricted "
+        "author's has lost to it: limit that token with `mesh invite --parts`"
+    )
 
 
 def lacking(terms: ReactionTerms, wait: Wait | None) -> tuple[tuple[str, ...], int]:
@@ -78,6 +92,15 @@ def end_wait(state: KeyState, version: str) -> None:
         state.wait = replace(wait, is_over=True)
     else:
         state.wait = None
+
+
+def keep_unsent(state: KeyState, version: str) -> None:
+    """Let a batch wait again whose task was cancelled with a chain, for the other writers' sake.
+
+    It waits for its time even above its level, because that task's subtraction may be under way.
+    """
+    if state.recent and state.recent[-1].hex() == version and not state.is_due:
+        state.recent = state.recent[:-1]
 
 
 def _timed_since(state: KeyState | None) -> int | None:

@@ -5,7 +5,18 @@ notes that led to it, and leaves one of its own, for which the handler looks in 
 """
 
 from mesh import Agent, Context, NoRetry
-from tests.support.swarms.judge import COUNTER, UNSENT, Diary, Jury, Look, Run, Verdict, Version
+from tests.support.swarms.judge import (
+    COUNTER,
+    HOUSE,
+    UNSENT,
+    UNSHIPPED,
+    Diary,
+    Jury,
+    Look,
+    Run,
+    Verdict,
+    Version,
+)
 from tests.support.swarms.programs import DELETED, PEERS, Program, Reaction
 
 SLOW_S = 30
@@ -24,6 +35,8 @@ class Swarm:
             placed.append((self._join(join), join.host))
         if batch := self._program.batch:
             placed.append((self._batch(batch), batch.host))
+        if shop := self._program.shop:
+            placed.append((self._shop(shop), shop.batch.host))
         return {peer: [it for it, host in placed if host in (None, peer)] for peer in PEERS}
 
     async def _look(self, ctx, notes):
@@ -158,6 +171,30 @@ class Swarm:
             count = self._diary.sent[ctx.task] = min(value, batch.most)
             await ctx.sleep(batch.takes_s)
             await ctx.board.increment(UNSENT, -count)
+
+        return agent
+
+    def _shop(self, shop):
+        agent, batch, diary = Agent("shop"), shop.batch, self._diary
+        payer = {"principal": HOUSE, "budget": {"tokens": 1000}} if shop.house_pays else {}
+
+        @agent.on("carts/")
+        async def sell(ctx: Context) -> None:
+            await ctx.board.increment(UNSHIPPED)
+
+        @agent.on(UNSHIPPED, above=batch.above, within=batch.within, **payer)
+        async def ship(ctx: Context, value: int) -> None:
+            count, payer = min(value, batch.most), ctx.principal or ctx.caused_by
+
+            async def pay() -> None:
+                diary.reserved[payer] += count
+                async with ctx.reserve(tokens=count):
+                    diary.shipped[payer] += count
+                    await ctx.spend(tokens=count)
+
+            await ctx.sleep(batch.takes_s)
+            await ctx.step(pay)
+            await ctx.board.increment(UNSHIPPED, -count)
 
         return agent
 

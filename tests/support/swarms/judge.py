@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 COUNTER, UNSENT = "stats/count", "stats/unsent"
+UNSHIPPED, HOUSE = "stats/unshipped", "house"
 
 
 class Version(NamedTuple):
@@ -114,6 +115,9 @@ class Diary:
     verdicts: dict[Verdict, float] = field(default_factory=dict)
     enqueued: set[str] = field(default_factory=set)
     sent: dict[str, int] = field(default_factory=dict)
+    reserved: Counter[str] = field(default_factory=Counter)
+    shipped: Counter[str] = field(default_factory=Counter)
+    """What the shop's batches have asked to reserve, and have spent, by their payers."""
 
     # Clients.
     orders: list[Order] = field(default_factory=list)
@@ -123,6 +127,10 @@ class Diary:
     unfinished: list[str] = field(default_factory=list)
     bills: dict[str, int] = field(default_factory=dict)
     """The tokens of each chain by its edit, and of each owner after any erasure."""
+    shop_bills: dict[str, int] = field(default_factory=dict)
+    shop_budgets: dict[str, int | None] = field(default_factory=dict)
+    failed_shipments: int = 0
+    had_cancel: bool = False
     erased: str | None = None
     stored: set[str] = field(default_factory=set)
 
@@ -314,6 +322,26 @@ def a_budget_holds(diary):
             yield f"{order.version.edit} has spent {spent} of {order.budget}"
 
 
+def every_shipment_is_on_a_bill(diary):
+    """A batch that a fault or a cancel has stopped is charged what it had asked for."""
+    for payer in {*diary.shipped, *diary.shop_bills}:
+        spent, billed = diary.shipped[payer], diary.shop_bills.get(payer, 0)
+        most = spent if diary.is_calm and not diary.had_cancel else diary.reserved[payer]
+        if billed > most or (billed < spent and not (diary.had_kill and payer)):
+            yield f"{payer or 'nobody'} has spent {spent}, and is billed {billed}"
+
+
+def no_token_ships_beyond_its_budget(diary):
+    for customer, budget in diary.shop_budgets.items():
+        if budget is not None and diary.shipped[customer] > budget:
+            yield f"{customer} has spent {diary.shipped[customer]} of {budget}"
+
+
+def no_item_is_left_without_a_report(diary):
+    if (left := diary.board.get(UNSHIPPED, 0)) < 0 or (left and not diary.failed_shipments):
+        yield f"{left} items are left, and no batch has failed"
+
+
 def erasing_takes_exactly_the_owners_tasks(diary):
     owners = {order.version.edit: order.owner for order in diary.orders}
     for task, edit in diary.begun.items() if diary.erased else ():
@@ -342,6 +370,9 @@ RULES = (
     a_join_waits_for_its_parts,
     each_item_is_sent_once,
     a_budget_holds,
+    every_shipment_is_on_a_bill,
+    no_token_ships_beyond_its_budget,
+    no_item_is_left_without_a_report,
     erasing_takes_exactly_the_owners_tasks,
 )
 

@@ -1,10 +1,12 @@
 """Plays a program's customers and faults on `LocalMesh`, and returns the diary."""
 
+import itertools
+
 from mesh import Context, Refused
 from mesh.testing import LocalMesh
 from tests.support.swarms.agents import SLOW_S, Swarm
-from tests.support.swarms.judge import Diary, JoinRule, Order, Report, Rule, Version, judge
-from tests.support.swarms.programs import BUSY, DELETED, OWNERS, PEERS, Edit, Fault, Program
+from tests.support.swarms.judge import HOUSE, Diary, JoinRule, Order, Report, Rule, Version, judge
+from tests.support.swarms.programs import BUSY, DELETED, OWNERS, PEERS, Edit, Fault, Program, Sale
 
 WAIT_S, REST_S = 5, 1500
 LOST_SHARE = 0.1
@@ -25,6 +27,8 @@ def play(program: Program, *, edits_at_rest=False) -> Diary:
     agents = Swarm(program, diary).by_peer()
     may_fail = [rule.name for rule in rules] + ["part", "reader", "conclude"]
     options = {"dead_letters": may_fail} if program.money else {}  # a242b26d lacks it.
+    if program.shop:
+        options = {"dead_letters": [*options.get("dead_letters", ()), "sell", "ship"]}
     with LocalMesh(agents=agents, seed=program.seed, **options) as mesh:
         day = _Day(mesh, program, diary)
         busy = set()
@@ -34,7 +38,7 @@ def play(program: Program, *, edits_at_rest=False) -> Diary:
                     day.come_to_rest()
                     busy.clear()
                 busy.add(step.order)
-            day.edit(step) if isinstance(step, Edit) else day.strike(step)
+            {Edit: day.edit, Sale: day.sell, Fault: day.strike}[type(step)](step)
             day.pass_time(step.then_s)
         day.come_to_rest()
         day.read_results()
@@ -48,10 +52,17 @@ class _Day:
         for owner in OWNERS if program.money else ():
             token = mesh.client.tokens.create(owner, board_write=["orders/"]).token
             self._customers[owner] = mesh.connect(PEERS[0], token=token)
+        for number, most in enumerate(program.shop.budgets if program.shop else ()):
+            name, budget = f"shopper{number}", most and {"tokens": most}
+            token = mesh.client.tokens.create(name, board_write=["carts/"], budget=budget).token
+            self._customers[name] = mesh.connect(PEERS[0], token=token)
+            diary.shop_budgets[name] = most
+        self._sales = itertools.count()
         self._chains = {}
         self._fault, self._fault_ends = None, 0
         diary.clock = lambda: mesh.now
         declared = len(program.reactions) + bool(program.join) + bool(program.batch)
+        declared += 2 * bool(program.shop)
         mesh.run_until(lambda: len(mesh.client.reactions()) > declared)
         self._delay()
 
@@ -72,6 +83,17 @@ class _Day:
         self._chains[version.name] = board.post({key: value}, budget=budget, key=version.name).id
         if edit.how == "wait":
             self._ask_for_report(version.name, WAIT_S)
+
+    def sell(self, sale: Sale):
+        board, key = self._customers[f"shopper{sale.customer}"].board, f"carts/{next(self._sales)}"
+        if not sale.is_posted:
+            board.put(key, "tea")
+            return
+        chain = board.post({key: "tea"})
+        if sale.cancel_s is not None:
+            self.pass_time(sale.cancel_s)
+            self._diary.had_cancel = True
+            chain.cancel(timeout=WAIT_S)
 
     def _ask_for_report(self, edit, seconds):
         report = self._mesh.client.chain(self._chains[edit]).wait(timeout=seconds)
@@ -131,6 +153,7 @@ class _Day:
                 self._diary.unfinished.append(f"{busy}")
                 break
         self._diary.missed = {row["reaction"]: row.get("missed", 0) for row in rows}
+        self._diary.failed_shipments = sum(it["failed"] for it in rows if it["reaction"] == "ship")
 
     def read_results(self):
         client, diary, program = self._mesh.client, self._diary, self._program
@@ -146,6 +169,8 @@ class _Day:
             diary.erased = program.erases
             client.erase(owner=program.erases)
             diary.stored = set(filter(self._is_stored, diary.begun))
+        for payer in [*diary.shop_budgets, HOUSE] if program.shop else ():
+            diary.shop_bills[payer] = client.budget(payer)["spent"].get("tokens", 0)
         for owner in OWNERS if program.money else ():
             diary.bills[owner] = client.budget(owner)["spent"].get("tokens", 0)
 

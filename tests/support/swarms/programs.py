@@ -13,7 +13,7 @@ PEERS = ("peer-1", "peer-2", "peer-3")
 """The customers use the first, and faults strike the others."""
 BUSY = "busy"
 """Stands for one of those that is running a handler."""
-LATER = frozenset({"keep_state", "money", "tally", "joins"})
+LATER = frozenset({"keep_state", "money", "tally", "joins", "shop"})
 """What a search can leave out, because older releases lack it."""
 
 
@@ -49,6 +49,23 @@ class Batch(NamedTuple):
     host: str | None = None
 
 
+class Shop(NamedTuple):
+    """A batch that costs one token for each item, which customers with these budgets order."""
+
+    batch: Batch
+    budgets: tuple[int | None, ...]
+    house_pays: bool = False
+
+
+class Sale(NamedTuple):
+    """A customer of the shop orders an item. With `cancel_s`, it cancels its post after so long."""
+
+    customer: int
+    is_posted: bool = True
+    cancel_s: float | None = None
+    then_s: float = 0
+
+
 class Edit(NamedTuple):
     """A customer writes an order. With "wait", it posts the order and waits for the report."""
 
@@ -72,7 +89,7 @@ class Program(NamedTuple):
     """With `money`, orders have two owners and handlers spend. `erases` then names one owner."""
 
     reactions: tuple[Reaction, ...]
-    script: tuple[Edit | Fault, ...]
+    script: tuple[Edit | Sale | Fault, ...]
     helpers_at: str | None = None
     delay_s: float = 0
     money: bool = False
@@ -81,6 +98,7 @@ class Program(NamedTuple):
     voters_call: bool = False
     join: Join | None = None
     batch: Batch | None = None
+    shop: Shop | None = None
 
 
 _hosts = st.sampled_from((None, None, *PEERS))
@@ -131,6 +149,19 @@ def _with_batch(draw, program):
     return program._replace(reactions=reactions, batch=batch)
 
 
+def _with_shop(draw, program):
+    sizes = st.sampled_from((1, 3, 100))
+    batch = Batch(draw(sizes), draw(_waits), draw(sizes), draw(_pauses), draw(_hosts))
+    budgets = draw(st.lists(st.sampled_from((None, 50, 2, 5)), min_size=2, max_size=3))
+    customers, cancels = st.integers(0, len(budgets) - 1), st.sampled_from((None, None, 0, 0.3, 2))
+    sales = st.builds(Sale, customers, st.sampled_from((True, True, False)), cancels, _pauses)
+    script = list(program.script)
+    for sale in draw(st.lists(sales, min_size=2, max_size=10)):
+        script.insert(draw(st.integers(0, len(script))), sale)
+    shop = Shop(batch, tuple(budgets), draw(st.sampled_from((False, False, True))))
+    return program._replace(script=tuple(script), shop=shop)
+
+
 @st.composite
 def programs(draw, *, has_faults, without=frozenset()):
     """Draw an application."""
@@ -170,4 +201,4 @@ def programs(draw, *, has_faults, without=frozenset()):
     )
     for add in () if "joins" in without else (_with_join, _with_batch):
         program = add(draw, program) if draw(st.booleans()) else program
-    return program
+    return _with_shop(draw, program) if "shop" not in without and draw(st.booleans()) else program

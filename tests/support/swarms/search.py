@@ -45,6 +45,7 @@ def source_of(program):
     """Return a script that runs a program again."""
     return (
         "from tests.support.swarms.playing import check\n"
-        "from tests.support.swarms.programs import Batch, Edit, Fault, Join, Program, Reaction\n\n"
+        "from tests.support.swarms.programs import Batch, Edit, Fault, Join, Program, Reaction\n"
+        "from tests.support.swarms.programs import Sale, Shop\n\n"
         f"check({program})\n"
     )

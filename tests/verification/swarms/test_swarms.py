@@ -8,9 +8,10 @@ import pytest
 
 from mesh.agent.context import counting
 from protocols.blackboard.key_versions import KeyVersions
+from protocols.tasks.reactions import reactions
 from protocols.tasks.rows.chain_rows import ChainRows
 from tests.support.swarms import judge
-from tests.support.swarms.programs import Edit, Program, Reaction
+from tests.support.swarms.programs import Batch, Edit, Program, Reaction, Sale, Shop
 from tests.support.swarms.search import search, source_of, verdict_on
 
 
@@ -45,6 +46,21 @@ def test_the_judge_notices_a_wrong_count_and_a_gap_that_is_not_reported(monkeypa
     monkeypatch.setattr(counting, "caseless_key", str)
     monkeypatch.setattr(ChainRows, "note_incomplete", lambda *_: None)
     assert set(verdict_on(program)) == {"the_most_answers_win", "a_report_lists_the_runs_with_gaps"}
+
+
+@pytest.mark.parametrize(
+    ("part", "rule"),
+    [
+        ("choose_payer", "every_shipment_is_on_a_bill"),
+        ("keep_unsent", "no_item_is_left_without_a_report"),
+    ],
+)
+def test_the_judge_notices_a_batch_without_a_payer_and_a_stranded_one(monkeypatch, part, rule):
+    sales = Sale(0, then_s=15), Sale(0, then_s=0.3), Sale(1, cancel_s=0.3)
+    program = Program((Reaction(("new",)),), sales, shop=Shop(Batch(1, 5, takes_s=2), (50, 50)))
+    assert verdict_on(program) == {}
+    monkeypatch.setattr(reactions, part, lambda *_, **__: None)
+    assert set(verdict_on(program)) == {rule}
 
 
 def test_the_judge_imports_only_the_standard_library():

@@ -391,12 +391,13 @@ class ChainService:
             if not number % TURN_KEYS:
                 await self._waits.sleep(0)
         spent = view.spent if view.has_ledger else await legacy.bill(self._registers, view)
+        joins = self._core.tasks.known_joins() if view.notices else set()
         return ChainReport(
             chain=chain, state=view.state, tasks=view.tasks, spent=by_unit(spent),
             written=written, superseded=superseded, failed=list(map(_failed, view.failed)),
             pending=list(map(_pending, view.pending)), is_cut=view.is_cut or not is_here,
             is_cancelling=view.is_cancelling,
-            _missed=[_missed(each) for each in view.notices if not each.task] or msgspec.UNSET,
+            _missed=[_missed(it, joins) for it in view.notices if not it.task] or msgspec.UNSET,
             _children=[_failed(each) for each in view.notices if each.task] or msgspec.UNSET,
             _incomplete=list(map(_incomplete, view.incomplete)) or msgspec.UNSET,
             _absent=self._registers.absent_electors() or msgspec.UNSET,
@@ -409,11 +410,12 @@ def _is_in_doubt(view: ChainView) -> bool:
     return view.state == "running" and bool(kinds) and kinds <= {"partition", "writes"}
 
 
-def _missed(miss: ChainFailure) -> FailedWork:
+def _missed(miss: ChainFailure, joins: set[str]) -> FailedWork:
     if miss.error_kind == EXPIRY:
         why = f"it expired first; {EXPIRED_ADVICE}"
     else:
-        why = f"{miss.error_kind} wrote it back first; {missed_advice(miss.skill, miss.error_kind)}"
+        advice = missed_advice(miss.skill, miss.error_kind, is_join=miss.skill in joins)
+        why = f"{miss.error_kind} wrote it back first; {advice}"
     return FailedWork(kind="EntryMissed", why=why, name=miss.skill, key=miss.source)
 
 

@@ -4,39 +4,81 @@ The entry and its version come from the attempt that asks, and never from the re
 can contribute only to an entry that it was given.
 """
 
-from collections.abc import Callable
-from typing import Any
+from collections import deque
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from typing import Annotated, Any
 
 import msgspec
 
 from mesh.core.peer import PeerCore
-from mesh.definitions.topic_format import Name
+from mesh.definitions.topic_format import RESTRICTED_AUTHOR, Name
+from mesh.local.grants import NAME_LIMIT
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.sessions import SESSION
 from protocols.errors import Refused
-from protocols.tasks.bounds import JOINS
-from protocols.tasks.reactions.joins import AddPart, FindJoins, JoinList, PartsChanged
+from protocols.tasks.bounds import JOINS, PAYERS_AND_AUTHORS
+from protocols.tasks.events import JoinTimedOut
+from protocols.tasks.reactions.joins import (
+    QUEUED_LIMIT,
+    AddPart,
+    FindJoins,
+    FindQueued,
+    JoinList,
+    PartsChanged,
+    QueuedList,
+    WarnJoin,
+)
 from protocols.tasks.reactions.share import partition_of_key
 from protocols.wire import encode
+
+TIMED_OUT_LIMIT = 1024
+"""How many joins may wait to be told who was queued. Beyond that, the oldest are not told."""
+Spawn = Callable[[Callable[[], Coroutine[Any, Any, None]]], None]
 
 
 class _Contribute(msgspec.Struct, forbid_unknown_fields=True):
     name: Name
     value: Any
+    principal: Annotated[str, msgspec.Meta(max_length=NAME_LIMIT)] = ""
+    """That of a restricted worker, which its guard fills in."""
 
 
 class JoinService:
     """Passes parts on to the leaders; see `protocols/tasks/reactions/joins.py`."""
 
-    def __init__(self, core: PeerCore, leaders: LeaderClient) -> None:
-        """Take the core, which is only read, and the way to the leaders."""
+    hears = (JoinTimedOut,)
+
+    def __init__(self, core: PeerCore, leaders: LeaderClient, spawn: Spawn) -> None:
+        """Take the core, which is only read, the way to the leaders, and how to start a task."""
+        self._spawn = spawn
+        self._timed_out = deque[JoinTimedOut](maxlen=TIMED_OUT_LIMIT)
         self._core = core
         self._leaders = leaders
 
     def verbs(self) -> dict[str, Callable[[Any], Any]]:
         """Return the verbs of this service."""
         return {"contribute": self.contribute}
+
+    def notify(self, event: msgspec.Struct) -> None:
+        """Take an event of the core."""
+        if isinstance(event, JoinTimedOut) and self._core.version.allows(PAYERS_AND_AUTHORS):
+            if not self._timed_out:
+                self._spawn(self._name_queued)
+            self._timed_out.append(event)
+
+    async def _name_queued(self) -> None:
+        """Have each join that has timed out warned of the reactions that are still queued."""
+        while self._timed_out:
+            join = self._timed_out[0]
+            with suppress(Refused):  # Its result names the missing parts in any case.
+                lists, _ = await self._leaders.ask_each(FindQueued(join.key), QueuedList)
+                if names := sorted(name for each in lists.values() for name in each.names):
+                    warning = WarnJoin(join.task, QueuedList(tuple(names[:QUEUED_LIMIT])))
+                    await self._leaders.ask(join.partition, warning, PartsChanged, is_write=True)
+            if self._timed_out[0] is join:
+                self._timed_out.popleft()
 
     async def contribute(self, arguments: Any) -> dict[str, Any]:
         """Return the number of joins that take a part, once each has stored or declined it."""
@@ -56,14 +98,18 @@ class JoinService:
             )
         key, specialist = change.key, job.event.subscription
         own = partition_of_key(specialist, key, await leaders.count())
-        found = await leaders.ask(
-            own, FindJoins(key, asked.name, specialist), JoinList, is_write=False
-        )
+        author, task, attempt = "", "", 0
+        if self._core.version.allows(PAYERS_AND_AUTHORS):
+            author = RESTRICTED_AUTHOR + asked.principal if asked.principal else change.reaction
+            task, attempt = job.task, job.attempt
+        find = FindJoins(key, asked.name, specialist, task, attempt)
+        found = await leaders.ask(own, find, JoinList, is_write=False)
         value, seen = encode(asked.value), session.passed_on()
         is_late = False
         for origin, partition in found.joins:
             part = AddPart(
-                origin, key, change.version, change.needs, asked.name, value, job.task, seen
-            )
+                origin, key, change.version, change.needs, asked.name, value, job.task, seen,
+                author, attempt, found.agent,
+            )  # fmt: skip
             is_late |= (await leaders.ask(partition, part, PartsChanged, is_write=True)).is_late
         return {"joins": len(found.joins), "is_late": is_late}

@@ -71,6 +71,9 @@ class ReactionService:
         """Return a row for each reaction."""
         shares, missing = await self._shares()
         rows = [_row(shares[name].values()) for name in sorted(shares)]
+        for row in [row for row in rows if row["last_missed"]]:
+            if row["reaction"] in self._core.tasks.known_joins():
+                row["last_missed"]["is_join"] = True
         return {"reactions": rows, "unavailable": missing}
 
     async def due(self, arguments: Any) -> dict[str, Any]:
