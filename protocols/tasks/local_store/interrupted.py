@@ -98,7 +98,7 @@ class InterruptedCalls(TimedPart):
     def holds_back(self, task: Task) -> str:
         """Return what a task waits for if a restart has interrupted it, or ""."""
         voter = open_voter_above(task, self._store) if self._voters else None
-        if voter in self._voters and voter is not None and voter.ending is None:
+        if voter is not None and voter in self._voters and voter.ending is None:
             return WAITS_FOR_VOTE
         return WAITS_FOR if task in self._promotion.interrupted else ""
 

@@ -99,6 +99,12 @@ def encode_state(state: KeyState, may_extend: bool) -> bytes:
     if state.writers is not None:
         return encode(fields)
     if state.wait is not None:
-        return encode(fields[:-1])
+        return encode((*fields[:-2], _shortest(state.wait)))
     is_extended = may_extend and fields[_FIELDS_OF_10:] != _LATER_DEFAULTS
     return encode(fields[:-2] if is_extended else fields[:_FIELDS_OF_10])
+
+
+def _shortest(wait: Wait) -> tuple[object, ...]:
+    """Return a wait whose parts without an author have only the fields of mesh version 12."""
+    parts = [part if part.author else (part.name, part.task, part.size) for part in wait.parts]
+    return wait.since_ms, wait.is_over, wait.version, parts
