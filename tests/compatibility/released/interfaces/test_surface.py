@@ -128,9 +128,13 @@ def accepts(now, was):
         if not good:
             return False
     before = {name for name, *_ in was}
+    # Callers cannot name a parameter that is only positional, so it may be renamed.
+    unnamed = [
+        at for at, (_, kind, given, _) in enumerate(was) if kind == "POSITIONAL_ONLY" and not given
+    ]
     return all(
-        has_default or kind.startswith("VAR") or name in before
-        for name, kind, has_default, _ in now
+        has_default or kind.startswith("VAR") or name in before or place in unnamed
+        for place, (name, kind, has_default, _) in enumerate(now)
     )
 
 
@@ -164,7 +168,10 @@ def test_verbs_take_the_words_that_they_took(surfaces):
     for verb, before in was["verbs"].items():
         now = found["verbs"].get(verb, {})
         for name, word in before.items():
-            other = now.get(name)
+            # An option is listed under its first spelling, and may have gained an earlier one.
+            other = now.get(name) or next(
+                (it for it in now.values() if name in it["spellings"]), None
+            )
             if other is None:
                 broken.append(f"mesh {verb}: {name} is gone")
             elif (
