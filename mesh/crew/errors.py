@@ -1,6 +1,9 @@
 """The errors of a crew."""
 
-from mesh import MeshError
+from mesh import MeshError, NoPeer, Refused
+
+PASSING = ("Unavailable", "NoQuorum", "Busy", "OutcomeUnknown", "Unreachable", "NoHolder")
+"""The kinds of refusals that end by themselves when peers are back."""
 
 
 class CrewError(MeshError):
@@ -8,4 +11,11 @@ class CrewError(MeshError):
 
 
 class Unreachable(MeshError):
-    """A remote does not answer. The work that needs it waits, and is tried again."""
+    """A remote or a peer does not answer. The work that needs it waits, and is tried again."""
+
+
+def is_passing(error: BaseException) -> bool:
+    """Return whether an error is an outage of a remote or of peers, which is waited out."""
+    if isinstance(error, Refused):
+        return error.kind in PASSING
+    return isinstance(error, Unreachable | NoPeer | TimeoutError)

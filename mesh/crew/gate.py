@@ -16,13 +16,13 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-from mesh import BlobRef, Context
+from mesh import BlobRef, Context, MeshError
 from mesh.commands.changes import listed
-from mesh.commands.git import Check, GitFailed
+from mesh.commands.git import Check
 from mesh.crew import certificates
 from mesh.crew.checks import Checks, Ran
 from mesh.crew.commits import Landings, message
-from mesh.crew.errors import CrewError, Unreachable
+from mesh.crew.errors import is_passing
 from mesh.crew.host import Host
 from mesh.crew.records import Change, Item, Question, Tested, clipped
 from mesh.crew.stages import Facts
@@ -88,10 +88,8 @@ class Gate:
             while (verdict := self._try(job, check)).kind == "passed" and job.lands:
                 check()  # The tip has moved during the tests.
                 job = msgspec.structs.replace(job, tested=verdict.tested)
-        except Unreachable as error:
-            return Verdict("held", str(error))
-        except (CrewError, GitFailed) as error:
-            return Verdict("obstacle", str(error))
+        except (MeshError, TimeoutError) as error:
+            return _stopped_by(error)
         return verdict
 
     def _try(self, job: Job, check: Check) -> Verdict:
@@ -212,11 +210,13 @@ class Gate:
             return Verdict("held", why, tested)
         try:
             has_moved = self._branch.move(job.item, bases, tested.commit)
-        except Unreachable as error:
-            return Verdict("held", str(error), tested)
-        except (CrewError, GitFailed) as error:
-            return Verdict("obstacle", str(error), tested)
+        except MeshError as error:
+            return _stopped_by(error, tested)
         return Verdict("landed" if has_moved else "passed", tested=tested)
+
+
+def _stopped_by(error: Exception, tested: Tested | None = None) -> Verdict:
+    return Verdict("held" if is_passing(error) else "obstacle", str(error), tested)
 
 
 def _is_outdated(job: Job, facts: Facts) -> bool:

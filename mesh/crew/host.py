@@ -10,6 +10,7 @@ from mesh import Cancelled, Context
 from mesh.commands.git import Check
 from mesh.crew.board import ITEMS, CrewBoard
 from mesh.crew.branches import Branch
+from mesh.crew.errors import Unreachable
 from mesh.crew.records import Item, Names, Order
 from mesh.crew.repository import Repository
 from mesh.crew.settings import Settings
@@ -61,7 +62,7 @@ class Host:
     def read_facts(self, id: str, agents: Sequence[str] = ()) -> Facts:
         """Return an item's facts, as the blackboard has them now."""
         if (item := self.board.item(id)) is None:
-            raise LookupError(f"the item {id} has not reached this peer's blackboard yet")
+            raise Unreachable(f"the item {id} has not reached this peer's blackboard yet")
         present: Collection[str] = ()
         if self.branch.landings.renamed(item, present):
             present = {it.id for it in self.board.all(ITEMS, Item).values() if not it.is_removed}

@@ -109,6 +109,7 @@ def snapshot_of(
     if not (patch := host.repository.patch(base, tree)):
         return Snapshot(list(bases))
     blob = host.board.put_blob(item, f"base-commit: {base}\n\n".encode() + patch)
+    host.repository.remember(blob, base, tree)
     return Snapshot(list(bases), blob, contents)
 
 

@@ -6,7 +6,7 @@ The fields of `Row`, `Details` and `Bill` are keys of ``--json``, so they stay.
 import base64
 import time
 from collections import Counter, defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 import msgspec
@@ -117,7 +117,8 @@ def read_activities(board: CrewBoard) -> dict[str, Activity]:
     found: dict[str, Activity] = {}
     names, header = board.names, board.header()
     tags, began = {"crew": names.crew}, header.began if header else 0.0
-    for row in board.client.tasks("accepted", "running", tags=tags, limit=TASKS_LIMIT):
+    rows = board.client.tasks("accepted", "running", tags=tags, limit=TASKS_LIMIT)
+    for row in rows:
         job = row["skill"].removeprefix(names.skill("")).partition("@")[0]
         is_running, item = row["state"] == "running", row["tags"].get("item", "")
         if job != "item" and (is_running or item not in found):
@@ -132,8 +133,14 @@ def read_rows(board: CrewBoard) -> list[Row]:
     """Return a crew's items in the order of its backlog."""
     progress = board.all(PROGRESS, Progress)
     is_active = any(each.workflow for each in progress.values())
-    activities = read_activities(board) if is_active else {}
+    activities = _activities_or_stop(board, progress) if is_active else {}
     return rows_of(board.all(ITEMS, Item), progress, activities)
+
+
+def _activities_or_stop(board: CrewBoard, items: Iterable[str]) -> dict[str, Activity]:
+    if any(row["hosts"] for row in board.client.agents(board.names.skill("gate"))):
+        return read_activities(board)
+    return dict.fromkeys(items, Activity("", "", False, "", "the next `mesh crew run`", 0.0))
 
 
 def rows_of(
@@ -218,7 +225,7 @@ def read_details(board: CrewBoard, id: str) -> tuple[Row, Details]:
     if (item := board.item(id)) is None:
         raise CrewError(f"there is no item {id!r}: `mesh crew show` lists them")
     client, progress = board.client, board.progress(id)
-    activity = read_activities(board).get(id) if progress.workflow else None
+    activity = _activities_or_stop(board, [id]).get(id) if progress.workflow else None
     others = [(board.item(each), board.progress(each)) for each in item.after]
     awaited = [it.id for it, own in others if it and not it.is_removed and own.stage != "landed"]
     change, tested = progress.change, progress.tested

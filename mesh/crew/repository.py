@@ -19,6 +19,7 @@ from mesh.crew.records import Snapshot
 
 OLDEST_GIT = (2, 38)
 """The first release that merges without a checkout."""
+REMEMBERED_LIMIT = 1024
 ID = re.compile(r"[0-9a-f]{40}([0-9a-f]{24})?")
 _MARKER = r"^(<{7,}|>{7,}) [0-9a-f]{40}"
 """Our conflict markers, whose labels are the ids of commits."""
@@ -67,6 +68,7 @@ class Repository:
             ) from None
         top, _, shared = found.rpartition("\n")
         self.top, self.shared = Path(top), (inside / shared).resolve()
+        self._trees: dict[str, tuple[str, str]] = {}
 
     def git(self, *words: str, stdin: str = "", env: dict[str, str] | None = None) -> str:
         """Run git at the top, and return what it has printed."""
@@ -201,8 +203,17 @@ class Repository:
     def tree_of(self, snapshot: Snapshot, read_blob: ReadBlob) -> tuple[str, str]:
         """Rebuild a snapshot, and return its base and its tree."""
         base = self.joined(snapshot.bases)
+        known = self._trees.get(snapshot.patch.blob) if snapshot.patch is not None else None
+        if known is not None and known[0] == base and self.resolve(known[1], "tree"):
+            return known
         change = {"base": base, "patch": snapshot.patch, "lfs": snapshot.contents}
         return base, tree_of_change(self.top, change, read_blob)
+
+    def remember(self, patch: BlobRef, base: str, tree: str) -> None:
+        """Note the tree that a patch was made from, which spares `tree_of` the rebuilding."""
+        if len(self._trees) >= REMEMBERED_LIMIT:
+            self._trees.clear()
+        self._trees[patch.blob] = base, tree
 
     def commit_of(self, snapshot: Snapshot, read_blob: ReadBlob) -> str:
         """Rebuild a snapshot as a commit, which is the same on every host."""

@@ -12,14 +12,14 @@ import queue
 import threading
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from msgspec.structs import replace
 
 from mesh import MeshError, Refused
 from mesh.crew import stages
 from mesh.crew.board import ITEMS, ORDERS, PROGRESS
-from mesh.crew.errors import Unreachable
+from mesh.crew.errors import is_passing
 from mesh.crew.host import Host
 from mesh.crew.records import VERSION, Item, Order, Progress, clipped
 from mesh.crew.reports import Activity, Row, read_activities, rows_of
@@ -44,7 +44,7 @@ class Scheduler:
         halted: Why no further item is started, or "".
     """
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: Host, warn: Callable[[str], None]) -> None:
         self._host, self._board, self._client = host, host.board, host.board.client
         self._slots = sum(host.settings.agents[name].slots for name in host.settings.workers)
         self._changed: queue.SimpleQueue[str] = queue.SimpleQueue()
@@ -57,7 +57,8 @@ class Scheduler:
         """The number and the task of each item's open workflow."""
         self._ready: dict[str, Decision] = {}
         self._undecided: set[str] = set()
-        self._failures = 0
+        self._failures, self._warn = 0, warn
+        self._trouble: type[Exception] | None = None
         self._looked_at = self._reviewed_at = self._loaded_at = float("-inf")
         self.halted = ""
         threading.Thread(target=self._watch, name="crew-watch", daemon=True).start()
@@ -71,22 +72,33 @@ class Scheduler:
 
     def step(self, *, starts: bool = True) -> bool:
         """Wait briefly for news, and act on it. Return whether any item can still go on."""
+        try:
+            is_going = self._step(starts)
+        except (MeshError, TimeoutError) as error:
+            if not is_passing(error):
+                raise
+            if self._trouble != (trouble := type(error)):
+                self._warn(f"the crew waits, because {error}")
+            self._trouble, self._loaded_at = trouble, float("-inf")
+            time.sleep(1)
+            return True
+        self._trouble = None
+        return is_going
+
+    def _step(self, starts: bool) -> bool:
         for key in self._news():
             self._reread(key)
         now = time.monotonic()
-        with contextlib.suppress(Refused, TimeoutError, Unreachable):  # The next step tries again.
-            if now > self._loaded_at + RELOAD_S:
-                self._load()
-            if now > self._reviewed_at + REVIEW_S:
-                self._review()
-            if now > self._looked_at + LOOK_S:
-                self._looked_at = now
-                self._activities = read_activities(self._board)
-            if self._act(starts):
-                return True
-            self._load()  # The end needs a complete view.
-            return self._act(starts)
-        return True
+        if now > self._loaded_at + RELOAD_S:
+            self._load()
+        if now > self._reviewed_at + REVIEW_S:
+            self._review()
+        if now > self._looked_at + LOOK_S:
+            self._looked_at, self._activities = now, read_activities(self._board)
+        if self._act(starts):
+            return True
+        self._load()  # The end needs a complete view.
+        return self._act(starts)
 
     def _act(self, starts: bool) -> bool:
         self._decide()
@@ -97,9 +109,12 @@ class Scheduler:
     # Reading.
 
     def _watch(self) -> None:
-        with contextlib.suppress(MeshError, TimeoutError):  # `RELOAD_S` makes up for its end.
-            for change in self._client.board.watch(self._host.names.key("")):
-                self._changed.put(change.key)
+        while not self._host.stopped.is_set():
+            with contextlib.suppress(MeshError, TimeoutError):
+                for change in self._client.board.watch(self._host.names.key("")):
+                    self._changed.put(change.key)
+            self._host.stopped.wait(1)
+            self._loaded_at = float("-inf")
 
     def _news(self) -> set[str]:
         keys: set[str] = set()

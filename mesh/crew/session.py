@@ -1,6 +1,7 @@
 """One `mesh crew run`: the checks before anything is paid, the agents, and the way to stop them."""
 
 import contextlib
+import shlex
 import socket
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -130,6 +131,9 @@ class Session:
             raise CrewError(
                 "a remote's branch needs its whole history: run `git fetch --unshallow`"
             )
+        lacking = ("rev-list", "--count", "--ignore-missing", "HEAD", f"^{tip}")
+        if behind := int(repository.git(*lacking)):
+            self._warn(self._lag(behind, tip))
         checks.sweep()
         if len(self.landed) < self.size:
             self._test(tip)
@@ -138,6 +142,15 @@ class Session:
         branch.check_access()
         if not self.settings.separate and (why := branch.checked_out("")):
             self._warn(f"nothing can land while {why}")
+
+    def _lag(self, behind: int, tip: str) -> str:
+        name, advice = self.settings.branch, "merge HEAD into that branch"
+        if not self.branch.remote and self._repository.contains(["HEAD"], [tip]):
+            advice = f"run `git branch -f {shlex.quote(name)} HEAD`"
+        return (
+            f"{name} lacks {behind:,} commit{'s' * (behind > 1)} of your HEAD. If the agents need "
+            f"{'them' if behind > 1 else 'it'}, {advice}"
+        )
 
     def _test(self, tip: str) -> None:
         checks, landed = self._checks, [] if self.settings.separate else self.branch.landings.ids
@@ -175,7 +188,7 @@ class Session:
                 self._share_backlog()
                 self._remove_old_blobs(machine.sockets(folder))
                 self._host_agents(folder, machine)
-                yield Scheduler(host)
+                yield Scheduler(host, self._warn)
             finally:
                 host.stopped.set()
 

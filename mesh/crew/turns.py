@@ -6,13 +6,14 @@ be repeated. `stages` has the rules, and this module has the I/O around them.
 
 import base64
 import contextlib
+import threading
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 import msgspec
 
-from mesh import Context, Refused
+from mesh import Context, MeshError, Refused
 from mesh.commands.changes import listed
 from mesh.commands.git import GitFailed, NoPatch, UnknownBase
 from mesh.crew import certificates, stages
@@ -20,7 +21,7 @@ from mesh.crew.board import PROGRESS, REVIEWS
 from mesh.crew.checks import Checks
 from mesh.crew.coders import Assignment
 from mesh.crew.commits import summary_in
-from mesh.crew.errors import CrewError, Unreachable
+from mesh.crew.errors import PASSING, CrewError, is_passing
 from mesh.crew.gate import Job, Verdict
 from mesh.crew.host import Host
 from mesh.crew.intake import read_result, snapshot_of, take_change
@@ -31,10 +32,12 @@ from mesh.crew.stages import Action, Decision, Facts
 PAUSE_FIRST_S, PAUSE_MOST_S = 0.5, 15.0
 """The pause before something that has to wait is tried again. It doubles."""
 PUBLISH_TRIES = 4
+LOST_PAUSES = 40
+"""After this many pauses, a change that no peer has counts as lost."""
 NOTE_BYTES, REVIEWS_BYTES = 2000, 6000
 OVER_BUDGET, FAILED = "the budget is used up", "no agent could finish it"
 """How the obstacles begin after which a run starts no further items."""
-_PASSING = ("NoBidder", "UnknownSkill", "NoHost", "Cancelled", "Unavailable", "NoQuorum", "Busy")
+_PASSING = ("NoBidder", "UnknownSkill", "NoHost", "Cancelled", *PASSING)
 """The kinds of errors that say nothing about an item: agents have left, or peers are down."""
 
 
@@ -73,28 +76,35 @@ class Turns:
     def __init__(self, host: Host, checks: Checks) -> None:
         self._host, self._checks = host, checks
         self._repository, self._branch, self._board = host.repository, host.branch, host.board
+        self._publishing = threading.Lock()
 
     def advance(self, ctx: Context, turn: Turn) -> Turn:
-        """Return the next turn, and show its progress on the blackboard."""
+        """Return the next turn. During an outage, that is the same one after a pause."""
         progress = _copy(turn.progress)
-        if self._board.progress(progress.id).runs > progress.runs:
-            return Turn(progress, "rest")  # This is a last step again, whose end was not recorded.
         if not progress.workflow:
             progress.workflow, progress.turned = ctx.task, time.time()
             progress.spent_earlier = progress.spent
-        taken_in, has_called = _copy(progress), turn.action in ("work", "review")
+        turn = msgspec.structs.replace(turn, progress=_copy(progress))
         try:
-            self._take_in(progress, turn)
-            taken_in, turn = _copy(progress), Turn(progress)
-            turn = self._plan(ctx, progress)
-        except (Unreachable, TimeoutError) as error:
-            progress = taken_in
-            _wait(progress, str(error))
-            turn = msgspec.structs.replace(turn, progress=progress, pause_s=_pause_s(progress))
-        if has_called:
-            spent = self._board.client.task(ctx.task)["spent"]
-            earlier = progress.spent_earlier
-            progress.spent = {it: earlier.get(it, 0) + spent[it] for it in ("usd", "tokens")}
+            if self._board.progress(progress.id).runs > progress.runs:
+                return Turn(
+                    progress, "rest"
+                )  # This last step has run before, and was not recorded.
+            self._take_in(ctx, progress, turn)
+            turn = Turn(_copy(progress))
+            return self._shown(self._plan(ctx, progress))
+        except (MeshError, TimeoutError) as error:
+            if not is_passing(error):
+                raise
+            _wait(turn.progress, str(error))
+        turn = msgspec.structs.replace(turn, pause_s=_pause_s(turn.progress))
+        with contextlib.suppress(MeshError, TimeoutError):
+            self._shown(turn)
+        return turn
+
+    def _shown(self, turn: Turn) -> Turn:
+        """Put a turn's progress on the blackboard."""
+        progress = turn.progress
         progress.seconds += max(0.0, time.time() - max(progress.turned, self._host.began))
         progress.turned = time.time()
         if turn.action == "rest":
@@ -104,14 +114,14 @@ class Turns:
 
     # What the calls have come to.
 
-    def _take_in(self, progress: Progress, turn: Turn) -> None:
+    def _take_in(self, ctx: Context, progress: Progress, turn: Turn) -> None:
         if not turn.outcomes:
             return
         call, outcome = turn.calls[0], turn.outcomes[0]
         if turn.action == "work" and outcome.task:
             progress.last_task = outcome.task
         if call.job != "gate":
-            self._take_shares(progress, [each.task for each in turn.outcomes if each.task])
+            self._take_costs(ctx, progress, [each.task for each in turn.outcomes if each.task])
         if failure := next((each for each in turn.outcomes if each.kind), None):
             self._take_failure(progress, turn, failure)
         elif turn.action == "work":
@@ -126,17 +136,19 @@ class Turns:
                 progress, [msgspec.convert(it.value, Review) for it in turn.outcomes]
             )
 
-    def _take_shares(self, progress: Progress, tasks: list[str]) -> None:
-        """Add what the mesh has seen of each agent in some tasks."""
-        shares = dict(progress.shares)
+    def _take_costs(self, ctx: Context, progress: Progress, tasks: list[str]) -> None:
+        """Note what the item has cost, and add what the mesh has seen of each agent."""
+        client, shares = self._board.client, dict(progress.shares)
+        spent, earlier = client.task(ctx.task)["spent"], progress.spent_earlier
+        progress.spent = {unit: earlier.get(unit, 0) + spent[unit] for unit in ("usd", "tokens")}
         for task in tasks:
-            with contextlib.suppress(Refused):  # It has expired.
-                told = self._board.client.why(task)
+            with _unless_refused_for_good():  # The task may have expired.
+                told = client.why(task)
                 counted = [(each["agent"], 1, 0.0) for each in told["history"] if each["agent"]]
                 counted += [(each["agent"], 0, each["usd"]) for each in told.get("by_agent", ())]
                 for agent, attempts, usd in counted:
-                    earlier = shares.get(name := clipped(agent, 80), (0, 0.0))
-                    shares[name] = earlier[0] + attempts, earlier[1] + usd
+                    before = shares.get(name := clipped(agent, 80), (0, 0.0))
+                    shares[name] = before[0] + attempts, before[1] + usd
         progress.shares = shares
 
     def _take_failure(self, progress: Progress, turn: Turn, failure: Outcome) -> None:
@@ -257,7 +269,7 @@ class Turns:
 
     def _score(self, task: str, score: float) -> None:
         """Tell the market how an agent's change has fared. An expired task has no score."""
-        with contextlib.suppress(Refused):
+        with _unless_refused_for_good():
             if task:
                 self._board.client.feedback(task, score=score)
 
@@ -266,8 +278,7 @@ class Turns:
     def _plan(self, ctx: Context, progress: Progress) -> Turn:
         host, had_landed = self._host, bool(progress.commit)
         self._branch.refresh()
-        agents = host.agents()
-        facts = host.read_facts(progress.id, agents)
+        facts = host.read_facts(progress.id, host.agents())
         decision = stages.decide(progress, facts, host.rules)
         if progress.commit and not had_landed:
             progress.log(time.time(), f"it landed as {progress.commit[:10]}")
@@ -315,6 +326,8 @@ class Turns:
                     *repository.tree_of(change.snapshot, self._read_blob), tip
                 )
             except (NoPatch, UnknownBase, Refused) as error:
+                if is_passing(error) and progress.pauses < LOST_PAUSES:
+                    raise
                 progress.log(
                     time.time(), f"its change cannot be rebuilt, so it starts anew: {error}"
                 )
@@ -352,7 +365,8 @@ class Turns:
 
     def _publish(self, ctx: Context, progress: Progress) -> None:
         check = self._host.check_for(ctx)
-        ran = self._checks.publish(progress.id, self._branch.of(progress.id), check)
+        with self._publishing:
+            ran = self._checks.publish(progress.id, self._branch.of(progress.id), check)
         if not ran.failure:
             progress.is_publishing, progress.pauses = False, 0
             progress.log(time.time(), "it was published")
@@ -364,6 +378,15 @@ class Turns:
 
     def _read_blob(self, blob: Any) -> bytes:
         return self._board.client.blobs.get(blob)
+
+
+@contextlib.contextmanager
+def _unless_refused_for_good() -> Iterator[None]:
+    try:
+        yield
+    except Refused as refused:
+        if is_passing(refused):
+            raise
 
 
 def _wait(progress: Progress, note: str) -> None:

@@ -27,6 +27,7 @@ BENCHMARKS = (
     "mixed_durations",
     "idle",
     "demo",
+    "crew",
     "recorder",
     "stalls",
     "simulation",

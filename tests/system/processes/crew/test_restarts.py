@@ -121,6 +121,33 @@ def test_a_commit_that_a_person_has_removed_does_not_come_back_by_itself(shop):
 
 
 @slow
+def test_a_branch_that_has_fallen_behind_is_reported(shop):
+    shop.git("branch", "crew/backlog")
+    shop.commit("Go on", {"newer": "x"})
+    shop.configure({"ann": WRITES})
+    shop.backlog("A")
+
+    assert "git branch -f crew/backlog HEAD" in shop.run().ends().stderr
+
+
+@slow
+def test_a_run_outlasts_a_restart_of_its_mesh(shop):
+    shop.configure({"ann": f"{WAITS}; {WRITES}"})
+    shop.backlog("A", "B", "C")
+    with shop.peers(1) as folder:
+        run = shop.run("--dir", folder)
+        until((shop.notes / "begun").exists, "an attempt")
+        shop.mesh("kill", "peer-1", "--dir", folder)
+        until(lambda: "the crew waits" in run.stderr, "the warning")
+        (shop.notes / "go").touch()
+        shop.mesh("up", "--detach", "--dir", folder)
+
+        run.ends()
+
+    assert sorted(shop.landed()) == ["a", "b", "c"]
+
+
+@slow
 def test_git_alone_is_enough_to_know_what_has_landed(shop):
     shop.configure({"ann": WRITES})
     shop.backlog("A", "B")
