@@ -123,9 +123,10 @@ def read_activities(board: CrewBoard) -> dict[str, Activity]:
         is_running, item = row["state"] == "running", row["tags"].get("item", "")
         if job != "item" and (is_running or item not in found):
             agent = (row["progress"] or "")[:80] if is_running else ""
-            found[item] = Activity(
-                job, row["task"], is_running, agent, row["waits_for"] or "", began
-            )
+            awaited = row["waits_for"] or ""
+            if job == "gate" and "concurrency limit" in awaited:
+                awaited = "the tests of another item"
+            found[item] = Activity(job, row["task"], is_running, agent, awaited, began)
     return found
 
 

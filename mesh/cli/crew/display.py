@@ -18,6 +18,8 @@ from mesh.crew.records import Header
 from mesh.crew.reports import ACTIVE, Bill, Details, Row
 from mesh.definitions.quantities import amounts_text, usd_text
 
+BRIEF_S = 10.0
+"""A wait that is shorter than this gets no line of its own."""
 LISTED_LIMIT = 20
 """How many items that have only waited a summary names."""
 _COLOURS = {"landed": "green", "needs-person": "yellow", "blocked": "dim", "ready": "dim"}
@@ -55,6 +57,7 @@ class Watcher:
     def __init__(self, rows: Sequence[Row], as_json: bool) -> None:
         self._as_json = as_json
         self._said = {row.item: _state(row) for row in rows if row.stage not in ACTIVE}
+        self._seen: dict[str, tuple[tuple[object, ...], float]] = {}
         console = Console(stderr=True)
         is_live = sys.stderr.isatty() and not (as_json or console.is_dumb_terminal)
         self._live = Live(console=console, auto_refresh=False, transient=True) if is_live else None
@@ -73,13 +76,22 @@ class Watcher:
 
     def show(self, rows: Sequence[Row]) -> None:
         """Show what has changed."""
+        now = time.monotonic()
         for row in rows:
-            is_news = self._said.get(row.item) != (state := _state(row))
-            self._said[row.item] = state
-            if is_news and self._as_json:
+            state = _state(row)
+            if self._seen.get(row.item, (None,))[0] != state:
+                self._seen[row.item] = state, now
+            if self._said.get(row.item) == state:
+                continue
+            if self._as_json:
                 print_json({"event": "item", **msgspec.to_builtins(row)})
-            elif is_news and row.stage not in self._unsaid:
+            elif row.stage in ACTIVE and (row.note or not row.agent):
+                if self._live is not None or now < self._seen[row.item][1] + BRIEF_S:
+                    continue
                 say(_line(row))
+            elif row.stage not in self._unsaid:
+                say(_line(row))
+            self._said[row.item] = state
         if self._live is not None:
             self._live.update(_table(rows, self._live.console.height), refresh=True)
 
