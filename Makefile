@@ -89,8 +89,8 @@ browser: $(STAMP) ## test the web UI in a headless Chromium, which has to be ins
 	$(BIN)/python -m pytest tests/system/browser $(PYTEST_ARGS)
 
 .PHONY: coders
-coders: $(STAMP) ## test with the real Codex, Gemini CLI and OpenCode, which have to be on the PATH
-	@for program in codex gemini opencode ip unshare; do command -v $$program >/dev/null || \
+coders: $(STAMP) ## test with the real Codex, Claude Code, Gemini CLI and OpenCode, from the PATH
+	@for program in codex claude gemini opencode ip unshare; do command -v $$program >/dev/null || \
 		{ echo "$$program is not on the PATH: see CONTRIBUTING.md" >&2; exit 1; }; done
 	$(BIN)/python -m pytest -m slow tests/system/processes/commands/test_coding_agents.py \
 		tests/system/processes/commands/test_crew.py $(PYTEST_ARGS)

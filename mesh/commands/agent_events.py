@@ -194,7 +194,7 @@ class GeminiEvents(Events):
 
 
 class OpenCodeEvents(Events):
-    """The events of ``opencode run --format json``."""
+    """The events of ``opencode run --format json``, and that of ``opencode_limits.js``."""
 
     def read(self, event: dict[str, Any]) -> Iterator[Said]:
         """Take the next event."""
@@ -205,6 +205,10 @@ class OpenCodeEvents(Events):
                 state = _at(event, "part.state")
                 yield _tool(_text(event, "part.tool"), _at(state, "input"))
                 yield Said("output", _text(state, "output") or _text(state, "error"))
+            case "long_wait":
+                message, asked = _text(event, "message"), event.get("seconds")
+                yield Said("error", message)
+                self.limit = Limit(message, _pause(asked) if type(asked) is int else None)
             case "error":
                 data = _at(event, "error.data")
                 message = _text(data, "message") or _text(event, "error.name")

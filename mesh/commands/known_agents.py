@@ -1,7 +1,9 @@
 """The coding agents that `--agent` names: how each is run, and how its output is read."""
 
+import json
 import re
 from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
 from typing import Any, NamedTuple
 
 from mesh.commands.agent_events import (
@@ -32,6 +34,7 @@ class KnownAgent(NamedTuple):
         model: The model that it is told to use, if it reports no dollars.
         prices: That model's prices, for an installation without the price list.
         budget_flag: The flag that limits the dollars that it spends.
+        variables: Returns the variables that it needs, given those that it would get.
     """
 
     words: Sequence[str]
@@ -41,6 +44,18 @@ class KnownAgent(NamedTuple):
     model: str = ""
     prices: Sequence[float] | None = None
     budget_flag: str = ""
+    variables: Callable[[Mapping[str, str]], dict[str, str]] = lambda env: {}
+
+
+def _with_plugin(env: Mapping[str, str]) -> dict[str, str]:
+    """Add the plugin that reports OpenCode's long waits to the settings of one run."""
+    name = "OPENCODE_CONFIG_CONTENT"
+    plugin = Path(__file__).with_name("opencode_limits.js").as_uri()
+    try:
+        given = json.loads(env.get(name) or "{}")
+        return {name: json.dumps(given | {"plugin": [*given.get("plugin", ()), plugin]})}
+    except (ValueError, TypeError, AttributeError):
+        raise ValueError(f"${name} must be a JSON object without comments") from None
 
 
 KNOWN_AGENTS = {
@@ -72,6 +87,7 @@ KNOWN_AGENTS = {
         ["opencode", "run", "--format", "json"],
         {"result": "part.text", "error": "error", "cost": "part.cost", "tokens": "part.tokens"},
         OpenCodeEvents,
+        variables=_with_plugin,
     ),
 }  # fmt: skip
 

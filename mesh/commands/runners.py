@@ -78,6 +78,7 @@ def command_runner(
         if not model and prices is None and known.model:
             model, prices = known.model, None if is_listed(known.model) else known.prices
         given = completed(known, given, model, reserve.get("usd"))
+        env = {**(env or {}), **known.variables({**os.environ, **(env or {})})}
         model = model if known.model else ""  # The others report their own dollars.
     if limit_status in (LATER, DO_NOT_RETRY) or limit_status not in (None, *range(1, 256)):
         raise ValueError(f"`limit_status` must be from 1 to 255, but not {DO_NOT_RETRY} or {LATER}")

@@ -94,7 +94,7 @@ def usage_limit(api):
         return {"type": "error", "error": error}, headers | {"retry-after": RESETS_IN_S}
     if api == "completions":
         error = {"type": "rate_limit_exceeded", "message": "over the limit"}
-        return {"error": error}, {"retry-after": 1}  # OpenCode itself waits for that long.
+        return {"error": error}, {"retry-after": RESETS_IN_S}
     kind = "type.googleapis.com/google.rpc"
     details = [
         {"@type": f"{kind}.QuotaFailure", "violations": [{"quotaId": "RequestsPerDay"}]},

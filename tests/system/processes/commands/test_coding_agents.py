@@ -42,5 +42,5 @@ def test_a_coding_agent_returns_its_answer_its_patch_and_its_cost(program, tmp_p
     [trouble] = limited["troubles"]
     pause_s = trouble["until"] - limited["history"][0]["ended"]
     # With an API key, the others do not name the time.
-    assert (pause_s > RESETS_IN_S - 60) == (program == "codex")
+    assert (pause_s > RESETS_IN_S - 60) == (program in ("codex", "opencode"))
     assert "has reached a usage limit" in limited["history"][0]["message"]

@@ -74,6 +74,8 @@ def test_only_an_agents_own_failure_is_a_limit():
     data = {"message": "slow", "statusCode": 429, "responseHeaders": {"retry-after": "90"}}
     error = {"type": "error", "sessionID": "s", "error": {"data": data}}
     assert limit_in("opencode", [error]) == Limit("slow", 90)
+    wait = {"type": "long_wait", "sessionID": "s", "message": "slow", "seconds": 7200}
+    assert limit_in("opencode", [wait]) == Limit("slow", 7200)
 
 
 @pytest.mark.parametrize("agent", KNOWN_AGENTS)
