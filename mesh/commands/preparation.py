@@ -6,7 +6,6 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from mesh.agent.masking.redaction import redactor
 from mesh.commands import streams
 from mesh.commands.git import Check, GitFailed, without_repository
 from mesh.commands.guarded import Order, inherited_environment
@@ -83,6 +82,9 @@ def run_setup(setup: str, cwd: Path, env: Mapping[str, str], lock: int, check: C
     order = Order(["sh", "-c", setup], variables, cwd, held=(lock,))
     ending = streams.run(order, b"", output.take, output.take, lambda _: check())
     if ending.status:
+        # Takers prepare checkouts too, and start sooner without the agents' package.
+        from mesh.agent.masking.redaction import redactor
+
         text = redactor.clean(ending.error or output.text)
         text = "…" * (len(text) > QUOTED_LIMIT) + text[-QUOTED_LIMIT:]
         raise SetupFailed(f"the setup exited with status {ending.status}:\n{text}", ending.status)
