@@ -2,7 +2,7 @@
 
 `app` has the routes, `guard` says who is let in, and `viewer` is one open tab with its connection
 to the mesh. Each view is a module of `views`, made of `widgets` and `forms`. `timeline`, `fields`,
-`map_picture` and `wording` compute what is shown, and need no browser.
+`map_picture`, `crews`, `excerpts` and `wording` compute what is shown, and need no browser.
 
 What users wrote reaches the browser as data only: as the text of an element, or in the rows that
 the templates in `assets` print.

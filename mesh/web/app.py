@@ -20,6 +20,8 @@ from mesh.web.views.actors import ActorsView, ActorView
 from mesh.web.views.blackboard import BlackboardView
 from mesh.web.views.chain import ChainView
 from mesh.web.views.chat import ChatView
+from mesh.web.views.crew import CrewView
+from mesh.web.views.crew_item import CrewItemView
 from mesh.web.views.decisions import DecisionsView, DecisionView
 from mesh.web.views.peers import Examine, PeersView
 from mesh.web.views.questions import QuestionsView
@@ -58,13 +60,14 @@ async def _has_reactions(folder: MeshFolder) -> bool:
         return False  # The list of runs says what is wrong.
 
 
-def application(folder: MeshFolder, decisions: Path, examine: Examine) -> FastAPI:
+def application(folder: MeshFolder, decisions: Path, examine: Examine, crew: str = "") -> FastAPI:
     """Creates a mesh's web UI, once in a process. It needs a `guard.Guard` in front of it.
 
     Args:
         folder: the mesh folder.
         decisions: where `mesh decide` keeps certificates.
         examine: gives what `mesh doctor` finds.
+        crew: the crew on whose page it opens, if any.
     """
     certificates = Certificates(folder, decisions)
 
@@ -90,7 +93,9 @@ def application(folder: MeshFolder, decisions: Path, examine: Examine) -> FastAP
         caller: Caller | None = request.scope[CALLER]
         is_search = bool(request.query_params.keys() - {"token"})
         may_see_map = sees_everything(caller.grant if caller else None)
-        if may_see_map and not is_search and await _has_reactions(folder):
+        if may_see_map and not is_search and crew:
+            await crew_page()
+        elif may_see_map and not is_search and await _has_reactions(folder):
             await swarm()
         else:
             await runs(request)
@@ -158,6 +163,12 @@ def application(folder: MeshFolder, decisions: Path, examine: Examine) -> FastAP
         viewer = Viewer(folder, "Queues")
         await viewer.show(QueuesView(viewer, name).read)
 
+    @page("/crew")
+    async def crew_page(name: str = "", item: str = "", find: str = "") -> None:
+        viewer, name = Viewer(folder, "Crew"), name or crew
+        view = CrewItemView(viewer, name, item) if item else CrewView(viewer, name, find)
+        await viewer.show(view.read)
+
     @page("/topics")
     async def topics(name: str = "") -> None:
         viewer = Viewer(folder, "Topics")
@@ -210,7 +221,7 @@ def application(folder: MeshFolder, decisions: Path, examine: Examine) -> FastAP
 
     ui.add_head_html(f"<style>{asset('page.css')}</style>", shared=True)
     ui.add_head_html(f"<style>{asset('chain.css')}{asset('markdown.css')}</style>", shared=True)
-    ui.add_head_html(f"<style>{asset('map.css')}</style>", shared=True)
+    ui.add_head_html(f"<style>{asset('map.css')}{asset('crew.css')}</style>", shared=True)
     ui.add_head_html(f"<script>{asset('steady.js')}</script>", shared=True)
     app.colors(primary="var(--accent)")
     site = FastAPI(openapi_url=None)

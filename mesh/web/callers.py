@@ -10,7 +10,7 @@ import secrets
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 
-from mesh.client import AsyncClient
+from mesh.client import AsyncClient, Client
 from mesh.client.pool import ClientPool
 from mesh.local.errors import Unauthorized
 from mesh.local.grants import Grant
@@ -26,7 +26,7 @@ GROUPS = {
     },
     "Work": {
         "Runs": "/runs", "Questions": "/questions", "Skills": "/skills", "Actors": "/actors",
-        "Schedules": "/schedules", "Queues": "/queues",
+        "Schedules": "/schedules", "Queues": "/queues", "Crew": "/crew",
     },
     "System": {"Activity": "/activity", "Mesh": "/mesh"},
 }  # fmt: skip
@@ -67,6 +67,10 @@ class Caller:
     def client(self) -> AbstractAsyncContextManager[AsyncClient]:
         """Lends the client that all tabs with this token share."""
         return self._pool.client(self._token)
+
+    def connect(self, folder: Path) -> Client:
+        """Returns a new blocking client with this token."""
+        return Client(folder, token=self._token)
 
 
 class Callers:

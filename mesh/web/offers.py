@@ -100,6 +100,11 @@ class Offers:
         has_role = not wanted or self.roles is None or any(each in self.roles for each in wanted)
         return self._grant is None and has_role
 
+    def order(self, key: str) -> bool:
+        """Whether an item of a crew, whose orders have this key, can be accepted or revised."""
+        grant = self._grant
+        return grant is None or (self.may_act and key.startswith(grant.board_write or ()))
+
     def _may_call(self, skill: str) -> bool:
         is_named = self._grant is None or self._grant.may_call(skill)
         return self.may_act and is_named and skill not in (PEOPLE, SCHEDULE)

@@ -13,17 +13,19 @@ import logging
 import os
 import time
 from collections.abc import Awaitable, Callable
-from typing import Any
+from functools import partial
+from typing import Any, TypeVar
 
 import msgspec
 from nicegui import background_tasks, ui
 
-from mesh.client import AsyncClient
+from mesh.client import AsyncClient, Client
 from mesh.local.errors import MeshError, Refused, Unauthorized
 from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused
 from mesh.local.requests.partition_status import unheard
 from mesh.storage.folder import MeshFolder
 from mesh.telemetry.reading import sources
+from mesh.web.blocking import BlockingClient
 from mesh.web.callers import Caller, groups_for, sees_everything
 from mesh.web.guard import CALLER, SIGN_OUT
 from mesh.web.hosting import hostless_warning
@@ -48,6 +50,7 @@ TELL_VISIBILITY = """const tell = () => emitEvent('hidden', document.hidden);
 document.onvisibilitychange = tell; tell();"""
 Read = Callable[[], Awaitable[float | None]]
 """Brings a part of a view up to date; may say in how many seconds it wants to again at last."""
+T = TypeVar("T")
 
 
 class Viewer:
@@ -74,6 +77,8 @@ class Viewer:
         self._loan = contextlib.AsyncExitStack()
         self._client: AsyncClient | None = None
         self._connecting = asyncio.Lock()
+        connect = self._caller.connect if self._caller else Client
+        self._blocking = BlockingClient(partial(connect, folder.path))
         self._reads: tuple[Read, ...] = ()
         self._looking: asyncio.Task[None] | None = None
         self._drawn = asyncio.Event()
@@ -140,6 +145,11 @@ class Viewer:
                     self._caller.client() if self._caller else AsyncClient(dir=self.folder.path)
                 )
             return self._client
+
+    async def in_thread(self, work: Callable[[Client], T]) -> T:
+        """Runs code that needs a blocking client, which has the viewer's own rights."""
+        async with asyncio.timeout(ANSWER_S):
+            return await self._blocking.run(work)
 
     async def ask(self, verb: str, **arguments: Any) -> Any:
         """A question of the local protocol."""
@@ -238,6 +248,7 @@ class Viewer:
 
     async def _disconnect(self) -> None:
         self._client = None
+        self._blocking.close()
         await self._loan.pop_all().aclose()
 
     async def _repeat(self, read: Read) -> None:

@@ -6,10 +6,10 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator
-from contextlib import aclosing, contextmanager
+from contextlib import ExitStack, aclosing, contextmanager, suppress
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
@@ -45,6 +45,9 @@ def ui(
     Tokens from `mesh token create` are accepted too. Their holders see and do only what the token
     allows.
 
+    In a repository whose crew has run, it opens on the crew's page and keeps the crew's mesh
+    running, unless --dir, $MESH_DIR or a .mesh folder names a mesh.
+
     Notes:
         It needs the extra `ui`.
 
@@ -74,7 +77,8 @@ def ui(
 
     from mesh.http.serving import is_loopback, serve
 
-    folder = open_folder(at, guess=True)
+    crews_mesh, crew = _crew_here(at)
+    folder = open_folder(at or crews_mesh, guess=True)
     given = token_in(VARIABLE)
     listener = listening(host or LOOPBACK, port)
     drawn = "" if given or is_loopback(listener) else secrets.token_urlsafe()
@@ -90,16 +94,46 @@ def ui(
         if not (no_open or as_json or drawn):
             _open(url)
 
-    app = application(
-        folder, folder.path / DECISIONS, lambda: msgspec.to_builtins(list(examine(folder.path)))
-    )
+    def findings() -> Any:
+        return msgspec.to_builtins(list(examine(folder.path)))
+
+    app = application(folder, folder.path / DECISIONS, findings, crew)
 
     async def serve_page() -> None:
         async with aclosing(Callers(folder.path)) as callers:
             await serve(Guard(app, given or drawn, callers), listener, serving, websockets=True)
 
-    leave_signals_to_server()
-    asyncio.run(serve_page())
+    with ExitStack() as held:
+        if crew:
+            from mesh import embedded
+            from mesh.cli.crew.machine import explained
+
+            held.enter_context(explained())
+            held.enter_context(embedded(dir=folder.path))
+        leave_signals_to_server()
+        asyncio.run(serve_page())
+
+
+def _crew_here(at: Path | None) -> tuple[Path | None, str]:
+    """Return the mesh and the name of this repository's latest crew, unless a mesh is named."""
+    from mesh.local.ipc.discovery import NoMesh, find_folder, read_mesh
+
+    if at is not None or os.environ.get("MESH_DIR"):
+        return None, ""
+    with suppress(NoMesh):
+        find_folder(guess=False)
+        return None, ""
+
+    from mesh.crew.errors import CrewError
+    from mesh.crew.home import Home
+    from mesh.crew.repository import Repository
+
+    try:
+        folder, crews = Home(Repository(Path.cwd())).crews()
+        read_mesh(folder)
+    except (CrewError, NoMesh):
+        return None, ""
+    return folder, next(iter(crews.values())).crew
 
 
 def need_ui() -> None:

@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import itertools
 import time
 from typing import Any
 
@@ -10,19 +9,14 @@ from mesh.definitions.quantities import size_text
 from mesh.local.errors import Refused
 from mesh.local.requests.task_log import SEARCH, TaskLog, is_of_transcript, lines_of, peers_of
 from mesh.web.callers import sees_everything
+from mesh.web.excerpts import DiffExcerpt, diff_excerpt
 from mesh.web.viewer import AT_ONCE, Viewer
-from mesh.web.widgets import box, code, text
+from mesh.web.views.long_texts import Diff, Tail
+from mesh.web.widgets import box, text
 
-LINES_LIMIT = 2000
-"""How many lines are shown from the end of a transcript, and from the start of a diff."""
 PATCH_BYTES_LIMIT = 4 * 1024 * 1024
-LINE_CHARACTERS = 500
 FOLLOW_S = 1.0
 """How often the transcript of a running task is read."""
-_CLASSES = (
-    (("diff --git ", "+++ ", "--- "), "file"), (("@@",), "muted"), (("+",), "added"),
-    (("-",), "removed"),
-)  # fmt: skip
 
 
 class CommandWork:
@@ -36,12 +30,10 @@ class CommandWork:
         self._has_news = asyncio.Event()
         with box("stack") as self._patch:
             text("Patch", tag="h3")
-            self._diff = code(classes="diff").props("role=group aria-label=Patch")
-            self._about_patch = text(classes="muted")
+            self._diff = Diff("Patch")
         with box("stack") as self._transcript:
             text("Transcript", tag="h3")
-            self._lines = code().props("role=group aria-label=Transcript")
-            self._about_lines = text(classes="muted")
+            self._lines = Tail("Transcript")
         self._patch.visible = self._transcript.visible = False
 
     def show(self, task: dict[str, Any]) -> None:
@@ -79,49 +71,23 @@ class CommandWork:
                 notes.append(f"The lines at {name} are missing, because it does not answer.")
         lines = lines_of(filter(is_of_transcript, log.events))
         if log is self._log:
-            if len(lines) > LINES_LIMIT:
-                notes.append(f"These are the last {LINES_LIMIT:,} lines: “mesh logs” shows all.")
             self._transcript.visible = bool(lines)
-            self._lines.text = "\n".join(lines[-LINES_LIMIT:])
-            self._about_lines.text = " ".join(notes)
+            self._lines.show(lines, "“mesh logs” shows all.", notes)
 
     async def _read_patch(self, task: dict[str, Any]) -> None:
         result = task["result"] if isinstance(task["result"], dict) else {}
         ref = result.get("patch") if "base" in result else None
         if not (isinstance(ref, dict) and type(ref.get("size")) is int) or ref == self._shown_patch:
             return
-        lines, note, whole = [], "", f"“mesh blob get {ref.get('blob')}” prints all of it."
         if ref["size"] > PATCH_BYTES_LIMIT:
-            note = f"The patch has {size_text(ref['size'])}, which is too much to show. {whole}"
+            size = size_text(ref["size"])
+            excerpt = DiffExcerpt(omitted=f"The patch has {size}, which is too much to show.")
         else:
             try:
                 patch = await (await self._viewer.client()).blobs.get(ref)
-                lines = _without_binary(patch[:PATCH_BYTES_LIMIT].decode(errors="replace"))
+                excerpt = diff_excerpt(patch.decode(errors="replace"))
             except (Refused, TimeoutError, TypeError) as error:
-                note = f"The patch cannot be read: {error}"
-        if task["task"] != self._log.task:
-            return
-        if len(lines) > LINES_LIMIT:
-            note = f"These are the first {LINES_LIMIT:,} lines. {whole}"
-        self._shown_patch, self._about_patch.text = ref, note
-        self._diff.clear()
-        with self._diff:
-            for classes, group in itertools.groupby(lines[:LINES_LIMIT], _class_of):
-                cut = (it[:LINE_CHARACTERS] + "…" * (len(it) > LINE_CHARACTERS) for it in group)
-                text("\n".join(cut), classes, "span")
-        self._patch.visible, self._diff.visible = True, bool(lines)
-
-
-def _without_binary(patch: str) -> list[str]:
-    """Return a patch's lines, without the encoded contents of binary files and the ids."""
-    lines, is_binary = [], False
-    for line in patch.removesuffix("\n").split("\n"):
-        is_binary = is_binary and not line.startswith("diff --git ")
-        if not (is_binary or line.startswith("index ")):
-            is_binary = line == "GIT binary patch"
-            lines.append("The file is binary." if is_binary else line)
-    return lines
-
-
-def _class_of(line: str) -> str:
-    return next((classes for starts, classes in _CLASSES if line.startswith(starts)), "")
+                excerpt = DiffExcerpt(omitted=f"The patch cannot be read: {error}.")
+        if task["task"] == self._log.task:
+            self._shown_patch, self._patch.visible = ref, True
+            self._diff.show(excerpt, f"“mesh blob get {ref.get('blob')}” prints all of it.")

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from tests.support.paths import ROOT
 from tests.support.processes.rig import PATIENCE_S, start_cli
 
 NEWSROOM = str(Path(__file__).with_name("newsroom.py"))
@@ -18,12 +19,13 @@ class Served(NamedTuple):
 
 
 @contextlib.contextmanager
-def served(folder: Path, token: str = "") -> Iterator[Served]:
+def served(folder: Path | None, token: str = "", cwd=ROOT, environ=None) -> Iterator[Served]:
     """The page of a mesh; it has to end in order, and without a traceback."""
-    words = ("ui", "--port", "0", "--dir", str(folder), "--json")
+    words = ("ui", "--port", "0", "--json", *(("--dir", str(folder)) if folder else ()))
+    environ = {**(environ or {}), "MESH_UI_TOKEN": token}
     with (
         tempfile.TemporaryFile("w+") as errors,
-        start_cli(*words, environ={"MESH_UI_TOKEN": token}, stderr=errors) as server,
+        start_cli(*words, cwd=cwd, environ=environ, stderr=errors) as server,
     ):
         try:
             yield Served(json.loads(server.stdout.readline())["url"], server.pid)

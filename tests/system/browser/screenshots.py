@@ -12,7 +12,7 @@ from playwright.sync_api import Browser
 from mesh import Client
 from tests.support.paths import ROOT
 from tests.support.processes.rig import local_mesh, until
-from tests.support.web import incident_swarm, large_swarm
+from tests.support.web import busy_crew, incident_swarm, large_swarm
 from tests.support.web.chromium import chromium, visit
 from tests.support.web.serving import NEWSROOM, served
 from tests.system.browser.chat_desk import Desk, conversation, send
@@ -26,6 +26,7 @@ SECTIONS = (
     "mesh",
     "decisions",
     "blackboard",
+    "crew",
 )
 VIEWS = {"runs": "runs", **{name: name for name in SECTIONS}}
 SETTLE_MS = 1_200
@@ -114,10 +115,21 @@ def shoot_maps(browser: Browser, images: Path) -> None:
             shoot(browser, f"{url}map", images / f"{name}.png", size, scheme)
 
 
+def shoot_crew(browser: Browser, file: Path) -> None:
+    with tempfile.TemporaryDirectory() as scratch, busy_crew.served(Path(scratch)) as url:
+        shoot(browser, url, file, (1280, 708), "light")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--all", type=Path, metavar="FOLDER")
-    every = parser.parse_args().all
+    parser.add_argument("--crew", action="store_true", help="retake only the crew's picture")
+    given, images = parser.parse_args(), ROOT / "docs" / "images"
+    if not (every := given.all):
+        with chromium() as browser:
+            shoot_crew(browser, images / "crew.png")
+    if given.crew:
+        return
     with (
         tempfile.TemporaryDirectory() as scratch,
         chromium() as browser,
@@ -135,7 +147,6 @@ def main() -> None:
             shoot_all(VIEWS, "empty")
             shoot_all(VIEWS | crowd(client), "crowded")
         else:
-            images = ROOT / "docs" / "images"
             shoot(browser, url + crowd(client)["run"], images / "run.png", (1440, 940), "light")
             shoot(browser, f"{url}runs", images / "runs.png", (1440, 940), "dark")
             shoot_chat(browser, images / "chat.png")

@@ -1,0 +1,114 @@
+"""What the pages of a crew read and do. Each function blocks, so a view runs it in a thread."""
+
+import shlex
+import time
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+from urllib.parse import urlencode
+
+import msgspec
+
+from mesh.client import Client
+from mesh.crew import reports
+from mesh.crew.board import ORDERS, CrewBoard
+from mesh.crew.errors import CrewError
+from mesh.crew.records import Header, Names, Order, Progress
+from mesh.crew.reports import Bill, Details, Row
+from mesh.web.excerpts import DiffExcerpt, diff_excerpt
+from mesh.web.wording import line
+
+NO_CREW = "No crew has run in this mesh.\nStart one with “mesh crew run”, and it appears here."
+FOLLOW_S, FOLLOW_FACTOR = 1.0, 5
+"""An item under way is read again after this time, or this many times as long as that took."""
+
+
+class Overview(NamedTuple):
+    """A crew's items.
+
+    Attributes:
+        crews: All crews of the mesh, the latest first.
+        answers: For each item that needs a person, the answer that no run has taken in yet.
+    """
+
+    header: Header
+    crews: list[Header]
+    rows: list[Row]
+    bill: Bill
+    answers: dict[str, str]
+
+
+class Inspection(NamedTuple):
+    """One item. Of its diff, only the excerpt is kept.
+
+    Attributes:
+        records: What the blackboard had of it before the rest was read.
+        due: When it has to be read again even if its records stay the same.
+    """
+
+    header: Header
+    row: Row
+    details: Details
+    diff: DiffExcerpt
+    answer: str
+    records: Any
+    due: float
+
+
+def crew_url(crew: str, item: str = "") -> str:
+    """Where a crew is shown, or one of its items."""
+    return "/crew?" + urlencode({"name": crew} | ({"item": item} if item else {}))
+
+
+def show_command(header: Header, item: str = "") -> str:
+    """The command that prints a whole backlog, or all about one item."""
+    return f"“mesh crew show {shlex.quote(f'{header.backlog}/{item}')}”"
+
+
+def read_overview(client: Client, crew: str) -> Overview:
+    """Return a crew's items, or with "" those of the latest one.
+
+    Raises:
+        CrewError: There is no such crew.
+    """
+    crews = sorted(reports.headers(client), key=lambda it: -it.began)
+    header = _header_of(crews, crew)
+    board = CrewBoard(client, Names(header.crew))
+    rows, orders = reports.read_rows(board), board.all(ORDERS, list[Order])
+    answers = {
+        row.item: _answer(board.progress(row.item), orders[row.item])
+        for row in rows
+        if row.stage == "needs-person" and row.item in orders
+    }
+    return Overview(header, crews, rows, reports.read_bill(board), answers)
+
+
+def inspect(client: Client, crew: str, id: str, known: Inspection | None) -> Inspection:
+    """Return an item. That is `known` if nothing has changed, because its blobs can be large.
+
+    Raises:
+        CrewError: There is no such crew or item.
+    """
+    header = known.header if known else _header_of(reports.headers(client), crew)
+    board, begun = CrewBoard(client, Names(header.crew)), time.monotonic()
+    _, progress, orders = records = board.item(id), board.progress(id), board.orders(id)
+    if known is not None and known.records == records and begun < known.due:
+        return known
+    row, details = reports.read_details(board, id)
+    diff, now = diff_excerpt(details.diff), time.monotonic()
+    is_resting = row.stage in ("needs-person", "landed", "cancelled")
+    due = float("inf") if is_resting else now + max(FOLLOW_S, FOLLOW_FACTOR * (now - begun))
+    answer = _answer(progress, orders) if row.stage == "needs-person" else ""
+    details = msgspec.structs.replace(details, diff="")
+    return Inspection(header, row, details, diff, answer, records, due)
+
+
+def _header_of(crews: Sequence[Header], crew: str) -> Header:
+    if found := [it for it in crews if crew in ("", it.crew)]:
+        return max(found, key=lambda it: it.began)
+    raise CrewError(f"This mesh has no crew “{line(crew)}”." if crews else NO_CREW)
+
+
+def _answer(progress: Progress, orders: Sequence[Order]) -> str:
+    if len(orders) <= progress.orders:
+        return ""
+    return f"{'Revised' if orders[-1].note else 'Accepted'} by {line(orders[-1].by)}"

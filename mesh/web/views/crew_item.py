@@ -1,0 +1,210 @@
+"""One item of a crew, which a person can accept or revise.
+
+The buttons belong to one tree, and are replaced in the same update as its diff. So a click names
+the tree that the browser was showing, or else comes from a button that is gone and does nothing.
+"""
+
+import getpass
+from functools import partial
+from typing import Any
+
+from mesh.crew import orders
+from mesh.crew.board import ORDERS, CrewBoard
+from mesh.crew.errors import CrewError
+from mesh.crew.records import Names
+from mesh.web.crews import Inspection, crew_url, inspect, show_command
+from mesh.web.fields import fields_of
+from mesh.web.forms import dialog, form
+from mesh.web.viewer import Viewer
+from mesh.web.views.crew import TONES, sentence, stage_name
+from mesh.web.views.long_texts import Diff, Tail
+from mesh.web.widgets import Facts, Table, box, button, card, run_url, text
+from mesh.web.wording import amounts, counted, duration, line
+
+GOES_ON = "It goes on in a “mesh crew run” that is going, or in the next one."
+REPLACED = "The change has been replaced since you opened this page. Read it again."
+NO_RIGHT = "You do not have the right to accept or revise this item."
+
+
+class CrewItemView:
+    """Takes the crew's name and the item's id."""
+
+    def __init__(self, viewer: Viewer, crew: str, item: str) -> None:
+        self._viewer, self._crew, self._item = viewer, crew, item
+        self._shown: Inspection | None = None
+        self._offered: Any = None
+        with viewer.main:
+            with box("bar"):
+                with box("grow heading"):
+                    self._back = text("Crew", tag="a")
+                    self._back.props["href"] = crew_url(crew)
+                    self._title = text(line(item), tag="h1")
+                self._buttons = box("bar")
+            self._empty = text("Loading…", "card empty").props("role=status")
+            with box("stack") as self._body:
+                self._note = text().props("role=status")
+                self._warnings = text(classes="notice warn")
+                with box("card"):
+                    self._facts = Facts("About the item")
+                with box("dossier"):
+                    with box("stack"):
+                        self._draw_evidence()
+                    with box("stack"):
+                        self._draw_story()
+        self._body.visible = False
+
+    def _draw_evidence(self) -> None:
+        with card("Change"):
+            self._replaced = text(classes="notice warn").props("role=alert")
+            self._summary = text(classes="prose")
+            self._about_change = text(classes="muted")
+            self._diff = Diff("Diff")
+        with card("Tests") as self._tests_card:
+            self._tests = Tail("Output of the tests")
+        with card("Transcript") as self._transcript_card:
+            self._transcript = Tail("Transcript")
+
+    def _draw_story(self) -> None:
+        with card("Task"):
+            self._text = text(classes="prose")
+            self._instructions = box("stack tight")
+        with card("Reviews") as self._reviews_card:
+            self._reviews = box("stack tight")
+        with card("History") as self._history_card:
+            self._history = Table("Events", ("Time", "Event")).classes("history")
+
+    async def read(self) -> float:
+        """See `viewer.Read`."""
+        read = partial(inspect, crew=self._crew, id=self._item, known=self._shown)
+        try:
+            found = await self._viewer.in_thread(read)
+        except CrewError as error:
+            self._empty.text, self._body.visible = sentence(str(error)), False
+            self._buttons.clear()
+            self._shown = self._offered = None
+            return 1.0
+        if found is not self._shown:
+            self._show(found, self._shown)
+            self._offer(found)
+            self._shown = found
+        return 1.0
+
+    def _show(self, found: Inspection, before: Inspection | None) -> None:
+        row, details, everything = found.row, found.details, show_command(found.header, self._item)
+        self._empty.text, self._body.visible = "", True
+        self._back.text, self._title.text = line(f"Crew {found.header.backlog}"), row.title
+        tone = "plain" if found.answer else TONES.get(row.stage, "plain")
+        self._note.text = f"{found.answer}. {GOES_ON}" if found.answer else sentence(row.note)
+        self._note.classes(replace=f"notice {tone}")
+        self._warnings.text = "\n".join(map(sentence, row.warnings))
+        has_begun, task = row.round > 0, details.task
+        self._facts.show({
+            "Stage": {"text": stage_name(row.stage), "tone": TONES.get(row.stage, "plain")},
+            "Id": {"text": row.item, "mono": True},
+            "Agent": line(row.agent or ""),
+            "Round": str(row.round) * has_begun,
+            "Time": duration(row.seconds) * has_begun,
+            "Spent": amounts({"usd": row.usd, "tokens": row.tokens}),
+            "Commit": {"text": row.commit[:10], "mono": True} if row.commit else None,
+            "Comes after": line(", ".join(details.after)),
+            "Latest attempt": {"text": "Open its run", "href": run_url(task)} if task else None,
+        })  # fmt: skip
+        self._summary.text, self._about_change.text = details.summary, _about(found)
+        self._diff.show(found.diff, f"{everything} prints all of it.")
+        if before and before.details.tree not in (None, details.tree):
+            self._replaced.text = REPLACED
+        self._tests.show(details.tests.rstrip().split("\n"), f"{everything} prints all.")
+        self._transcript.show(details.transcript, f"{everything} prints all.")
+        self._text.text = details.text or "The item has only its title."
+        said = details.instructions, details.reviews
+        if before is None or said != (before.details.instructions, before.details.reviews):
+            self._show_what_was_said(found)
+        self._history.show(
+            (str(number), ({"time": it.time}, sentence(it.text)))
+            for number, it in enumerate(details.history)
+        )
+        self._tests_card.visible = bool(details.tests)
+        self._transcript_card.visible = bool(details.transcript)
+        self._reviews_card.visible = bool(details.reviews)
+        self._history_card.visible = bool(details.history)
+
+    def _show_what_was_said(self, found: Inspection) -> None:
+        with self._instructions.clear():
+            for each in found.details.instructions:
+                text("Further instructions", tag="h3")
+                text(each, "prose")
+        self._instructions.visible = bool(found.details.instructions)
+        with self._reviews.clear():
+            for review in found.details.reviews:
+                verdict, tone = ("approved", "good") if review.approved else ("rejected", "bad")
+                with box("bar"):
+                    text(line(review.reviewer), tag="b")
+                    text(verdict, f"badge {tone}", "span")
+                text(review.text, "prose")
+
+    # What a person decides.
+
+    def _offer(self, found: Inspection) -> None:
+        row, names = found.row, Names(found.header.crew)
+        may_accept = row.stage == "needs-person" and not found.answer
+        may_revise = not row.commit and row.stage not in ("landed", "cancelled")
+        if (offered := (may_accept, may_revise, found.details.tree)) == self._offered:
+            return
+        self._offered = offered
+        with self._buttons.clear():
+            if not self._viewer.offers.order(names.key(ORDERS, row.item)):
+                text(NO_RIGHT * may_accept, "muted")
+                return
+            if may_revise:
+                button("Revise…", partial(self._ask_to_revise, names), "steady")
+            if may_accept:
+                button("Accept…", partial(self._ask_to_accept, names, found), "primary steady")
+
+    def _ask_to_revise(self, names: Names) -> None:
+        async def send(note: str) -> str:
+            await self._viewer.in_thread(
+                lambda client: orders.revise(CrewBoard(client, names), self._item, note, self._by())
+            )
+            return "Revised"
+
+        effect = "An agent continues with your instructions, and the item gets its rounds again."
+        with dialog("Revise this item", effect) as opened:
+            fields = fields_of({"type": "string"}, "What the agent should do")
+            form(self._viewer, fields, "Revise", send, opened)
+
+    def _ask_to_accept(self, names: Names, found: Inspection) -> None:
+        tree, omitted = found.details.tree or "", found.diff.omitted
+
+        async def send(_: Any) -> str:
+            await self._viewer.in_thread(
+                lambda client: orders.accept(CrewBoard(client, names), self._item, tree, self._by())
+            )
+            return "Accepted"
+
+        effect = (
+            "It lands without a review, even if it is protected or from a lent machine. Its tests "
+            "run on the crew's host, and still have to pass."
+            if tree
+            else "It lands as an empty commit, if the tests pass."
+        )
+        with dialog("Accept this change?" if tree else "Accept this item?", effect) as opened:
+            text(_about(found))
+            if omitted:
+                everything = show_command(found.header, self._item)
+                text(
+                    f"You have not been shown the whole change. {omitted} {everything} prints all "
+                    "of it.",
+                    "notice warn",
+                )
+            verb = "Accept, including what is not shown" if omitted else "Accept"
+            form(self._viewer, (), verb, send, opened)
+
+    def _by(self) -> str:
+        return self._viewer.grant.person if self._viewer.grant else getpass.getuser()
+
+
+def _about(found: Inspection) -> str:
+    if not (tree := found.details.tree):
+        return "There is no change."
+    files = f"changes {counted(found.diff.files, 'file')}" if found.diff.files else "has no diff"
+    return f"The tree {tree[:10]} {files}."

@@ -1,0 +1,166 @@
+"""A crew's pages, as plain `mesh ui` serves them in a repository whose run has ended."""
+
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import expect
+
+from mesh import Client
+from mesh.crew.board import ITEMS, CrewBoard
+from mesh.crew.records import Item, Names
+from mesh.crew.reports import headers
+from mesh.local.ipc.discovery import is_running
+from tests.support.crews.project import Project, until
+from tests.support.web.chromium import group, press, visit
+from tests.support.web.serving import served
+from tests.system.browser.markup import MARKUP
+
+SECRET = "a-secret-for-this-test"
+AGENT = """cat > /dev/null; cat "$NOTES/markup"; cat "$NOTES/markup" >&2
+case $MESH_ITEM in
+    menu) echo tea > menu.txt;;
+    huge) seq 1000000 > huge.locked;;
+    *) cat "$NOTES/markup" >> "$MESH_ITEM.locked";;
+esac"""
+WAITING = ("plain", "moving", "huge", "guarded")
+
+
+@pytest.fixture(scope="module")
+def project(browser, tmp_path_factory):
+    with Project(tmp_path_factory.mktemp("crew")) as made:
+        (made.notes / "markup").write_text(f"{MARKUP}\n")
+        made.configure({"coder": AGENT}, protected=["*.locked"], test='cat "$NOTES/markup"')
+        made.backlog(f"{MARKUP}\nid: menu\n\n{MARKUP}", *WAITING, "later\nafter: huge")
+        made.run().ends(1)
+        yield made
+
+
+@pytest.fixture(scope="module")
+def folder(project):
+    return Path(project.started[0].events[0]["dir"])
+
+
+@pytest.fixture(scope="module")
+def server(project, folder):
+    until(lambda: not is_running(folder), "the run's mesh to stop")
+    with served(None, SECRET, project.top, project.env) as made:
+        yield made
+    until(lambda: not is_running(folder), "the mesh to stop with the UI")
+
+
+@pytest.fixture
+def board(server, folder):
+    with Client(folder) as client:
+        yield CrewBoard(client, Names(headers(client)[0].crew))
+
+
+def cards(page, column):
+    return group(page, column).locator("article")
+
+
+def test_it_opens_on_the_stages_and_what_others_wrote_stays_text(page):
+    visit(page, f"/?token={SECRET}")
+    expect(page.get_by_text("No run is going")).to_be_visible()
+    expect(cards(page, "Waiting")).to_contain_text(["It comes after huge"])
+    expect(cards(page, "Needs a person").filter(has_text="huge.locked")).to_be_visible()
+    cards(page, "Done").get_by_role("link", name=MARKUP).click()
+    expect(page.get_by_role("heading", level=1)).to_have_text(MARKUP)
+    for part in ("Task", "Change", "Tests", "Transcript"):
+        expect(page.get_by_role("region", name=part)).to_contain_text(MARKUP)
+    expect(group(page, "Diff").locator(".added")).to_have_text("+tea")
+    expect(page.locator(".steady")).to_have_count(0)
+    assert page.evaluate("window.hit") is None
+
+
+def test_an_accepted_item_lands_in_the_next_run(page, project, board):
+    visit(page, f"/crew?item=plain&token={SECRET}")
+    expect(group(page, "Diff").locator(".added")).to_have_text(f"+{MARKUP}")
+    press(page, "Accept…")
+    press(page, "Accept")
+    expect(page.get_by_text("Accepted by")).to_be_visible()
+    expect(page.get_by_role("button", name="Accept…")).to_have_count(0)
+    assert [order.tree for order in board.orders("plain")] == [board.progress("plain").tree]
+    project.run().ends(1)
+    expect(group(page, "About the item")).to_contain_text("landed")
+    assert project.landed() == ["menu", "plain"]
+
+
+def test_a_change_that_was_replaced_meanwhile_is_not_accepted(page, project, board):
+    first = board.progress("moving").tree
+    visit(page, f"/crew?item=moving&token={SECRET}")
+    press(page, "Accept…")
+    expect(page.get_by_role("dialog")).to_contain_text(first[:10])
+    with page.context.new_page() as other:
+        visit(other, "/crew?item=moving")
+        press(other, "Revise…")
+        press(other, "Revise")
+        expect(other.get_by_role("dialog").get_by_role("alert")).not_to_be_empty()
+        other.get_by_label("What the agent should do").fill(MARKUP)
+        press(other, "Revise")
+        expect(other.get_by_text("Revised by")).to_be_visible()
+    project.run().ends(1)
+    expect(page.get_by_text("The change has been replaced")).to_be_attached()
+    press(page, "Accept")
+    expect(page.get_by_role("dialog")).to_contain_text("another change than the one that was shown")
+    assert [order.note for order in board.orders("moving")] == [MARKUP]
+    press(page, "Close")
+    press(page, "Accept…")
+    press(page, "Accept")
+    expect(page.get_by_text("Accepted by")).to_be_visible()
+    assert board.orders("moving")[-1].tree == board.progress("moving").tree != first
+
+
+def test_nobody_accepts_a_part_of_a_diff_unwarned(page, project):
+    visit(page, f"/crew?item=huge&token={SECRET}")
+    said = "leaves out the last 998,005 lines. “mesh crew show backlog/huge” prints all of it."
+    expect(page.get_by_role("region", name="Change").locator(".notice:visible")).to_contain_text(
+        said
+    )
+    assert len(group(page, "Diff").inner_text()) < 20_000
+    press(page, "Accept…")
+    expect(page.get_by_role("dialog")).to_contain_text(said)
+    expect(page.get_by_role("button", name="Accept, including what is not shown")).to_be_visible()
+    assert project.show("backlog/huge")["diff"].endswith("+1000000\n")
+
+
+def test_only_a_token_that_may_write_the_orders_can_act(page, board):
+    create, orders = board.client.tokens.create, [board.names.key("orders", "")]
+    for rights in ({"read_only": True}, {}, {"board_write": ["other/"]}):
+        visit(page, f"/crew?item=guarded&token={create('ada', all_runs=True, **rights).token}")
+        expect(page.get_by_text("You do not have the right")).to_be_visible()
+        expect(group(page, "Diff")).to_contain_text("guarded.locked")
+        expect(page.get_by_role("button")).to_have_text(["Sign out"])
+    token = create("max", all_runs=True, board_write=orders).token
+    visit(page, f"/crew?item=guarded&token={token}")
+    press(page, "Accept…")
+    press(page, "Accept")
+    expect(page.get_by_text("Accepted by max")).to_be_visible()
+
+
+def test_a_long_backlog_is_cut_with_a_word_and_can_be_searched(page, board):
+    board.put(ITEMS, (Item(f"n{it}", f"Number {it}", "", [], 10 + it) for it in range(1000)))
+    visit(page, f"/crew?token={SECRET}")
+    expect(cards(page, "Waiting")).to_have_count(40)
+    expect(page.get_by_text("and 961 more")).to_contain_text("mesh crew show backlog/")
+    page.get_by_label("Find an item").fill("number 999")
+    expect(cards(page, "Waiting")).to_contain_text(["Number 999"])
+    expect(page.locator("article")).to_have_count(1)
+
+
+@pytest.mark.parametrize(
+    ("query", "said"), [("item=gone", "no item 'gone'"), ("name=gone", "no crew “gone”")]
+)
+def test_an_unknown_name_is_explained(page, query, said):
+    visit(page, f"/crew?{query}&token={SECRET}")
+    expect(page.get_by_text(said)).to_be_visible()
+
+
+def test_a_mesh_that_is_named_or_near_comes_before_the_crews(page, project):
+    near = project.home / ".mesh"
+    with project.peers(1) as other:
+        for named, variables in ((Path(other), {}), (None, {"MESH_DIR": other}), (None, {})):
+            if not (named or variables):
+                near.symlink_to(other)
+            with served(named, "", project.top, project.env | variables) as server:
+                until(lambda: "No runs yet" in page.request.get(server.url).text(), "the runs")
+    near.unlink()

@@ -1,0 +1,58 @@
+"""What a browser gets of a diff or a transcript."""
+
+import pytest
+
+from mesh.web.excerpts import (
+    BINARY,
+    LINE_CHARACTERS,
+    LINES_LIMIT,
+    TAIL_CHARACTERS,
+    diff_excerpt,
+    tail_of,
+)
+
+HEAD = "diff --git a/x b/x\nindex 1..2 100644\n--- a/x\n+++ b/x\n@@ -1 +1 @@\n"
+PICTURE = "diff --git a/p b/p\nGIT binary patch\nliteral 1\nIcmZPo000310RR91\n\n"
+ROOM = LINES_LIMIT - 4
+
+
+@pytest.mark.parametrize(
+    ("patch", "omitted"),
+    [
+        ("", ""),
+        (HEAD + "+a\n" * ROOM, ""),
+        (HEAD + "+a\n" * (ROOM + 1), "the last 1 line."),
+        (HEAD + "+a\n" * (ROOM + 1) + "+no end of line", "the last 2 lines."),
+        (HEAD + "+" * LINE_CHARACTERS + "\n", ""),
+        (HEAD + "+" * (LINE_CHARACTERS + 1) + "\n", "the end of 1 long line."),
+        (PICTURE + HEAD + PICTURE, "the contents of 2 binary files."),
+        (HEAD + f"+oid sha256:{'0' * 64}\n", "the contents of 1 LFS file."),
+    ],
+    ids=range(8),
+)
+def test_whatever_a_diff_leaves_out_is_said(patch, omitted):
+    assert diff_excerpt(patch).omitted == (omitted and f"This page leaves out {omitted}")
+
+
+def test_files_are_counted_beyond_the_excerpt_and_go_on_after_a_binary_one():
+    excerpt = diff_excerpt(PICTURE + HEAD + "+a\n" * LINES_LIMIT + HEAD)
+    assert (excerpt.files, len(excerpt.lines)) == (3, LINES_LIMIT)
+    assert excerpt.lines[1:3] == [("", BINARY), ("file first", "diff --git a/x b/x")]
+
+
+def test_a_files_content_cannot_pass_for_a_header_or_hide_characters():
+    lines = diff_excerpt(HEAD + "--- a/y\n+++ b/y\n+a\u202eb\rc\r\n+GIT binary patch\n").lines
+    assert lines[4:] == [
+        ("removed", "--- a/y"),
+        ("added", "+++ b/y"),
+        ("added", "+a<U+202E>b<U+000D>c\r"),
+        ("added", "+GIT binary patch"),
+    ]
+
+
+def test_a_tail_is_limited_in_lines_and_in_characters():
+    assert tail_of(["a"] * LINES_LIMIT)[1] == ""
+    shown, said = tail_of(["first", *["a"] * LINES_LIMIT])
+    assert ("first" in shown, said) == (False, "These are the last 2,000 lines.")
+    shown, said = tail_of(["first", "a" * TAIL_CHARACTERS])
+    assert (shown, said) == ("a" * TAIL_CHARACTERS, "These are the last 400,000 characters.")
