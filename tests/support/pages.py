@@ -133,6 +133,7 @@ def run_in_order(
         **os.environ,
         "PATH": f"{venv / 'bin'}:{os.environ['PATH']}",
         "XDG_RUNTIME_DIR": str(runtime),
+        "XDG_STATE_HOME": str(runtime / "state"),
         "HOME": str(folder),
     }
     if installed is None:

@@ -48,10 +48,14 @@ def files(results: dict[str, Any]) -> dict[Path, str]:
 
 
 def headline(results: dict[str, Any]) -> str:
-    """Returns the time of one incident, with the number of cores that it was measured on."""
+    """Returns the swarm's rate beside Restate's two, with the cores that it was measured on."""
     run = results["rival_swarm"]
-    figure = run["figures"]["One incident alone"]
-    return f"{amount(figure['value'], figure['unit'])} on {run['machine'].partition(' (')[0]}"
+    figure = run["figures"]["Incidents, 50 in flight"]
+    services, steps = (figure["value"] / rate for rate in figure["others"].values())
+    return (
+        f"{services:.2f} times the rate of a Restate cluster with services, and {steps:.2f} times "
+        f"that with steps, on {run['machine'].partition(' (')[0]}"
+    )
 
 
 def _command(name: str) -> str:

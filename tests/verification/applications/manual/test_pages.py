@@ -78,9 +78,10 @@ def test_the_readmes_swarm(mesh, app):
 @example("../README.md", "# support.py")
 def test_the_readmes_workflow(mesh, app):
     handle = mesh.client.submit("reply", complaint="It is broken.")
-    draft = answer(mesh, "yes")["about"]
+    mesh.run_until(lambda: "approval" in [step["name"] for step in mesh.client.steps(handle.id)])
     asked = lines("model-calls.log")
-    assert handle.result() == draft == "We are sorry. A new teapot is on its way."
+    mesh.client.send(handle.id, "approval", "yes")
+    assert handle.result() == "We are sorry. A new teapot is on its way."
     assert lines("model-calls.log") == asked
 
 
