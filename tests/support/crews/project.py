@@ -35,7 +35,7 @@ class Run:
         self._out, self._err = (project.home / f"run-{number}.{end}" for end in ("out", "err"))
         with self._out.open("wb") as out, self._err.open("wb") as err:
             self.process = subprocess.Popen(
-                [*MESH, "crew", *words], cwd=project.top, env=project.env,
+                [*project.launcher, *MESH, "crew", *words], cwd=project.top, env=project.env,
                 stdin=subprocess.DEVNULL, stdout=out, stderr=err,
             )  # fmt: skip
         (project.notes / "pid").write_text(str(self.process.pid))
@@ -73,9 +73,13 @@ class Run:
 
 
 class Project:
-    """A repository with one commit, or a clone of `origin`. Scripts may write to $NOTES."""
+    """A repository with one commit, or a clone of `origin`. Scripts may write to $NOTES.
 
-    def __init__(self, home, origin=None):
+    `launcher` are the words before each `mesh crew`, such as those that enter a namespace.
+    """
+
+    def __init__(self, home, origin=None, launcher=()):
+        self.launcher = launcher
         self.home, self.top, self.notes = home, home / "shop", home / "notes"
         self.started = []
         self.notes.mkdir(parents=True)

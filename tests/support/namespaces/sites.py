@@ -55,6 +55,13 @@ class Site:
         ip("-n", host, "route", "replace", "default", "via", f"{self._prefix}.254")
         return address
 
+    def close(self) -> None:
+        """End the line, and remove the router."""
+        with self._line:
+            self._line.kill()
+        if self._prefix:
+            ip("netns", "del", f"{self.name}-nat")
+
     def set_line(self, is_up: bool) -> None:
         """The hosts see no change of their own links, only that their packets are lost."""
         place = ("master", self.name) if is_up else ("nomaster",)

@@ -1,0 +1,123 @@
+"""A crew on four hosts outlives their faults, and its vote outlives a lying reviewer."""
+
+import base64
+import time
+
+import pytest
+
+from tests.support.crews.project import NO_BUGS, WRITES, Project, until
+from tests.system.namespaces.crew_hosts import Trap, frozen, priced, team_at
+
+pytestmark = [pytest.mark.slow, pytest.mark.namespaces]
+
+BRANCH, ITEMS, FROZEN_S = "origin/crew", 12, 30
+
+
+@pytest.fixture
+def team(tmp_path):
+    with Project(tmp_path / "founder") as founder:
+        founder.git("clone", "-q", "--bare", ".", str(tmp_path / "origin.git"))
+    with team_at(tmp_path) as made:
+        yield made
+
+
+def work_off_under_faults(team, items, agent, test, **settings):
+    """Run a backlog at each host, check what holds for any backlog, and return the bill."""
+    names = ("first", "asleep", "pushed", "tested")
+    first, asleep, pushed, tested = (Trap(team.folder, name) for name in names)
+    person, (laptop, namespace, cafe) = team.person, team.add_laptop()
+    person.hook("post-receive", pushed.line, team.origin)
+    for clone in team.clones.values():
+        clone.backlog(*items)
+        clone.configure(
+            {"ann": priced(f"{first.line}; {agent}", 0.25)}, branch=BRANCH, trusted="laptop",
+            test=f'[ -z "$MESH_ITEM" ] || {tested.line}; {test}', **settings,
+        )  # fmt: skip
+    laptop.configure({"bob": priced(f'mkdir "$NOTES/once" || {asleep.line}; {agent}', 0.5)})
+
+    # The first host's agent is busy, so the laptop lands one item and begins another.
+    first.set()
+    asleep.set()
+    founder, *others = team.clones
+    runs = {founder: team.clones[founder].run()}
+    first.catch()
+    token = team.clones[founder].start("work", "--invite", "laptop").ends().stdout.strip()
+    lent = laptop.start("work", token)
+    asleep.catch()
+    until(lambda: any(it["stage"] == "landed" for it in runs[founder].items.values()), "a landing")
+    pushed.set()
+    runs |= {address: team.clones[address].run() for address in others}
+    until(lambda: all(len(run.events) > 1 for run in runs.values()), "all hosts to run")
+    first.release()
+
+    cafe.set_line(is_up=False)
+    with frozen(namespace):
+        asleep.release()
+        # The remote has a commit, and the host that has pushed it will never learn that.
+        landing = pushed.catch()
+        team.destroy(landing)
+        del runs[landing]
+        tested.set()
+        pushed.release()
+        # This host wakes up with a tested commit on a tip that is gone.
+        with frozen(team.hosts[tested.catch()].namespace):
+            person.git("pull", "-q", "origin", "crew")
+            own = person.commit("Add a notice", {"NOTICE": "From a person.\n"})
+            person.git("push", "-q", "origin", "HEAD:crew")
+            tested.release()
+            time.sleep(FROZEN_S)
+    time.sleep(FROZEN_S / 3)
+    cafe.set_line(is_up=True)
+
+    for run in runs.values():
+        run.ends()
+    assert lent.process.poll() is None, lent.stderr
+    person.git("fetch", "-q")
+    assert len(person.landed(BRANCH)) == len(set(person.landed(BRANCH))) == len(items)
+    assert person.git("log", "--first-parent", "--format=%H", BRANCH).count(own) == 1
+    bill, *other_bills = (clone.show()["bill"] for clone in team.clones.values())
+    assert other_bills == [bill, bill]
+    by_agent = {row["agent"]: row for row in bill["agents"]}
+    assert by_agent["bob@laptop"]["landed"] >= 1
+    assert sum(row["landed"] for row in by_agent.values()) == len(items)
+    assert bill["usd"] == pytest.approx(sum(row["usd"] for row in by_agent.values()))
+    return bill
+
+
+def test_each_item_lands_once_although_hosts_die_and_sleep_and_a_person_pushes(team):
+    items = [f"I{n}" + f"\nafter: i{n - 6}" * (n >= 6) for n in range(ITEMS)]
+    # An item needs its predecessor's file, and every fourth has a bug at first.
+    agent = f"""n=${{MESH_ITEM#i}}; [ $n -lt 6 ] || [ -e i$((n - 6)).txt ] || exit 1
+        if [ $((n % 4)) = 3 ] && [ ! -e i$n.txt ]; then echo BUG > i$n.txt; else {WRITES}; fi"""
+
+    work_off_under_faults(team, items, agent, NO_BUGS)
+
+    assert team.person.failing_commits(branch=BRANCH) == []
+    files = team.person.git("ls-tree", "--name-only", BRANCH).split()
+    assert set(files) == {"NOTICE", "README", *(f"i{n}.txt" for n in range(ITEMS))}
+
+
+def test_a_reviewer_that_approves_everything_lands_nothing_that_two_honest_ones_reject(team):
+    honest = (
+        "sleep 2; if grep -q '+bad'; then printf 'It is bad.\\nREJECT\\n'; else echo APPROVE; fi"
+    )
+    approves = "cat > /dev/null; echo APPROVE"
+    # The liar and a careless reviewer answer before the honest ones.
+    scripts = {"liar": approves, "careless": approves, "keen": honest, "slow": honest}
+    for clone, (name, script) in zip(team.clones.values(), scripts.items(), strict=True):
+        clone.backlog("Good", "Bad", "Fine")
+        agents = {"ann": WRITES, name: {"command": script, "slots": 0}}
+        clone.configure(agents, branch=BRANCH, reviewers=name, vote=True, rounds=1)
+
+    runs = [clone.run() for clone in team.clones.values()]
+
+    for run in runs:
+        assert "rejected its change" in run.ends(1).items["bad"]["note"]
+    team.person.git("fetch", "-q")
+    assert sorted(team.person.landed(BRANCH)) == ["fine", "good"]
+    for clone, name in zip(team.clones.values(), scripts, strict=True):
+        assert {agent for agent, _ in clone.attempts} - {"ann"} == {name}
+    (host, *_), (*_, clone) = team.hosts.values(), team.clones.values()
+    (team.folder / "good.cert").write_bytes(base64.b64decode(clone.show("good")["certificate"]))
+    proved = host.run("verify", str(team.folder / "good.cert")).row
+    assert (proved["status"], proved["input"]["question"]["item"]) == ("certified", "good")
