@@ -86,7 +86,10 @@ def wait_converged(
         if revoked and revoked == started:
             return Convergence(True, {}, "", tuple(sorted(left)), damaged)
         away, started, alive = away | revoked, started - revoked, alive - revoked
-        entries = [entry for entry in entries if entry.name not in revoked]
+        # A peer that starts with another $XDG_RUNTIME_DIR than the last time moves its socket.
+        now = {entry.name: entry for entry in folder.peers()}
+        entries = [now.get(it.name, it) for it in entries if it.name not in revoked]
+        asked = [now.get(it.name, it) for it in asked]
         for name in sorted(started - alive):
             damage = read_note(folder.peer_folder(name).path / DAMAGED_FILE)
             if not damage or not alive:

@@ -102,6 +102,21 @@ def test_peers_are_told_in_their_order_whichever_was_waited_for(
     assert list(found.statuses) == names
 
 
+def test_a_peer_is_found_although_its_socket_moves_as_it_starts(tmp_path, monkeypatch):
+    folder, moved = launcher.prepare(tmp_path / "mesh", 1, []), tmp_path / "moved.sock"
+
+    def status(entries):
+        folder.update_peer("peer-1", socket=moved)
+        said = {"id": "1", "skills": [], "ready": True, "agents": [], "alive": 1, "members": []}
+        return {entry.name: said for entry in entries if entry.socket == str(moved)}
+
+    monkeypatch.setattr(converging, "_statuses", status)
+    monkeypatch.setattr(converging, "running", lambda folder: {"peer-1": 0})
+    monkeypatch.setattr(converging, "is_paused", lambda pid: False)
+    monkeypatch.setattr(converging, "_replication", lambda entries, statuses: [])
+    assert converging.wait_converged(folder, 30.0, expected=["peer-1"]).converged
+
+
 def test_a_module_may_be_for_one_peer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "shop").mkdir()
     (tmp_path / "shop" / "agent.py").write_text("")
