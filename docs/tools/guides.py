@@ -39,6 +39,7 @@ GUIDES = {
     "mesh history sql": "docs/operate/manage-data.md#archive-runs",
     "mesh init": "docs/operate/many-hosts.md",
     "mesh crew run": "docs/build/crew.md",
+    "mesh crew work": "docs/build/crew-on-several-machines.md",
     "mesh invite": "docs/operate/many-hosts.md",
     "mesh join": "docs/operate/many-hosts.md",
     "mesh lock": "docs/build/commands.md#run-a-command-under-a-lock",
