@@ -92,8 +92,7 @@ browser: $(STAMP) ## test the web UI in a headless Chromium, which has to be ins
 coders: $(STAMP) ## test with the real Codex, Claude Code, Gemini CLI and OpenCode, from the PATH
 	@for program in codex claude gemini opencode ip unshare; do command -v $$program >/dev/null || \
 		{ echo "$$program is not on the PATH: see CONTRIBUTING.md" >&2; exit 1; }; done
-	$(BIN)/python -m pytest -m slow tests/system/processes/commands/test_coding_agents.py \
-		tests/system/processes/commands/test_crew.py $(PYTEST_ARGS)
+	$(BIN)/python -m pytest -m slow tests/system/processes/commands/test_coding_agents.py $(PYTEST_ARGS)
 
 .PHONY: docs
 docs: $(STAMP) ## build the manual as a site in build/site, and fail on a broken link

@@ -32,11 +32,11 @@ RESETS_IN_S, CLAUDE = 7200, "claude-sonnet-4-5"
 ANSWER, REFUSAL = "I have written it.", "the scripted model refuses"
 
 
-def responses_events(word, has_written):
-    arguments = json.dumps({"cmd": f"echo {word} > new"})
+def responses_events(word, file, answer):
+    arguments = json.dumps({"cmd": f"echo {word} > {file}"})
     item = {"type": "function_call", "call_id": "1", "name": "exec_command", "arguments": arguments}
-    if has_written:
-        content = [{"type": "output_text", "text": ANSWER}]
+    if answer:
+        content = [{"type": "output_text", "text": answer}]
         item = {"type": "message", "role": "assistant", "content": content}
     usage = {"input_tokens": READ, "output_tokens": WRITTEN, "total_tokens": READ + WRITTEN}
     usage["input_tokens_details"] = {"cached_tokens": CACHED}
@@ -44,39 +44,39 @@ def responses_events(word, has_written):
     yield {"type": "response.completed", "response": {"id": "r", "usage": usage}}
 
 
-def gemini_events(word, has_written):
-    call = {"name": "write_file", "args": {"file_path": "new", "content": f"{word}\n"}}
-    part = {"text": ANSWER} if has_written else {"functionCall": call}
+def gemini_events(word, file, answer):
+    call = {"name": "write_file", "args": {"file_path": file, "content": f"{word}\n"}}
+    part = {"text": answer} if answer else {"functionCall": call}
     usage = {"promptTokenCount": READ, "candidatesTokenCount": WRITTEN}
     usage |= {"cachedContentTokenCount": CACHED, "totalTokenCount": READ + WRITTEN}
     candidate = {"content": {"role": "model", "parts": [part]}, "finishReason": "STOP"}
     yield {"candidates": [candidate], "usageMetadata": usage}
 
 
-def chat_events(word, has_written):
-    arguments = json.dumps({"command": f"echo {word} > new", "description": "Writes the file"})
+def chat_events(word, file, answer):
+    arguments = json.dumps({"command": f"echo {word} > {file}", "description": "Writes the file"})
     call = {"index": 0, "id": "1", "function": {"name": "bash", "arguments": arguments}}
-    delta = {"content": ANSWER} if has_written else {"tool_calls": [call]}
+    delta = {"content": answer} if answer else {"tool_calls": [call]}
     usage = {"prompt_tokens": READ, "completion_tokens": WRITTEN, "total_tokens": READ + WRITTEN}
     usage["prompt_tokens_details"] = {"cached_tokens": CACHED}
     yield {"choices": [{"index": 0, "delta": delta}]}
-    reason = "stop" if has_written else "tool_calls"
+    reason = "stop" if answer else "tool_calls"
     yield {"choices": [{"index": 0, "delta": {}, "finish_reason": reason}], "usage": usage}
 
 
-def messages_events(word, has_written):
+def messages_events(word, file, answer):
     usage = {"input_tokens": READ - CACHED, "cache_read_input_tokens": CACHED, "output_tokens": 0}
-    message = {"id": f"m{has_written}", "type": "message", "role": "assistant", "content": []}
+    message = {"id": f"m{bool(answer)}", "type": "message", "role": "assistant", "content": []}
     block = {"type": "tool_use", "id": "toolu_1", "name": "Bash", "input": {}}
-    arguments = json.dumps({"command": f"echo {word} > new"})
+    arguments = json.dumps({"command": f"echo {word} > {file}"})
     delta = {"type": "input_json_delta", "partial_json": arguments}
-    if has_written:
-        block, delta = {"type": "text", "text": ""}, {"type": "text_delta", "text": ANSWER}
+    if answer:
+        block, delta = {"type": "text", "text": ""}, {"type": "text_delta", "text": answer}
     yield {"type": "message_start", "message": message | {"model": CLAUDE, "usage": usage}}
     yield {"type": "content_block_start", "index": 0, "content_block": block}
     yield {"type": "content_block_delta", "index": 0, "delta": delta}
     yield {"type": "content_block_stop", "index": 0}
-    ending = {"stop_reason": "end_turn" if has_written else "tool_use"}
+    ending = {"stop_reason": "end_turn" if answer else "tool_use"}
     yield {"type": "message_delta", "delta": ending, "usage": {"output_tokens": WRITTEN}}
     yield {"type": "message_stop"}
 
@@ -126,11 +126,16 @@ class Model(http.server.BaseHTTPRequestHandler):
         script = {"responses": responses_events, "completions": chat_events}
         events = (script | {"messages": messages_events}).get(api, gemini_events)
         # A request without tools asks for the session's title.
+        file, answer = self.move(text, has_written or not request.get("tools"))
         sent = [
             f"event: {it.get('type')}\n" * (api == "messages") + f"data: {json.dumps(it)}\n\n"
-            for it in events(word, has_written or not request.get("tools"))
+            for it in events(word, file, answer)
         ]
         self.answer(200, "text/event-stream", "".join(sent))
+
+    def move(self, request, has_written):
+        """Return the file to write, and the answer, which is "" until that is written."""
+        return "new", ANSWER * has_written
 
     def answer(self, status, kind, body, headers=None):
         self.send_response(status)
@@ -175,12 +180,17 @@ def documented(program):
     return shlex.split(text.replace("codex", program))[1:]
 
 
-def main(program, home):
+def serve(model, home):
+    """Serve a model on this namespace's loopback, and point all agents at it."""
     assert [name for _, name in socket.if_nameindex()] == ["lo"], "only loopback may be in reach"
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Model)
+    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), model)
     threading.Thread(target=server.serve_forever, daemon=True).start()
     configure(home, f"http://127.0.0.1:{server.server_port}")
+
+
+def main(program, home):
+    serve(Model, home)
     repo, seen = repository(home / "repo"), {}
     with local_mesh(home, 1) as mesh, mesh.client() as client:
 

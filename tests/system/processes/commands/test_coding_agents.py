@@ -3,7 +3,7 @@
 import pytest
 
 from mesh.models.tariffs import CACHE_READ, INPUT, OUTPUT, given_tariff, list_tariff
-from tests.system.processes.commands import scripted_coder
+from tests.system.processes.commands import scripted_coder, scripted_crew, scripted_taker
 from tests.system.processes.commands.launching import run_apart
 from tests.system.processes.commands.scripted_coder import (
     ANSWER,
@@ -44,3 +44,27 @@ def test_a_coding_agent_returns_its_answer_its_patch_and_its_cost(program, tmp_p
     # With an API key, the others do not name the time.
     assert (pause_s > RESETS_IN_S - 60) == (program in ("codex", "opencode"))
     assert "has reached a usage limit" in limited["history"][0]["message"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("coder", "reviewer"), [("codex", "claude"), ("claude", "gemini"), ("opencode", "codex")]
+)
+def test_a_crew_lands_a_change_that_one_agent_has_revised_for_another(coder, reviewer, tmp_path):
+    seen = run_apart(scripted_crew, coder, reviewer, needs=[coder, reviewer], home=tmp_path)
+    assert seen["landed"] == ["tide", "moon"]
+    assert seen["files"] == {"tide.txt": "ebb\n", "moon.txt": "full\n"}
+    assert [(row["agent"], row["round"]) for row in seen["items"]] == [(coder, 2), (coder, 1)]
+    assert [(it["reviewer"], it["approved"]) for it in seen["tide"]["reviews"]] == [
+        (reviewer, True)
+    ]
+    tokens = {INPUT: READ, OUTPUT: WRITTEN, CACHE_READ: CACHED}
+    # Each of the three attempts makes two requests, and its review one.
+    usd = 3 * (2 * TARIFFS[coder](tokens, {}) + TARIFFS[reviewer](tokens, {}))
+    assert seen["bill"]["usd"] == pytest.approx(usd)
+
+
+@pytest.mark.slow
+def test_codex_takes_a_task_over_mcp_and_hands_in_its_worktree(tmp_path):
+    done = run_apart(scripted_taker, needs=["codex"], home=tmp_path)
+    assert (done["result"], done["files"]) == (ANSWER, ["new"])
