@@ -25,7 +25,7 @@ from mesh.crew.commits import Landings, message
 from mesh.crew.errors import is_passing
 from mesh.crew.host import Host
 from mesh.crew.records import Change, Item, Question, Tested, clipped
-from mesh.crew.stages import Facts
+from mesh.crew.stages import Facts, distrust
 
 EVIDENCE_BYTES = 6000
 RETEST_FIRST_S, RETEST_MOST_S = 5.0, 600.0
@@ -130,6 +130,9 @@ class Gate:
         host = self._host
         if any(not order.note and order.tree == question.tree for order in facts.orders):
             return None
+        # The job may come from another host or an earlier run, which has trusted more machines.
+        if job.change is not None and (why := distrust(job.change, host.rules)):
+            return Verdict("obstacle", why)
         if paths := self._repository.changes(tip, tree, host.settings.protected):
             return Verdict("obstacle", f"it changes protected files: {listed([*paths])}")
         if job.lands and host.settings.vote:

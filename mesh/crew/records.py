@@ -241,7 +241,7 @@ class Progress(msgspec.Struct):
     idle: list[str] = []
     accepted: str | None = None
     tested: Tested | None = None
-    verdict: Literal["", "approved", "uncertified"] = ""
+    verdict: Literal["", "approved"] = ""
     reviews: list[Review] = []
     certificate: BlobRef | None = None
     obstacle: str = ""

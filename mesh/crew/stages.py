@@ -98,6 +98,14 @@ def is_accepted(progress: Progress) -> bool:
     return progress.accepted == progress.tree
 
 
+def distrust(change: Change, rules: Rules) -> str:
+    """Return why a change must not run on this host before it is accepted, or ""."""
+    if change.machine == OWN_MACHINE or change.machine in rules.trusted:
+        return ""
+    machine = change.machine or "an unknown machine"
+    return f"its change comes from {machine}, and a test would run it on this host"
+
+
 def decide(progress: Progress, facts: Facts, rules: Rules) -> Decision:
     """Take in an item's edits and orders, and return its next action."""
     if commit := facts.landed.get(facts.item.text_digest):
@@ -113,12 +121,9 @@ def decide(progress: Progress, facts: Facts, rules: Rules) -> Decision:
         return _work(progress, facts, rules)
     if _is_unseen(progress, rules):
         assert progress.change is not None, "it is unseen"
-        machine = progress.change.machine or "an unknown machine"
-        return _person(f"its change comes from {machine}, and a test would run it on this host")
+        return _person(distrust(progress.change, rules))
     if not rules.has_review or is_accepted(progress) or progress.verdict == "approved":
         return Decision("land", "landing" if _has_passed(progress) else "testing")
-    if progress.verdict == "uncertified":
-        return _person(f"the vote on its change was not certified: {progress.evidence}")
     if _has_passed(progress):
         return Decision("review", "reviewing")
     return Decision("test", "testing")
@@ -141,9 +146,7 @@ def _has_passed(progress: Progress) -> bool:
 
 def _is_unseen(progress: Progress, rules: Rules) -> bool:
     change = progress.change
-    if change is None or is_accepted(progress):
-        return False
-    return change.machine != OWN_MACHINE and change.machine not in rules.trusted
+    return change is not None and not is_accepted(progress) and bool(distrust(change, rules))
 
 
 def _landed(progress: Progress, commit: str, rules: Rules) -> Decision:
@@ -254,6 +257,7 @@ def reviewed(progress: Progress, agent: str, reviews: list[Review], doubt: str =
             progress, agent, f"{names} rejected its change", f"A review rejected it:\n\n{said}"
         )
     elif doubt:
-        progress.verdict, progress.evidence = "uncertified", doubt
+        # Nobody has rejected it, so the next run may ask again.
+        progress.obstacle = f"the vote on its change was not certified: {doubt}"
     else:
         progress.verdict = "approved"

@@ -242,7 +242,10 @@ class Turns:
                 )
         doubt = certificates.objection(proved, self._host.names, question)
         if doubt and proved["valid"] and proved["status"] != "certified":
-            doubt = f"{len(reviews)} of {proved['voters']} electors have answered, and {doubt}"
+            doubt = (
+                f"{len(reviews)} of {proved['voters']} electors have answered, and {doubt}. Run "
+                "the crew on each elector's host"
+            )
         self._take_reviews(progress, reviews, doubt)
 
     def _take_reviews(self, progress: Progress, reviews: list[Review], doubt: str = "") -> None:

@@ -103,11 +103,12 @@ def test_a_reviewer_that_approves_everything_lands_nothing_that_two_honest_ones_
     )
     approves = "cat > /dev/null; echo APPROVE"
     # The liar and a careless reviewer answer before the honest ones.
-    scripts = {"liar": approves, "careless": approves, "keen": honest, "slow": honest}
-    for clone, (name, script) in zip(team.clones.values(), scripts.items(), strict=True):
+    for clone, script in zip(
+        team.clones.values(), (approves, approves, honest, honest), strict=True
+    ):
         clone.backlog("Good", "Bad", "Fine")
-        agents = {"ann": WRITES, name: {"command": script, "slots": 0}}
-        clone.configure(agents, branch=BRANCH, reviewers=name, vote=True, rounds=1)
+        agents = {"ann": WRITES, "judge": {"command": script, "slots": 0}}
+        clone.configure(agents, branch=BRANCH, reviewers="judge", vote=True, rounds=1)
 
     runs = [clone.run() for clone in team.clones.values()]
 
@@ -115,8 +116,8 @@ def test_a_reviewer_that_approves_everything_lands_nothing_that_two_honest_ones_
         assert "rejected its change" in run.ends(1).items["bad"]["note"]
     team.person.git("fetch", "-q")
     assert sorted(team.person.landed(BRANCH)) == ["fine", "good"]
-    for clone, name in zip(team.clones.values(), scripts, strict=True):
-        assert {agent for agent, _ in clone.attempts} - {"ann"} == {name}
+    # The reviewers have one name, and yet no host has answered for another.
+    assert all(clone.attempts.count(("judge", "bad")) <= 1 for clone in team.clones.values())
     (host, *_), (*_, clone) = team.hosts.values(), team.clones.values()
     (team.folder / "good.cert").write_bytes(base64.b64decode(clone.show("good")["certificate"]))
     proved = host.run("verify", str(team.folder / "good.cert")).row

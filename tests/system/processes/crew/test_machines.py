@@ -85,6 +85,27 @@ def test_a_lent_machines_change_waits_for_a_person_unless_it_is_trusted(shop, ot
     assert "Mesh-Agent: codex@bob" in shop.git("log", "-1", "crew/backlog")
 
 
+def test_a_test_that_was_asked_for_before_trust_was_withdrawn_does_not_run(shop, other):
+    idle = {"ann": {"command": "false", "slots": 0}}
+    test = 'if [ -e a.txt ] && mkdir "$NOTES/tested"; then sleep 600; fi'
+    shop.configure(idle, test=test, trusted="bob")
+    shop.backlog("A")
+    other.configure({"codex": WRITES})
+    with shop.peers(1) as folder:
+        run = shop.run("--dir", folder)
+        run.until("a", "working")
+        other.start("work", shop.start("work", "--invite", "bob").ends().stdout.strip())
+        until((shop.notes / "tested").exists, "the test")
+        run.process.kill()
+        run.process.wait()
+        shop.configure(idle, test=test)
+
+        assert "comes from bob" in shop.run().ends(1).items["a"]["note"]
+        assert shop.landed() == []
+        shop.revise("a", "--accept")
+        shop.run().ends()
+
+
 def test_a_lent_machine_cannot_pass_for_a_host_or_write_outside_the_files(shop):
     shop.configure({"ann": {"command": "false", "slots": 0}}, rounds=1, trusted="mallory")
     shop.backlog("Plain", "Up", "Hook")

@@ -93,6 +93,15 @@ def test_one_rejection_counts_and_a_doubt_waits_for_a_person():
     assert story.order(tree=story.progress.tree).action == "land"
 
 
+def test_the_next_run_repeats_a_vote_that_too_few_have_answered():
+    story = Story(has_review=True)
+    story.work("ann")
+    story.passes()
+    assert "too few" in story.review(True, doubt="too few").note
+    story.progress.obstacle = ""
+    assert story.next().action == "review"
+
+
 def test_an_acceptance_of_an_earlier_tree_waives_nothing():
     story = Story(has_review=True)
     story.work("ann")
