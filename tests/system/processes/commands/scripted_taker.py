@@ -34,7 +34,7 @@ class TakingModel(Model):
         file = f"{taken.get('worktree')}/new"
         done, completed = responses_events("tide", file, ANSWER * (len(outputs) > 2))
         if not outputs:
-            done["item"] = tool_call("work_take", queue="fix", worktree=True)
+            done["item"] = tool_call("work_take", queue="fix", taker="codex", worktree=True)
         elif len(outputs) == 2:
             done["item"] = tool_call("work_finish", ticket=taken["ticket"], result=ANSWER)
         sent = "".join(f"data: {json.dumps(it)}\n\n" for it in (done, completed))
