@@ -563,7 +563,7 @@ class HandlerExecutor:
         elapsed = self.agents.clock() - job.begun if job.has_begun else 0.0
         end = msgspec.structs.replace(end, elapsed_us=round(elapsed * 1_000_000))
         running = RunningJob(job.number, job.run)
-        running.agent = fitted(job.agent.name) if job.run.agents else ""
+        running.agent = fitted(job.agent.name)
         outcome = outcome_of(running, metered(end, job.context))
 
         def told() -> None:
