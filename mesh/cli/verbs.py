@@ -106,22 +106,22 @@ _CONFIG = _group(
 _TICKET = _group(
     "Report on a task that `mesh take` has given you.",
     {
-        "renew": Verb("tasks.work:renew", remote=True),
-        "finish": Verb("tasks.work:finish", takes_numbers=True, remote=True),
-        "fail": Verb("tasks.work:fail_attempt", remote=True),
-        "give-back": Verb("tasks.work:give_back", remote=True),
+        "renew": Verb("tasks.queues:renew", remote=True),
+        "finish": Verb("tasks.queues:finish", takes_numbers=True, remote=True),
+        "fail": Verb("tasks.queues:fail_attempt", remote=True),
+        "give-back": Verb("tasks.queues:give_back", remote=True),
     },
 )
 _QUEUE = _group(
     "Declare queues, and pause and prioritise work. `mesh queue` is short for `mesh queue ls`.",
     {
-        "ls": Verb("tasks.queue:ls", remote=True),
-        "pause": Verb("tasks.queue:pause", remote=True),
-        "resume": Verb("tasks.queue:resume", remote=True),
-        "priority": Verb("tasks.queue:priority", takes_numbers=True, remote=True),
-        "version": Verb("tasks.queue:version", remote=True),
-        "add": Verb("tasks.work:add"),
-        "show": Verb("tasks.work:show", remote=True),
+        "ls": Verb("tasks.pauses:ls", remote=True),
+        "pause": Verb("tasks.pauses:pause", remote=True),
+        "resume": Verb("tasks.pauses:resume", remote=True),
+        "priority": Verb("tasks.pauses:priority", takes_numbers=True, remote=True),
+        "version": Verb("tasks.pauses:version", remote=True),
+        "add": Verb("tasks.queues:add"),
+        "show": Verb("tasks.queues:show", remote=True),
     },
     default="ls",
 )
@@ -306,7 +306,7 @@ MESH = Group(
             "cancel": Verb("tasks.tasks:cancel", remote=True),
             "redrive": Verb("tasks.tasks:redrive", remote=True),
             "queue": _QUEUE,
-            "take": Verb("tasks.work:take", remote=True),
+            "take": Verb("tasks.queues:take", remote=True),
             "ticket": _TICKET,
             "schedule": _SCHEDULE,
             "budget": Verb("tasks.budgets:budget", remote=True),

@@ -5,9 +5,9 @@ from typing import Self, TypeVar, Unpack
 from mesh.client.calls.async_actors import AsyncActorCalls
 from mesh.client.calls.async_decisions import AsyncDecisionCalls
 from mesh.client.calls.async_market import AsyncMarketCalls
-from mesh.client.calls.async_queue import AsyncQueueCalls
+from mesh.client.calls.async_pauses import AsyncPauseCalls
+from mesh.client.calls.async_queues import AsyncQueueCalls
 from mesh.client.calls.async_schedules import AsyncScheduleCalls
-from mesh.client.calls.async_work import AsyncWorkCalls
 from mesh.local.errors import (
     Refused,
 )
@@ -23,9 +23,9 @@ class AsyncCalls(
     AsyncDecisionCalls,
     AsyncScheduleCalls,
     AsyncActorCalls,
-    AsyncQueueCalls,
+    AsyncPauseCalls,
     AsyncMarketCalls,
-    AsyncWorkCalls,
+    AsyncQueueCalls,
 ):
     """The methods of `AsyncClient`, except those that open and close the connection."""
 

@@ -22,14 +22,14 @@ from mesh.gateway.routes import (
     chains,
     feedback,
     locks,
+    pauses,
     questions,
-    queue,
+    queues,
     skills,
     streams,
     tasks,
     topics,
     votes,
-    work,
 )
 from mesh.local.values.sensitive import is_internal
 
@@ -87,13 +87,13 @@ OPERATIONS = (
     *questions.OPERATIONS,
     *topics.OPERATIONS,
     *backlog.OPERATIONS,
-    *queue.OPERATIONS,
+    *pauses.OPERATIONS,
     *feedback.OPERATIONS,
     *blobs.OPERATIONS,
     *board.OPERATIONS,
     *chains.OPERATIONS,
     *locks.OPERATIONS,
-    *work.OPERATIONS,
+    *queues.OPERATIONS,
     *votes.OPERATIONS,
     Operation("GET", "/openapi.json", get_openapi, {200: dict[str, Any]}),
 )

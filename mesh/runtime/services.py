@@ -14,7 +14,7 @@ from mesh.local.messages import Ask
 from mesh.runtime.access.tokens import TokenHost, TokenService
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.cluster.backlog import BacklogService
-from mesh.runtime.local_server.cluster.restore_pause import PauseService
+from mesh.runtime.local_server.cluster.restore_pause import RestorePauseService
 from mesh.runtime.local_server.connection import Link
 from mesh.runtime.local_server.data.actors import ActorService
 from mesh.runtime.local_server.data.ballots import BallotService
@@ -33,10 +33,10 @@ from mesh.runtime.local_server.sessions import Answerer, AttemptOf, Sessions
 from mesh.runtime.local_server.tasks.copies import Copies, EraseTranscripts
 from mesh.runtime.local_server.tasks.market import MarketService
 from mesh.runtime.local_server.tasks.outcomes import OutcomeService
+from mesh.runtime.local_server.tasks.pauses import PauseService
 from mesh.runtime.local_server.tasks.questions import QuestionService
-from mesh.runtime.local_server.tasks.queue import QueueService
+from mesh.runtime.local_server.tasks.queues import QueueService
 from mesh.runtime.local_server.tasks.runs import RunService
-from mesh.runtime.local_server.tasks.work import WorkService
 from mesh.runtime.local_server.views.core_views import Views
 from mesh.runtime.local_server.waits import Waits
 from mesh.runtime.membership.token_admin import Signer, TokenAdmin
@@ -116,7 +116,7 @@ class Services(NamedTuple):
     electors: ElectorWait
     ballots: BallotService
     questions: QuestionService
-    queue: QueueService
+    pauses: PauseService
     tokens: TokenService
     token_admin: TokenAdmin
 
@@ -141,7 +141,7 @@ def wire_services(host: ServiceHost) -> Services:
     copies = Copies(core, driver, leaders, waits, host.erase_transcripts)
     runs = RunService(driver, views.name_of, waits, chains, copies)
     questions = QuestionService(driver, views, host.credential, waits)
-    queue = QueueService(core, leaders, driver, views.name_of, waits)
+    pauses = PauseService(core, leaders, driver, views.name_of, waits)
     market = MarketService(core, driver, now, waits)
     origins = Origins(core, driver, registers, host.attempt_of, chains, waits, host.log)
     tokens = TokenService(
@@ -163,19 +163,19 @@ def wire_services(host: ServiceHost) -> Services:
         **chains.verbs(),
         **ballots.verbs(),
         **BacklogService(core, driver, leaders).verbs(),
-        **WorkService(core, driver, leaders, waits).verbs(),
+        **QueueService(core, driver, leaders, waits).verbs(),
         **TopicService(core, leaders).verbs(),
         **ReactionService(core, leaders).verbs(),
         **joins.verbs(),
         **ActorService(leaders).verbs(),
-        **PauseService(leaders, electors.accept).verbs(),
+        **RestorePauseService(leaders, electors.accept).verbs(),
     }
     return Services(
         answers=registers.verbs(answers),
-        people=questions.verbs() | queue.verbs() | market.verbs() | token_admin.verbs(),
+        people=questions.verbs() | pauses.verbs() | market.verbs() | token_admin.verbs(),
         lookups={"task": views.task, "tasks": views.listed, "why": views.why},
         listeners=(
-            origins, board, questions, outcomes, runs, registers, ballots, leaders, queue, gate,
+            origins, board, questions, outcomes, runs, registers, ballots, leaders, pauses, gate,
             market, chains, joins,
         ),
         origins=origins,
@@ -186,7 +186,7 @@ def wire_services(host: ServiceHost) -> Services:
         electors=electors,
         ballots=ballots,
         questions=questions,
-        queue=queue,
+        pauses=pauses,
         tokens=tokens,
         token_admin=token_admin,
     )  # fmt: skip

@@ -72,7 +72,7 @@ class VirtualServices:
                 lambda _: None,
             )
         )  # fmt: skip
-        self.tokens, self.queue, self._ballots = services.tokens, services.queue, services.ballots
+        self.tokens, self.pauses, self._ballots = services.tokens, services.pauses, services.ballots
         self.sessions, self.lookups = services.sessions, services.lookups
         self.answers = services.answers
         self._listeners = by_event(services.listeners)

@@ -116,6 +116,6 @@ class Operators:
         ask_some_peer(
             world,
             self._rng,
-            lambda services: services.queue.verbs()[f"queue.{verb}"](arguments, "operator"),
+            lambda services: services.pauses.verbs()[f"queue.{verb}"](arguments, "operator"),
             lambda told, _: then(told),
         )

@@ -11,7 +11,7 @@ ASK_S = 10.0
 
 def look(sockets: Iterable[Path]) -> Iterator[Finding]:
     """Ask the first of these peers that answers what is paused."""
-    from mesh.cli.tasks.queue import words_of
+    from mesh.cli.tasks.pauses import words_of
     from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
 
     for socket in sockets:

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from mesh.cli.data.topics import client_of
-from mesh.cli.tasks.work import print_work
+from mesh.cli.tasks.queues import print_work
 from mesh.cli.terminal.options import DirOption, JsonOption
 from mesh.cli.terminal.output import (
     TIMED_OUT,

@@ -6,9 +6,9 @@ from typing import Self, TypeVar, Unpack
 from mesh.client.generated.actors import ActorCalls
 from mesh.client.generated.decisions import DecisionCalls
 from mesh.client.generated.market import MarketCalls
-from mesh.client.generated.queue import QueueCalls
+from mesh.client.generated.pauses import PauseCalls
+from mesh.client.generated.queues import QueueCalls
 from mesh.client.generated.schedules import ScheduleCalls
-from mesh.client.generated.work import WorkCalls
 from mesh.local.errors import (
     Refused,
 )
@@ -24,9 +24,9 @@ class Calls(
     DecisionCalls,
     ScheduleCalls,
     ActorCalls,
-    QueueCalls,
+    PauseCalls,
     MarketCalls,
-    WorkCalls,
+    QueueCalls,
 ):
     """The methods of `Client`, except those that open and close the connection."""
 

@@ -18,13 +18,13 @@ class Work(msgspec.Struct, frozen=True, kw_only=True):
     """A task that was taken from a queue.
 
     Attributes:
-        ticket: What the holder passes to `Client.finish`, `Client.renew`, `Client.fail` and
+        ticket: What the taker passes to `Client.finish`, `Client.renew`, `Client.fail` and
             `Client.give_back`. It works at any peer, but only for the same principal.
         task: The task's id.
         queue: The name of its queue.
         input: The inputs that its caller gave.
         fencing_token: A number that grows with each take of this task, also across a restore.
-        taker: The holder's name, after its token's principal and a slash if it has a token.
+        taker: The taker's name, after its token's principal and a slash if it has a token.
         lease_ends: When the task goes back into its queue unless the lease is renewed, in seconds
             since 1970.
         retries_left: How often the task is still retried if this attempt fails or lapses.

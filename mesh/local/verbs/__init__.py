@@ -9,14 +9,14 @@ from collections.abc import Callable
 from functools import cache
 from typing import Any
 
-from mesh.local.verbs import access, cluster, data, decisions, operations, tasks, work
+from mesh.local.verbs import access, cluster, data, decisions, operations, queues, tasks
 from mesh.local.verbs.verb import Sender as Sender
 from mesh.local.verbs.verb import Verb
 
 SUBJECTS = {
     "Tasks and runs": tasks.VERBS,
     "Queues, topics and reactions": operations.VERBS,
-    "Taking work": work.VERBS,
+    "Taking work": queues.VERBS,
     "The blackboard and blobs": data.VERBS,
     "Decisions": decisions.VERBS,
     "Tokens and trust": access.VERBS,

@@ -10,7 +10,7 @@ from mesh.definitions.topic_format import LABEL_LIMIT
 from mesh.local.ipc.codec import ARGUMENTS_DEPTH, WITHDRAW, encode_value
 from mesh.local.messages import Answer, Ask
 from mesh.local.verbs import VERBS, Sender, verbs_of
-from mesh.runtime.access import blobs, board, chains, locks, masking, questions, runs, work
+from mesh.runtime.access import blobs, board, chains, locks, masking, questions, queues, runs
 from mesh.runtime.access.requests import Request, forbidden
 from mesh.runtime.access.scopes import scoped
 from mesh.runtime.access.submissions import require_voting_skill, require_writer
@@ -185,14 +185,14 @@ CHECKS: dict[str, Check] = {
     "export": runs.export,
     "questions": questions.listed,
     "answer": questions.answer,
-    "work.queues": work.queues,
-    "work.list": work.look,
-    "work.wait": work.look,
-    "work.take": work.take,
-    "work.renew": work.report,
-    "work.finish": work.finish,
-    "work.fail": work.report,
-    "work.give_back": work.report,
+    "work.queues": queues.queues,
+    "work.list": queues.look,
+    "work.wait": queues.look,
+    "work.take": queues.take,
+    "work.renew": queues.report,
+    "work.finish": queues.finish,
+    "work.fail": queues.report,
+    "work.give_back": queues.report,
     "publish": _publish,
     "actors.list": _actors,
     "actors.show": _actor,

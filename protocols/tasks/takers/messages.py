@@ -16,7 +16,7 @@ OFFERS_LIMIT = 16
 
 Labels = Annotated[tuple[NameField, ...], msgspec.Meta(max_length=TAKER_LABELS_LIMIT)]
 Action = Literal["renew", "finish", "fail", "reject", "give back"]
-"""What a holder reports. After ``fail`` a task may be retried, and after ``reject`` it is not."""
+"""What a taker reports. After ``fail`` a task may be retried, and after ``reject`` it is not."""
 
 
 def lot_of(principal: str, secret: str) -> str:

@@ -2,7 +2,7 @@
 
 A take is an attempt whose peer is `TAKER`, so no worker can report on it, and no peer's death ends
 it. Its number is its fencing token, and its lot binds the ticket to a principal. It ends with its
-holder's report, with its task, or when its lease runs out (`lifecycle/task_timers.py`).
+taker's report, with its task, or when its lease runs out (`lifecycle/task_timers.py`).
 
 Clocks only decide when a lease lapses. Whose result counts follows from the attempts' numbers.
 A cost that comes with a known ticket is that attempt's total. It is charged even if the report is

@@ -2,7 +2,7 @@
 
 import pytest
 
-from mesh.runtime.local_server.tasks import queue as service
+from mesh.runtime.local_server.tasks import pauses as service
 from protocols.tasks.operations import pause as replication
 from tests.behaviour.queue.depot import started
 

@@ -9,7 +9,7 @@ from mesh.runtime.local_server.leaders import LeaderClient
 from protocols.tasks.placement.pause import PauseRequest, PauseState
 
 
-class PauseService:
+class RestorePauseService:
     """Shows and ends the pause of a restored mesh."""
 
     def __init__(

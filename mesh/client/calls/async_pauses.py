@@ -9,7 +9,7 @@ TRIES = 64
 """How often a change is tried while other changes overtake it."""
 
 
-class AsyncQueueCalls(AsyncRequests):
+class AsyncPauseCalls(AsyncRequests):
     """The methods of `AsyncClient` for operators. A token needs the right to all runs for them."""
 
     async def pause(

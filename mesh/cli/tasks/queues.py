@@ -173,7 +173,7 @@ def take(
     queue: QueueArgument,
     taker: Annotated[
         str | None,
-        typer.Option("--as", metavar="NAME", help="The holder's name. Defaults to your user's."),
+        typer.Option("--as", metavar="NAME", help="The taker's name. Defaults to your user's."),
     ] = None,
     labels: Annotated[
         list[str] | None,

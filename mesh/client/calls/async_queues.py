@@ -21,7 +21,7 @@ RETRY_S, RETRY_PAUSE_S = 20.0, 0.2
 PASSING = ("Unavailable", "OutcomeUnknown", "Busy")
 
 
-class AsyncWorkCalls(AsyncRequests):
+class AsyncQueueCalls(AsyncRequests):
     """The methods of `AsyncClient` for queues. Tasks are added with `submit` or `call`."""
 
     async def add_queue(
@@ -97,7 +97,7 @@ class AsyncWorkCalls(AsyncRequests):
 
         Args:
             queue: The queue's name.
-            taker: The name under which lists and histories show the holder.
+            taker: The name under which lists and histories show the taker.
             labels: What this taker is fit for. It gets only tasks that require no other labels.
             wait: How long to wait if no task is ready.
             lease: How long to hold the task without renewing. The default is the queue's.

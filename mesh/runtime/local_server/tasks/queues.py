@@ -119,7 +119,7 @@ class _Fail(_End):
     retry: bool = True
 
 
-class WorkService:
+class QueueService:
     """Answers the ``work.`` requests of one peer's clients."""
 
     def __init__(

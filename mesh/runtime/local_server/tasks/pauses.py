@@ -119,7 +119,7 @@ class _Version(msgspec.Struct, forbid_unknown_fields=True):
     revision: CountField | None = None
 
 
-class QueueService:
+class PauseService:
     """Answers the ``queue.`` requests of one peer's clients."""
 
     hears = (RunAnswered,)

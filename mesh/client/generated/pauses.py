@@ -1,4 +1,4 @@
-# Made of mesh/client/calls/async_queue.py by `make unasync`: change that one.
+# Made of mesh/client/calls/async_pauses.py by `make unasync`: change that one.
 """The client's methods that pause work and change its priority, for synchronous code."""
 
 from typing import Any
@@ -10,7 +10,7 @@ TRIES = 64
 """How often a change is tried while other changes overtake it."""
 
 
-class QueueCalls(Requests):
+class PauseCalls(Requests):
     """The methods of `Client` for operators. A token needs the right to all runs for them."""
 
     def pause(

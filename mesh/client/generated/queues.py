@@ -1,4 +1,4 @@
-# Made of mesh/client/calls/async_work.py by `make unasync`: change that one.
+# Made of mesh/client/calls/async_queues.py by `make unasync`: change that one.
 """The client's methods for those who take tasks from a queue, for synchronous code."""
 
 import logging
@@ -22,7 +22,7 @@ RETRY_S, RETRY_PAUSE_S = 20.0, 0.2
 PASSING = ("Unavailable", "OutcomeUnknown", "Busy")
 
 
-class WorkCalls(Requests):
+class QueueCalls(Requests):
     """The methods of `Client` for queues. Tasks are added with `submit` or `call`."""
 
     def add_queue(
@@ -98,7 +98,7 @@ class WorkCalls(Requests):
 
         Args:
             queue: The queue's name.
-            taker: The name under which lists and histories show the holder.
+            taker: The name under which lists and histories show the taker.
             labels: What this taker is fit for. It gets only tasks that require no other labels.
             wait: How long to wait if no task is ready.
             lease: How long to hold the task without renewing. The default is the queue's.
