@@ -1,4 +1,4 @@
-"""Notifies the issuers that a busy bidder has declined of vacancies, and recalls slots for them.
+"""A busy bidder's waiting list: it announces vacancies to issuers, and recalls slots for them.
 
 If an issuer has been declined as busy for `TENURE_NS` and still asks, the bidder sends a `Recall`
 to the issuer that holds most of its slots. The slots that become free are kept for the waiting

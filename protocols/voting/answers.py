@@ -1,10 +1,9 @@
-"""Signed answers, and the set of them that electors settle.
+"""Voters' signed answers, and the set of them on which the electors agree.
 
-A voter signs one answer in a ballot: a choice, or none (it abstains). Two that differ,
-signed by one voter, are evidence against it, and count for nothing. The set S that a
-leader proposes holds, for each voter that has answered, its answer or two that
-contradict each other, all with their signatures. Its encoding is canonical: it is what
-comes out when it is decoded and encoded again.
+A voter signs one answer in a ballot: a choice, or none if it abstains. Two different answers that
+one voter has signed are evidence against it, and neither counts. The set S that a leader proposes
+holds, for each voter that has answered, its answer or two that contradict each other, all with
+their signatures. Its encoding is canonical: decoding and encoding it gives the same bytes.
 
 Under a `Request2`, what a voter signs as its choice has four more forms:
 
@@ -38,11 +37,11 @@ from protocols.wire import CountField, Message, SignatureField, encode
 ANSWER_DOMAIN = "voting.answer"
 CHOICE_BYTES = 32
 INVALID, UNANSWERED, UNAVAILABLE = b"\xc1", b"\xc0", b"\xc2"
-"""None of them is a number in MessagePack."""
+"""The markers of answers that are not votes. None of them is a number in MessagePack."""
 UNSTATED = -1
 """The confidence of a voter that stated none."""
 CONFIDENCE_MOST = 1_000
-"""Certain, in thousandths."""
+"""The confidence of a voter that is certain, in thousandths."""
 ELECTORS_LIMIT = 31
 PLAIN_BYTES = 2 * CHOICE_BYTES
 """The longest choice without sources."""
@@ -55,7 +54,7 @@ ConfidenceField = Annotated[int, msgspec.Meta(ge=UNSTATED, le=CONFIDENCE_MOST)]
 
 
 class Answer(Message, frozen=True, array_like=True, tag="voting.answer"):
-    """What a voter signs."""
+    """The body that a voter signs: its choice and confidence in one ballot of one epoch."""
 
     epoch: CountField
     ballot: Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]
@@ -64,7 +63,7 @@ class Answer(Message, frozen=True, array_like=True, tag="voting.answer"):
 
 
 class SignedAnswer(msgspec.Struct, frozen=True, array_like=True, order=True, gc=False):
-    """A voter's answer in a ballot that is known, and its signature."""
+    """A voter's choice and confidence with its signature, in a ballot that the context names."""
 
     choice: ChoiceField
     confidence: ConfidenceField
@@ -72,13 +71,13 @@ class SignedAnswer(msgspec.Struct, frozen=True, array_like=True, order=True, gc=
 
     @property
     def plain(self) -> bytes:
-        """Its choice without the sources."""
+        """The signed choice without the sources that may be packed into it."""
         signed = self.choice
         return signed if len(signed) <= PLAIN_BYTES else signed[1 : 1 + min(signed[0], PLAIN_BYTES)]
 
     @property
     def sources(self) -> Sources:
-        """The parties that its voter has relied on. `is_choice` refuses malformed ones."""
+        """The parties on which the voter has relied. `is_choice` refuses malformed ones."""
         if len(self.choice) <= PLAIN_BYTES:
             return ()
         try:
@@ -89,19 +88,19 @@ class SignedAnswer(msgspec.Struct, frozen=True, array_like=True, order=True, gc=
 
     @property
     def is_invalid(self) -> bool:
-        """Whether its voter gave an answer that cannot be counted."""
+        """Whether the voter gave an answer that cannot be counted, such as a wrong option."""
         return self.plain[:-CHOICE_BYTES] == INVALID
 
     @property
     def vote(self) -> bytes:
-        """The choice that it votes for, if any."""
+        """The choice that this answer supports; `NO_CHOICE` if it abstains or has failed."""
         plain = self.plain
         is_none = plain[:-CHOICE_BYTES] == INVALID or plain in (UNANSWERED, UNAVAILABLE)
         return NO_CHOICE if is_none else plain[:CHOICE_BYTES]
 
     @property
     def given(self) -> bytes:
-        """The hash of the answer as its voter gave it; empty if that is not signed apart."""
+        """The hash of the answer as its voter spelled it; empty if that is not signed too."""
         plain = self.plain
         return plain[-CHOICE_BYTES:] if len(plain) > CHOICE_BYTES else b""
 
@@ -111,24 +110,24 @@ class SignedAnswer(msgspec.Struct, frozen=True, array_like=True, order=True, gc=
 
 
 class Answered(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """What a voter said: one answer, or two that contradict each other."""
+    """One voter's entry in a set: its answer, or two answers that contradict each other."""
 
     elector: Annotated[int, msgspec.Meta(ge=0, lt=ELECTORS_LIMIT)]
     answers: Annotated[tuple[SignedAnswer, ...], msgspec.Meta(min_length=1, max_length=2)]
 
     @property
     def counted(self) -> bytes:
-        """The choice that counts: none for a voter that contradicted itself."""
+        """The choice to count for this voter; `NO_CHOICE` if it contradicted itself."""
         return self.answers[0].vote if len(self.answers) == 1 else NO_CHOICE
 
     @property
     def is_invalid(self) -> bool:
-        """Whether its only answer cannot be counted."""
+        """Whether the voter has exactly one answer, and that answer is invalid."""
         return len(self.answers) == 1 and self.answers[0].is_invalid
 
     @property
     def is_unanswered(self) -> bool:
-        """Whether it only says that it could not finish."""
+        """Whether the voter's only answer says that its skill failed or ran out of time."""
         return len(self.answers) == 1 and self.answers[0].plain in (UNANSWERED, UNAVAILABLE)
 
 
@@ -140,7 +139,7 @@ _sources_decoder = msgspec.msgpack.Decoder(SourcesField)
 
 
 def with_sources(choice: bytes, sources: Sources) -> bytes:
-    """Return what a voter signs for a choice for which it has relied on these parties."""
+    """Pack a choice and the sources that it relies on into the bytes that the voter signs."""
     if not sources:
         return choice
     return bytes((len(choice),)) + choice.ljust(PLAIN_BYTES, b"\0") + encode(merged(sources))
@@ -149,7 +148,7 @@ def with_sources(choice: bytes, sources: Sources) -> bytes:
 def sign_answer(
     keyring: Keyring, epoch: int, ballot: bytes, choice: bytes, confidence: int = UNSTATED
 ) -> SignedAnswer:
-    """Signs one answer. The caller has it on disk before it shows it to anybody."""
+    """Sign a voter's answer in a ballot. The caller must store it before sending it."""
     body = encode(Answer(epoch, ballot, choice, confidence))
     return SignedAnswer(choice, confidence, keyring.sign(ANSWER_DOMAIN, body))
 
@@ -193,10 +192,11 @@ def decode_set(payload: bytes) -> AnswerSet | None:
         return None
     voters = [answered.elector for answered in found]
     in_order = all(one < other for one, other in itertools.pairwise(voters))
-    return found if in_order and all(map(_is_plain, found)) else None
+    return found if in_order and all(map(_is_canonical, found)) else None
 
 
-def _is_plain(answered: Answered) -> bool:
+def _is_canonical(answered: Answered) -> bool:
+    """Return whether an entry has one answer, or two conflicting ones in sorted order."""
     if len(answered.answers) == 1:
         return True
     one, other = answered.answers
@@ -211,10 +211,10 @@ def set_fault(
     request: Request,
     answers: AnswerSet,
 ) -> str | None:
-    """Check a decoded set with all its signatures, and return its fault or None.
+    """Check every answer and signature in a decoded set, and return the first fault or None.
 
     Args:
-        keyring: verifies.
+        keyring: verifies the signatures.
         electors: the peers of the electorate, by their index.
         voters: the indices of those that may vote.
         ballot: its epoch and id.
@@ -253,7 +253,7 @@ def hashes_in(answers: AnswerSet) -> set[bytes]:
 
 
 def contradiction(epoch: int, ballot: bytes, answers: Sequence[SignedAnswer]) -> bytes:
-    """Encode a voter's two signed answers as evidence, which has no times and anybody can check."""
+    """Encode a voter's two conflicting answers as evidence that any peer can verify."""
     signed = [
         (encode(Answer(epoch, ballot, each.choice, each.confidence)), each.signature)
         for each in answers

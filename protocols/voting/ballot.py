@@ -1,34 +1,35 @@
-"""One ballot at one peer: what is asked, who has answered what, which answers would be settled.
+"""One ballot at one peer: its question, the voters' answers, and which sets of them are valid.
 
-    drawn     it is known who votes; until then nobody answers (`panels.py`)
-    waiting   some voter that may still answer has not
-    ready     all have; or the close has passed; or the rule can name no winner any more; or the
-              outcome has been certain for the request's grace
-    settled   a set of answers was finalised
-    given up  its deadline has passed
+    drawn     the voters are known; until then nobody answers (`panels.py`)
+    waiting   a voter that may still answer has not answered yet
+    ready     all voters have answered; or voting has closed; or no choice can win any more; or
+              the outcome has been certain for the request's grace period
+    settled   a quorum has finalised a set of answers
+    given up  the ballot's deadline has passed
 
-A voter has its own agents answer, once. What they say is on disk before it leaves, and goes to all
-electors. A voter without an answer at its close signs that it has none. While a voter reports that
-its task waits for a slot, the close is postponed, up to the request's limit.
+A voter asks its own agents for an answer, once. It stores the answer, and then sends it to all
+electors. A voter that has no answer when voting closes signs that it has none. While a voter
+reports that its task waits for a slot, the close is postponed, up to the request's limit.
 
-A ballot is what its Simplex instance asks (`propose`, `accepts`): a payload is an encoded set of
-answers (`answers.py`), and every view is about the one question of what that set is. A leader
-proposes all that it knows once it is ready and enough of the v voters have answered: a quorum of
-them, or v - f under the first version of the request. An elector accepts a set that
+A ballot is the `Application` of its Simplex instance (`propose`, `accepts`). A payload is an
+encoded set of answers (`answers.py`), and every view decides the same question: which set counts. A
+leader proposes all answers that it knows, once it is ready and enough of the v voters have
+answered: a quorum of them, or v - f under the first version of the request. An elector accepts a
+set that
 
-1. holds good answers of voters of this ballot, and enough of them. Of a panel, which may have
-   been drawn with any who are dead or silent, fewer will do once the others are dead here or
-   Δ + ε have passed since the close, and as long as nobody is left out whom this elector has heard;
-2. leaves nobody out that may still answer: who is left out counts as dead here, or the
-   close has passed; unless the rule can name no winner whatever they would say, or the outcome is
-   certain without them and the grace is over;
-3. holds every answer that this elector had first seen Δ + ε before its own close or, where
-   that is earlier, before it was asked. It was passed on where it had to be (`PassingOn`), so
-   an honest leader had it in time; two that contradict each other are such an answer.
+1. holds enough valid answers of this ballot's voters. A panel may include dead or silent electors,
+   so fewer of its answers suffice once the others count as dead here or Δ + ε have passed since
+   the close, provided that the set omits no voter whose answer this elector has;
+2. omits no voter that may still answer: each omitted voter counts as dead here, or voting has
+   closed. This does not apply if no choice can win whatever they answer, or if the outcome is
+   certain without them and the grace period is over;
+3. holds every answer that this elector first saw at least Δ + ε before its own close, or before
+   it judges the set if that is earlier. Such an answer was relayed where needed (`PassingOn`), so
+   an honest leader had it in time. Two contradicting answers of a voter satisfy this for any other.
 
-After k nullified views in a row rules 2 and 3 are dropped: where messages are slow an honest leader
-may break them, and a set must be settled all the same. What is left out is in the open: the margin
-that an outcome needs grows by one with each voter left out (`rules.py`).
+After k nullified views in a row, rules 2 and 3 are dropped. If messages are slow, an honest leader
+may break them, and a set must be finalised all the same. Omissions are visible, and the margin that
+an outcome needs grows by one with each omitted voter (`rules.py`).
 
 A voter whose task waits for a slot sends `Queued` every 2 s, and everybody postpones the close, by
 at most the request's `extension_ms` in all. The voter's own peer cancels the task when it has run
@@ -36,7 +37,7 @@ for the voting time, or if it is still queued after the ballot has ended. Rounds
 early close do not relax the conditions of acceptance.
 
 Invariants:
-    first-answer-stands: what a voter said first is never replaced, only contradicted.
+    first-answer-stands: a voter's first answer is never replaced, only contradicted.
     bounded-answers: at most two answers of a voter are kept.
 """
 
@@ -84,55 +85,57 @@ from protocols.voting.votes import Proof
 from protocols.wire import encode
 
 NEW, KNOWN, CONTRADICTED, WRONG = "new", "known", "contradicted", "wrong"
-"""What an answer is to who hears it."""
+"""The results of `Ballot.hear`: how a received answer relates to those already known."""
 RETRY_NS = SECOND_NS
 """The first pause before a voter resends its answer, or an opener its question."""
 SLACK_NS = 400 * MILLISECOND_NS
-"""Δ + ε: what was first seen so long before the close, every honest leader has by then."""
+"""Δ + ε: every honest leader has an answer this long after an honest elector first saw it."""
 LENIENT_AFTER = 3
-"""k: after so many nullified views anything plain is accepted."""
+"""k: after this many nullified views, any valid set with enough answers is accepted."""
 TEXTS_BYTES = 64 * 1024
-"""Bytes of answers that are kept of one ballot; beyond, a choice is known by its hash."""
+"""The most bytes of answer texts of one kind kept per ballot. Beyond that, only hashes are kept."""
 LEFT_NS = 30 * SECOND_NS
 """The time to settle a ballot after a postponed close, or after a change of electors."""
 CALLS_LIMIT = 4
-"""After a change of electors, one that ignores so many calls in a row lacks the ballot."""
+"""After a change of electors, one that ignores this many `Want`s in a row lacks the ballot."""
 CHANGED = "the electors changed before the ballot was decided: ask again"
 REPORT_NS = 2 * SECOND_NS
 """How often a voter reports that its task waits for a slot."""
 PASS_ON_NS = 50 * MILLISECOND_NS
-"""After so long an answer is passed on; after twice that by those that are not first."""
+"""The delay before a voter's f + 1 successors relay its answer. The others wait twice as long."""
 MILLIONTHS = 1_000  # in a thousandth, in which confidences are signed
 
 Finalised = tuple["Ballot", bytes, Proof]
 """A ballot, the payload that its instance has settled, and the proof."""
 Finding = tuple[tuple[int, AnswerSet] | None, bool]
-"""The number of voters and the set that were last counted, and what came out. One set is judged
-many times while it is being settled."""
+"""A cached judgement of a set: the number of voters and the set, and the result.
+
+The same set is judged many times while it is being settled.
+"""
 
 
 class Ballot:
-    """One ballot that is open here.
+    """One open ballot at this peer, which collects answers and judges proposed sets of them.
 
     Attributes:
-        asked: the question as it travels.
-        request: what is in it.
+        asked: the `Question` message.
+        request: the request that was decoded from it.
         id: the hash of the request.
         roll: the electors that settle it.
-        seat: this peer's index there; None where it is none of them.
+        seat: this peer's index in the roll; None if it is not an elector.
         instance: the Simplex instance that settles it; None without a seat.
         voters: the indices of the electors that vote; none before a panel is drawn.
-        lot: what it was drawn by; it is settled with the answers.
-        closes: when this elector waits no longer.
-        ends: when it is given up here.
+        lot: the seed that selected the panel. It is finalised together with the answers.
+        closes: when this elector stops waiting for answers.
+        ends: when this peer gives the ballot up.
         answered: what each voter said, by index: one answer, or two.
         own: what this peer answered.
         texts: the answers behind choices, as far as known.
         callers: the numbers of the local requests that wait for it.
-        record: what is written down of it.
-        is_silent: whether this peer signs nothing in it, for want of trust in its own disk.
+        record: the ballot's journal record.
+        is_silent: whether this peer signs nothing in it, because its disk may be a restored copy.
         queue_reports: how often a voter has reported that its task waits for a slot.
-        ending: why it ends where nothing settles it.
+        ending: the reason that callers are given if the ballot ends without a decision.
     """
 
     def __init__(
@@ -148,17 +151,17 @@ class Ballot:
         out: Outbox,
         now: Now,
     ) -> None:
-        """Opens it, without answers.
+        """Open the ballot, with no answers yet.
 
         Args:
-            asked: the question as it travels.
-            request: what is in it.
+            asked: the `Question` message.
+            request: the request that was decoded from it.
             roll: the electors that settle it.
             keyring: signs as this peer, and verifies answers.
             readmission: whether this peer may sign.
-            leaders: who of the electors led badly before.
+            leaders: the record of the leaders whose views have failed.
             is_down: whether a peer counts as dead here; it is then not waited for.
-            finalised: where it puts itself once it is settled.
+            finalised: the list to which the ballot adds itself once it is settled.
             out: where effects go.
             now: when this peer first saw it.
         """
@@ -200,13 +203,13 @@ class Ballot:
         self._resend: Instant = now.monotonic_ns + RETRY_NS
         self._pause = RETRY_NS
         self._has_begun = False
-        """Whether its Simplex instance runs against the clock."""
-        self._has_called = False
-        """Whether nobody of its panel who says nothing is waited for any more."""
+        """Whether the ballot has been ready, so that the timers of its Simplex instance run."""
+        self._is_past_last_call = False
+        """Whether `last_call` has passed, so that silent panel members are no longer awaited."""
         self._is_given_up = False
-        """Whether the callers were told that nothing will come of it."""
+        """Whether the callers were told that the ballot cannot be decided."""
         self._calls: dict[bytes, int] = {}
-        """After a change of electors, how often each has been asked in vain to show the ballot."""
+        """After a change of electors, how many `Want`s in a row each elector has ignored."""
         self.is_silent = False
         self.ending = "its deadline passed before a quorum reached a decision"
         self.seat: int | None = None
@@ -222,26 +225,26 @@ class Ballot:
 
     @property
     def is_drawn(self) -> bool:
-        """Whether it is known who votes."""
+        """Whether the voters are known: all electors vote, or the panel has been drawn."""
         return bool(self.voters)
 
     @property
     def is_settling(self) -> bool:
-        """Whether it has its answers, and the timers of its Simplex instance are running."""
+        """Whether the ballot has stopped waiting for answers, so that its Simplex timers run."""
         return self._has_begun or self._is_grace_over
 
     @property
     def liars(self) -> int:
-        """How many of the voters may lie."""
+        """The number f of dishonest voters that this ballot tolerates."""
         return tolerated(len(self.voters)) if self.voters else 0
 
     @property
     def may_vote(self) -> bool:
-        """Whether this peer is one of its voters, and may answer."""
+        """Whether this peer is one of the ballot's voters, and is allowed to sign an answer."""
         return self.seat is not None and self.seat in self.voters and not self.is_silent
 
     def draw(self, lot: bytes, now: Now) -> None:
-        """Seats the drawn panel, and starts its time to answer."""
+        """Select the panel from the drawn lot, and start the time in which it must answer."""
         self._seat_panel(lot)
         left_ns = self.request.close_ms * MILLISECOND_NS
         self.closes = min(now.monotonic_ns + left_ns, self.ends)
@@ -250,7 +253,10 @@ class Ballot:
         )
 
     def learn_lot(self, settled: bytes) -> None:
-        """Takes the lot that a quorum has settled: this peer's log may not have got so far."""
+        """Select the panel from the lot at the start of a finalised payload.
+
+        This peer's own copy of the log may not have reached that lot yet.
+        """
         if self.request.panel:
             self._seat_panel(settled[:LOT_BYTES])
 
@@ -259,10 +265,11 @@ class Ballot:
         self.lot = lot
 
     def outlive(self, epoch: int, is_lost: bool, now: Now) -> None:
-        """Notes the epoch that decides from now on, and limits the time left to another's ballot.
+        """Bring this ballot's deadline forward, because the electors of `epoch` have taken over.
 
-        Some of its electors may be gone for good, and one that starts again has forgotten it;
-        where `is_lost`, a quorum of them is gone, and it ends at once.
+        Some of the ballot's own electors may be gone for good, and one that restarts forgets the
+        ballot. If `is_lost`, a recovery has replaced them, and the ballot ends at once. A ballot of
+        `epoch` itself is not changed.
         """
         soon = now.monotonic_ns
         if not is_lost:
@@ -276,14 +283,14 @@ class Ballot:
             self.ending = CHANGED
 
     def hear_held(self, peer: bytes) -> None:
-        """Notes that an elector has shown that it takes part in this ballot."""
+        """Reset an elector's count of ignored `Want`s, as it has shown that it has this ballot."""
         if peer in self._calls:
             self._calls[peer] = 0
 
-    def _call_roll(self) -> None:
-        """Find out whether the former electors can still decide it, and tell the callers if not.
+    def _poll_former_electors(self) -> None:
+        """Ask the former electors if they have this ballot, and fail its callers if too few do.
 
-        An elector takes no question of an earlier epoch, and drops such ballots when it restarts.
+        An elector accepts no question of an earlier epoch, and drops such ballots when it restarts.
         No panel is drawn for them either. Their callers would wait for the close in vain.
         """
         if self.may_sign():
@@ -299,7 +306,7 @@ class Ballot:
         self._to_electors(Want(self.id), ())
 
     def restore(self, record: BallotRecord, now: Now) -> None:
-        """Takes close and end from an earlier life, in which it was first seen."""
+        """Reload the ballot's panel, close and deadline from its record, after a restart."""
         self.record = record
         if record.lot:
             self._seat_panel(record.lot)
@@ -308,16 +315,16 @@ class Ballot:
         self._resend = 0
 
     def due(self) -> Instant:
-        """Returns when this ballot next has something to do."""
+        """Return when `wake` must next be called for this ballot."""
         instants = [self.ends, self._resend]
-        # Who only asks has nothing to do at the close, nor has anybody before a panel is drawn.
+        # The close matters only to an elector, and only once the voters are known.
         if (
             self.is_drawn
             and self.seat is not None
             and (not self._has_begun or (self.may_vote and self.own is None))
         ):
             instants.append(self.closes)
-        if self.request.panel and self._has_begun and not self._has_called:
+        if self.request.panel and self._has_begun and not self._is_past_last_call:
             instants.append(self.last_call)
         if self._grace_ends is not None and not self._is_grace_over:
             instants.append(self._grace_ends)
@@ -328,7 +335,7 @@ class Ballot:
     # Answers.
 
     def hear(self, voter: int, answer: SignedAnswer, now: Now) -> str:
-        """Takes an answer, and says what it was: new, known, contradicted or wrong."""
+        """Verify and record a voter's answer. Return `NEW`, `KNOWN`, `CONTRADICTED` or `WRONG`."""
         known = self.answered.get(voter, ())
         if answer in known and voter in self.voters:
             return KNOWN
@@ -344,19 +351,19 @@ class Ballot:
         return CONTRADICTED if known else NEW
 
     def hear_shown(self, link: bytes, shown: AnswerShown, now: Now) -> str:
-        """Takes an answer from its voter, or passed on; says what it was."""
+        """Handle an `AnswerShown`: record the answer and its texts, and return as `hear` does."""
         what = self.hear(shown.elector, shown.answer, now)
         if what == WRONG:
             return what
         self._keep_texts(shown.answer, shown.text, shown.given)
         if what in (NEW, CONTRADICTED):
-            self._note(shown.elector, shown.answer, what, link, now)
+            self._on_new_answer(shown.elector, shown.answer, what, link, now)
         elif self._passing_on is not None:
             self._passing_on.shown(shown.elector, link)
         return what
 
     def hear_all(self, answers: AnswerSet, now: Now) -> bool:
-        """Takes what is in a set; whether anything was new, or contradicts what was known."""
+        """Record all answers of a set. Return whether any was new or contradicted a known one."""
         news = [
             (answered.elector, answer, what)
             for answered in answers
@@ -364,23 +371,28 @@ class Ballot:
             if (what := self.hear(answered.elector, answer, now)) in (NEW, CONTRADICTED)
         ]
         for voter, answer, what in news:
-            self._note(voter, answer, what, b"", now)
+            self._on_new_answer(voter, answer, what, b"", now)
         return bool(news)
 
-    def _note(self, voter: int, answer: SignedAnswer, what: str, link: bytes, now: Now) -> None:
-        """Has what was new passed on, and tells of who contradicted itself."""
+    def _on_new_answer(
+        self, voter: int, answer: SignedAnswer, what: str, link: bytes, now: Now
+    ) -> None:
+        """Queue a new answer for relaying, or report its voter if it contradicts an earlier one.
+
+        If the answer is this elector's own, its disk must be a restored copy.
+        """
         if voter == self.seat:
             if self.own is None:
-                self.own = answer  # said in an earlier life, whatever the disk knows
+                self.own = answer  # It was signed before a restart, although the disk lacks it.
                 self._write_down(CastRecord(self.id, answer, b""))
             self._readmission.disk_found_old()
         if what == CONTRADICTED:
-            self._tell_contradiction(voter)
+            self._report_contradiction(voter)
         elif self._passing_on is not None:
             self._passing_on.hold(voter, answer, link, now)
 
     def _keep_texts(self, answer: SignedAnswer, text: bytes, given: bytes) -> None:
-        """Keeps the texts that an answer names, while there is room for their kind."""
+        """Keep an answer's normalised and original text, if they match its hashes and fit."""
         for kind, (name, each) in enumerate(((answer.vote, text), (answer.given, given))):
             is_new = each and name not in self.texts and normalising.choice_of(each) == name
             if is_new and self._text_bytes[kind] + len(each) <= TEXTS_BYTES:
@@ -388,15 +400,15 @@ class Ballot:
                 self.texts[name] = each
 
     def texts_of(self, answer: SignedAnswer) -> tuple[bytes, bytes]:
-        """Returns the normalised and the given text of an answer, as far as they are known."""
+        """Return an answer's normalised and original text. Each is empty if it is not known."""
         return self.texts.get(answer.vote, b""), self.texts.get(answer.given, b"")
 
     def missing(self) -> list[int]:
-        """Returns the voters that have not answered, as far as known here."""
+        """Return the indices of the voters from which this peer has no answer."""
         return [voter for voter in self.voters if voter not in self.answered]
 
     def answers(self) -> AnswerSet:
-        """Returns all known answers as a set."""
+        """Return all known answers as a set, in the order of their voters."""
         return tuple(
             Answered(voter, tuple(sorted(self.answered[voter])))
             for voter in self.voters
@@ -404,13 +416,13 @@ class Ballot:
         )
 
     def tally(self) -> Tally:
-        """Counts the known answers."""
+        """Count the answers that this peer knows so far."""
         return tally_for(self.request, self._electors, len(self.voters), self.answers())
 
     # This voter's own answer.
 
     def want_answer(self, now: Now) -> None:
-        """Has this peer's agents asked, if it votes and has not answered."""
+        """Start the `AskVoter` job for this peer's agents, if it may vote and has not answered."""
         if self.may_vote and self.own is None:
             left_ms = max(1, (self.closes - now.monotonic_ns) // MILLISECOND_NS)
             request, question = self.request, self.asked.question
@@ -423,7 +435,7 @@ class Ballot:
             self._out.perform(job)
 
     def cast(self, command: commands.CastAnswer, now: Now) -> None:
-        """Casts this voter's answer from its agents: first to disk, and then to all electors."""
+        """Sign this voter's answer, store it, and then send it to all electors."""
         choice, text, given, reason = cast_of(self.request, self.asked.options, command)
         stated = command.value and not reason and command.confidence >= 0
         confidence = command.confidence // MILLIONTHS if stated else UNSTATED
@@ -436,13 +448,13 @@ class Ballot:
         self._out.emit(events.AnswerCast(self.id, answer.vote, confidence, reason))
         self.restore_answer(record, now)
         assert self.seat is not None, "a voter has a seat"
-        self._tell_answer(self.seat, answer)
+        self._send_answer(self.seat, answer)
 
     def _write_down(self, record: CastRecord) -> None:
         self._out.persist(record, sync=True)
 
     def restore_answer(self, record: CastRecord, now: Now) -> None:
-        """Takes up the answer that this voter has recorded, now or before a restart."""
+        """Set this voter's own answer from its record, which is new or from before a restart."""
         assert self.own is None, "one-answer"
         assert self.seat is not None, "a voter has a seat"
         self.own = record.answer
@@ -480,14 +492,14 @@ class Ballot:
             )
             self._out.persist(self.record)
 
-    # What others are told.
+    # Sending and resending.
 
     def ask(self) -> None:
-        """Sends the question to all electors."""
+        """Send the question to all other electors."""
         self._to_electors(self.asked, ())
 
     def wake(self, now: Now, slowdown: int) -> None:
-        """Give up at the close, pass on answers that others may lack, and resend.
+        """Handle due timers: sign "no answer" at the close, relay others' answers, and resend.
 
         The pause between two resends doubles, up to `slowdown` times `RETRY_NS`. It shrinks again
         as the close or the deadline comes near.
@@ -497,15 +509,15 @@ class Ballot:
             self.cast(commands.CastAnswer(self.id, b"", reason=reason, is_cut_short=True), now)
         if self._passing_on is not None:
             for voter, answer, has_it in self._passing_on.take(now):
-                self._tell_answer(voter, answer, has_it)
+                self._send_answer(voter, answer, has_it)
         if now.monotonic_ns >= self._resend:
             needed_by = self.closes if now.monotonic_ns < self.closes else self.ends
             longest = min(slowdown * RETRY_NS, (needed_by - now.monotonic_ns) // 2)
             self._pause = max(RETRY_NS, min(2 * self._pause, longest))
             self._resend = now.monotonic_ns + self._pause
-            self._say_again()
+            self._resend_messages()
             if self._calls and self.callers:
-                self._call_roll()
+                self._poll_former_electors()
         self.go_on(now)
 
     def slow_down(self, slowdown: int, now: Now) -> None:
@@ -514,8 +526,8 @@ class Ballot:
         affordable = (self.ends - now.monotonic_ns) // (2 * RESEND_MOST_NS)
         self.instance.simplex.slow_down(max(1, min(slowdown, affordable)))
 
-    def _say_again(self) -> None:
-        """Resends this peer's question to the silent electors, and its own answer."""
+    def _resend_messages(self) -> None:
+        """Resend this voter's answer, and as the opener resend the question to silent electors."""
         electors = self._electors
         if self.request.opener == self._keyring.peer:
             missing = self.missing() if self.is_drawn else range(len(electors))
@@ -524,15 +536,15 @@ class Ballot:
         if self.own is not None and self.seat is not None:
             self._to_electors(self._shown(self.seat, self.own), ())
 
-    def _tell_answer(self, voter: int, answer: SignedAnswer, but: Iterable[bytes] = ()) -> None:
-        """Sends an answer to all electors except its voter and those that have it."""
+    def _send_answer(self, voter: int, answer: SignedAnswer, but: Iterable[bytes] = ()) -> None:
+        """Send an answer to all electors except its voter and those in `but`."""
         self._to_electors(self._shown(voter, answer), (self._electors[voter], *but))
 
-    def _tell_contradiction(self, voter: int) -> None:
-        """Shows all electors the two answers that a voter has signed."""
+    def _report_contradiction(self, voter: int) -> None:
+        """Send all electors a voter's two conflicting answers, emit the evidence, and blame it."""
         peer, answers = self._electors[voter], self.answered[voter]
         for answer in answers:
-            self._tell_answer(voter, answer)
+            self._send_answer(voter, answer)
         evidence = contradiction(self.request.epoch, self.id, answers)
         self._out.emit(events.VoterContradicted(self.id, peer, evidence))
         if peer != self._keyring.peer:
@@ -549,13 +561,16 @@ class Ballot:
             if elector not in left_out:
                 self._out.send(elector, message)
 
-    # Going on, and ending.
+    # Progress and ending.
 
     def go_on(self, now: Now) -> None:
-        """Checks after news whether the set is ready, or the ballot cannot be decided."""
+        """Advance the ballot after any change: start Simplex if it is ready, or give up.
+
+        The callers are told that it has ended if too many electors or voters are dead.
+        """
         if self.instance is not None:
             self._has_begun = self._has_begun or self.is_ready(now)
-            self._has_called = now.monotonic_ns >= self.last_call
+            self._is_past_last_call = now.monotonic_ns >= self.last_call
             self._watch_grace(now)
             self.instance.simplex.reconsider(self.is_settling, now)
         if self._is_given_up:
@@ -565,7 +580,10 @@ class Ballot:
             self.tell_end("too many electors are dead to reach a decision")
 
     def _watch_grace(self, now: Now) -> None:
-        """Start the grace, or take it back because a voter has contradicted itself."""
+        """Start the grace period if the outcome is certain, or cancel it if it no longer is.
+
+        An outcome stops being certain if a voter contradicts itself.
+        """
         if not self._is_certain(self.answers()):
             self._grace_ends = None
         elif self._grace_ends is None:
@@ -573,13 +591,16 @@ class Ballot:
         self._is_grace_over = self._grace_ends is not None and now.monotonic_ns >= self._grace_ends
 
     def tell_end(self, reason: str) -> None:
-        """Tells the callers, once, that nothing will come of it."""
+        """Emit `BallotEnded` for the local callers that still wait, so that each is told once."""
         if self.callers:
             self._out.emit(events.BallotEnded(tuple(self.callers), self.id, reason))
             self.callers.clear()
 
     def certify(self, payload: bytes, proof: Proof, bundle: bytes) -> tuple[bytes, str, int]:
-        """Returns the certificate's file, status and margin. The bundle proves the roll."""
+        """Build the certificate of a finalised set, and return its file, status and margin.
+
+        `bundle` proves the ballot's roll.
+        """
         answers = self.answers_in(payload)
         assert answers is not None, "a quorum accepted it"
         tally = tally_for(self.request, self._electors, len(self.voters), answers)
@@ -590,7 +611,11 @@ class Ballot:
         return file, tally.status, tally.margin
 
     def is_ready(self, now: Now) -> bool:
-        """Returns whether the ballot has nothing more to wait for."""
+        """Return whether to stop waiting for answers.
+
+        That is so if voting has closed, if every missing voter is dead, or if no choice can win any
+        more.
+        """
         if not self.voters:
             return False
         if now.monotonic_ns >= self.closes:
@@ -599,19 +624,19 @@ class Ballot:
         return all(map(self._is_down, missing)) or self._is_lost(self.answers())
 
     def can_settle(self) -> bool:
-        """Returns whether enough voters can still answer, as far as this peer knows."""
+        """Return whether enough voters have answered or are alive to make a valid set."""
         silent = sum(map(self._is_down, self.missing()))
-        return bool(self.request.panel) or len(self.voters) - silent >= self._least()
+        return bool(self.request.panel) or len(self.voters) - silent >= self._fewest_answers()
 
     @property
     def last_call(self) -> Instant:
-        """When whoever was alive at the close has said at least that it abstains."""
+        """The time by which every voter that was alive at the close has been heard from."""
         return self.closes + SLACK_NS
 
-    # What its Simplex instance asks.
+    # The `Application` of its Simplex instance.
 
     def propose(self, view: int, parent: bytes, now: Now) -> bytes | None:
-        """Proposes all known answers, or returns None while there is more to wait for."""
+        """Return all known answers as the payload, or None while more answers are awaited."""
         is_ready = self._is_grace_over or self.is_ready(now)
         if not is_ready or not self._is_enough(self.answered, now):
             return None
@@ -620,7 +645,7 @@ class Ballot:
     def accepts(
         self, view: int, payload: bytes, parent: bytes, nullified_views: int, now: Now
     ) -> bool | None:
-        """Returns whether a proposed set is acceptable, or None if it is too early to tell."""
+        """Return whether a proposed set is acceptable, or None if it is too early to tell."""
         if not self.voters:
             return None
         answers = self.answers_in(payload)
@@ -643,34 +668,35 @@ class Ballot:
         return True
 
     def finalised(self, payload: bytes, proof: Proof) -> None:
-        """Notes that a set of answers is final."""
+        """Hand the finalised set of answers and its proof to the `Ballots` machine."""
         self._finalised.append((self, payload, proof))
 
     def may_sign(self) -> bool:
-        """Returns whether this elector may sign in this ballot now."""
+        """Return whether this elector may sign in this ballot now."""
         return not (self.is_silent or self._readmission.is_asking)
 
     def disk_found_old(self) -> None:
-        """Notes that a peer has shown a vote of this elector which its disk did not have."""
+        """Start readmission, as a peer has shown a vote by this elector that its disk lacks."""
         self._readmission.disk_found_old()
 
     def answers_in(self, payload: bytes) -> AnswerSet | None:
-        """Returns a payload's answers, or None if it has none or was drawn by another lot."""
+        """Decode a payload's set of answers; None if it is malformed or has another panel's lot."""
         place = len(self.lot)
         return decode_set(payload[place:]) if payload[:place] == self.lot else None
 
-    # Inside.
+    # Helpers.
 
     def _is_down(self, voter: int) -> bool:
         return self._counts_as_dead(self._electors[voter])
 
-    def _least(self) -> int:
+    def _fewest_answers(self) -> int:
+        """Return the fewest answers that a valid set has."""
         count = len(self.voters)
         return quorum(count) if isinstance(self.request, Request2) else count - self.liars
 
     def _is_enough(self, there: Collection[int], now: Now) -> bool | None:
-        """Returns whether enough voters have answered, or None if it is too early to tell."""
-        if len(there) >= self._least():
+        """Return whether the voters in `there` suffice for a set, or None if it is too early."""
+        if len(there) >= self._fewest_answers():
             return True
         left_out = [voter for voter in self.voters if voter not in there]
         if not self.request.panel or any(voter in self.answered for voter in left_out):
@@ -683,8 +709,8 @@ class Ballot:
         return set_fault(self._keyring, self._electors, self.voters, ballot, self.request, answers)
 
     def _is_certain(self, answers: AnswerSet) -> bool:
-        """Returns whether the ballot may close early with a set."""
-        if not (self._grace_ns and self.is_drawn) or len(answers) < self._least():
+        """Return whether these answers fix a certified outcome, so the ballot may close early."""
+        if not (self._grace_ns and self.is_drawn) or len(answers) < self._fewest_answers():
             return False
         count = len(self.voters)
         if self._certain[0] != (count, answers):
@@ -694,6 +720,7 @@ class Ballot:
         return self._certain[1]
 
     def _is_lost(self, answers: AnswerSet) -> bool:
+        """Return whether no choice can win with these answers, whatever the others answer."""
         count = len(self.voters)
         if self._lost[0] != (count, answers):
             said = [each.counted for each in countable(self.request, self._electors, answers)]
@@ -702,12 +729,12 @@ class Ballot:
         return self._lost[1]
 
     def _leaves_out(self, answers: AnswerSet, until: Instant) -> bool:
-        """Returns whether a set lacks what this elector knew long enough before an instant."""
+        """Return whether a set omits an answer that this elector saw `SLACK_NS` before `until`."""
         there = {answered.elector: answered.answers for answered in answers}
         for voter, known in self.answered.items():
             held = there.get(voter, ())
             if len(held) == 2:
-                continue  # it contradicts itself, whatever else it may have said
+                continue  # The set proves that the voter equivocated, whatever else it signed.
             for answer, seen in zip(known, self._seen[voter], strict=True):
                 is_old = seen < until - SLACK_NS
                 if is_old and not any(not answer.contradicts(other) for other in held):
@@ -715,7 +742,7 @@ class Ballot:
         return False
 
     def check(self) -> None:
-        """Asserts the invariants."""
+        """Assert the invariants that the module docstring lists."""
         for known in self.answered.values():
             assert 1 <= len(known) <= 2, "bounded-answers"
             assert len(known) == 1 or known[0].contradicts(known[1]), "first-answer-stands"
@@ -724,7 +751,7 @@ class Ballot:
 
 
 class HeldAnswer:
-    """An answer that may have to be passed on: when, and who has shown it here."""
+    """An answer that this elector may have to relay, when to do so, and who already has it."""
 
     def __init__(self, answer: SignedAnswer, due: Instant) -> None:
         self.answer = answer
@@ -733,22 +760,23 @@ class HeldAnswer:
 
 
 class PassingOn:
-    """Which answers of a ballot an elector passes on, when, and to whom.
+    """Decides which of a ballot's answers this elector relays, when, and to which electors.
 
     A voter sends its answer to all electors itself, and most ballots are settled a moment after the
-    last one. So an answer is passed on only where its ballot is still open `PASS_ON_NS` after it
-    was first seen here: to all electors but those that have shown that they have it. The f + 1
-    electors that follow its voter do so first; the others at twice that time, unless f + 1 have
-    passed it on to them: one of those is honest, and told everybody.
+    last answer. So an elector relays an answer only if the ballot is still open `PASS_ON_NS` after
+    it first saw the answer, and only to electors that have not shown that they have it. The f + 1
+    electors that follow the voter in the roll relay first. The others wait twice as long, and do
+    not relay if f + 1 have relayed to them, because one of those is honest and has told everybody.
 
-    Thus what one honest elector has, all have two such times and a message's delay later.
+    So an answer that one honest elector has reaches all of them within 2 · `PASS_ON_NS` and one
+    message delay.
 
     Attributes:
-        due: when `take` is wanted; None where nothing is held.
+        due: when `take` must next be called; None if no answer is held.
     """
 
     def __init__(self, electors: Sequence[bytes], seat: int) -> None:
-        """Takes who settles the ballot, and this elector's index among them."""
+        """Create an empty queue for the elector with the index `seat` among `electors`."""
         self._electors = electors
         self._seat = seat
         self._enough = tolerated(len(electors)) + 1
@@ -756,7 +784,7 @@ class PassingOn:
         self.due: Instant | None = None
 
     def hold(self, voter: int, answer: SignedAnswer, link: bytes, now: Now) -> None:
-        """Holds an answer that was seen for the first time, to pass it on later."""
+        """Schedule the relaying of an answer that this elector has seen for the first time."""
         is_first = (self._seat - voter) % len(self._electors) <= self._enough
         due = now.monotonic_ns + (PASS_ON_NS if is_first else 2 * PASS_ON_NS)
         self._held[voter] = HeldAnswer(answer, due)
@@ -764,12 +792,12 @@ class PassingOn:
         self.due = due if self.due is None else min(self.due, due)
 
     def shown(self, voter: int, link: bytes) -> None:
-        """Notes that an elector has shown an answer that is known here."""
+        """Record that the elector `link` has a voter's answer, and need not be sent it."""
         if voter in self._held and link in self._electors:
             self._held[voter].shown_by[link] = None
 
     def take(self, now: Now) -> list[tuple[int, SignedAnswer, tuple[bytes, ...]]]:
-        """Takes the answers to pass on now, each with its voter and those who have it."""
+        """Remove and return the answers due for relaying, each with its voter and who has it."""
         due = [voter for voter, held in self._held.items() if held.due <= now.monotonic_ns]
         taken = [(voter, self._held.pop(voter)) for voter in due]
         self.due = min((held.due for held in self._held.values()), default=None)
@@ -780,13 +808,13 @@ class PassingOn:
         ]
 
 
-# From a caller's wish to a signed question.
+# Making and checking questions.
 
 
 def question_of(
     command: commands.OpenBallot, roll: Roll, number: int, keyring: Keyring, version: ActiveVersion
 ) -> tuple[Question, Request]:
-    """Sign the question of a command, in the newest form that the mesh version allows.
+    """Build and sign a ballot's question, in the newest form that the mesh version allows.
 
     Raises:
         Refused: TooLarge, or InvalidBallot.
@@ -847,7 +875,7 @@ def question_of(
 
 
 def is_asked(keyring: Keyring, request: Request, asked: Question) -> bool:
-    """Returns whether the whole question is what its opener signed."""
+    """Return whether a question's request, input, options and origin are what its opener signed."""
     if requests.question_hash(asked.question) != request.question:
         return False
     if requests.options_fault(request, asked.options) is not None and request.options:
@@ -864,7 +892,7 @@ def is_asked(keyring: Keyring, request: Request, asked: Question) -> bool:
 
 
 def refuse_without_quorum(roll: Roll, is_down: Callable[[bytes], bool]) -> None:
-    """Refuses to ask where nothing can be settled.
+    """Refuse to open a ballot if fewer electors than a quorum are alive.
 
     Raises:
         Refused: NoQuorum.

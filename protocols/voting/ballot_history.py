@@ -1,8 +1,8 @@
-"""Ballots that are over: their certificates for those that are behind, and which are old.
+"""The history of finished ballots: certificates for peers that are behind, and replay floors.
 
-An elector answers a ballot once. What it has forgotten it must not answer again, so it
-keeps for each opener a floor: a request up to it that is not known here is old, and refused.
-Floors rise as ballots are forgotten, oldest first.
+An elector answers a ballot only once, and must not answer again after it has forgotten the ballot.
+So it keeps a *floor* for each opener, and refuses an unknown request whose number is not above that
+floor. Floors rise as ballots are forgotten, oldest first.
 
 Invariants:
     bounded-history: remembered ballots, their bytes and floors have limits.
@@ -29,16 +29,16 @@ from protocols.voting.records import (
 from protocols.voting.requests import ballot_id, decode_request
 
 REMEMBERED_LIMIT = 512
-"""Ballots that are over and remembered."""
+"""The most finished ballots that a peer remembers."""
 REMEMBERED_BYTES = 8 * 1024 * 1024
 OPENERS_LIMIT = 4096
 GRACE_NS = 120 * SECOND_NS
 REQUESTS_LIMIT = 256
-"""For so many erasures it is known who has answered. An older one is asked of everybody again."""
+"""The most erasures whose confirmations are tracked. An older one is sent to all members again."""
 
 
 class Past(msgspec.Struct, frozen=True, gc=False):
-    """A ballot that is over; its certificate is empty where it ended without one."""
+    """A finished ballot. `certificate` is empty if it ended without a decision."""
 
     asked: Question
     opener: bytes
@@ -48,12 +48,12 @@ class Past(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def size(self) -> int:
-        """Bytes that it is counted with."""
+        """The bytes that this ballot counts for against `REMEMBERED_BYTES`."""
         return len(self.certificate) + len(self.asked.request) + len(self.asked.question)
 
 
 class BallotHistory:
-    """What this elector remembers of ballots that are over."""
+    """This peer's bounded memory of finished ballots, with a floor for those it has forgotten."""
 
     def __init__(self) -> None:
         self._past: OrderedDict[bytes, Past] = OrderedDict()
@@ -65,7 +65,7 @@ class BallotHistory:
 
     @property
     def is_empty(self) -> bool:
-        """Whether no ballot has ever been over here."""
+        """Whether no ballot has ever finished at this peer."""
         return not (self._past or self._floors)
 
     def certificate(self, ballot: bytes) -> bytes:
@@ -74,7 +74,7 @@ class BallotHistory:
         return b"" if past is None or past.is_erased else past.certificate
 
     def newest(self) -> dict[bytes, Question]:
-        """Return each opener's request with the highest number."""
+        """Return each opener's highest-numbered question among the finished ballots."""
         found: dict[bytes, Past] = {}
         for past in self._past.values():
             if past.opener not in found or found[past.opener].number < past.number:
@@ -88,11 +88,14 @@ class BallotHistory:
                 yield past.asked, past.certificate
 
     def questions(self) -> Iterator[tuple[bytes, Question]]:
-        """Return the ballots that have not been erased."""
+        """Return the id and question of each finished ballot that has not been erased."""
         return ((ballot, past.asked) for ballot, past in self._past.items() if not past.is_erased)
 
     def erase(self, ballots: Iterable[bytes]) -> None:
-        """Keeps of some ballots only what shows an elector that its disk is an older copy."""
+        """Erase the input, options and answer texts of these ballots, but keep the signatures.
+
+        The signatures can still show an elector that its disk is an older copy.
+        """
         for ballot in ballots:
             if (past := self._past.get(ballot)) is not None:
                 asked = Question(past.asked.request, past.asked.signature, b"", ())
@@ -101,15 +104,18 @@ class BallotHistory:
                 self._bytes += self._past[ballot].size - past.size
 
     def is_old(self, opener: bytes, number: int) -> bool:
-        """Return whether a request that is not known here may be one that was forgotten."""
+        """Return whether a request's number is at or below its opener's floor.
+
+        An unknown request with such a number may be one that this peer has answered and forgotten.
+        """
         return number <= self._floors.get(opener, -1)
 
     def has_room_for(self, opener: bytes) -> bool:
-        """Return whether an opener's ballots can be told from forgotten ones later."""
+        """Return whether this opener has a floor already, or the table has room for another."""
         return opener in self._floors or len(self._floors) < OPENERS_LIMIT
 
     def add(self, asked: Question, certificate: bytes) -> None:
-        """Remembers a ballot that is over; forgets the oldest where there are too many."""
+        """Remember a finished ballot. Over the limit, forget the oldest and raise their floors."""
         request = decode_request(asked.request)
         assert request is not None, "it was open here"
         ballot = ballot_id(asked.request)
@@ -124,13 +130,16 @@ class BallotHistory:
             self.raise_floor(oldest.opener, oldest.number)
 
     def raise_floor(self, opener: bytes, number: int) -> None:
-        """Requests of an opener up to a number are old."""
+        """Raise an opener's floor to `number`, so that unknown requests up to it are refused."""
         self._floors[opener] = max(number, self._floors.get(opener, -1))
 
     def restore(
         self, records: Iterable[msgspec.Struct]
     ) -> list[tuple[BallotRecord, CastRecord | None]]:
-        """Takes the records of an earlier life; returns the ballots that are open still."""
+        """Rebuild the history from the journal, and return the ballots that are still open.
+
+        Each comes with this voter's answer, if it has cast one.
+        """
         asked: dict[bytes, BallotRecord] = {}
         cast: dict[bytes, CastRecord] = {}
         for record in records:
@@ -163,7 +172,7 @@ class BallotHistory:
                 yield ErasedRecord((ballot,))
 
     def check(self) -> None:
-        """Asserts the invariant."""
+        """Assert that the history is within its limits."""
         assert len(self._past) <= REMEMBERED_LIMIT, "bounded-history"
         assert self._bytes == sum(past.size for past in self._past.values()), "bounded-history"
         assert self._bytes <= REMEMBERED_BYTES, "bounded-history"
@@ -172,13 +181,14 @@ class BallotHistory:
 
 
 class BallotErasure:
-    """Erases the questions and answer texts of past ballots at all members, with their runs.
+    """Erases finished ballots' questions and answer texts at all members, when runs are erased.
 
-    Any member may ask, as it may have any run erased. A liar must not keep a slow elector from
-    learning a decision that way, so an erased certificate is shown from memory for `GRACE_NS`.
+    Any member may ask for this, as it may have any run erased. A dishonest member must not use it
+    to keep a slow elector from learning a decision, so an erased certificate is still served from
+    memory for `GRACE_NS`.
 
     Attributes:
-        has_been_asked: Since this peer's start, some runs were erased with their ballots.
+        has_been_asked: Whether this peer has received an `EraseWanted` since it started.
     """
 
     def __init__(self, boot: int, history: BallotHistory, out: Outbox) -> None:
@@ -190,7 +200,7 @@ class BallotErasure:
         self.has_been_asked = False
 
     def ask(self, command: EraseBallots, peers: Iterable[bytes]) -> None:
-        """Ask those of these peers that have not answered."""
+        """Send `EraseWanted` to those of `peers` that have not confirmed this request yet."""
         number = self._first + command.request
         self._done.setdefault(number, set())
         if len(self._done) > REQUESTS_LIMIT:
@@ -199,11 +209,11 @@ class BallotErasure:
             self._out.send(peer, EraseWanted(number, command.marks))
 
     def done(self, link: bytes, message: EraseDone) -> None:
-        """Take a peer's answer."""
+        """Record that the peer `link` has confirmed an erasure."""
         self._done.get(message.number, set()).add(link)
 
     def silent(self, request: int, peers: Iterable[bytes]) -> list[bytes]:
-        """Return those of these peers that have not answered a request."""
+        """Return those of `peers` that have not confirmed the erasure with this number."""
         done = self._done.get(self._first + request, ())
         return [peer for peer in dict.fromkeys(peers) if peer not in done]
 
@@ -211,7 +221,7 @@ class BallotErasure:
         self, link: bytes, message: EraseWanted, still_open: Iterable[tuple[bytes, Question]],
         now: int,
     ) -> None:  # fmt: skip
-        """Erase the selected ballots, and answer unless one of them is still open here."""
+        """Erase the selected finished ballots, and confirm unless a selected one is still open."""
         self.has_been_asked = True
         if ballots := _selected(self._history.questions(), message):
             kept = [each for each in self._departing.items() if each[1][0] > now]
@@ -223,7 +233,7 @@ class BallotErasure:
             self._out.send(link, EraseDone(message.number))
 
     def certificate(self, ballot: bytes, now: int) -> bytes:
-        """Return what to show a peer that is behind, or no bytes."""
+        """Return a ballot's certificate, even if it was erased within `GRACE_NS`, or else b""."""
         until, certificate = self._departing.get(ballot, (0, b""))
         return certificate if now < until else self._history.certificate(ballot)
 

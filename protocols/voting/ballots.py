@@ -1,18 +1,18 @@
-"""The machine of ballots: all of one peer's, who decides them, and who lied in them.
+"""The ballots machine, which runs all of one peer's ballots and tracks rolls and evidence.
 
-    Question            Vote                     Simplex                       Decided
+    Question            Answer                   Simplex                       Decided
     opener → electors   voter → electors, passed the leader proposes S,        → opener, if it is
                         on where the ballot      notarise, finalise            no elector, and
                         lasts (`ballot.py`)      (`simplex.py`)                whoever is behind
 
 A voter's answer is what its own agents return (`AskVoter`, `CastAnswer`). A ballot whose deadline
-has passed ends here without an outcome. Where so many electors are dead that nothing can be
-settled, the callers are told at once: gossip decides whether waiting is worth it, never what is
-settled. What a ballot is told may let its Simplex instance go on, and what that comes to ends the
-ballot; both happen within one step.
+has passed ends here without an outcome. If so many electors are dead that no quorum remains, the
+callers are told at once: gossip decides whether waiting is worthwhile, but never what is decided.
+One input may advance a ballot's Simplex instance, and a finalisation then ends the ballot, all
+within one step.
 
-What is said to one peer about one ballot in answer to something of its own (what is this? here is
-the certificate) is said at most once in `RETRY_NS`, so that no exchange grows by itself.
+A reply to one peer about one ballot (a `Want`, a question or a certificate) is sent at most once in
+`RETRY_NS`, so that no exchange of messages amplifies itself.
 
 The protocol is on docs/design/voting.md.
 
@@ -26,7 +26,7 @@ opener's peer holds the vote again with the new electors, within the caller's de
 late questions instead would let an opener choose between two electorates.
 
 Invariants:
-    one-answer: this elector signs one answer a ballot, and none in a ballot that is over.
+    one-answer: this elector signs one answer per ballot, and none in a finished ballot.
     bounded-ballots: open ballots, answers that came before their question, and replies that are
         remembered have limits.
 """
@@ -83,28 +83,28 @@ from protocols.voting.votes import is_vote
 from protocols.wire import tag_of
 
 OPEN_LIMIT, PER_OPENER_LIMIT = 256, 64
-"""Ballots open here at one time, and of them those of one opener."""
+"""The most ballots that are open at this peer at one time, in all and for one opener."""
 FULL_RATE_BALLOTS = 8
 """Timers are multiplied by the number of ballots divided by this, rounded down. Otherwise electors
 that have fallen behind would get resends faster than they can read them, and never catch up."""
 BUSY_RETRY_NS = SECOND_NS // 4
 SETTLING_NS = 100 * MILLISECOND_NS
-"""So long after a ballot is settled here its other electors are taken to be about to settle it."""
+"""How long after settling a ballot this peer assumes that the other electors are about to."""
 TOLD_LIMIT = 4096
-"""Replies that are remembered, so as not to repeat them at once."""
+"""The most recent replies that are remembered, so that they are not repeated at once."""
 EARLY_LIMIT = 1024
-"""Answers kept that came before their question."""
+"""The most answers that are buffered because they arrived before their question."""
 AGAIN_NS, AGAIN_MOST_NS = SECOND_NS, 64 * SECOND_NS
-"""Between two times that a peer is told who the electors are: at first, and in the end."""
+"""The first and the longest pause before a roll is sent again to a peer that has not confirmed."""
 
 
 class Ballots:
-    """One peer's ballots."""
+    """The state machine that opens, answers and decides all ballots at one peer."""
 
     def __init__(
         self, keyring: Keyring, mesh: bytes, boot: int, version: ActiveVersion | None = None
     ) -> None:
-        """Begins without an electorate.
+        """Create the machine, with no electorate yet.
 
         Args:
             keyring: signs as this peer.
@@ -124,8 +124,8 @@ class Ballots:
         self._roll: Roll | None = None
         self._bundle = b""
         self._earlier: dict[int, bytes] = {}
-        """The bundles of earlier epochs whose ballots are open here still."""
-        self._untold: dict[bytes, Untold] = {}
+        """The bundles of the earlier epochs that still have open ballots here."""
+        self._roll_resends: dict[bytes, Untold] = {}
         self._open: dict[bytes, Ballot] = {}
         self._finalised: list[Finalised] = []
         self._history = BallotHistory()
@@ -140,17 +140,21 @@ class Ballots:
 
     @property
     def electorate(self) -> Roll | None:
-        """Who votes, as far as this peer knows."""
+        """The newest roll of electors that this peer has adopted, or None."""
         return self._roll
 
     @property
     def bundle(self) -> bytes:
-        """What proves it; empty where there is none."""
+        """The signed bundle that proves the current roll; empty if there is no roll."""
         return self._bundle
 
     @property
     def abstention(self) -> tuple[bool, bool, int]:
-        """Whether it signs nothing now, is on an older copy; in how many ballots it is silent."""
+        """This elector's readmission status in ballots, as a tuple of three values.
+
+        They are whether it is still asking what it had signed, whether its disk is a restored copy,
+        and the number of open ballots in which it does not sign.
+        """
         silent = sum(each.is_silent for each in self._open.values())
         is_asking = self._readmission.is_asking and self._own_roll is not None
         return is_asking, self._readmission.is_restored, silent
@@ -161,44 +165,44 @@ class Ballots:
         return self._version.allows(SECOND_VERSION)
 
     def queue_reports(self, request: int) -> int:
-        """Counts the reports of an open ballot's voters that they are waiting for a slot."""
+        """Return how often voters reported waiting for a slot, in the caller's open ballot."""
         return sum(each.queue_reports for each in self._open.values() if request in each.callers)
 
     @property
     def has_voted(self) -> bool:
-        """Whether this elector knows of any ballot, open or over."""
+        """Whether this elector knows of any ballot, open or finished."""
         return bool(self._open) or not self._history.is_empty
 
     def is_open(self, ballot: bytes) -> bool:
-        """Returns whether a ballot is open here."""
+        """Return whether a ballot is open at this peer."""
         return ballot in self._open
 
     def suspects(self) -> list[Suspect]:
-        """Lists the electors that are known to have signed conflicting statements."""
+        """List the electors that are known to have signed conflicting statements."""
         return self._evidence.suspects()
 
     def certificates(self) -> Iterator[tuple[bytes, bytes]]:
-        """Yields (ballot, certificate) for the remembered decisions, newest first."""
+        """Yield (ballot, certificate) for the remembered decisions, newest first."""
         for asked, _ in self._history.last_certificates():
             if certificate := self._history.certificate(ballot := ballot_id(asked.request)):
                 yield ballot, certificate
 
     def members(self) -> list[bytes]:
-        """Returns the peers that may remember ballots: all electors, and whoever else is up."""
+        """Return the peers that may remember ballots: this one, live members and all electors."""
         return [self._me, *self._up, *(self._roll.electors if self._roll else ())]
 
     def read(self, certificate: bytes) -> Decision:
-        """Verifies a certificate's file, and returns its decision.
+        """Verify a certificate's file, and return its decision.
 
         Raises:
-            CertificateRefused: it proves nothing.
+            CertificateRefused: the file is invalid.
         """
         return verify(certificate, self._mesh, self._keyring)
 
     # The interface of a machine.
 
     def submit(self, command: msgspec.Struct, now: Now) -> tuple[Effect, ...]:
-        """Takes local intent.
+        """Execute a local command or signal, and return its effects.
 
         Raises:
             Refused: see the command.
@@ -231,7 +235,7 @@ class Ballots:
             case events.ElectorContradicted() | events.LogContradicted():
                 self._keep_evidence(command.elector, command.evidence, b"", now)
             case events.DiskFoundOld():
-                # What the log was shown holds for ballots: there is one disk.
+                # The log and the ballots share one disk, so the log's finding applies here too.
                 if command.where != "ballots":
                     self._readmission.disk_found_old()
             case _:
@@ -241,7 +245,7 @@ class Ballots:
     def receive(
         self, link: bytes, author: bytes, message: msgspec.Struct, now: Now
     ) -> tuple[Effect, ...]:
-        """Takes a remote message; what does not fit is dropped, or blamed."""
+        """Handle a message from `link`, and return its effects. An invalid one may be blamed."""
         match message:
             case messages.Question():
                 self._on_question(link, message, now)
@@ -265,7 +269,7 @@ class Ballots:
                 self._on_roll(link, message.bundle, now)
             case messages.RollKnown():
                 if self._roll is not None and message.epoch >= self._roll.epoch:
-                    self._untold.pop(link, None)
+                    self._roll_resends.pop(link, None)
             case messages.Enquiry():
                 self._on_enquiry(link, message, now)
             case messages.Seen():
@@ -277,7 +281,7 @@ class Ballots:
         return self._end_step(now)
 
     def wake(self, now: Now) -> tuple[Effect, ...]:
-        """Does all that is due."""
+        """Handle due timers: end expired ballots, advance the others, and resend the roll."""
         slowdown = max(1, len(self._open) // FULL_RATE_BALLOTS)
         for ballot in list(self._open.values()):
             if ballot.due() > now.monotonic_ns:
@@ -292,7 +296,7 @@ class Ballots:
         for ballot in self._open.values():
             if ballot.instance is not None:
                 ballot.instance.wake(now)
-        for peer, untold in self._untold.items():
+        for peer, untold in self._roll_resends.items():
             if now.monotonic_ns >= untold.at:
                 untold.pause = min(2 * untold.pause, AGAIN_MOST_NS)
                 untold.at = now.monotonic_ns + untold.pause
@@ -300,8 +304,8 @@ class Ballots:
         return self._end_step(now)
 
     def deadline(self) -> Instant | None:
-        """Returns when `wake` is to be called."""
-        due = [untold.at for untold in self._untold.values()]
+        """Return when `wake` must next be called, or None if no timer is set."""
+        due = [untold.at for untold in self._roll_resends.values()]
         for ballot in self._open.values():
             due.append(ballot.due())
             instant = None if ballot.instance is None else ballot.instance.deadline()
@@ -312,7 +316,7 @@ class Ballots:
         return min(due, default=None)
 
     def snapshot(self) -> Iterable[msgspec.Struct]:
-        """Yields the records that rebuild the present durable state."""
+        """Yield the records that rebuild the current durable state."""
         if self._bundle:
             yield ElectorateRecord(self._bundle)
         yield from self._evidence.records()
@@ -327,7 +331,7 @@ class Ballots:
                 yield CastRecord(ballot.id, ballot.own, *ballot.texts_of(ballot.own))
 
     def restore(self, records: Iterable[msgspec.Struct], now: Now) -> None:
-        """Takes the records of an earlier life; open ballots go on."""
+        """Rebuild the state from the journal after a restart, and resume the open ballots."""
         of_ballots: list[msgspec.Struct] = []
         votes: dict[bytes, list[VoteRecord]] = {}
         is_anew = self._boot <= 1
@@ -352,7 +356,7 @@ class Ballots:
             self._reopen(asked, cast, votes, now)
 
     def check(self) -> None:
-        """Asserts the invariants."""
+        """Assert the invariants that the module docstring lists."""
         assert len(self._open) <= OPEN_LIMIT, "bounded-ballots"
         assert len(self._early) <= EARLY_LIMIT, "bounded-ballots"
         for ballot in self._open.values():
@@ -363,14 +367,14 @@ class Ballots:
 
     def _end_step(self, now: Now) -> tuple[Effect, ...]:
         self._settle(now)
-        self._look_at_disk(now)
+        self._advance_readmission(now)
         self._settle(now)
         return self._out.take()
 
-    # Asking, and this voter's own answers.
+    # Opening ballots, and this voter's own answers.
 
     def _ask(self, command: commands.OpenBallot, now: Now) -> None:
-        """Asks the electorate.
+        """Open a ballot for a local caller, and send its question to the electors.
 
         Raises:
             Refused: see `OpenBallot`.
@@ -397,14 +401,14 @@ class Ballots:
         ballot.go_on(now)
 
     def _cast(self, command: commands.CastAnswer, now: Now) -> None:
-        """Takes this voter's own answer; a second one, or one that comes late, is ignored."""
+        """Cast this voter's own answer. A second answer, or one for a closed ballot, is ignored."""
         ballot = self._open.get(command.ballot)
         if ballot is not None and ballot.own is None and ballot.may_vote:
             ballot.cast(command, now)
             ballot.go_on(now)
 
     def _take_lot(self, command: events.LotDrawn, now: Now) -> None:
-        """Takes the panel that the log has drawn, and asks its voters."""
+        """Select a ballot's panel from the lot that the log has drawn, and start its voting."""
         ballot = self._open.get(command.ballot)
         if ballot is None or ballot.is_drawn:
             return
@@ -436,7 +440,7 @@ class Ballots:
     ) -> Ballot:
         ballot = self._new_ballot(asked, request, roll, now)
         if request.opener == self._me:
-            # Or it came back: asked in an earlier life that this disk has forgotten.
+            # The request may have come back from before a restart that this disk has forgotten.
             self._number = max(self._number, request.number)
         self._out.persist(ballot.record)
         self._want_answers(ballot, now)
@@ -449,7 +453,7 @@ class Ballots:
         request, roll = decode_request(record.asked.request), self._roll
         assert request is not None, "written by this machine"
         if roll is None or roll.epoch != request.epoch:
-            # It belongs to an electorate of the past: nothing of it can be settled any more.
+            # The ballot belongs to a past electorate, so it can no longer be decided.
             self._history.add(record.asked, b"")
             return
         ballot = self._new_ballot(record.asked, request, roll, now)
@@ -462,14 +466,14 @@ class Ballots:
         self._want_answers(ballot, now)
 
     def _want_answers(self, ballot: Ballot, now: Now) -> None:
-        """Asks for the draw of a panel if there is none yet, and then for this voter's answer."""
+        """Ask the log for a lot if the panel is not drawn yet, or else ask this voter's agents."""
         if ballot.seat is not None and not ballot.is_drawn:
             left_ms = max(1, (ballot.ends - now.monotonic_ns) // MILLISECOND_NS)
             self._out.emit(events.LotWanted(ballot.id, left_ms))
         ballot.want_answer(now)
 
     def _settle(self, now: Now) -> None:
-        """Ends the ballots whose instances have finalised a set."""
+        """Certify and end the ballots whose Simplex instances have finalised a set."""
         while self._finalised:
             finalised = tuple(self._finalised)
             self._finalised.clear()
@@ -508,16 +512,16 @@ class Ballots:
             ballot.instance = None
         self._history.add(ballot.asked, certificate)
 
-    # What others say of ballots.
+    # Messages about ballots.
 
     def _on_question(self, link: bytes, message: messages.Question, now: Now) -> None:
-        """Handles a question from its opener, or from an elector that was asked for it."""
+        """Verify a question from its opener or an elector, and open its ballot if it is new."""
         ballot = ballot_id(message.request)
         if ballot in self._open:
             self._open[ballot].hear_held(link)
             return
         if ballot in self._history:
-            self._show_past(link, ballot, now)
+            self._send_certificate(link, ballot, now)
             return
         request, roll = decode_request(message.request), self._roll
         if request is None or not is_asked(self._keyring, request, message):
@@ -532,13 +536,13 @@ class Ballots:
         opener = request.opener
         is_known = opener in self._up or opener in self._down or opener in roll.electors
         if opener != link and not is_known:
-            return  # anybody can make up one that asks, and keep the places of others
+            return  # Anybody could invent openers, and fill the places of real ones.
         if self._history.is_old(opener, request.number) or not self._has_room(opener):
             return
         self._hear_early(self._open_ballot(message, request, roll, now), now)
 
     def _hear_early(self, ballot: Ballot, now: Now) -> None:
-        """Takes the answers that came before their question, or before the panel."""
+        """Process the buffered answers that arrived before a ballot's question or its panel."""
         if ballot.is_drawn:
             early = [key for key in self._early if key[0] == ballot.id]
             for sender, shown in [(key[2], self._early.pop(key)) for key in early]:
@@ -547,10 +551,10 @@ class Ballots:
             ballot.go_on(now)
 
     def _on_answer(self, link: bytes, message: messages.AnswerShown, now: Now) -> None:
-        """Handles an answer from its voter, or one that was passed on."""
+        """Record a voter's answer, or buffer it if its ballot or panel is not known yet."""
         ballot = self._open.get(message.ballot)
         if ballot is None and message.ballot in self._history:
-            self._show_past(link, message.ballot, now)
+            self._send_certificate(link, message.ballot, now)
         elif ballot is None or not ballot.is_drawn:
             self._early[(message.ballot, message.elector, link)] = message
             if len(self._early) > EARLY_LIMIT:
@@ -565,7 +569,7 @@ class Ballots:
                 ballot.go_on(now)
 
     def _hear_answers(self, ballot: Ballot, answers: AnswerSet, now: Now) -> None:
-        """Answers that somebody shows: those that were not known are, from now on."""
+        """Record a set of answers from another elector, and advance the ballot if any is new."""
         if ballot.hear_all(answers, now):
             ballot.go_on(now)
 
@@ -573,21 +577,24 @@ class Ballots:
         self, link: bytes, message: messages.VoteShown | messages.Proposal | messages.ProofShown,
         now: Now,
     ) -> None:  # fmt: skip
-        """Handles an elector's message in a ballot's Simplex instance."""
+        """Pass a vote, proposal or proof to its ballot's Simplex instance.
+
+        For a finished ballot the sender gets the certificate, and for an unknown one a `Want`.
+        """
         ballot = self._open.get(message.ballot)
         if ballot is None or ballot.instance is None:
             if message.ballot in self._history:
-                self._show_past(link, message.ballot, now)
+                self._send_certificate(link, message.ballot, now)
             elif ballot is None:
                 self._replies.ask(link, message.ballot, now)
             return
         if isinstance(message, messages.Proposal) and ballot.is_drawn:
-            # Whoever proposes a set shows answers that may be new here.
+            # A proposed set may contain answers that are new to this peer.
             self._hear_answers(ballot, ballot.answers_in(message.payload) or (), now)
         ballot.instance.hear(link, message, now)
 
     def _on_want(self, link: bytes, message: messages.Want, now: Now) -> None:
-        """Answers a peer that has heard of a ballot and asks for it."""
+        """Reply to a `Want` with an open ballot's question, or a finished one's certificate."""
         if (ballot := self._open.get(message.ballot)) is None:
             certificate = self.erasure.certificate(message.ballot, now.monotonic_ns)
             self._replies.show_certificate(link, message.ballot, certificate, now, is_asked=True)
@@ -595,7 +602,7 @@ class Ballots:
             self._replies.show_question(link, message.ballot, ballot.asked, now)
 
     def _on_decided(self, link: bytes, message: messages.Decided, now: Now) -> None:
-        """Takes a certificate for a ballot that this peer has opened or is behind in."""
+        """Verify a certificate for a ballot that is still open here, and adopt its decision."""
         ballot = self._open.get(message.ballot)
         if ballot is None:
             return
@@ -603,7 +610,7 @@ class Ballots:
             decision = self.read(message.certificate)
         except CertificateRefused:
             decision = None
-        # A root that was succeeded may have signed others for the same epoch since.
+        # A replaced root key may since have signed other electors for the same epoch.
         if decision is None or (decision.ballot, decision.electors) != (
             ballot.id, ballot.roll.electors,
         ):  # fmt: skip
@@ -614,8 +621,8 @@ class Ballots:
         tally = decision.tally
         self._decide(ballot, message.certificate, tally.status, tally.margin, now)
 
-    def _show_past(self, link: bytes, ballot: bytes, now: Now) -> None:
-        """Shows a finished ballot's certificate to a peer that is behind."""
+    def _send_certificate(self, link: bytes, ballot: bytes, now: Now) -> None:
+        """Send a finished ballot's certificate to a peer that is behind."""
         certificate = self.erasure.certificate(ballot, now.monotonic_ns)
         self._replies.show_certificate(link, ballot, certificate, now)
 
@@ -631,7 +638,7 @@ class Ballots:
         if was_down:
             self._go_on_all(now)
         self._readmission.ask_soon()
-        self._tell_electorate(peer, self._roll, now)
+        self._announce_roll(peer, self._roll, now)
         for shown in self._evidence.shown():
             self._out.send(peer, shown)
 
@@ -643,23 +650,23 @@ class Ballots:
         self._replies.forget(peer)
 
     def _peer_down(self, peer: bytes, now: Now) -> None:
-        was_teller = self._is_teller(self._roll)
+        was_teller = self._is_announcer(self._roll)
         self._down[peer] = None
         self._up.pop(peer, None)
-        self._untold.pop(peer, None)
-        if not was_teller and self._is_teller(self._roll):
+        self._roll_resends.pop(peer, None)
+        if not was_teller and self._is_announcer(self._roll):
             for other in self._up:  # The elector that is gone may not have told them.
-                self._tell_roll(other, now)
+                self._send_roll(other, now)
         self._go_on_all(now)
 
     def _go_on_all(self, now: Now) -> None:
         for ballot in list(self._open.values()):
             ballot.go_on(now)
 
-    # Who lied.
+    # Evidence of equivocation.
 
     def _keep_evidence(self, elector: bytes, evidence: bytes, link: bytes, now: Now) -> None:
-        """Believes what proves itself, writes it down and passes it on, once."""
+        """Verify evidence against an elector. If it is new, store it and send it to all members."""
         if self._roll is None or elector not in self._roll.electors:
             return
         most = PLAIN_BYTES if self.has_second_version else CHOICE_BYTES
@@ -675,11 +682,11 @@ class Ballots:
                 if peer not in (link, self._me):
                     self._out.send(peer, messages.EvidenceShown(elector, evidence))
 
-    # Who the electors are.
+    # The electorate.
 
     @property
     def _own_roll(self) -> Roll | None:
-        """The electors, where this peer is one."""
+        """The current roll if this peer is one of its electors, and otherwise None."""
         return self._roll if self._roll is not None and self._me in self._roll.electors else None
 
     def _bundle_of(self, epoch: int) -> bytes:
@@ -691,25 +698,28 @@ class Ballots:
             raise Refused("NoElectorate", "the list of electors is not signed by the mesh's root")
         return roll
 
-    def _tell_electorate(self, peer: bytes, known: Roll | None, now: Now) -> None:
-        """Tells a peer the electorate, so that it hears from at least one honest elector."""
-        if self._is_teller(known):
-            self._tell_roll(peer, now)
+    def _announce_roll(self, peer: bytes, known: Roll | None, now: Now) -> None:
+        """Send a peer the current roll, if this peer is among the announcers of the roll `known`.
 
-    def _is_teller(self, roll: Roll | None) -> bool:
-        """Returns whether this peer is among the first f + 1 electors that are alive."""
+        There are f + 1 announcers, so the peer hears from at least one honest elector.
+        """
+        if self._is_announcer(known):
+            self._send_roll(peer, now)
+
+    def _is_announcer(self, roll: Roll | None) -> bool:
+        """Return whether this peer announces rolls: it is among the first f + 1 live electors."""
         if roll is None:
             return False
         alive = [each for each in roll.electors if each == self._me or each in self._up]
         return self._me in alive[: roll.tolerates + 1]
 
-    def _tell_roll(self, peer: bytes, now: Now) -> None:
-        """Sends the roll to a peer until it confirms, since nobody else would repeat it."""
+    def _send_roll(self, peer: bytes, now: Now) -> None:
+        """Send the current roll to a peer, and schedule resends until the peer confirms it."""
         self._out.send(peer, messages.RollShown(self._bundle))
-        self._untold[peer] = Untold(now.monotonic_ns + AGAIN_NS)
+        self._roll_resends[peer] = Untold(now.monotonic_ns + AGAIN_NS)
 
     def _adopt(self, bundle: bytes, roll: Roll, now: Now) -> None:
-        """Adopts a roll of electors if it is later than the present one."""
+        """Adopt and store a roll if its epoch is later than the current one, and announce it."""
         before = self._roll
         if before is not None and roll.epoch <= before.epoch:
             return
@@ -725,17 +735,18 @@ class Ballots:
             self._readmission.electorate_changed()
         self._out.persist(ElectorateRecord(bundle), sync=True)
         self._out.emit(events.ElectorateChanged(roll.epoch, roll.electors))
-        if is_recovery:  # those before, who would tell, may be gone
+        if is_recovery:  # The former electors, which would announce it, may be gone.
             for peer in self._up:
-                self._tell_roll(peer, now)
+                self._send_roll(peer, now)
         elif before is not None:
-            for peer in self._up:  # whom the log did not reach, too
-                self._tell_electorate(peer, before, now)
+            for peer in self._up:  # This includes the peers that the log has not reached.
+                self._announce_roll(peer, before, now)
 
     def _on_roll(self, link: bytes, bundle: bytes, now: Now) -> None:
-        """Takes a roll: the first or a recovery on the root's word, any other on the log's proof.
+        """Handle a `RollShown`: adopt a first or a recovery roll, and pass any new one to the log.
 
-        For the root may have signed one that was never settled.
+        Any other roll is adopted only once the log has finalised it, because the root may have
+        signed a roll that never took effect.
         """
         roll = open_bundle(bundle, self._mesh, self._keyring)
         if roll is None:
@@ -745,7 +756,7 @@ class Ballots:
         if self._roll is not None and roll.epoch <= self._roll.epoch:
             return
         if is_outdated(bundle, self._bundle):
-            return  # whoever shows it need not know better
+            return  # The sender may not know of the newer root, so it is not blamed.
         if self._roll is None or isinstance(roll, RecoveryRoll):
             self._adopt(bundle, roll, now)
         self._out.emit(events.ElectorateHeard(bundle))
@@ -778,10 +789,10 @@ class Ballots:
             if elector in self._up and elector != self._me:
                 self._out.send(elector, messages.RollShown(bundle))
 
-    # This elector's own disk: what it asks the others after a start.
+    # Readmission: what this elector asks the others after a restart.
 
-    def _look_at_disk(self, now: Now) -> None:
-        """Asks what it has signed where that is not known; signs again where enough have told."""
+    def _advance_readmission(self, now: Now) -> None:
+        """Ask the other electors what this one has signed, and sign again once a quorum replied."""
         if self._readmission.take_change():
             self._sign_again(0, now)
         roll = self._own_roll
@@ -789,7 +800,8 @@ class Ballots:
             return
         number, asked = self._readmission.to_ask(roll.electors, self._is_down, now)
         for peer in asked:
-            # First what came of its open ballots: of those that are over nobody knows its votes.
+            # Ask first for the outcomes of the open ballots, because no elector keeps the votes of
+            # a finished one.
             for ballot in self._open:
                 self._out.send(peer, messages.Want(ballot))
             self._out.send(peer, messages.Enquiry(number))
@@ -798,7 +810,7 @@ class Ballots:
             self._sign_again(own, now)
 
     def _sign_again(self, above: int, now: Now) -> None:
-        """Rechecks where this elector may sign, and numbers its requests above `above`."""
+        """Recheck in which ballots this elector may sign, and number its requests above `above`."""
         self._number = max(self._number, above)
         for ballot in list(self._open.values()):
             ballot.is_silent = self._readmission.is_silent(ballot.request)
@@ -806,7 +818,7 @@ class Ballots:
             ballot.go_on(now)
 
     def _on_seen(self, link: bytes, message: messages.Seen, now: Now) -> None:
-        """Handles an elector's report of what it has seen of this one."""
+        """Compare another elector's report of this one's signatures with this elector's disk."""
         roll = self._own_roll
         if roll is None or link not in roll.electors:
             return
@@ -815,11 +827,12 @@ class Ballots:
         for seen in message.ballots:
             ballot = self._open.get(ballot_id(seen.request))
             if ballot is None:
-                self._weigh(seen, roll)
+                self._check_unknown_ballot(seen, roll)
             elif ballot.seat is not None and ballot.instance is not None:
                 if not ballot.is_drawn:
                     if self._has_answered(seen, ballot.id, ballot.request.epoch):
-                        self._readmission.disk_found_old()  # to answer it must have known the panel
+                        # To answer, it must have known the panel.
+                        self._readmission.disk_found_old()
                 elif seen.answers:
                     self._hear_answers(ballot, (Answered(ballot.seat, seen.answers),), now)
                 ballot.instance.hear_own(seen.votes, now)
@@ -827,10 +840,10 @@ class Ballots:
             self._readmission.note(newest, roll.epoch, self._keyring)
         self._readmission.hear(link)
 
-    def _weigh(self, seen: messages.SeenBallot, roll: Roll) -> None:
-        """Looks whether this disk should know a ballot that it does not."""
+    def _check_unknown_ballot(self, seen: messages.SeenBallot, roll: Roll) -> None:
+        """Mark this disk as restored if this elector has signed in a ballot that the disk lacks."""
         ballot, request = ballot_id(seen.request), decode_request(seen.request)
-        # What it signed for electors of which it does not know yet is as good a sign.
+        # A signature under a roll that this elector does not know yet is evidence too.
         if request is None or request.epoch < roll.epoch or ballot in self._history:
             return
         is_old = self._history.is_old(request.opener, request.number)
@@ -846,10 +859,10 @@ class Ballots:
     def _has_answered(self, seen: messages.SeenBallot, ballot: bytes, epoch: int) -> bool:
         return any(is_signed(self._keyring, self._me, epoch, ballot, a) for a in seen.answers)
 
-    # What other electors ask after theirs.
+    # Readmission: replies to other electors that have restarted.
 
     def _on_enquiry(self, link: bytes, message: messages.Enquiry, now: Now) -> None:
-        """Tells an elector that has just started what was seen of it."""
+        """Reply to a restarted elector with its answers and votes that this peer has seen."""
         roll = self._own_roll
         if roll is None or link not in roll.electors or link == self._me:
             return
@@ -859,7 +872,7 @@ class Ballots:
 
     def _seen_open(self, peer: bytes) -> Iterator[messages.SeenBallot]:
         for ballot in self._open.values():
-            if peer not in ballot.roll.electors:  # those of its own epoch
+            if peer not in ballot.roll.electors:  # Each ballot has the electors of its own epoch.
                 continue
             answers = ballot.answered.get(ballot.roll.electors.index(peer), ())
             votes = () if ballot.instance is None else ballot.instance.votes_of(peer)
@@ -891,39 +904,38 @@ class Ballots:
 
 
 class Replies:
-    """What is said to one peer about one ballot, in answer to something of its own."""
+    """Sends `Want`s, questions and certificates in reply to peers, limiting the rate of each."""
 
     def __init__(self, me: bytes, out: Outbox) -> None:
-        """Takes who this peer is, and where effects go."""
         self._me = me
         self._out = out
         self._replied: OrderedDict[tuple[bytes, bytes, str], Instant] = OrderedDict()
 
     def ask(self, link: bytes, ballot: bytes, now: Now) -> None:
-        """Asks what a ballot is that somebody speaks of."""
+        """Send a `Want` to a peer that mentioned an unknown ballot, subject to the rate limit."""
         if link != self._me and self._may_reply(link, ballot, "want", now):
             self._out.send(link, messages.Want(ballot))
 
     def show_question(self, link: bytes, ballot: bytes, asked: messages.Question, now: Now) -> None:
-        """Says what a ballot is."""
+        """Send a ballot's question to a peer that asked for it, subject to the rate limit."""
         if self._may_reply(link, ballot, "question", now):
             self._out.send(link, asked)
 
     def show_certificate(
         self, to: bytes, ballot: bytes, certificate: bytes, now: Now, is_asked: bool = False
     ) -> None:
-        """Shows a certificate, if there is one, to one that is behind, or asks for it."""
+        """Send a ballot's certificate, if it has one, to a peer that is behind or has asked."""
         what = "wanted" if is_asked else "decided"
         if certificate and to != self._me and self._may_reply(to, ballot, what, now):
             self._out.send(to, messages.Decided(ballot, certificate))
 
     def settled(self, ballot: Ballot, now: Now) -> None:
-        """Holds back replies about a ballot that has just settled, since nobody is behind yet."""
+        """Briefly hold back a just-settled ballot's certificate, as no elector is behind yet."""
         for elector in ballot.roll.electors:
             self._note((elector, ballot.id, "decided"), SETTLING_NS, now)
 
     def forget(self, peer: bytes) -> None:
-        """Forget what was said to a peer."""
+        """Drop the rate limiter's entries for a peer."""
         for key in [key for key in self._replied if key[0] == peer]:
             del self._replied[key]
 
@@ -935,7 +947,7 @@ class Replies:
         return True
 
     def _note(self, key: tuple[bytes, bytes, str], pause_ns: int, now: Now) -> None:
-        """Notes that a reply is not to be repeated for a while, and drops expired pauses."""
+        """Suppress the reply `key` for `pause_ns`, and drop the entries that have expired."""
         replied = self._replied
         replied.pop(key, None)
         replied[key] = now.monotonic_ns + pause_ns
@@ -943,12 +955,12 @@ class Replies:
             replied.popitem(last=False)
 
     def check(self) -> None:
-        """Asserts the limit."""
+        """Assert that the rate limiter's table is bounded."""
         assert len(self._replied) <= TOLD_LIMIT, "bounded-ballots"
 
 
 class Untold(msgspec.Struct):
-    """A peer that has not said yet that it knows the electors: when to tell it again."""
+    """The resend timer for a peer that has not confirmed the current roll yet."""
 
     at: Instant
     pause: int = AGAIN_NS

@@ -1,14 +1,14 @@
-"""What is put in order: orders, in blocks that follow one another.
+"""The contents of the log: signed orders, in a chain of blocks.
 
-An order is a batch of actions that one peer asks for, signed, so that no leader can make
-one up or change one. Its number grows; a peer has one order under way at a time, and the
-next replaces it. A block has a height, the digest of the block before it, a time and at most
-one order of each submitter. Every `STATE_EVERY` heights it has the digest of the ledger's state
-before it, so that a quorum has then finalised what a lagging elector may start from.
+An *order* is a batch of actions that one peer submits. It is signed, so that no leader can invent
+or change one. A peer's order numbers grow. It has one order under way at a time, and its next order
+replaces that one. A block has a height, the digest of the previous block, a time, and at most one
+order of each submitter. Every `STATE_EVERY` heights, a block also has the digest of the ledger's
+state before it. A quorum has then finalised a snapshot from which a lagging elector can start.
 
-Log time follows wall clocks: a block's is later than its parent's and at most `CLOCK_SLACK_MS`
-ahead of the clock of an elector that notarises it. So at least one honest elector's clock had
-nearly reached it, and it never runs backwards.
+Log time follows the wall clocks. A block's time is later than its parent's, and at most
+`CLOCK_SLACK_MS` ahead of the clock of an elector that notarises it. So at least one honest
+elector's clock had nearly reached it, and log time never runs backwards.
 
 Versions and fencing tokens are numbered by log time. Unlike heights, they therefore keep growing
 when a recovery or a restored backup has lost the end of the log.
@@ -38,11 +38,11 @@ from protocols.wire import CountField, Message, PeerIdField, SignatureField, enc
 ORDER_DOMAIN = "voting.order"
 HEIGHT_DOMAIN = b"stigmesh/voting.log/1\x00"
 ACTIONS_LIMIT = 64
-"""Actions in one order."""
+"""The most actions in one order."""
 ORDER_LIMIT = 16 * 1024 + CHAIN_LIMIT
-"""Bytes of an encoded order, with its submitter's credential."""
+"""The most bytes in an encoded order, with its submitter's credential."""
 BLOCK_LIMIT = 56 * 1024
-"""Bytes of an encoded block; it travels whole."""
+"""The most bytes in an encoded block, which is sent in one message."""
 ORDERS_LIMIT = 31
 TOKENS_PER_MS = 2048
 """Enough for the actions of a full block. Tokens stay exact in JSON (53 bits) until 2109."""
@@ -50,17 +50,18 @@ TOKENS_PER_HEIGHT = 1 << 16
 STATE_EVERY = 64
 CLOCK_SLACK_MS = 1_000
 EXCLUSIVE_PREFIX = "tasks/"
-"""Leases that begin so keep exclusive tasks apart, and are custodians' alone (`leases.py`)."""
+"""The prefix of exclusive tasks' leases, which only task leaders may request (`leases.py`)."""
 GENESIS = b"\x00" * 32
-"""What the first block follows."""
+"""The parent digest of the first block."""
 
 OrderField = Annotated[bytes, msgspec.Meta(max_length=ORDER_LIMIT)]
 
 
 class Order(Message, frozen=True, array_like=True, tag="voting.order"):
-    """What its submitter signs.
+    """A numbered batch of actions that one peer signs and submits to the log.
 
-    `credential` is its credential chain; empty where the ledger remembers it.
+    `credential` is the submitter's credential chain. It is empty if the ledger already knows the
+    submitter.
     """
 
     submitter: PeerIdField
@@ -70,14 +71,14 @@ class Order(Message, frozen=True, array_like=True, tag="voting.order"):
 
 
 class SignedOrder(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """An order as it travels, and as it stands in a block."""
+    """An encoded `Order` with its submitter's signature, as messages and blocks carry it."""
 
     body: OrderField
     signature: SignatureField
 
 
 class Block(Message, frozen=True, array_like=True, tag="voting.timed-block"):
-    """What is finalised at one height."""
+    """The orders that the electors finalise at one height, with the log time and parent digest."""
 
     height: CountField
     parent: Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]
@@ -85,11 +86,11 @@ class Block(Message, frozen=True, array_like=True, tag="voting.timed-block"):
     state: Annotated[bytes, msgspec.Meta(max_length=32)]
     orders: Annotated[tuple[SignedOrder, ...], msgspec.Meta(max_length=ORDERS_LIMIT)]
     electorate: Annotated[bytes, msgspec.Meta(max_length=BUNDLE_LIMIT)] = b""
-    """The bundle of a later epoch, which settles all heights after this one."""
+    """The bundle of a new roll, whose electors decide all heights after this one; usually empty."""
 
     @property
     def tokens(self) -> range:
-        """The numbers from which its actions get their versions and fencing tokens."""
+        """The range of numbers from which the block's actions get versions and fencing tokens."""
         return range(self.time_ms * TOKENS_PER_MS, (self.time_ms + 1) * TOKENS_PER_MS)
 
 
@@ -98,7 +99,7 @@ class LegacyBlock(Block, frozen=True, array_like=True, tag="voting.block"):
 
     @property
     def tokens(self) -> range:
-        """The numbers for its actions, which come from its height."""
+        """The range of versions and fencing tokens, derived from the height instead of the time."""
         return range(self.height * TOKENS_PER_HEIGHT, (self.height + 1) * TOKENS_PER_HEIGHT)
 
 
@@ -108,25 +109,25 @@ _block_decoder: msgspec.msgpack.Decoder[Block] = msgspec.msgpack.Decoder(Block |
 
 
 def instance_of(epoch: int, height: int) -> bytes:
-    """The name of the Simplex instance that settles a height."""
+    """Return the name of the Simplex instance that decides a height in an epoch."""
     return hashlib.sha256(HEIGHT_DOMAIN + encode((epoch, height))).digest()
 
 
 def sign_order(
     keyring: Keyring, number: int, actions: tuple[Action, ...], credential: bytes = b""
 ) -> SignedOrder:
-    """An order of this peer's."""
+    """Encode an order of this peer's actions, and sign it."""
     body = encode(Order(keyring.peer, number, actions, credential))
     return SignedOrder(body, keyring.sign(ORDER_DOMAIN, body))
 
 
 def read_order(signed: SignedOrder) -> Order:
-    """The order within one that was opened before."""
+    """Decode an order whose signature has already been verified."""
     return _order_decoder.decode(signed.body)
 
 
 def open_order(signed: SignedOrder, keyring: Keyring) -> Order | None:
-    """The order within; None where it is none, or not signed by whom it names."""
+    """Decode and verify an order. Return None if it is malformed or its signature is wrong."""
     try:
         order = read_order(signed)
     except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError):
@@ -137,7 +138,7 @@ def open_order(signed: SignedOrder, keyring: Keyring) -> Order | None:
 
 
 def are_readable(actions: bytes) -> bool:
-    """Whether encoded actions are within their limits: nobody reads an order with others."""
+    """Return whether encoded actions are within their limits, so that electors can decode them."""
     try:
         _actions_decoder.decode(actions)
     except UNDECODABLE:
@@ -146,28 +147,31 @@ def are_readable(actions: bytes) -> bool:
 
 
 def is_reserved(action: Action) -> bool:
-    """Whether only peers ask for it, and no client: lots, and leases of exclusive tasks."""
+    """Return whether clients may not submit an action: one for a lot, or for a task's lease."""
     if isinstance(action, Transact):
         return False
     return isinstance(action, Pledge | Reveal) or action.name.startswith(EXCLUSIVE_PREFIX)
 
 
 def values_of(actions: Sequence[Action]) -> int:
-    """How many values their results may hold."""
+    """Return how many stored values the results of these actions can contain at most."""
     asked = (each for each in actions if isinstance(each, Transact))
     return sum(max(len(each.checks), len(each.reads)) for each in asked)
 
 
 def is_open_to_outsiders(actions: Sequence[Action]) -> bool:
-    """Whether peers that are no electors may ask for it: what it reads has to travel."""
+    """Return whether a peer that is not an elector may submit these actions.
+
+    None may be reserved, and their results must fit into one message.
+    """
     return values_of(actions) <= PARTS_LIMIT and not any(map(is_reserved, actions))
 
 
 def was_admitted(order: Order, mesh: bytes, keyring: Keyring) -> bool:
-    """Whether an order shows that its submitter was admitted to the mesh, at any time.
+    """Return whether an order's credential shows that its submitter was ever admitted to the mesh.
 
-    It tells the same to everybody and for ever: no clock, and nothing else that one elector knows
-    and another does not, may decide whether a block is sound.
+    The answer is the same at every elector and at every time. Neither a clock nor anything that
+    only some electors know may decide whether a block is valid.
     """
     try:
         _, issuer, peer = decode_chain(order.credential)
@@ -179,7 +183,7 @@ def was_admitted(order: Order, mesh: bytes, keyring: Keyring) -> bool:
 
 
 def decode_block(payload: bytes) -> Block | None:
-    """A block in its one encoding; None where it is none."""
+    """Decode a block, or return None if it is too large, malformed or not encoded canonically."""
     if len(payload) > BLOCK_LIMIT:
         return None
     try:

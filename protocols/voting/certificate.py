@@ -1,4 +1,4 @@
-"""A decision that anybody can check later: the certificate, and the file that holds it.
+"""Certificates: proofs of a ballot's decision that anybody can verify later.
 
 docs/contribute/certificate.md has the format for other languages, with test vectors in
 ``tests/compatibility/conformance/``. In short, both are MessagePack in its shortest form:
@@ -6,13 +6,13 @@ docs/contribute/certificate.md has the format for other languages, with test vec
     file         [tag, certificate, bundle, question, options, texts]
     certificate  [tag, request, answers, draw, status, choice, margin, proof]
 
-Every byte is covered. The request hashes to the ballot's id, which every signature
-names. The draw (a panel's lot, or nothing) and the answers are what the proof's q signatures
-finalise. The answers carry their voters' own signatures, which are all checked. Status, choice
-and margin are counted again.
-The bundle is signed from the mesh's root on. Question, options and texts hash to what
-the request and the answers name; a text that nobody chose is refused. What decodes must be
-what encoding it again gives, so nothing can trail, repeat, or be written in another way.
+Every byte is covered. The request hashes to the ballot's id, which every signature names. The
+proof's q signatures finalise the draw (a panel's lot, or nothing) and the answers. The answers
+carry their voters' own signatures, which are all checked. The verifier recounts the status, choice
+and margin. The bundle's signatures lead back to the mesh's root. The question, options and texts
+must hash to what the request and the answers name, and a text that no voter chose is refused.
+Encoding the decoded file must give the same bytes, so nothing can be appended, repeated or written
+in another way.
 """
 
 import itertools
@@ -49,7 +49,7 @@ TEXTS_LIMIT = 128
 
 
 class Certificate(Message, frozen=True, array_like=True, tag="stigmesh.certificate.1"):
-    """What was settled, and the proof of it."""
+    """A ballot's request, its finalised answers, their outcome, and the quorum's finalisation."""
 
     request: Annotated[bytes, msgspec.Meta(max_length=REQUEST_LIMIT)]
     answers: Annotated[bytes, msgspec.Meta(max_length=SET_LIMIT)]
@@ -75,18 +75,18 @@ class CertificateFile(Message, frozen=True, array_like=True, tag="stigmesh.decis
 
 
 class CertificateRefused(MeshError):
-    """A file that proves nothing; the message says what is wrong with it."""
+    """A certificate's file failed verification. The message says what is wrong with it."""
 
 
 class Decision(msgspec.Struct, frozen=True, kw_only=True):
-    """What a good certificate says.
+    """The contents of a verified certificate.
 
     Attributes:
         ballot: the ballot's id.
         request: what was asked.
-        electors: who could finalise, in their order.
+        electors: the electorate, in the order of its roll.
         voters: the indices of those that could vote.
-        lot: what they were drawn by; empty where all electors vote.
+        lot: the seed that selected the panel of voters; empty if all electors vote.
         signers: the indices of those that finalised.
         answers: what each voter said.
         tally: the count, and how sure its outcome is.
@@ -115,7 +115,7 @@ _file_decoder = msgspec.msgpack.Decoder(CertificateFile)
 def make_certificate(
     request: bytes, answers: bytes, draw: bytes, tally: Tally, proof: bytes
 ) -> bytes:
-    """Return the certificate of a settled set."""
+    """Encode a certificate from a request, its finalised answers, their tally and the proof."""
     return encode(
         Certificate(request, answers, draw, tally.status, tally.choice, tally.margin, proof)
     )
@@ -136,7 +136,10 @@ def make_file(
 
 
 def without_texts(data: bytes) -> bytes:
-    """Remove what people wrote from a verified file. Only `answers_of` can still read it."""
+    """Strip the input, options and answer texts from a verified file.
+
+    The result no longer verifies, but `answers_of` can still read it.
+    """
     file = _decode(_file_decoder, data, "the file")
     return encode(CertificateFile(file.certificate, file.bundle, b"", (), ()))
 
@@ -166,7 +169,7 @@ def verify(data: bytes, mesh: bytes, keyring: Keyring) -> Decision:
         keyring: verifies; it signs nothing.
 
     Raises:
-        CertificateRefused: it proves nothing, and the message says why.
+        CertificateRefused: the file is invalid, and the message says why.
     """
     if len(data) > FILE_LIMIT:
         raise CertificateRefused(
@@ -252,7 +255,7 @@ def _decode(decoder: msgspec.msgpack.Decoder[_T], data: bytes, what: str) -> _T:
     """Decode bytes, and refuse any encoding but the canonical one.
 
     Raises:
-        CertificateRefused: they are not.
+        CertificateRefused: the bytes do not decode, or are not canonical.
     """
     try:
         found = decoder.decode(data)

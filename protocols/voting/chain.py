@@ -1,11 +1,11 @@
-"""The log so far at one peer: its finalised blocks, the ledger they lead to, and whose log it is.
+"""One peer's copy of the log: the finalised blocks, the resulting ledger, and its electorate.
 
-Kept for others are the last `BLOCKS_KEPT` blocks, and the last one with a digest of the state
-before it, together with that state: who lacks more than the blocks starts from there.
+For peers that are behind, it keeps the last `BLOCKS_KEPT` blocks. It also keeps the last block that
+has a state digest, together with that state, as a snapshot for peers that are further behind.
 
 Invariants:
     one-chain: each block follows the one before it, at the next height and a later time.
-    bounded-chain: what is kept for others has a limit.
+    bounded-chain: the blocks that are kept for other peers have a limit.
 """
 
 from collections import OrderedDict
@@ -45,13 +45,13 @@ from protocols.voting.records import BlockRecord, LogElectorateRecord, LogStateR
 from protocols.voting.votes import FINALISE, digest_of, is_proof
 
 FIRST_EPOCH = 1
-"""Whose electors settle the first height."""
+"""The epoch of the roll that decides the first height."""
 BLOCKS_KEPT = 2 * STATE_EVERY
-"""Finalised blocks kept for electors that lack them."""
+"""How many finalised blocks are kept for electors that lack them."""
 
 
 class Applied(msgspec.Struct, frozen=True):
-    """What a block led to: its orders, and the results of each."""
+    """The outcome of applying a block: its orders, the results of each, and any new roll."""
 
     height: int
     time_ms: int
@@ -61,18 +61,18 @@ class Applied(msgspec.Struct, frozen=True):
 
 
 class Chain:
-    """The log so far.
+    """Validates and applies blocks, and keeps the latest ones for peers that are behind.
 
     Attributes:
-        height, head, time_ms: of the last finalised block.
-        epoch: of the electors that settle the next one.
+        height, head, time_ms: the height, digest and log time of the last finalised block.
+        epoch: the epoch of the electors that decide the next block.
         next_token: every version and fencing token so far is below this, and no later one is.
-        ledger: what it led to.
-        recovery: the last roll that is known to take over, after a block that it names.
+        ledger: the state that results from the blocks so far.
+        recovery: the latest known recovery roll, which takes over after a block that it names.
     """
 
     def __init__(self, keyring: Keyring, mesh: bytes) -> None:
-        """Begins before the first block."""
+        """Start with an empty log, before the first block."""
         self._keyring = keyring
         self._mesh = mesh
         self.height = 0
@@ -84,16 +84,16 @@ class Chain:
         self._blocks: OrderedDict[int, LogBlock] = OrderedDict()
         self._start: tuple[int, LogBlock] | None = None
         self.recovery: RecoveryRoll | None = None
-        self._sound: tuple[bytes, bytes, bytes] | None = None
-        """The last block that was found sound, after which one, and for whom."""
-        self._sound_ms = 0
+        self._last_valid: tuple[bytes, bytes, bytes] | None = None
+        """The last block that was found valid, with the head and bundle of that judgement."""
+        self._last_valid_ms = 0
         self._floor = (0, 0)
         """The epoch of a recovery, and the earliest time that its first block may have."""
 
-    # Judging.
+    # Validating.
 
     def next_state(self) -> bytes:
-        """The state before the next block, where that block has its digest; else empty."""
+        """Return the encoded ledger if the next block must carry its digest, and otherwise b""."""
         return self.ledger.state() if (self.height + 1) % STATE_EVERY == 0 else b""
 
     def floor_ms(self, now: Now) -> int:
@@ -109,26 +109,31 @@ class Chain:
         return self._floor[1]
 
     def judge(self, payload: bytes, roll: Roll, bundle: bytes, now: Now) -> bool | None:
-        """Whether a block may be the next; None where its time has not come by this clock.
+        """Return whether a proposed block is valid as the next one.
+
+        The result is None while a valid block's time is still too far ahead of this elector's
+        clock.
 
         Args:
             payload: the encoded block.
-            roll: the electors of today.
-            bundle: what proves them.
-            now: the time here.
+            roll: the current electors.
+            bundle: the bundle that proves that roll.
+            now: this elector's time.
         """
-        # One whose time has not come is judged again with every message that arrives.
+        # The result is cached, as a block from the future is judged again with every message.
         judged = (payload, self.head, bundle)
-        if judged != self._sound:
+        if judged != self._last_valid:
             block = decode_block(payload)
-            if block is None or not self._is_sound(block, roll, bundle):
+            if block is None or not self._is_valid(block, roll, bundle):
                 return False
             if block.tokens.start < self.floor_ms(now) * TOKENS_PER_MS:
                 return False
-            self._sound, self._sound_ms = judged, block.time_ms
-        return True if self._sound_ms <= now.wall_ns // MILLISECOND_NS + CLOCK_SLACK_MS else None
+            self._last_valid, self._last_valid_ms = judged, block.time_ms
+        return (
+            True if self._last_valid_ms <= now.wall_ns // MILLISECOND_NS + CLOCK_SLACK_MS else None
+        )
 
-    def _is_sound(self, block: Block, roll: Roll, bundle: bytes) -> bool:
+    def _is_valid(self, block: Block, roll: Roll, bundle: bytes) -> bool:
         if (block.height, block.parent) != (self.height + 1, self.head):
             return False
         state = self.next_state()
@@ -149,6 +154,7 @@ class Chain:
         return may_follow(found, roll)
 
     def _are_new(self, block: Block, roll: Roll) -> bool:
+        """Return whether a block's orders are signed, allowed and new, and one per submitter."""
         submitters = set()
         for signed in block.orders:
             order = open_order(signed, self._keyring)
@@ -164,20 +170,20 @@ class Chain:
         return True
 
     def admits(self, order: Order) -> bool:
-        """Whether an order may stand in a block though its submitter is no elector.
+        """Return whether a block may contain this order even if its submitter is not an elector.
 
-        The ledger remembers every submitter for good. So it takes only those that were admitted to
-        the mesh: an elector could make up others without end.
+        The ledger remembers every submitter permanently. So it accepts only those that were
+        admitted to the mesh, or an elector could invent submitters without end.
         """
         is_known = self.ledger.applied(order.submitter) > 0
         return is_open_to_outsiders(order.actions) and (
             is_known or was_admitted(order, self._mesh, self._keyring)
         )
 
-    # Growing.
+    # Applying.
 
     def add(self, shown: LogBlock) -> Applied:
-        """Applies the next block, which a quorum has finalised."""
+        """Apply the next finalised block to the ledger, and return its orders and their results."""
         block = decode_block(shown.payload)
         assert block is not None, "a quorum accepted it"
         assert (block.height, block.parent) == (self.height + 1, self.head), "one-chain"
@@ -204,7 +210,7 @@ class Chain:
             self.epoch = later.epoch
         self._keep(shown, state)
         if self.recovery is not None:
-            self._look_at_recovery(self.recovery)
+            self._apply_recovery(self.recovery)
         return Applied(block.height, block.time_ms, tuple(orders), tuple(results), block.electorate)
 
     def _keep(self, shown: LogBlock, state: bytes) -> None:
@@ -216,7 +222,7 @@ class Chain:
             self._blocks.popitem(last=False)
 
     def verified(self, shown: LogBlock) -> tuple[Block, Roll] | None:
-        """A block that a peer shows, and the electors that settled it; None without a proof."""
+        """Verify a block's finalisation, and return the block and its roll, or None if invalid."""
         block, proof = decode_block(shown.payload), shown.proof
         if block is None or proof.phase != FINALISE or proof.digest != digest_of(shown.payload):
             return None
@@ -229,7 +235,7 @@ class Chain:
         return block, roll
 
     def start_from(self, block: Block, state: bytes, epoch: int) -> None:
-        """Skips to the state before a block that is further than the next."""
+        """Skip ahead by installing `state`, the ledger's snapshot from just before `block`."""
         assert block.height > self.height, "one-chain"
         self.ledger.restore(state)
         self.height, self.head = block.height - 1, block.parent
@@ -238,17 +244,21 @@ class Chain:
         self._blocks.clear()
 
     def recover(self, roll: RecoveryRoll) -> None:
-        """Others take over after a block: what goes beyond it here is forgotten."""
+        """Record a recovery roll, and discard this log if it goes beyond the roll's last block.
+
+        A log that ends exactly at that block continues in the recovery's epoch.
+        """
         if self.recovery is None or roll.epoch > self.recovery.epoch:
             self.recovery = roll
-        self._look_at_recovery(roll)
+        self._apply_recovery(roll)
 
     def is_gone(self, height: int, epoch: int) -> bool:
-        """Whether a block was settled by those before a recovery, beyond where it begins."""
+        """Return whether a recovery has discarded the block that `epoch` finalised at `height`."""
         roll = self.recovery
         return roll is not None and height > roll.height and epoch < roll.epoch
 
-    def _look_at_recovery(self, roll: RecoveryRoll) -> None:
+    def _apply_recovery(self, roll: RecoveryRoll) -> None:
+        """Enter a recovery's epoch if the log ends at its block, or clear a log that diverges."""
         if self.epoch >= roll.epoch or self.height < roll.height:
             return
         if (self.height, self.head) != (roll.height, roll.head):
@@ -257,17 +267,18 @@ class Chain:
             self.epoch = roll.epoch
 
     def is_given_up(self, height: int, epoch: int) -> bool:
-        """Whether a recovery began before this log's end, as a height settled in an epoch shows.
+        """Return whether a block of `epoch` at `height` shows that a recovery abandoned this log.
 
-        Up to the next height, one log has none that later electors settled than its own.
+        That is so if electors of a later epoch than this log's have finalised a height up to its
+        next one.
         """
         return height <= self.height + 1 and epoch > self.epoch
 
     def give_up(self) -> LogStateRecord:
-        """Begins before the first block again; returns what says so on disk."""
+        """Discard the whole log, and return the record that stores the empty state."""
         self._forget()
         if self.recovery is not None:
-            self._look_at_recovery(self.recovery)
+            self._apply_recovery(self.recovery)
         return self._state_record()
 
     def _forget(self) -> None:
@@ -277,12 +288,13 @@ class Chain:
         self._blocks.clear()
         self._start = None
 
-    # For others, and for the next life.
+    # Serving other peers, and persistence.
 
     def after(self, height: int, most: int) -> list[LogBlock]:
-        """The blocks after a height, for a peer that lacks them, `most` of them at most.
+        """Return up to `most` blocks after `height`, for a peer that lacks them.
 
-        Where they are not kept any more the first one is further on, and brings its state.
+        If the next block is no longer kept, the result starts with a later one that carries a
+        snapshot.
         """
         if height >= self.height:
             return []
@@ -297,7 +309,7 @@ class Chain:
         return shown + [self._blocks[each] for each in range(first, last + 1)]
 
     def records(self) -> Iterator[BlockRecord | LogStateRecord]:
-        """The records from which the next life has the same."""
+        """Yield the records that rebuild the kept blocks and the ledger after a restart."""
         if self._start is not None:
             yield BlockRecord(self._start[1])
         for shown in self._blocks.values():
@@ -306,11 +318,11 @@ class Chain:
             yield self._state_record()
 
     def _state_record(self) -> LogStateRecord:
-        """A checkpoint."""
+        """Build a checkpoint of the ledger at the current height."""
         return LogStateRecord(self.height, self.head, self.time_ms, self.ledger.state(), self.epoch)
 
     def restore_state(self, record: LogStateRecord) -> None:
-        """Takes a checkpoint; before one without a height, a log was forgotten."""
+        """Load a checkpoint from the journal. One at height 0 means that the log was discarded."""
         if not record.height:
             self._forget()
         self.ledger.restore(record.state)
@@ -318,7 +330,10 @@ class Chain:
         self.epoch = record.epoch
 
     def restore_block(self, shown: LogBlock, is_past: bool) -> Applied | None:
-        """Takes a block that was written down: one of the past is only kept for others."""
+        """Load a block from the journal, and apply it unless `is_past`.
+
+        A past block precedes the last checkpoint, and is only kept for other peers.
+        """
         block = decode_block(shown.payload)
         assert block is not None, "written by this machine"
         if not is_past:
@@ -337,7 +352,7 @@ class Chain:
         return None
 
     def check(self) -> None:
-        """Asserts the invariants."""
+        """Assert the invariants that the module docstring lists."""
         self.ledger.check()
         assert len(self._blocks) <= BLOCKS_KEPT, "bounded-chain"
         heights = list(self._blocks)
@@ -346,15 +361,14 @@ class Chain:
 
 
 class Electorates:
-    """The electorates of one peer's log.
+    """Tracks which roll of electors decides this peer's log, and which roll is to follow it.
 
     Attributes:
-        roll, bundle: of today's, and what proves it; None and empty before the first.
-        newest: the last one that the root has signed, as far as this peer knows.
+        roll, bundle: the current roll and its bundle; None and empty before the first.
+        newest: the newest roll that the root has signed, as far as this peer knows.
     """
 
     def __init__(self, keyring: Keyring, mesh: bytes, chain: Chain, out: Outbox) -> None:
-        """Begins without an electorate."""
         self._keyring = keyring
         self._mesh = mesh
         self._chain = chain
@@ -362,21 +376,22 @@ class Electorates:
         self.roll: Roll | None = None
         self.bundle = b""
         self.newest: Roll | None = None
-        self._shown = b""
-        """What proves the newest one."""
+        self._newest_bundle = b""
+        """The bundle of `newest`."""
 
     @property
     def later(self) -> bytes:
-        """The bundle of the roll that today's electors are to put into the log; empty for none."""
+        """The bundle of a new roll that the current electors have yet to finalise, or b""."""
         if self.roll is None or self.newest is None or not may_follow(self.newest, self.roll):
             return b""
-        return self._shown
+        return self._newest_bundle
 
     @property
     def asked(self) -> Roll | None:
-        """Whom this peer asks: those of the newest roll, unless it is to be one of them.
+        """The roll to which this peer sends its orders: the newest, unless it is joining that one.
 
-        Who settles nothing learns later from the log that those are today's.
+        A peer that is not an elector learns only later from the log that the newest roll has taken
+        effect.
         """
         roll, newest = self.roll, self.newest
         if roll is None or newest is None or newest.epoch <= roll.epoch:
@@ -384,15 +399,16 @@ class Electorates:
         return roll if self._keyring.peer in newest.electors else newest
 
     def is_stale(self, bundle: bytes) -> bool:
-        """Whether a roll is of a root that had been succeeded when today's was signed."""
+        """Return whether a bundle was signed by an earlier root key than the current roll was."""
         return is_outdated(bundle, self.bundle)
 
     def is_foreign(self, bundle: bytes, roll: Roll) -> bool:
-        """Whether a root has signed it, and yet nobody on it may settle the log.
+        """Return whether a roll has a root's signature, but must not be trusted to decide blocks.
 
-        That is so of rolls of today's epoch, or a later one, by a root that was succeeded: earlier
-        ones it may have signed while it was the root. And of another roll of today's epoch than
-        the one that was settled: who is on both signs for that one, and a vote names the epoch.
+        That is so for a roll of the current or a later epoch that a replaced root has signed. Rolls
+        of earlier epochs are trusted, as it may have signed them while it was the root. It is also
+        so for a second roll of the current epoch with other electors. A vote names only the epoch,
+        so the votes of an elector on both rolls are meant for the current one.
         """
         if self.roll is None or roll.epoch < self.roll.epoch:
             return False
@@ -400,19 +416,21 @@ class Electorates:
         return is_other or self.is_stale(bundle)
 
     def follow(self, bundle: bytes) -> None:
-        """The root has signed a roll: the first and a recovery count at once, others when settled.
+        """Verify and remember a newly signed roll. A first or recovery roll takes effect at once.
+
+        Any other roll takes effect when the log has finalised it.
 
         Raises:
-            Refused: NoElectorate, where the root has not signed it.
+            Refused: NoElectorate, if the root has not signed the roll.
         """
         found = open_bundle(bundle, self._mesh, self._keyring)
         if found is None:
             raise Refused("NoElectorate", "the list of electors is not signed by the mesh's root")
-        if self.is_stale(bundle) or is_outdated(bundle, self._shown):
+        if self.is_stale(bundle) or is_outdated(bundle, self._newest_bundle):
             return
-        is_later_root = bool(self._shown) and is_outdated(self._shown, bundle)
+        is_later_root = bool(self._newest_bundle) and is_outdated(self._newest_bundle, bundle)
         if self.newest is None or found.epoch > self.newest.epoch or is_later_root:
-            self.newest, self._shown = found, bundle
+            self.newest, self._newest_bundle = found, bundle
         if self.roll is None and not isinstance(found, RecoveryRoll):
             self.take(bundle)
             self._out.persist(LogElectorateRecord(bundle), sync=True)
@@ -420,7 +438,7 @@ class Electorates:
             self.switch(bundle)
 
     def shown(self, bundle: bytes, roll: RecoveryRoll) -> None:
-        """Somebody shows a block that the electors of a recovery have settled."""
+        """Adopt a recovery roll that arrived with a block which its electors have finalised."""
         is_known = roll.epoch <= self._chain.epoch or self._chain.recovery == roll
         if self.roll is None or roll.epoch > self.roll.epoch:
             self.switch(bundle)
@@ -429,7 +447,10 @@ class Electorates:
             self._out.persist(LogElectorateRecord(bundle), sync=True)
 
     def switch(self, bundle: bytes) -> None:
-        """Follows a roll that a quorum has put into the log or settled it with, or a recovery."""
+        """Make a verified roll current if it is newer, store it, and emit `ElectorateSettled`.
+
+        The roll must be a recovery, or be proved by a finalised block.
+        """
         roll = open_bundle(bundle, self._mesh, self._keyring)
         assert roll is not None, "a quorum accepted it"
         if self.roll is None or roll.epoch > self.roll.epoch:
@@ -439,12 +460,12 @@ class Electorates:
             self._out.emit(ElectorateSettled(bundle))
 
     def take(self, bundle: bytes) -> None:
-        """A roll is today's, or was when this was written down."""
+        """Make a verified roll current if it is newer, without storing it or emitting an event."""
         roll = open_bundle(bundle, self._mesh, self._keyring)
         assert roll is not None, "verified before it was written, or settled by a quorum"
         if self.roll is None or roll.epoch > self.roll.epoch:
             self.roll, self.bundle = roll, bundle
-        if self._shown and self.is_stale(self._shown):
-            self.newest, self._shown = None, b""
+        if self._newest_bundle and self.is_stale(self._newest_bundle):
+            self.newest, self._newest_bundle = None, b""
         if isinstance(roll, RecoveryRoll):
             self._chain.recover(roll)

@@ -1,4 +1,4 @@
-"""What ballots and the ordered log are told, and what they ask of their own peer."""
+"""The commands to the ballots and log machines, and the job that asks a voter's agents."""
 
 from typing import Any
 
@@ -9,19 +9,19 @@ from protocols.voting.ledger import Acquire, Action, Release, Renew
 
 
 class OpenBallot(msgspec.Struct, frozen=True):
-    """Ask the electorate. Answered by `BallotOpened`, then `BallotDecided` or `BallotEnded`.
+    """Open a ballot. The reply is `BallotOpened`, and later `BallotDecided` or `BallotEnded`.
 
     Raises `Refused`: NoElectorate, NoQuorum, InvalidBallot, TooLarge, Busy (with a retry time).
 
     Attributes:
         request: the caller's own number.
-        skill, version: what each voter runs to have an answer.
+        skill, version: the skill that each voter runs to get its answer.
         question: the skill's encoded input.
-        rule: as `rules.parse_rule` has it.
-        folding: ``exact``, ``text``, or ``number`` for a median.
-        options: what may be answered, as plain values; empty for anything.
+        rule: the counting rule, in the syntax of `rules.parse_rule`.
+        folding: how answers are compared: ``exact``, ``text``, or ``number`` for a median.
+        options: the allowed answers, as plain values; empty to allow any.
         voters: how many electors vote; 0 for all.
-        close_ms, deadline_ms: when voters stop waiting, and when all give up.
+        close_ms, deadline_ms: the time until voting closes, and until the ballot is given up.
         trace: the W3C trace context that it belongs to.
         grace_ms, extension_ms: as in `Request2`. They have no effect before its mesh version.
         origin: what the voters' tasks inherit, which is passed on unread.
@@ -46,7 +46,7 @@ class OpenBallot(msgspec.Struct, frozen=True):
 
 
 class CastAnswer(msgspec.Struct, frozen=True):
-    """This voter's own answer to a ballot: what its skill returned, or why there is none.
+    """Cast this voter's answer in a ballot: what its skill returned, or why it returned nothing.
 
     `value` is encoded; empty where there is no answer, and the voter abstains.
     `confidence` is in millionths, -1 where none was stated. Without a value, `is_invalid` says
@@ -66,20 +66,26 @@ class CastAnswer(msgspec.Struct, frozen=True):
 
 
 class EraseBallots(msgspec.Struct, frozen=True):
-    """Has all members erase the ballots with these marks. A repetition asks only the silent."""
+    """Ask all members to erase the ballots with these marks.
+
+    Repeating the command asks only the members that have not confirmed.
+    """
 
     request: int
     marks: tuple[bytes, ...]
 
 
 class ReportQueued(msgspec.Struct, frozen=True):
-    """This voter's task still waits for a slot. It is repeated every `ballot.REPORT_NS`."""
+    """Tell the electors that this voter's task still waits for a slot.
+
+    The command is repeated every `ballot.REPORT_NS`.
+    """
 
     ballot: bytes
 
 
 class AskVoter(msgspec.Struct, frozen=True, gc=False):
-    """A job: have this peer's own agents answer. Its end comes back as `CastAnswer`.
+    """A job that runs a ballot's skill on this peer's agents. It ends with a `CastAnswer`.
 
     It may be asked for again after a restart; the same ballot is the same task. Up to
     `extension_ms` of waiting for a slot do not count towards its timeout.
@@ -96,37 +102,38 @@ class AskVoter(msgspec.Struct, frozen=True, gc=False):
 
 
 class AdoptElectorate(msgspec.Struct, frozen=True):
-    """The electorate as the mesh's root has signed it; an older one is ignored.
+    """Make the ballots machine use the roll in this bundle, unless it already has a newer one.
 
-    Raises `Refused`: NoElectorate, where it is not signed by this mesh's root.
+    Raises `Refused`: NoElectorate, if this mesh's root has not signed the roll.
     """
 
     bundle: bytes
 
 
 class ProposeElectorate(msgspec.Struct, frozen=True):
-    """A later electorate, for the electors of today to put into their log.
+    """Ask the current electors to finalise a new roll of electors in their log.
 
-    Raises `Refused`: NoElectorate, where it is not signed by this mesh's root, or nobody knows
-    who decides today; StaleElectorate, where its epoch is not later than today's.
+    Raises `Refused`: NoElectorate, if this mesh's root has not signed the roll, or the current
+    electors are unknown; StaleElectorate, if its epoch is not later than the current one.
     """
 
     bundle: bytes
 
 
 class PutInOrder(msgspec.Struct, frozen=True):
-    """Actions for the strong part of the board, answered by `PutInOrderDone` in time.
+    """Submit actions on the strong board to the log. `PutInOrderDone` reports their results.
 
-    They are carried out one after another; each has its own result. Where no quorum answers,
-    nothing is answered, and they may be carried out later, unless `TakeBack` comes in time.
+    The actions are executed one after another, and each has its own result. While no quorum
+    answers, there is no reply. The actions may still be executed later, unless `TakeBack` comes in
+    time.
 
-    A peer that is no elector asks all electors (`orders.py`).
+    A peer that is not an elector sends them to all electors (`orders.py`).
 
     Raises `Refused`: NoElectorate, NoQuorum, TooLarge, Reserved, Busy (with a retry time).
 
     Attributes:
         request: the caller's own number.
-        actions: in their order.
+        actions: the actions, in the order of execution.
     """
 
     request: int
@@ -134,9 +141,10 @@ class PutInOrder(msgspec.Struct, frozen=True):
 
 
 class TakeBack(msgspec.Struct, frozen=True):
-    """Nobody waits for `PutInOrder` any more: it is not to be carried out.
+    """Cancel a `PutInOrder` whose caller has stopped waiting, so that it is never executed.
 
-    Raises `Refused`: OutcomeUnknown, where others have been told of it and may settle it yet.
+    Raises `Refused`: OutcomeUnknown, if it was already sent to the electors, which may still
+    finalise it.
     """
 
     request: int
@@ -146,9 +154,10 @@ LeaseAction = Acquire | Renew | Release
 
 
 class AskLease(msgspec.Struct, frozen=True):
-    """A lease for an exclusive task, answered by `LeaseAnswered`, sooner or later or never.
+    """Acquire, renew or release an exclusive task's lease. The reply is `LeaseAnswered`.
 
-    A peer that is no elector asks electors. The same request once more asks others, too.
+    A reply is not guaranteed, so the caller repeats the request. A peer that is not an elector asks
+    f + 1 electors, and a repetition asks a different selection.
     """
 
     request: int
@@ -156,6 +165,10 @@ class AskLease(msgspec.Struct, frozen=True):
 
 
 class FollowElectorate(msgspec.Struct, frozen=True):
-    """The electorate of the log, as the mesh's root has signed it."""
+    """Give the log machine a roll that the mesh's root has signed.
+
+    The first roll and a recovery roll take effect at once, and any other once the log has finalised
+    it.
+    """
 
     bundle: bytes

@@ -1,14 +1,15 @@
-"""This elector's part in the lots of panels: it pledges a secret, and tells it when it is time.
+"""This elector's part in drawing a panel's lot: it pledges a secret, and later reveals it.
 
-It takes part where its own ballots want a lot, and in any that more than f electors have pledged
-for, since one of them is honest. So whoever shows its question to a few, or ends it soon, can
-neither look at the secrets of one drawing after another nor leave drawings that never end.
+An elector takes part if one of its own ballots needs the lot, or if more than f electors have
+pledged for it, since one of those is honest. So an opener that shows its question to only a few
+electors, or ends it early, can neither inspect the secrets of one drawing after another nor leave
+drawings that never end.
 
-It looks at the ledger and says what is missing there. All of it may be said twice, so nothing is
-kept over a restart: the ballot asks again, and a secret is a hash of a signature, which comes out
-the same. Secrets that a second has not brought into the ledger are not waited for; those that
-stand in orders which no leader has taken are told for their electors, so that nobody who leads
-can choose among them. docs/design/voting.md#panels
+The elector reads the ledger, and submits whichever of its actions is missing there. Every action is
+idempotent, so nothing is kept over a restart: the ballot asks again, and the secret is the hash of
+a deterministic signature. The elector waits one second for the other secrets to reach the ledger.
+It then reveals, on their electors' behalf, those in orders that no leader has put into a block, so
+that a leader cannot choose among them. See docs/design/voting.md#panels.
 """
 
 import hashlib
@@ -27,21 +28,21 @@ from protocols.voting.panels import Drawing, Pledge, Reveal, hash_of_secret
 from protocols.wire import encode
 
 WANTED_LIMIT = 512
-"""Lots that this peer waits for; the oldest makes room."""
+"""The most lots that this peer waits for. The oldest is evicted."""
 WAIT_NS = SECOND_NS
-"""So long others' secrets are waited for, once this elector's own is told."""
+"""How long an elector waits for the others' secrets after its own is revealed."""
 AGAIN_NS = SECOND_NS
 REFUSED_NS = SECOND_NS // 4
 UNASKED = -(1 << 62)
-"""The number of requests whose answers nobody waits for: the ledger shows what came of them."""
+"""The request number for actions whose results nobody awaits, as the ledger shows their effect."""
 LOT_DOMAIN = "voting.lot-secret"
-"""What a secret is a signature under, hashed."""
+"""The signature domain for secrets. A secret is the hash of a signature."""
 
 
 class WantedLot(msgspec.Struct):
-    """A lot to take part in: what is to be said next and when, and what was said last.
+    """This elector's progress in one drawing: its next action (`kind`), and when that is due.
 
-    A ballot of this peer's waits for it `until` then.
+    `said` is the last action that it submitted. A local ballot waits for the lot until `until`.
     """
 
     until: Instant = 0
@@ -51,16 +52,12 @@ class WantedLot(msgspec.Struct):
 
 
 class LotDrawing:
-    """The lots that this peer takes part in."""
+    """Submits this elector's pledges and reveals to the log, and reports the lots drawn."""
 
     def __init__(
         self, keyring: Keyring, chain: Chain, orders: Orders,
         out: Outbox, electorates: Electorates,
     ) -> None:  # fmt: skip
-        """Takes who this peer is, the log so far, and the way into it.
-
-        Besides: where effects go, and whose log it is.
-        """
         self._keyring = keyring
         self._lots = chain.ledger.lots
         self._orders = orders
@@ -69,19 +66,19 @@ class LotDrawing:
         self._wanted: dict[bytes, WantedLot] = {}
 
     def want(self, command: LotWanted, now: Now) -> None:
-        """A ballot needs a lot."""
+        """Start taking part in the drawing of a ballot's lot, for the time that it has left."""
         if len(self._wanted) >= WANTED_LIMIT:
             del self._wanted[next(iter(self._wanted))]
         until = now.monotonic_ns + command.left_ms * MILLISECOND_NS
         self._wanted[command.ballot] = WantedLot(until)
 
     def deadline(self) -> Instant | None:
-        """When `go_on` is wanted."""
+        """Return when `go_on` must next be called, or None if no action is pending."""
         return min((each.at for each in self._wanted.values() if each.kind), default=None)
 
     def go_on(self, now: Now) -> None:
-        """Says what is missing in the ledger, and tells of lots that are drawn."""
-        shared = self._shared()
+        """Submit the pledges and reveals that the ledger lacks, and emit finished `LotDrawn`s."""
+        shared = self._well_pledged()
         for ballot in shared:
             self._wanted.setdefault(ballot, WantedLot())
         for ballot, wanted in list(self._wanted.items()):
@@ -91,17 +88,18 @@ class LotDrawing:
             if lot:
                 self._out.emit(LotDrawn(ballot, lot))
             elif ballot in self._wanted:
-                self._look(ballot, wanted, now)
+                self._submit_next_action(ballot, wanted, now)
 
-    def _shared(self) -> list[bytes]:
-        """The lots that somebody honest has pledged for, where this peer is an elector."""
+    def _well_pledged(self) -> list[bytes]:
+        """Return the ballots for which over f electors have pledged, if this peer is an elector."""
         roll = self._electorates.asked
         if roll is None or self._keyring.peer not in roll.electors:
             return []
         drawing = self._lots.drawing.items()
         return [ballot for ballot, each in drawing if len(each.pledged) > roll.tolerates]
 
-    def _look(self, ballot: bytes, wanted: WantedLot, now: Now) -> None:
+    def _submit_next_action(self, ballot: bytes, wanted: WantedLot, now: Now) -> None:
+        """Submit this elector's next action in a drawing, if it is due and not yet under way."""
         drawing = self._lots.drawing.get(ballot)
         own = None if drawing is None else drawing.of(self._keyring.peer)
         if drawing is None or not drawing.is_closed:
@@ -122,7 +120,7 @@ class LotDrawing:
         elif own and not own.told:
             action = Reveal(ballot, (self._secret(ballot, own.nonce),))
         else:
-            action = Reveal(ballot, self._heard(ballot, drawing), has_waited=True)
+            action = Reveal(ballot, self._secrets_in_pool(ballot, drawing), has_waited=True)
         said = PutInOrder(UNASKED, (action,))
         try:
             self._orders.accept(said)
@@ -130,8 +128,8 @@ class LotDrawing:
         except Refused:
             wanted.at = now.monotonic_ns + REFUSED_NS
 
-    def _heard(self, ballot: bytes, drawing: Drawing) -> tuple[bytes, ...]:
-        """The secrets in orders that no leader has put into a block."""
+    def _secrets_in_pool(self, ballot: bytes, drawing: Drawing) -> tuple[bytes, ...]:
+        """Return the missing secrets that are in pooled orders, but not yet in any block."""
         missing = [each for each in drawing.pledged if not each.told]
         said = [
             secret

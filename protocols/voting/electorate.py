@@ -1,18 +1,20 @@
-"""Who votes and finalises: a roll of electors with its epoch, signed by the mesh's root.
+"""The electorate: a *roll* that lists the electors of an epoch, signed by the mesh's root.
 
-The bundle is what proves it: the encoded roll and the root's signature, in their one
-encoding. A roll of a higher epoch, signed by the root, replaces an earlier one. Gossip has
-no part in it.
+A *bundle* proves a roll. It holds the encoded roll and the root's signature, in their canonical
+encoding. A roll of a higher epoch, signed by the root, replaces an earlier one. Gossip has no part
+in that.
 
-A roll is settled by the electors before it. Where too many of those are lost for good, a
-recovery roll takes over without them, on the root's word alone: it says after which block.
+The previous electors finalise a new roll in their log. If too many of them are lost for good, a
+recovery roll takes over without them, on the root's signature alone. It names the block after which
+it takes over.
 
-Where the mesh's root has been succeeded, its successor signs, and the bundle shows how it became
-the root. Once a roll of a later root is followed, no roll of an earlier one is.
+If the mesh's root key has been rotated, its successor signs, and the bundle includes the chain of
+successions. Once a peer follows a roll of a later root, it accepts no roll of an earlier root.
 
-A restore leaves one elector, which could certify anything alone. So it puts the former number under
-a key of the strong board, where every peer can read it with the same quorum that a vote needs.
-Nothing else creates the key, so a peer that has once seen it absent need never look again.
+A restore leaves one elector, which could certify anything alone. So the restore stores the former
+number of electors under a key of the strong board, where every peer can read it with the same
+quorum that a vote needs. Nothing else creates the key, so a peer that has once seen it absent need
+never look again.
 """
 
 import hashlib
@@ -32,14 +34,14 @@ ROLL_DOMAIN = "voting.roll"
 ELECTORS_LIMIT = 31
 BUNDLE_LIMIT = 4096
 SKIPPED_LIMIT = 8
-"""Lists that the root may have signed in vain before one that is settled."""
+"""The most epochs that a new roll may skip, for rolls that were signed but never took effect."""
 EXPECTED_KEY = "mesh/restore/electors"
 WAIT_MS = 10 * 60_000
 """How long after the first start of a restored mesh its votes go on with fewer electors."""
 
 
 class Roll(Message, frozen=True, array_like=True, tag="voting.roll"):
-    """The electors of an epoch; an elector's index is its place here."""
+    """The list of the electors of one epoch. An elector's position in it is its index, or seat."""
 
     mesh: PeerIdField
     epoch: CountField
@@ -49,30 +51,33 @@ class Roll(Message, frozen=True, array_like=True, tag="voting.roll"):
 
     @property
     def tolerates(self) -> int:
-        """How many of them may lie."""
+        """The number f of dishonest electors that this roll tolerates."""
         return tolerated(len(self.electors))
 
     @property
     def quorum(self) -> int:
-        """How many settle something."""
+        """The number of these electors whose votes form a quorum."""
         return quorum(len(self.electors))
 
     def alive(self, is_down: Callable[[bytes], bool]) -> int:
-        """How many of them do not count as dead here."""
+        """Return how many of the electors this peer does not consider dead."""
         return len(self.electors) - sum(map(is_down, self.electors))
 
     def order(self, instance: bytes) -> tuple[int, ...]:
-        """The order in which electors lead an instance: by hash, another one for each."""
+        """Return the electors' indices in the order in which they lead an instance's views.
+
+        The order comes from a hash, so it differs for each instance.
+        """
         places = range(len(self.electors))
         return tuple(sorted(places, key=lambda place: _place(instance, place)))
 
 
 class RecoveryRoll(Roll, frozen=True, array_like=True, tag="voting.recovery-roll"):
-    """Electors that take over because a quorum of those before is lost for good.
+    """A roll whose electors take over because the previous ones have lost their quorum for good.
 
     Attributes:
-        height: of the last block of the log that counts.
-        head: that block's digest. What else was settled is gone.
+        height: the height of the last block of the log that is kept.
+        head: that block's digest. Any other finalised blocks from there on are discarded.
     """
 
     height: CountField
@@ -87,7 +92,7 @@ class RollBundle(Message, frozen=True, array_like=True, tag="voting.roll-bundle"
 
 
 class LaterRollBundle(Message, frozen=True, array_like=True, tag="voting.later-roll-bundle"):
-    """A roll, a later root's signature of it, and how that one became the root."""
+    """A roll that a successor of the first root has signed, with the chain of successions."""
 
     roll: Annotated[bytes, msgspec.Meta(max_length=BUNDLE_LIMIT)]
     signature: SignatureField
@@ -101,12 +106,12 @@ _bundle_decoder = msgspec.msgpack.Decoder(RollBundle | LaterRollBundle)
 
 
 class Root(msgspec.Struct, frozen=True):
-    """Who signs rolls.
+    """The root key that signs rolls, with the proof that it is the mesh's current root.
 
     Attributes:
         mesh: the mesh's id, the key of its first root.
-        keyring: signs as the root of today.
-        roots: how it became that, from the first root on; empty where it is the first.
+        keyring: signs as the current root.
+        roots: the successions from the first root to this one; empty if it is the first.
     """
 
     mesh: bytes
@@ -115,14 +120,14 @@ class Root(msgspec.Struct, frozen=True):
 
 
 def make_bundle(root: Root, epoch: int, electors: tuple[bytes, ...]) -> bytes:
-    """Signs a roll."""
+    """Sign a roll of `electors` for `epoch` with the root key, and return its bundle."""
     return _signed(root, Roll(root.mesh, epoch, electors))
 
 
 def make_recovery(
     root: Root, epoch: int, electors: tuple[bytes, ...], height: int, head: bytes
 ) -> bytes:
-    """Signs a roll of electors that take over after a block, without those before them."""
+    """Sign a recovery roll that takes over after the block `head`, and return its bundle."""
     return _signed(root, RecoveryRoll(root.mesh, epoch, electors, height, head))
 
 
@@ -137,7 +142,7 @@ def _signed(root: Root, roll: Roll) -> bytes:
 
 
 def open_bundle(bundle: bytes, mesh: bytes, keyring: Keyring) -> Roll | None:
-    """The roll that a bundle proves; None where it proves none."""
+    """Verify a bundle and return its roll, or None unless a root of this mesh has signed it."""
     try:
         found = _bundle_decoder.decode(bundle)
         roll = _roll_decoder.decode(found.roll)
@@ -157,36 +162,37 @@ def open_bundle(bundle: bytes, mesh: bytes, keyring: Keyring) -> Roll | None:
 
 
 def is_outdated(bundle: bytes, today: bytes) -> bool:
-    """Whether a bundle is of an earlier root than today's; both were verified before.
+    """Return whether an earlier root signed `bundle` than signed the current bundle `today`.
 
-    The key of a root that was succeeded may be anybody's.
+    Both must have been verified. A replaced root key is not trusted, as anybody may have it.
     """
     return _generation(bundle) < (_generation(today) if today else 0)
 
 
 def _generation(bundle: bytes) -> int:
-    """How many roots there were before the one that signed it."""
+    """Return how many roots preceded the one that signed a bundle."""
     found = _bundle_decoder.decode(bundle)
     return len(found.roots) if isinstance(found, LaterRollBundle) else 0
 
 
 def may_follow(later: Roll, today: Roll) -> bool:
-    """Whether electors may settle a roll, as far as its epoch tells.
+    """Return whether the epoch of `later` is close enough after `today` to be its successor.
 
-    A recovery's is further on. Those that were lost then, and are back, know nothing of it; with
-    rolls that came after it they would go on with the log that it gave up.
+    A recovery roll's epoch is further ahead than that. Electors that were lost before a recovery
+    and come back know nothing of it. If they accepted a roll from after the recovery, they would
+    continue the log that it abandoned.
     """
     return today.epoch < later.epoch <= today.epoch + 1 + SKIPPED_LIMIT
 
 
 def electors_in(bundle: bytes) -> tuple[bytes, ...]:
-    """The electors of a bundle that was verified before."""
+    """Return the electors in a bundle that has already been verified."""
     roll: Roll = _roll_decoder.decode(_bundle_decoder.decode(bundle).roll)
     return roll.electors
 
 
 class ExpectedElectors(msgspec.Struct, frozen=True):
-    """The value of `EXPECTED_KEY`.
+    """The value of `EXPECTED_KEY`: the number of electors that the mesh had before a restore.
 
     Until the first start, `until_ms` is a date that takes as many bytes as the real one, so that
     even a full ledger accepts the change.
@@ -197,7 +203,10 @@ class ExpectedElectors(msgspec.Struct, frozen=True):
 
 
 def expected_in(value: bytes | None) -> ExpectedElectors | None:
-    """Decode the key's value. Any member can write the key, so an invalid one counts as absent."""
+    """Decode the value of `EXPECTED_KEY`, or return None if it is absent or invalid.
+
+    Any member can write the key, so an invalid value is not an error.
+    """
     try:
         return msgspec.msgpack.decode(value, type=ExpectedElectors) if value else None
     except UNDECODABLE:

@@ -1,4 +1,4 @@
-"""What ballots and the ordered log tell."""
+"""The events that the ballots and log machines emit."""
 
 import msgspec
 
@@ -7,7 +7,7 @@ from protocols.voting.ledger import Result
 
 
 class BallotOpened(msgspec.Struct, frozen=True, tag="voting.ballot-opened"):
-    """A ballot was opened here for a caller."""
+    """This peer has opened a ballot for the local caller with the number `request`."""
 
     request: int
     ballot: bytes
@@ -16,7 +16,7 @@ class BallotOpened(msgspec.Struct, frozen=True, tag="voting.ballot-opened"):
 
 
 class AnswerCast(msgspec.Struct, frozen=True, tag="voting.answer-cast"):
-    """This peer voted, or abstained for a reason."""
+    """This peer has signed its answer in a ballot. If that is not a vote, `reason` says why."""
 
     ballot: bytes
     choice: bytes
@@ -25,13 +25,13 @@ class AnswerCast(msgspec.Struct, frozen=True, tag="voting.answer-cast"):
 
 
 class BallotDecided(msgspec.Struct, frozen=True, tag="voting.ballot-decided"):
-    """A set of answers was settled, and every honest elector has the same.
+    """A quorum has finalised a ballot's set of answers, which is the same at all honest electors.
 
     Attributes:
-        requests: the callers here that wait for it.
-        ballot: its id.
+        requests: the numbers of the local callers that wait for the ballot.
+        ballot: the ballot's id.
         status: certified, leaning or undecided.
-        margin: as `rules.Tally` has it.
+        margin: as in `rules.Tally`.
         certificate: the file that anybody can verify.
     """
 
@@ -43,7 +43,7 @@ class BallotDecided(msgspec.Struct, frozen=True, tag="voting.ballot-decided"):
 
 
 class BallotEnded(msgspec.Struct, frozen=True, tag="voting.ballot-ended"):
-    """A ballot came to no end here: its deadline passed, or a quorum cannot be reached."""
+    """A ballot has ended here without a decision, as after its deadline or without a quorum."""
 
     requests: tuple[int, ...]
     ballot: bytes
@@ -51,7 +51,7 @@ class BallotEnded(msgspec.Struct, frozen=True, tag="voting.ballot-ended"):
 
 
 class VoterContradicted(msgspec.Struct, frozen=True, tag="voting.voter-contradicted"):
-    """A voter signed two answers to one ballot. Its evidence is two signed answers."""
+    """A voter has signed two different answers to one ballot. `evidence` holds both."""
 
     ballot: bytes
     voter: bytes
@@ -59,7 +59,7 @@ class VoterContradicted(msgspec.Struct, frozen=True, tag="voting.voter-contradic
 
 
 class ElectorContradicted(msgspec.Struct, frozen=True, tag="voting.elector-contradicted"):
-    """An elector signed against itself while a ballot was settled: two votes are the evidence."""
+    """An elector has signed two conflicting votes in a ballot. `evidence` holds both."""
 
     ballot: bytes
     elector: bytes
@@ -67,47 +67,50 @@ class ElectorContradicted(msgspec.Struct, frozen=True, tag="voting.elector-contr
 
 
 class SuspectKnown(msgspec.Struct, frozen=True, tag="voting.suspect-known"):
-    """Evidence against an elector is kept here from now on, and passed on."""
+    """This peer has stored new evidence that an elector equivocated, and passes it on."""
 
     elector: bytes
     offence: str
 
 
 class ElectorateHeard(msgspec.Struct, frozen=True, tag="voting.electorate-heard"):
-    """The root has signed a later electorate. The log is to settle it."""
+    """This peer has learned of a newer roll that the root signed, for the log to finalise."""
 
     bundle: bytes
 
 
 class ElectorateChanged(msgspec.Struct, frozen=True, tag="voting.electorate-changed"):
-    """From here on these peers decide, as far as this peer knows."""
+    """This peer has adopted a new roll, whose electors decide its ballots from now on."""
 
     epoch: int
     electors: tuple[bytes, ...]
 
 
 class LotWanted(msgspec.Struct, frozen=True, tag="voting.lot-wanted"):
-    """A ballot's panel is to be drawn by a lot of the log. Answered by `LotDrawn`."""
+    """Asks the log for a *lot*: the random seed that selects a ballot's panel of voters.
+
+    The reply is `LotDrawn`.
+    """
 
     ballot: bytes
     left_ms: int
 
 
 class DiskFoundOld(msgspec.Struct, frozen=True, tag="voting.disk-found-old"):
-    """Somebody has seen statements of this elector's that its disk does not know.
+    """Another peer has shown a signature of this elector that its own disk does not have.
 
-    Its disk is an older copy. It abstains until a quorum has told it what began before.
-    `where`: ballots, or log.
+    So the disk was restored from an older copy. The elector signs nothing until a quorum has told
+    it what had begun before. `where` is ``ballots`` or ``log``.
     """
 
     where: str
 
 
 class ElectorReadmitted(msgspec.Struct, frozen=True, tag="voting.readmitted"):
-    """An elector on an older copy of its disk signs again, in what begins from now on.
+    """An elector with a restored disk signs again, in the ballots or heights that begin from now.
 
-    `where`: ballots, or log. `bar`: how many open ballots it leaves to the others, or the
-    height up to which it does.
+    `where` is ``ballots`` or ``log``. `bar` is the number of open ballots in which it still does
+    not sign, or the last height at which it does not.
     """
 
     where: str
@@ -115,12 +118,12 @@ class ElectorReadmitted(msgspec.Struct, frozen=True, tag="voting.readmitted"):
 
 
 class PutInOrderDone(msgspec.Struct, frozen=True, tag="voting.put-in-order"):
-    """Actions were finalised.
+    """The log has finalised and executed the actions of a `PutInOrder`, with these results.
 
     Attributes:
         request: the caller's number.
-        height: at which height.
-        time_ms: the log time there.
+        height: the height of the block that holds them.
+        time_ms: that block's log time.
         results: one for each action.
     """
 
@@ -131,10 +134,10 @@ class PutInOrderDone(msgspec.Struct, frozen=True, tag="voting.put-in-order"):
 
 
 class LeaseAnswered(msgspec.Struct, frozen=True):
-    """What came of `AskLease`.
+    """The outcome of an `AskLease`.
 
-    `reason`: ``held``, ``ended`` or ``full`` as in `Result`; any other means that nothing is
-    known yet. `text` says it to people. `since` is as in `Ledger.tenant_since`.
+    `reason` is ``held``, ``ended`` or ``full`` as in `Result`. Any other reason means that the
+    outcome is not known yet. `text` explains it to people. `since` is as in `Ledger.tenant_since`.
     """
 
     request: int
@@ -149,14 +152,14 @@ class LeaseAnswered(msgspec.Struct, frozen=True):
 
 
 class LotDrawn(msgspec.Struct, frozen=True, tag="voting.lot-drawn"):
-    """A lot is in the log, and nobody could choose it."""
+    """The log has produced the random seed for a ballot's panel, which no elector could choose."""
 
     ballot: bytes
     lot: bytes
 
 
 class LogContradicted(msgspec.Struct, frozen=True, tag="voting.log-contradicted"):
-    """An elector signed against itself in the log: two votes are the evidence."""
+    """An elector has signed two conflicting votes at a height of the log. `evidence` holds both."""
 
     height: int
     elector: bytes
@@ -164,6 +167,6 @@ class LogContradicted(msgspec.Struct, frozen=True, tag="voting.log-contradicted"
 
 
 class ElectorateSettled(msgspec.Struct, frozen=True, tag="voting.electorate-settled"):
-    """A later electorate is in the log: it settles whatever comes after."""
+    """The log has switched to a new roll, whose electors decide all later blocks and ballots."""
 
     bundle: bytes

@@ -1,13 +1,12 @@
-"""What electors signed against themselves, kept for good and passed on.
+"""Evidence of equivocation by electors, which peers store permanently and pass on.
 
-Evidence is two signed answers to one ballot, or two votes that no honest elector signs both of,
-in a ballot or at a height of the log. It holds no time and nothing that anybody else says, so
-whoever has it can show it to anybody, who checks both signatures and that they contradict each
-other before believing it. One of each kind is kept of an elector; when this peer came to know of
-it is written beside it, for people.
+Evidence is two signed answers to one ballot, or two conflicting votes in a ballot or at a height of
+the log. It contains no times and no statements by other peers, so any peer can verify it by
+checking both signatures and that the two conflict. A peer keeps one piece of each kind per elector.
+It stores the time at which it learned of the piece beside it, for operators.
 
 Invariants:
-    bounded-evidence: what is kept of those that signed against themselves has a limit.
+    bounded-evidence: the stored evidence against electors has a limit.
 """
 
 from collections.abc import Iterator
@@ -22,7 +21,7 @@ from protocols.voting.votes import FINALISE, NULLIFY, PHASES, VOTE_DOMAIN, Vote
 from protocols.wire import SignatureField, encode
 
 SUSPECTS_LIMIT = 128
-"""Pieces that are kept."""
+"""The most pieces of evidence that a peer keeps."""
 OFFENCES = {
     ANSWER_DOMAIN: "signed two answers to one ballot",
     VOTE_DOMAIN: "signed two votes that contradict each other",
@@ -35,7 +34,7 @@ _votes = msgspec.msgpack.Decoder(Vote)
 
 
 class Suspect(msgspec.Struct, frozen=True):
-    """Somebody who signed against itself: what it did, and since when it is known here."""
+    """An elector that has equivocated, with its offence and when this peer learned of it."""
 
     peer: bytes
     offence: str
@@ -43,12 +42,12 @@ class Suspect(msgspec.Struct, frozen=True):
 
 
 def offence_of(evidence: bytes) -> str:
-    """Describes in words the offence that valid evidence proves."""
+    """Return a description of the offence that valid evidence proves."""
     return OFFENCES[_domain(evidence)]
 
 
 def kind_of(elector: bytes, evidence: bytes, keyring: Keyring) -> str | None:
-    """Returns the kind of evidence against an elector, or None if it proves nothing."""
+    """Verify evidence against an elector, and return its kind, or None if it proves nothing."""
     if len(evidence) > EVIDENCE_LIMIT:
         return None
     try:
@@ -65,7 +64,10 @@ def kind_of(elector: bytes, evidence: bytes, keyring: Keyring) -> str | None:
 
 
 def longest_choice(evidence: bytes) -> int:
-    """Return the length of the longest choice in a piece, which older releases may not read."""
+    """Return the length of the longest choice in evidence of two answers, and otherwise 0.
+
+    Older releases cannot read long choices.
+    """
     try:
         _, signed = _decoder.decode(evidence)
         return max(len(_answers.decode(body).choice) for body, _ in signed)
@@ -90,17 +92,20 @@ def _two_votes(one: bytes, other: bytes) -> bool:
 
 
 class Evidence:
-    """What one peer has against electors."""
+    """The evidence that this peer holds against electors: one piece per elector and kind."""
 
     def __init__(self, keyring: Keyring) -> None:
-        """Begins with nothing."""
         self._keyring = keyring
         self._kept: dict[tuple[bytes, str], EvidenceRecord] = {}
 
     def take(self, elector: bytes, evidence: bytes, wall_ns: int) -> tuple[bool, bool]:
-        """Takes a piece; whether it proves something, and whether it is kept as new."""
+        """Verify and keep a piece of evidence. Return (whether it is valid, whether it is new).
+
+        If a piece of the same kind is already kept for the elector, this one counts as valid
+        unchecked.
+        """
         if (elector, _domain(evidence)) in self._kept:
-            return True, False  # or claims to; one is enough, and nothing is verified for more
+            return True, False  # One piece of a kind is enough, so further ones are not verified.
         kind = kind_of(elector, evidence, self._keyring)
         if kind is None or len(self._kept) >= SUSPECTS_LIMIT:
             return kind is not None, False
@@ -108,27 +113,27 @@ class Evidence:
         return True, True
 
     def suspects(self) -> list[Suspect]:
-        """Lists the electors that are known to have signed conflicting statements."""
+        """List the electors that are known to have signed conflicting statements."""
         return [
             Suspect(elector, OFFENCES[kind], kept.since_ns)
             for (elector, kind), kept in self._kept.items()
         ]
 
     def shown(self) -> Iterator[EvidenceShown]:
-        """Yields all evidence, as messages for another peer."""
+        """Yield all evidence as messages for another peer."""
         for kept in self._kept.values():
             yield EvidenceShown(kept.elector, kept.evidence)
 
     def restore(self, record: EvidenceRecord) -> None:
-        """Takes what an earlier life has verified."""
+        """Load a piece of evidence from the journal, without verifying it again."""
         self._kept[record.elector, _domain(record.evidence)] = record
 
     def records(self) -> Iterator[EvidenceRecord]:
-        """Yields the records that rebuild this evidence."""
+        """Yield the records that rebuild this evidence."""
         yield from self._kept.values()
 
     def check(self) -> None:
-        """Asserts the invariant."""
+        """Assert that the stored evidence is within its limit."""
         assert len(self._kept) <= SUSPECTS_LIMIT, "bounded-evidence"
 
 

@@ -1,7 +1,7 @@
-"""One Simplex instance at one elector, with its way to disk and links, and back.
+"""Connects one Simplex instance to this elector's disk and network.
 
-Those that settle ballots and those that settle heights of the log take the same way. They differ
-in the messages, records and events that speak for them: `BallotWire`, `HeightWire`.
+Ballots and heights of the log use the same adapter, `Instance`. They differ only in their messages,
+records and events, which `BallotWire` and `HeightWire` build.
 """
 
 from collections.abc import Callable, Iterable
@@ -33,32 +33,32 @@ HeightMessage = LogVote | LogProposal | LogProof
 
 
 class BallotWire(msgspec.Struct, frozen=True):
-    """The messages, records and events of a ballot's instance, which the ballot's id names."""
+    """Builds the messages, records and events of a ballot's instance. `name` is the ballot's id."""
 
     name: bytes
 
     def vote(self, vote: SignedVote) -> VoteShown:
-        """What an elector signs."""
+        """Build the message that carries an elector's vote in this ballot."""
         return VoteShown(self.name, *_fields(vote))
 
     def proposal(self, view: int, payload: bytes, parent: Proof | None) -> Proposal:
-        """What a leader proposes."""
+        """Build the message that carries a leader's proposal in this ballot."""
         return Proposal(self.name, view, payload, parent)
 
     def proof(self, proof: Proof) -> ProofShown:
-        """What a quorum signed."""
+        """Build the message that carries a quorum's proof in this ballot."""
         return ProofShown(self.name, proof)
 
     def record(self, vote: SignedVote, payload: bytes) -> VoteRecord:
-        """What is written down before it is said."""
+        """Build the journal record that stores this elector's vote before it is sent."""
         return VoteRecord(self.name, *_fields(vote), payload)
 
     def contradicted(self, elector: bytes, evidence: bytes) -> ElectorContradicted:
-        """An elector signed against itself."""
+        """Build the event that reports an elector's two conflicting votes in this ballot."""
         return ElectorContradicted(self.name, elector, evidence)
 
     def offence(self, message: BallotMessage | HeightMessage | None) -> str:
-        """What a peer is blamed for that sent a bad message; None: that voted against itself."""
+        """Return the reason for blaming an invalid message, or equivocation if it is None."""
         match message:
             case None:
                 return "signed against itself in a ballot"
@@ -70,38 +70,38 @@ class BallotWire(msgspec.Struct, frozen=True):
 
 
 class HeightWire(msgspec.Struct, frozen=True):
-    """The messages, records and events of a height's; a hash of epoch and height names it."""
+    """Builds the messages, records and events of the instance for one height of the log."""
 
     height: int
     epoch: int
 
     @property
     def name(self) -> bytes:
-        """The instance's name."""
+        """The instance's name, which is a hash of the epoch and the height."""
         return instance_of(self.epoch, self.height)
 
     def vote(self, vote: SignedVote) -> LogVote:
-        """What an elector signs."""
+        """Build the message that carries an elector's vote at this height."""
         return LogVote(self.height, *_fields(vote), self.epoch)
 
     def proposal(self, view: int, payload: bytes, parent: Proof | None) -> LogProposal:
-        """What a leader proposes."""
+        """Build the message that carries a leader's block at this height."""
         return LogProposal(self.height, view, payload, parent, self.epoch)
 
     def proof(self, proof: Proof) -> LogProof:
-        """What a quorum signed."""
+        """Build the message that carries a quorum's proof at this height."""
         return LogProof(self.height, proof, self.epoch)
 
     def record(self, vote: SignedVote, payload: bytes) -> LogVoteRecord:
-        """What is written down before it is said."""
+        """Build the journal record that stores this elector's vote before it is sent."""
         return LogVoteRecord(self.height, *_fields(vote), payload)
 
     def contradicted(self, elector: bytes, evidence: bytes) -> LogContradicted:
-        """An elector signed against itself."""
+        """Build the event that reports an elector's two conflicting votes at this height."""
         return LogContradicted(self.height, elector, evidence)
 
     def offence(self, message: BallotMessage | HeightMessage | None) -> str:
-        """What a peer is blamed for that sent a bad message; None: that voted against itself."""
+        """Return the reason for blaming an invalid message, or equivocation if it is None."""
         return (
             "sent a log message without a valid signature"
             if message
@@ -110,11 +110,11 @@ class HeightWire(msgspec.Struct, frozen=True):
 
 
 class Instance:
-    """A Simplex instance, its disk and its links.
+    """Runs one `Simplex`: feeds it messages, and turns its output into writes and sends.
 
     Attributes:
-        name: what it is called in all that is signed.
-        simplex: what settles.
+        name: the instance's name, which every vote includes.
+        simplex: the consensus state machine.
         records: this elector's own votes in it, as they are on disk.
     """
 
@@ -128,14 +128,14 @@ class Instance:
         is_down: Callable[[bytes], bool],
         out: Outbox,
     ) -> None:
-        """Begins in view 1.
+        """Create the Simplex instance, in view 1.
 
         Args:
-            wire: the messages and records that speak for it.
+            wire: builds the instance's messages, records and events.
             roll: the electors; this peer is one.
             keyring: signs as this peer.
-            application: what is settled.
-            leaders: who of the electors led badly before.
+            application: makes and judges payloads, and receives the finalised one.
+            leaders: the record of the leaders whose views have failed.
             is_down: whether a peer counts as dead here.
             out: where effects go.
         """
@@ -159,16 +159,16 @@ class Instance:
         del self.simplex
 
     def is_down(self, elector: int) -> bool:
-        """Whether an elector counts as dead here."""
+        """Return whether this peer considers the elector with this index dead."""
         return self._is_down(self._roll.electors[elector])
 
     def restore(self, record: VoteRecord | LogVoteRecord) -> None:
-        """Takes a vote of an earlier life."""
+        """Reload a vote that this elector stored before a restart."""
         self.records.append(record)
         self.simplex.restore(_vote_in(record), record.payload)
 
     def hear(self, link: bytes, message: BallotMessage | HeightMessage, now: Now) -> None:
-        """Takes what a peer says, and blames it for what is not its to say."""
+        """Pass a vote, proposal or proof to Simplex, and blame its sender if it is invalid."""
         if not self._is_good(link, message, now):
             self._out.blame(link, self._wire.offence(message))
 
@@ -186,52 +186,52 @@ class Instance:
                 return self.simplex.prove(message.proof, now)
 
     def hear_own(self, votes: Iterable[SeenVote], now: Now) -> None:
-        """Takes what another says that this elector has signed."""
+        """Pass Simplex the votes that another elector reports this one to have signed."""
         seat = self._roll.electors.index(self._me)
         for seen in votes:
             vote = SignedVote(seat, seen.view, seen.phase, seen.digest, seen.signature)
             self.simplex.hear(vote, now)
 
     def votes_of(self, elector: bytes) -> tuple[SeenVote, ...]:
-        """What one of the electors has signed in its last view, as far as this one knows."""
+        """Return an elector's known votes in the latest view in which it has voted."""
         votes = self.simplex.votes_of(self._roll.electors.index(elector))
         return tuple(SeenVote(m.view, m.phase, m.digest, m.signature) for m in votes)
 
     def wake(self, now: Now) -> None:
-        """Ends a view that takes too long."""
+        """Wake the Simplex instance if one of its timers is due."""
         due = self.simplex.deadline()
         if due is not None and due <= now.monotonic_ns:
             self.simplex.wake(now)
 
     def deadline(self) -> Instant | None:
-        """When `wake` is wanted."""
+        """Return when `wake` must next be called, or None if no timer runs."""
         return self.simplex.deadline()
 
-    # What the instance says.
+    # The `Output` of the Simplex instance.
 
     def write(self, vote: SignedVote, payload: bytes) -> None:
-        """Writes down this elector's vote before it is said."""
+        """Store this elector's vote with a sync, so that it is durable before it is sent."""
         record = self._wire.record(vote, payload)
         self.records.append(record)
         self._out.persist(record, sync=True)
 
     def say(self, vote: SignedVote) -> None:
-        """Sends this elector's vote to all electors."""
+        """Send this elector's vote to all other electors."""
         self._to_all(self._wire.vote(vote))
 
     def propose(self, view: int, payload: bytes, parent: Proof | None) -> None:
-        """Sends a leader's proposal to all electors."""
+        """Send this leader's proposal to all other electors, without waiting for the disk."""
         self._to_all(self._wire.proposal(view, payload, parent), ahead=True)
 
     def prove(self, proof: Proof, to: int | None) -> None:
-        """Shows a quorum's votes to one elector, or to all."""
+        """Send a quorum's proof to the elector with the index `to`, or to all if that is None."""
         if to is None:
             self._to_all(self._wire.proof(proof))
         elif self._roll.electors[to] != self._me:
             self._out.send(self._roll.electors[to], self._wire.proof(proof))
 
     def contradiction(self, one: SignedVote, other: SignedVote) -> None:
-        """An elector signed two votes that exclude each other: tells of it, with the evidence."""
+        """Emit two conflicting votes as evidence, and blame the elector that signed them."""
         peer, epoch, name = self._roll.electors[one.elector], self._roll.epoch, self.name
         bodies = [
             (encode(Vote(epoch, name, vote.view, vote.phase, vote.digest)), vote.signature)

@@ -1,17 +1,16 @@
-"""What the ordered log decides about: a few strongly consistent keys, and leases.
+"""The ledger, which is the log's replicated state: a few strongly consistent keys, and leases.
 
-A deterministic machine: whoever applies the same blocks in the same order at the same log
-times has the same state, byte for byte, and the same results. All reading is writing here:
-a read goes through the log like anything else, so it sees whatever was finalised before it
-was asked, anywhere (it is linearisable).
+It is a deterministic state machine. Every peer that applies the same blocks has the same state,
+byte for byte, and gets the same results. A read goes through the log like a write, so it sees
+everything that was finalised anywhere before it was requested (it is linearisable).
 
-A *version* is where in the log a key was last written, and a lease's *token* where it was
-granted: each action gets the next number from the range of its block (`Block.tokens`). Both
-only grow, so a store that remembers the greatest token it has seen can turn away a holder
-that does not know yet that its lease has ended (fencing).
+A key's *version* is the position in the log at which it was last written, and a lease's *token* is
+the position at which it was granted. Each action gets the next number from the range of its block
+(`Block.tokens`). Both only grow, so a store that remembers the greatest token that it has seen can
+reject a holder that does not know yet that its lease has ended (fencing).
 
-A lease ends in log time, which follows wall clocks (`blocks.py`), and nobody needs to release
-it. Its holder stops by its own clock, counted from before it asked.
+A lease expires in log time, which follows the wall clocks (`blocks.py`), so it need not be
+released. Its holder stops by its own clock, counting from before it sent the request.
 
 A holder's name may end with `#` and a *tenant*, such as a task, that takes a lease again and again.
 The ledger remembers since when a lease has had no other tenant. That is no part of the agreed
@@ -37,18 +36,18 @@ from protocols.voting.panels import Lots, LotsState, Pledge, Reveal
 from protocols.wire import CountField, encode
 
 KEY_LIMIT = 256
-"""Bytes of a key's, a lease's or a holder's name."""
+"""The most bytes in the name of a key, a lease or a holder."""
 VALUE_LIMIT = 8 * 1024
 KEYS_LIMIT = 10_000
 LEASES_LIMIT = 10_000
 LENDERS_LIMIT = 16
 """If a lease is lent on more often than this, its first lenders are forgotten."""
 BYTES_LIMIT = 8 * 1024 * 1024
-"""Bytes of all keys and values."""
+"""The most bytes in all keys and values together."""
 VECTORS_LIMIT, VECTORS_BYTES_LIMIT = 4096, 1024 * 1024
-"""The vectors that are kept, and their bytes. The one that was left first makes room."""
+"""The most version vectors that are kept for leases, and their bytes. The oldest is evicted."""
 PARTS_LIMIT = 64
-"""Checks, writes or reads of one transaction."""
+"""The most checks, writes or reads in one transaction."""
 TTL_MOST_MS = 24 * 3600 * 1000
 STATE_DOMAIN = b"stigmesh/voting.ledger/1\x00"
 
@@ -58,12 +57,12 @@ Token = CountField
 
 
 class Transact(msgspec.Struct, frozen=True, array_like=True, tag="transact"):
-    """All of it or nothing.
+    """An atomic transaction on the strong board, which writes only if all its conditions hold.
 
     Attributes:
-        checks: what keys must hold; None where one must not exist.
-        held: leases that must not have ended, by their tokens.
-        writes: what they hold afterwards; None deletes.
+        checks: the values that keys must have; None if a key must not exist.
+        held: the leases that must still be held, with their tokens.
+        writes: the values to write; None deletes a key.
         reads: keys whose values are wanted, as they are before the writes.
     """
 
@@ -78,7 +77,7 @@ class Transact(msgspec.Struct, frozen=True, array_like=True, tag="transact"):
 
 
 class Acquire(msgspec.Struct, frozen=True, array_like=True, tag="acquire"):
-    """A lease, if nobody holds it."""
+    """Acquire the lease `name` for `holder` for `ttl_ms`, unless it is already held."""
 
     verb: ClassVar[str] = "acquire"
     name: LedgerKey
@@ -92,13 +91,16 @@ Quotas = Annotated[tuple[tuple[LedgerKey, CountField], ...], msgspec.Meta(max_le
 class AcquireWithinQuotas(
     Acquire, frozen=True, array_like=True, tag="voting.acquire-within-quotas"
 ):
-    """A lease, unless the holders whose names have one of these prefixes have so many already."""
+    """Acquire a lease, unless the holders with some prefix already have their quota of leases.
+
+    Each quota is a prefix of holders' names, and the most leases that those holders may have.
+    """
 
     quotas: Quotas
 
 
 class Renew(msgspec.Struct, frozen=True, array_like=True, tag="renew"):
-    """A lease that is still held lasts so long from now on."""
+    """Make a lease end `ttl_ms` from now, if it is still held under this token."""
 
     verb: ClassVar[str] = "renew"
     name: LedgerKey
@@ -107,7 +109,7 @@ class Renew(msgspec.Struct, frozen=True, array_like=True, tag="renew"):
 
 
 class Release(msgspec.Struct, frozen=True, array_like=True, tag="release"):
-    """A lease is given back."""
+    """End a lease at once, if it is still held under this token."""
 
     verb: ClassVar[str] = "release"
     name: LedgerKey
@@ -115,13 +117,13 @@ class Release(msgspec.Struct, frozen=True, array_like=True, tag="release"):
 
 
 class RenewWithVector(Renew, frozen=True, array_like=True, tag="voting.renew-with-vector"):
-    """A renewal that says what the holder has seen of the blackboard."""
+    """A `Renew` that also leaves the holder's blackboard version vector for the next holder."""
 
     vector: VectorField
 
 
 class ReleaseWithVector(Release, frozen=True, array_like=True, tag="voting.release-with-vector"):
-    """A release that says what the holder has seen of the blackboard."""
+    """A `Release` that also leaves the holder's blackboard version vector for the next holder."""
 
     vector: VectorField
 
@@ -140,7 +142,7 @@ Action = (
 
 
 def with_vector(action: Acquire | Renew | Release, vector: bytes) -> Acquire | Renew | Release:
-    """Return an action that also leaves a vector for the next holder, if it can."""
+    """Attach a version vector to a renewal or release. An `Acquire` is returned unchanged."""
     if not vector or isinstance(action, Acquire):
         return action
     if isinstance(action, Renew):
@@ -157,7 +159,7 @@ class HeldLease(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Result(msgspec.Struct, frozen=True, array_like=True):
-    """What came of an action.
+    """The result of one action in the ledger.
 
     Attributes:
         is_done: whether it was carried out.
@@ -176,15 +178,15 @@ class Result(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def vector(self) -> bytes:
-        """The vector that was last left with a lease that was acquired or renewed."""
+        """For an acquired or renewed lease, the version vector that a holder last left with it."""
         return (self.values[0][1] or b"") if self.values and self.lease is not None else b""
 
 
 class State(msgspec.Struct, frozen=True, array_like=True):
-    """A ledger as it is written down: in order of names.
+    """The canonical stored form of a ledger, with its entries sorted by name.
 
-    `applied` has everybody who was ever an elector: what was removed and comes back must
-    not have its old orders carried out again.
+    `applied` has the last order number of every peer that has ever submitted one. A peer that was
+    removed and comes back must not have its old orders executed again.
     """
 
     entries: tuple[tuple[str, bytes, int], ...]
@@ -200,10 +202,10 @@ class StateWithVectors(State, frozen=True, array_like=True):
 
 
 class Ledger:
-    """The state that the log leads to.
+    """The keys, leases and lots that result from applying the log's blocks in order.
 
     Attributes:
-        lots: those that panels are drawn by.
+        lots: the drawings and lots by which panels are selected.
     """
 
     def __init__(self) -> None:
@@ -217,7 +219,7 @@ class Ledger:
         self._tenancies: dict[str, list[tuple[str, int]]] = {}
         """By lease: its lenders and its last tenant, each with the first token of its tenancy."""
 
-    # Who has been heard.
+    # Queries.
 
     def applied(self, submitter: bytes) -> int:
         """Return the number of a submitter's last order. No order up to it is applied again."""
@@ -232,11 +234,14 @@ class Ledger:
         return self._read(key)[1]
 
     def lease(self, name: str) -> HeldLease | None:
-        """Return who holds a lease, as far as the blocks applied here tell."""
+        """Return a lease's holder, token and end as of the last applied block, or None."""
         return self._leases.get(name)
 
     def tenant_since(self, name: str, token: int) -> int:
-        """Return the earliest token from which on a lease is known to have had one tenant."""
+        """Return the token since which the lease is known to have had only its current tenant.
+
+        The result is at most `token`.
+        """
         return min(self._tenancies.get(name, [("", token)])[-1][1], token)
 
     def _note_tenant(self, name: str, holder: str, token: int) -> None:
@@ -257,9 +262,10 @@ class Ledger:
         self, orders: Iterable[tuple[bytes, int, Sequence[Action]]], tokens: range, time_ms: int,
         epoch: int, electors: int,
     ) -> list[tuple[Result, ...]]:  # fmt: skip
-        """Carries out the orders of a block: submitter, number and actions of each.
+        """Execute a block's orders, and return the results of each order's actions.
 
-        It was settled by so many `electors`, those of an `epoch`.
+        Each order is its submitter, number and actions. Leases that have expired by `time_ms` end
+        first. `epoch` and `electors` are the epoch and size of the roll that finalised the block.
         """
         results, place = [], 0
         self._end_leases(time_ms)
@@ -290,7 +296,7 @@ class Ledger:
                     # Several electors ask for one holder, and must all give it the same answer.
                     values = self._vector_of(action.name) if held.holder == action.holder else ()
                     return Result(False, "held", values=values, lease=held)
-                # A name may be of so many characters, and take four times as many bytes.
+                # The limit on a name counts characters, each of which may take four bytes.
                 is_long = _size(action.name, action.holder.encode()) > 2 * KEY_LIMIT
                 if is_long or len(self._leases) >= LEASES_LIMIT:
                     return Result(False, "full")
@@ -382,7 +388,7 @@ class Ledger:
         for name in [name for name, held in self._leases.items() if held.ends_ms <= time_ms]:
             del self._leases[name]
 
-    # As it is written down.
+    # Persistence.
 
     def state(self) -> bytes:
         """Return the whole state in its canonical encoding."""
@@ -396,7 +402,7 @@ class Ledger:
         return encode(StateWithVectors(*parts, vectors) if vectors else State(*parts))
 
     def restore(self, state: bytes) -> None:
-        """Takes a state that was written down here, or whose digest a quorum has finalised."""
+        """Replace the whole state with an encoded one, from this disk or a finalised snapshot."""
         found = _state_decoder.decode(state)
         self._entries = {key: (value, version) for key, value, version in found.entries}
         self._leases = dict(found.leases)
@@ -410,7 +416,7 @@ class Ledger:
         self._bytes = sum(_size(key, value) for key, (value, _) in self._entries.items())
 
     def check(self) -> None:
-        """Asserts the invariants."""
+        """Assert that keys, leases, vectors and lots are within their limits."""
         assert len(self._entries) <= KEYS_LIMIT, "ledger-is-bounded"
         assert len(self._leases) <= LEASES_LIMIT, "ledger-is-bounded"
         held = sum(_size(key, value) for key, (value, _) in self._entries.items())

@@ -1,24 +1,26 @@
-"""The machine of the ordered log: one Simplex instance a height, one after another.
+"""The ordered log's state machine, which runs one Simplex instance for each height in turn.
 
-    order    a peer → all electors, which keep the last one of each
-    height   the leader of a view proposes a block of the orders it has; it is settled like a
-             ballot's set (`simplex.py`): three delays from the proposal to the finalisation
-    applied  every elector applies it (`chain.py`); its submitter knows, or is told (`orders.py`)
+    order    a peer sends its order to all electors, which pool each submitter's latest
+    height   a view's leader proposes a block of its pooled orders, and Simplex (`simplex.py`)
+             finalises the block three message delays later
+    applied  every elector applies the block (`chain.py`), and each submitter reads or is sent
+             its results (`orders.py`)
 
-A height begins when there is an order to settle, or another elector speaks of it; one at a time.
+An elector starts a height when it has an order to decide, or receives a message for that height. It
+runs one height at a time.
 
-Electors change through the log. A later roll, signed by the mesh's root, is put into a block
-and settles all heights after it, so none is ever settled by two rolls.
+The electors change through the log. A new roll, signed by the mesh's root, is put into a block and
+decides all heights after it, so no height is ever decided by two rolls.
 
-Who lacks blocks asks for them, and is shown them. An elector asks whoever speaks of a height
-further ahead. Nobody speaks of heights to anybody else: not to the electors of a roll to come, nor
-to those that were replaced while they were away. So every peer asks by itself when the root has
-signed a roll. Its electors do until their log is where it begins, all others until a block proves
-that it has begun.
+A peer that lacks blocks asks for them. An elector asks any elector that sends it a message for a
+later height. But such messages go only to current electors, and reach neither the electors of a
+future roll nor those that were replaced while they were away. So every peer also asks on its own
+when the root has signed a roll. That roll's electors ask until their log reaches the height at
+which it begins, and all other peers until a block proves that it has begun.
 
 Invariants:
     one-height: the Simplex instance that runs here is of the height after the last block.
-    bounded-log: early messages have a limit.
+    bounded-log: the buffer of early messages has a limit.
 """
 
 from collections import OrderedDict, deque
@@ -56,27 +58,27 @@ from protocols.voting.votes import Proof
 from protocols.wire import encode
 
 SHOWN_LIMIT = 16
-"""Blocks shown at one time to one that lacks them."""
+"""The most blocks that are sent in one reply to a peer that lacks them."""
 REPLY_NS = 100 * MILLISECOND_NS
-"""Between two times that one peer is asked, or shown something."""
+"""The least time between two requests for blocks to one peer, or two replies to it."""
 PAUSE_NS = 120 * MILLISECOND_NS
-"""Between two questions while there is progress; longer than one answer keeps from the next."""
+"""The pause between requests for blocks while they make progress. It exceeds `REPLY_NS`."""
 PAUSE_MOST_NS = 5 * SECOND_NS
 EARLY_LIMIT = 512
-"""Messages about the next height that are kept until this one is settled."""
+"""The most messages for the following height that are buffered until this one is settled."""
 
 
 class Log:
-    """The log at one peer.
+    """The state machine of the ordered log at one peer, which may or may not be an elector.
 
     Attributes:
-        instance: what settles the next height, if that has begun here.
+        instance: the Simplex instance for the next height, if this peer has started it.
     """
 
     def __init__(
         self, keyring: Keyring, credential: bytes, mesh: bytes, boot: int, clock: LogClock
     ) -> None:
-        """Begins before the first block, without an electorate.
+        """Create the machine with an empty log, and no electorate yet.
 
         Args:
             keyring: signs as this peer.
@@ -99,7 +101,7 @@ class Log:
         )
         self.instance: Instance | None = None
         self._final: tuple[bytes, Proof] | None = None
-        """What it has finalised."""
+        """The block that the instance has finalised, with its proof, until it is applied."""
         self._restored: list[LogVoteRecord] = []
         self._early: deque[tuple[bytes, HeightMessage]] = deque(maxlen=EARLY_LIMIT)
         self._leaders = Leaders()
@@ -119,12 +121,12 @@ class Log:
 
     @property
     def head(self) -> bytes:
-        """That block's digest."""
+        """The digest of the last finalised block."""
         return self._chain.head
 
     @property
     def electorate(self) -> Roll | None:
-        """Whose log it is."""
+        """The roll that currently decides this log, or None if this peer knows none."""
         return self._roll
 
     @property
@@ -133,27 +135,31 @@ class Log:
 
     @property
     def abstention(self) -> tuple[bool, bool, int]:
-        """Whether it waits, is on an older copy of its disk; the last height it is silent at."""
+        """This elector's readmission status in the log, as a tuple of three values.
+
+        They are whether it is still asking what it had signed, whether its disk is a restored copy,
+        and the last height at which it does not sign.
+        """
         disk = self._readmission
         return self._is_waiting, disk.is_restored, disk.bar
 
     @property
     def _is_waiting(self) -> bool:
-        """Whether this peer is an elector that does not know yet what it signed."""
+        """Whether this peer is an elector that is still asking what it had signed."""
         return self._readmission.is_waiting and self._own_roll is not None
 
     @property
     def _own_roll(self) -> Roll | None:
-        """The electors, where this peer is one."""
+        """The current roll if this peer is one of its electors, and otherwise None."""
         roll = self._roll
         return roll if roll is not None and self._me in roll.electors else None
 
     def settled(self, after: int) -> list[LogBlock]:
-        """The blocks above a height, as far as they are kept, each with its proof."""
+        """Return the finalised blocks above a height that are still kept, each with its proof."""
         return self._chain.after(after, BLOCKS_KEPT)
 
     def state(self) -> bytes:
-        """The ledger as it is here, for checkers: not a linearisable read."""
+        """Return this peer's encoded ledger, for checkers. This is not a linearisable read."""
         return self._chain.ledger.state()
 
     def strong_keys(self) -> dict[str, tuple[bytes, int]]:
@@ -169,7 +175,7 @@ class Log:
     # The interface of a machine.
 
     def submit(self, command: msgspec.Struct, now: Now) -> tuple[Effect, ...]:
-        """Takes local intent.
+        """Execute a local command or signal, and return its effects.
 
         Raises:
             Refused: see the command.
@@ -196,7 +202,7 @@ class Log:
             case commands.FollowElectorate() | events.ElectorateHeard():
                 self._follow(command.bundle)
             case events.DiskFoundOld():
-                # What ballots were shown holds for the log: there is one disk.
+                # The ballots and the log share one disk, so their finding applies here too.
                 if command.where != "log":
                     self.disk_found_old()
             case _:
@@ -206,7 +212,7 @@ class Log:
     def receive(
         self, link: bytes, author: bytes, message: msgspec.Struct, now: Now
     ) -> tuple[Effect, ...]:
-        """Takes a remote message; what does not fit is dropped, or blamed."""
+        """Handle a message from `link`, and return its effects. An invalid one may be blamed."""
         match message:
             case messages.LogProof() | messages.LogVote() | messages.LogProposal():
                 self._on_height(link, message, now)
@@ -229,14 +235,14 @@ class Log:
         return self._go_on(now)
 
     def wake(self, now: Now) -> tuple[Effect, ...]:
-        """Does all that is due."""
+        """Handle due timers: resend orders, time out views, and ask for missing blocks."""
         self._orders.wake(now)
         if self.instance is not None:
             self.instance.wake(now)
         return self._go_on(now)
 
     def deadline(self) -> Instant | None:
-        """When `wake` is wanted."""
+        """Return when `wake` must next be called, or None if no timer is set."""
         parts = (self._orders, self._catch_up, self._draws, self.instance)
         due = [None if part is None else part.deadline() for part in parts]
         if self._own_roll is not None:
@@ -244,7 +250,7 @@ class Log:
         return min((instant for instant in due if instant is not None), default=None)
 
     def snapshot(self) -> Iterable[msgspec.Struct]:
-        """The records that give today's durable state."""
+        """Yield the records that rebuild the current durable state."""
         if self._electorates.bundle:
             yield LogElectorateRecord(self._electorates.bundle)
         yield from self._readmission.snapshot()
@@ -252,7 +258,7 @@ class Log:
         yield from self._own_votes()
 
     def restore(self, records: Iterable[msgspec.Struct], now: Now) -> None:
-        """Takes the records of an earlier life."""
+        """Rebuild the roll, the ledger and this elector's votes from the journal."""
         records = list(records)
         states = [n for n, each in enumerate(records) if isinstance(each, LogStateRecord)]
         past = states[-1] if states else -1
@@ -275,7 +281,7 @@ class Log:
         self._restored = [e for e in self._restored if e.height == self._chain.height + 1]
 
     def check(self) -> None:
-        """Asserts the invariants."""
+        """Assert the invariants that the module docstring lists."""
         for part in (self._chain, self._orders, self._leasing):
             part.check()
         assert len(self._early) <= EARLY_LIMIT, "bounded-log"
@@ -285,10 +291,10 @@ class Log:
             assert self.instance.name == following, "one-height"
             self.instance.simplex.check()
 
-    # What the instance of the next height asks.
+    # The `Application` of the next height's Simplex instance.
 
     def propose(self, view: int, parent: bytes, now: Now) -> bytes | None:
-        """A block of the orders that are here; None where there are none."""
+        """Build the next block from pooled orders and any new roll; None if there is neither."""
         assert self._roll is not None, "an instance has an electorate"
         orders = self._orders.pool.for_block(self._roll, self._chain.height)
         later = self._electorates.later
@@ -303,30 +309,33 @@ class Log:
     def accepts(
         self, view: int, payload: bytes, parent: bytes, nullified_views: int, now: Now
     ) -> bool | None:
-        """Whether a block may be the next."""
+        """Return whether a proposed block is valid, or None while its time is too far ahead."""
         assert self._roll is not None, "an instance has an electorate"
         now = self._clock.date(self._roll.electors, now)
         return self._chain.judge(payload, self._roll, self._electorates.bundle, now)
 
     def finalised(self, payload: bytes, proof: Proof) -> None:
-        """The next block is settled."""
+        """Keep the finalised block and its proof, to be applied before this step ends."""
         self._final = (payload, proof)
 
     def may_sign(self) -> bool:
-        """Whether this elector may sign at the next height now."""
+        """Return whether this elector may sign votes at the next height now."""
         return self._readmission.may_sign(self._chain.height + 1)
 
     def disk_found_old(self) -> None:
-        """Somebody has shown a vote of its own that its disk did not have."""
+        """Start readmission, as a peer has shown a vote by this elector that its disk lacks."""
         self._readmission.disk_found_old(self._chain.height)
 
     # Heights.
 
     def begin(self) -> Instance | None:
-        """The instance of the next height, where this peer settles it."""
+        """Return the next height's instance, starting it if needed; None at a non-elector.
+
+        It is also None while this elector's log has not reached the start of its roll's epoch.
+        """
         roll = self._own_roll
         if roll is None or roll.epoch != self._chain.epoch:
-            return None  # those of a roll to come must not settle what came before
+            return None  # The electors of a future roll must not decide earlier heights.
         if self.instance is None:
             # In a large mesh, gossip takes minutes to probe every elector by itself.
             if unread := [
@@ -349,7 +358,7 @@ class Log:
         self._restored = []
 
     def _own_votes(self) -> Iterable[VoteRecord | LogVoteRecord]:
-        """What this elector has signed at the next height."""
+        """Return the records of the votes that this elector has signed at the next height."""
         return self._restored if self.instance is None else self.instance.records
 
     def _on_height(self, link: bytes, message: HeightMessage, now: Now) -> None:
@@ -357,7 +366,7 @@ class Log:
         if roll is None or link not in roll.electors:
             return
         if message.epoch not in (0, roll.epoch) and message.height == following:
-            return  # of those before a recovery, or after one that has not got here yet
+            return  # It is from before a recovery, or from one that is not known here yet.
         if message.height < following:
             self._catch_up.show(link, message.height - 1, now)
         elif message.height > following:
@@ -368,9 +377,9 @@ class Log:
             instance.hear(link, message, now)
 
     def _go_on(self, now: Now) -> tuple[Effect, ...]:
-        """Goes on until nothing follows any more from what was just told."""
+        """Finish a step: submit orders, run Simplex and apply blocks until nothing more changes."""
         while True:
-            self._look_at_disk(now)
+            self._advance_readmission(now)
             self._catch_up.wake(now)
             self._draws.go_on(now)
             self._orders.order_next(self._is_waiting, now)
@@ -385,7 +394,7 @@ class Log:
         return self._out.take()
 
     def _add(self, shown: LogBlock, now: Now) -> None:
-        """The next block is final."""
+        """Store and apply the next finalised block, and drop the instance of its height."""
         self._out.persist(BlockRecord(shown))
         self._drop_instance()
         self._applied(self._chain.add(shown), now)
@@ -399,10 +408,10 @@ class Log:
         for link, message in early:
             self._on_height(link, message, now)
 
-    # This elector's own disk.
+    # Readmission.
 
-    def _look_at_disk(self, now: Now) -> None:
-        """Asks what it has signed where that is not known, and keeps to what others show."""
+    def _advance_readmission(self, now: Now) -> None:
+        """Advance the enquiry after a restart, and adopt the own votes that others report."""
         roll, height = self._own_roll, self._chain.height
         if roll is None:
             return
@@ -414,7 +423,7 @@ class Log:
             self._catch_up.ask(peer, now)
 
     def _on_enquiry(self, link: bytes, message: LogEnquiry, now: Now) -> None:
-        """An elector has started, and asks what was seen of it."""
+        """Reply to a restarted elector with this peer's height, and its votes at the next one."""
         roll = self._own_roll
         if roll is None or link not in roll.electors or link == self._me:
             return
@@ -422,12 +431,13 @@ class Log:
             votes = () if self.instance is None else self.instance.votes_of(link)
             self._out.send(link, LogSeen(message.number, self._chain.height, votes))
 
-    # Behind, or ahead.
+    # Catching up.
 
     def _is_down(self, peer: bytes) -> bool:
         return peer in self._down
 
     def _on_block(self, link: bytes, message: LogBlock, now: Now) -> None:
+        """Verify a peer's finalised block, and apply it, install its snapshot or ask for more."""
         found = self._chain.verified(message)
         if found is None:
             self._out.blame(link, "shows a block that no quorum settled")
@@ -438,15 +448,17 @@ class Log:
         if isinstance(roll, RecoveryRoll):
             before = self._roll, self._chain.epoch
             self._electorates.shown(message.bundle, roll)
-            self._look_who_settles(*before)
+            self._on_roll_change(*before)
         if self._chain.is_gone(block.height, roll.epoch):
             return
         if self._chain.is_given_up(block.height, roll.epoch):
-            self._switch(message.bundle)  # first, for this peer must not settle the same again
+            # Switch first, so that this peer does not decide the same heights again.
+            self._switch(message.bundle)
             self._out.persist(self._chain.give_up())
         if block.height <= self._chain.height:
             return
-        if self._roll is None or roll.epoch >= self._roll.epoch:  # else it signs there no more
+        # It no longer signs under an older roll.
+        if self._roll is None or roll.epoch >= self._roll.epoch:
             self._readmission.on_proof(
                 block.height, message.proof, roll, self._chain.height, self._own_votes()
             )
@@ -462,7 +474,11 @@ class Log:
     # The electorate.
 
     def _is_left_out(self, settlers: Roll, bundle: bytes) -> bool:
-        """Whether today's electors have settled a roll without this peer: it needs no more."""
+        """Return whether this peer is not an elector, and so needs no further blocks.
+
+        If `settlers` are at least as new as the current roll, and the roll in `bundle` omits this
+        peer, that roll is adopted first.
+        """
         if self._roll is not None and settlers.epoch >= self._roll.epoch:
             if self._me in electors_in(bundle):
                 return False
@@ -470,15 +486,18 @@ class Log:
         return self._roll is not None and self._me not in self._roll.electors
 
     def _follow(self, bundle: bytes) -> None:
-        """The root has signed a roll: the first is followed, a later one goes through the log."""
+        """Pass a newly signed roll to the electorates, the catch-up and the order pool."""
         before = self._roll, self._chain.epoch
         self._electorates.follow(bundle)
         self._catch_up.follow()
         self._orders.follow()
-        self._look_who_settles(*before)
+        self._on_roll_change(*before)
 
-    def _look_who_settles(self, roll: Roll | None, epoch: int) -> None:
-        """Drops the instance of the next height where other electors settle it than before."""
+    def _on_roll_change(self, roll: Roll | None, epoch: int) -> None:
+        """If the roll or the epoch has changed from these, drop the next height's instance.
+
+        Readmission and the pending orders are updated for the new electors too.
+        """
         if self._roll is not None and (self._roll is not roll or self._chain.epoch != epoch):
             self._drop_instance()
             self._readmission.electorate_changed()
@@ -487,11 +506,11 @@ class Log:
     def _switch(self, bundle: bytes) -> None:
         before = self._roll, self._chain.epoch
         self._electorates.switch(bundle)
-        self._look_who_settles(*before)
+        self._on_roll_change(*before)
 
 
 class CatchUp:
-    """How a peer gets the blocks that it lacks, and shows others those that they lack."""
+    """Requests the blocks that this peer lacks, and sends other peers those that they lack."""
 
     def __init__(
         self,
@@ -501,36 +520,36 @@ class CatchUp:
         is_down: Callable[[bytes], bool],
         out: Outbox,
     ) -> None:
-        """Takes this peer, its log and whose it is, who is dead, and where effects go."""
         self._me = me
         self._chain = chain
         self._electorates = electorates
         self._is_down = is_down
         self._out = out
-        self._said: OrderedDict[tuple[bytes, str], Instant] = OrderedDict()
-        """What was said to whom in the last moments."""
+        self._sent_at: OrderedDict[tuple[bytes, str], Instant] = OrderedDict()
+        """When each peer was last sent a request or a reply, for the rate limit."""
         self._wanted: Roll | None = None
         self._at: Instant = 0
         self._pause = PAUSE_NS
-        self._turn = me[0]  # a whole mesh may ask at once, and not the same one
+        self._turn = me[0]  # Peers start at different electors, as a whole mesh may ask at once.
         self._height = 0
 
     def ask(self, peer: bytes, now: Now) -> None:
-        """Asks an elector for the blocks after this peer's last, if it has a part in the log."""
+        """Ask an elector for newer blocks, if this peer is an elector or awaits a new roll."""
         roll = self._electorates.roll
         if roll is None or peer == self._me or peer not in roll.electors:
             return
         has_part = self._me in roll.electors or self._wanted is not None
-        if has_part and self._may(peer, "ask", now):
+        if has_part and self._may_send(peer, "ask", now):
             self._out.send(peer, LogWant(self._chain.height))
 
     def show(self, peer: bytes, height: int, now: Now) -> None:
-        """Shows an elector the blocks after a height, and any other peer the last block.
+        """Send an elector the blocks after `height`, or any other peer only the last block.
 
-        An elector that lacks none is shown the last, too: a recovery may have given up its log.
+        An elector that lacks no block is sent the last one too, because a recovery may have
+        abandoned its log.
         """
         roll = self._electorates.roll
-        if roll is None or peer == self._me or not self._may(peer, "show", now):
+        if roll is None or peer == self._me or not self._may_send(peer, "show", now):
             return
         if peer not in roll.electors or height >= self._chain.height:
             height = self._chain.height - 1
@@ -538,30 +557,31 @@ class CatchUp:
         for each in shown:
             self._out.send(peer, each)
 
-    def _may(self, peer: bytes, what: str, now: Now) -> bool:
-        """Whether to say it to a peer now; it counts as said."""
-        while self._said and next(iter(self._said.values())) <= now.monotonic_ns - REPLY_NS:
-            self._said.popitem(last=False)
-        if (peer, what) in self._said:
+    def _may_send(self, peer: bytes, what: str, now: Now) -> bool:
+        """Return whether the rate limit allows this kind of message to a peer, and record it."""
+        while self._sent_at and next(iter(self._sent_at.values())) <= now.monotonic_ns - REPLY_NS:
+            self._sent_at.popitem(last=False)
+        if (peer, what) in self._sent_at:
             return False
-        self._said[(peer, what)] = now.monotonic_ns
+        self._sent_at[(peer, what)] = now.monotonic_ns
         return True
 
-    # Who the electors are.
+    # Following a new roll.
 
     def follow(self) -> None:
-        """The root has signed a roll: its electors need the log up to where it begins."""
+        """Start asking for blocks if the root has signed a new roll, until that roll has begun."""
         if self._wanted != self._electorates.newest:
             self._wanted, self._at, self._pause = self._electorates.newest, 0, PAUSE_NS
 
     def deadline(self) -> Instant | None:
-        """When `wake` is wanted."""
+        """Return when `wake` must next be called, or None if no new roll is awaited."""
         return None if self._wanted is None else self._at
 
     def wake(self, now: Now) -> None:
-        """Asks the electors of the newest roll and of today's, until that roll has begun here.
+        """Ask one elector for blocks, with back-off, until the newest roll has begun here.
 
-        Those of the newest may all be new; and it may be a roll that is never settled.
+        The electors of both the newest and the current roll are tried in turn. Those of the newest
+        may all be new, and that roll may never be finalised.
         """
         wanted, today = self._wanted, self._electorates.roll
         if wanted is None or today is None or now.monotonic_ns < self._at:

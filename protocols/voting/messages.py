@@ -1,8 +1,8 @@
-"""What electors and other peers say to each other.
+"""The wire messages of ballots and of the ordered log.
 
-What must convince others is signed inside the messages: requests by their openers, answers by
-their voters, orders by their submitters, and what electors sign in Simplex. All else counts for
-the link on which it came.
+Whatever must convince a third peer is signed inside the messages: requests by their openers,
+answers by their voters, orders by their submitters, and Simplex votes by their electors. Everything
+else is attributed only to the peer that sent it.
 """
 
 from typing import Annotated
@@ -35,16 +35,16 @@ from protocols.voting.votes import DigestField, ElectorField, PhaseField, Proof
 from protocols.wire import CountField, Message, PeerIdField, SignatureField
 
 EVIDENCE_LIMIT = 4096
-"""Bytes of one piece of evidence."""
+"""The most bytes in one piece of evidence."""
 FILE_LIMIT = 512 * 1024
-"""Bytes of a certificate with its bundle and texts."""
+"""The most bytes in a certificate with its bundle and texts."""
 RESULTS_LIMIT = PARTS_LIMIT * (VALUE_LIMIT + 1024) + ACTIONS_LIMIT * (VECTOR_BYTES_LIMIT + 1024)
 """Bytes of the encoded results of an order that reads no more than `PARTS_LIMIT` values."""
 OPEN_SHOWN_LIMIT = 256
 OVER_SHOWN_LIMIT = 8
-"""Of the ballots that are over and that an elector has answered, the last so many are told."""
+"""The most finished ballots, among those that a restarted elector answered, that `Seen` lists."""
 NEWEST_LIMIT = 512
-"""Openers whose newest request is told."""
+"""The most openers whose newest request `Seen` lists."""
 VOTES_SHOWN_LIMIT = 3
 
 BodyField = Annotated[bytes, msgspec.Meta(max_length=REQUEST_LIMIT)]
@@ -61,9 +61,10 @@ EvidenceField = Annotated[bytes, msgspec.Meta(max_length=EVIDENCE_LIMIT)]
 
 
 class Question(Message, frozen=True, array_like=True, tag="voting.question"):
-    """A request, and what it holds the hashes of. Electors pass it on to those that want it.
+    """A ballot's signed request, with the input and the options whose hashes the request holds.
 
-    `origin` is what the voters' tasks inherit. It is signed apart, so certificates do not show it.
+    The opener sends it to the electors, which pass it on in reply to a `Want`. `origin` is what the
+    voters' tasks inherit. It is signed separately, so certificates do not show it.
     """
 
     request: BodyField
@@ -75,38 +76,41 @@ class Question(Message, frozen=True, array_like=True, tag="voting.question"):
 
 
 class Want(Message, frozen=True, array_like=True, tag="voting.want"):
-    """Something was said of a ballot that its hearer does not know: what is it?"""
+    """Asks for a ballot's `Question`, or its certificate if it is decided.
+
+    A peer sends it mainly after a message about a ballot that it does not know.
+    """
 
     ballot: HashField
 
 
 class AnswerShown(Message, frozen=True, array_like=True, tag="voting.vote"):
-    """A voter's answer, from itself or passed on by an elector that had not seen it before."""
+    """A voter's signed answer, sent by the voter or relayed by another elector."""
 
     ballot: HashField
     elector: Annotated[int, msgspec.Meta(ge=0, lt=31)]
     answer: SignedAnswer
     text: TextField = b""
-    """What the choice is a hash of; empty where that is not known, or the choice is a number."""
+    """The normalised answer that the choice is a hash of; empty if unknown, or for a number."""
     given: TextField = b""
-    """The answer as its voter gave it, if that is signed too."""
+    """The answer as its voter spelled it, if the voter has signed that too."""
 
 
 class Queued(Message, frozen=True, array_like=True, tag="voting.queued"):
-    """The sender is a voter whose task still waits for a slot."""
+    """A voter's report that its task still waits for a slot, which postpones the ballot's close."""
 
     ballot: HashField
 
 
 class Decided(Message, frozen=True, array_like=True, tag="voting.decided"):
-    """A ballot is settled; the file proves it. To its opener, and to whoever is behind."""
+    """A decided ballot's certificate, sent to its opener and to any peer that is behind."""
 
     ballot: HashField
     certificate: Annotated[bytes, msgspec.Meta(max_length=FILE_LIMIT)]
 
 
 class VoteShown(Message, frozen=True, array_like=True, tag="voting.mark-said"):
-    """An elector notarises, nullifies or finalises."""
+    """An elector's signed vote to notarise, nullify or finalise, in a ballot's Simplex instance."""
 
     ballot: HashField
     elector: ElectorField
@@ -117,7 +121,10 @@ class VoteShown(Message, frozen=True, array_like=True, tag="voting.mark-said"):
 
 
 class Proposal(Message, frozen=True, array_like=True, tag="voting.proposal"):
-    """A leader's payload. Nothing is signed: it counts for the link on which it came."""
+    """The set of answers that a view's leader proposes in a ballot.
+
+    It is not signed, so it is accepted only from the leader itself.
+    """
 
     ballot: HashField
     view: CountField
@@ -127,7 +134,7 @@ class Proposal(Message, frozen=True, array_like=True, tag="voting.proposal"):
 
 
 class ProofShown(Message, frozen=True, array_like=True, tag="voting.proof"):
-    """A notarisation, nullification or finalisation."""
+    """A quorum's notarisation, nullification or finalisation in a ballot's Simplex instance."""
 
     ballot: HashField
     proof: Proof
@@ -137,16 +144,16 @@ class ProofShown(Message, frozen=True, array_like=True, tag="voting.proof"):
 
 
 class OrderSent(Message, frozen=True, array_like=True, tag="voting.order-sent"):
-    """A peer asks electors for something to be put in order, or an elector passes it on."""
+    """A signed order for the log, sent to electors by its submitter or relayed by an elector."""
 
     order: SignedOrder
 
 
 class OrderResult(Message, frozen=True, array_like=True, tag="voting.order-result"):
-    """An elector tells a peer that is none what came of its order.
+    """An elector's report of an order's results, to a submitter that is not an elector.
 
-    `order` is the order's digest, `height` 0 where what came of it is not known any more;
-    `number` is of the submitter's last order that was applied, as far as this elector is.
+    `order` is the order's digest. `height` is 0 if the elector no longer knows the results.
+    `number` is that of the submitter's last order which this elector has applied.
     """
 
     order: DigestField
@@ -157,9 +164,9 @@ class OrderResult(Message, frozen=True, array_like=True, tag="voting.order-resul
 
 
 class LogVote(Message, frozen=True, array_like=True, tag="voting.log-mark"):
-    """An elector notarises, nullifies or finalises at a height.
+    """An elector's signed vote to notarise, nullify or finalise, at one height of the log.
 
-    `epoch`, here and below, says by which electors it is settled; 0 in what earlier versions say.
+    `epoch`, here and below, identifies the roll that decides this height. Earlier releases send 0.
     """
 
     height: CountField
@@ -172,7 +179,10 @@ class LogVote(Message, frozen=True, array_like=True, tag="voting.log-mark"):
 
 
 class LogProposal(Message, frozen=True, array_like=True, tag="voting.log-proposal"):
-    """A leader's block. Nothing is signed: it counts for the link on which it came."""
+    """The block that a view's leader proposes for one height of the log.
+
+    It is not signed, so it is accepted only from the leader itself.
+    """
 
     height: CountField
     view: CountField
@@ -182,7 +192,7 @@ class LogProposal(Message, frozen=True, array_like=True, tag="voting.log-proposa
 
 
 class LogProof(Message, frozen=True, array_like=True, tag="voting.log-proof"):
-    """A notarisation, nullification or finalisation at a height."""
+    """A quorum's notarisation, nullification or finalisation at one height of the log."""
 
     height: CountField
     proof: Proof
@@ -190,16 +200,16 @@ class LogProof(Message, frozen=True, array_like=True, tag="voting.log-proof"):
 
 
 class LogWant(Message, frozen=True, array_like=True, tag="voting.log-want"):
-    """Who has more than this height?"""
+    """Asks an elector for the finalised blocks after `height`, which is the sender's last."""
 
     height: CountField
 
 
 class LogBlock(Message, frozen=True, array_like=True, tag="voting.log-block"):
-    """A finalised block and its proof, for one that lacks it.
+    """A finalised block with its proof, for a peer that lacks it.
 
-    `bundle` is of the electorate that settled it. `state` is empty, or the ledger's state
-    before it, which the block has the digest of.
+    `bundle` proves the roll that finalised the block. `state` is empty, or is the ledger's state
+    before the block, whose digest the block holds.
     """
 
     payload: BlockField
@@ -209,18 +219,19 @@ class LogBlock(Message, frozen=True, array_like=True, tag="voting.log-block"):
 
 
 class LeaseAsk(Message, frozen=True, array_like=True, tag="voting.lease-ask"):
-    """A peer that is no elector wants a lease for an exclusive task."""
+    """A non-elector's request that an elector acquire, renew or release a task's lease for it."""
 
     request: CountField
     action: Acquire | Renew | Release | RenewWithVector | ReleaseWithVector
 
 
 class LeaseAnswer(Message, frozen=True, array_like=True, tag="voting.lease-answer"):
-    """An elector says what the log made of it.
+    """An elector's reply to a `LeaseAsk`, with the outcome of the action.
 
-    `verdict`: ``done``, ``held``, ``ended`` or ``full``; or why it was not put in order:
-    ``busy``, ``no-quorum``, ``not-elector`` or ``not-yours``. `ends_ms` is of the lease that was
-    granted, or of the one that is in the way; `whose` is the peer that has that. `since` is as in
+    `verdict` is the log's result: ``done``, ``held``, ``ended`` or ``full``. Or it says why the
+    elector did not submit the action:
+    ``busy``, ``no-quorum``, ``not-elector`` or ``not-yours``. `ends_ms` is the end of the lease
+    that was granted, or of the conflicting lease, which the peer `whose` holds. `since` is as in
     `Ledger.tenant_since`.
     """
 
@@ -233,33 +244,33 @@ class LeaseAnswer(Message, frozen=True, array_like=True, tag="voting.lease-answe
     vector: VectorField = b""
 
 
-# Who the electors are, and which of them lied.
+# The electorate, and evidence against electors.
 
 
 class RollShown(Message, frozen=True, array_like=True, tag="voting.roll-shown"):
-    """Who the electors are, for a peer that is none; the mesh's root signed it."""
+    """Announces a roll of electors to another peer, in a bundle that the mesh's root has signed."""
 
     bundle: Annotated[bytes, msgspec.Meta(max_length=BUNDLE_LIMIT)]
 
 
 class RollKnown(Message, frozen=True, array_like=True, tag="voting.roll-known"):
-    """The answer: a peer has heard of the electors of an epoch."""
+    """The acknowledgement of a `RollShown`, with the epoch of the roll that was received."""
 
     epoch: CountField
 
 
 class EvidenceShown(Message, frozen=True, array_like=True, tag="voting.evidence-shown"):
-    """An elector signed against itself; here is what."""
+    """Evidence that an elector has equivocated: two conflicting statements that it signed."""
 
     elector: PeerIdField
     evidence: EvidenceField
 
 
-# What an elector that starts again asks the others, and what they tell it of itself.
+# Readmission: a restarted elector asks the others what it had signed.
 
 
 class SeenVote(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A vote of whoever asked."""
+    """A vote that the enquiring elector signed, as another elector reports it back."""
 
     view: CountField
     phase: PhaseField
@@ -271,9 +282,10 @@ VotesField = Annotated[tuple[SeenVote, ...], msgspec.Meta(max_length=VOTES_SHOWN
 
 
 class SeenBallot(msgspec.Struct, frozen=True, array_like=True):
-    """What whoever asked has signed in a ballot, its last view's votes alone.
+    """The answers, and the votes of its last view, that the enquiring elector signed in a ballot.
 
-    The request comes along, so that it can be told from one that was forgotten.
+    The request is included, so that the enquirer can tell whether it has merely forgotten an old
+    ballot.
     """
 
     request: BodyField
@@ -282,20 +294,23 @@ class SeenBallot(msgspec.Struct, frozen=True, array_like=True):
 
 
 class SeenRequest(msgspec.Struct, frozen=True, array_like=True):
-    """The newest request of an opener; all that have a lower number began before it."""
+    """An opener's newest signed request. Its requests with lower numbers began before this one."""
 
     request: BodyField
     signature: SignatureField
 
 
 class Enquiry(Message, frozen=True, array_like=True, tag="voting.enquiry"):
-    """What have you seen of me in ballots?"""
+    """A restarted elector's request for what it has signed in ballots. The reply is `Seen`."""
 
     number: CountField
 
 
 class Seen(Message, frozen=True, array_like=True, tag="voting.seen"):
-    """This, and nothing else."""
+    """The reply to an `Enquiry`: what the enquirer signed in ballots, and the newest requests.
+
+    `newest` has each opener's newest request that the sender knows.
+    """
 
     number: CountField
     ballots: Annotated[
@@ -305,13 +320,13 @@ class Seen(Message, frozen=True, array_like=True, tag="voting.seen"):
 
 
 class LogEnquiry(Message, frozen=True, array_like=True, tag="voting.log-enquiry"):
-    """What have you seen of me in the log?"""
+    """A restarted elector's request for its own votes in the log. The reply is `LogSeen`."""
 
     number: CountField
 
 
 class LogSeen(Message, frozen=True, array_like=True, tag="voting.log-seen"):
-    """My height, and your votes at the next one."""
+    """The reply to a `LogEnquiry`: the sender's height, and the enquirer's votes at the next."""
 
     number: CountField
     height: CountField
@@ -323,18 +338,18 @@ Marks = Annotated[
     tuple[Annotated[bytes, msgspec.Meta(min_length=16, max_length=32)], ...],
     msgspec.Meta(max_length=MARKS_LIMIT),
 ]
-"""Each selects the ballot with this id, and those that have it in their origin."""
+"""Each mark selects the ballot with that id, and all ballots whose origin contains it."""
 
 
 class EraseWanted(Message, frozen=True, array_like=True, tag="voting.erase"):
-    """Asks a member to drop the questions and answer texts of some ballots that are over."""
+    """Asks a member to erase the questions and answer texts of the selected finished ballots."""
 
     number: CountField
     marks: Marks
 
 
 class EraseDone(Message, frozen=True, array_like=True, tag="voting.erase-done"):
-    """That is on the member's disk."""
+    """A member's confirmation that it has durably erased the ballots of an `EraseWanted`."""
 
     number: CountField
 

@@ -1,8 +1,8 @@
-"""Free answers made comparable: two answers are the same choice where these bytes are the same.
+"""Normalises free-form answers: two answers are the same choice if their bytes are then equal.
 
-A voter normalises its own answer, and nobody else's: the choice that it signs is a hash
-of the result, and the text travels beside it. So peers whose tables of Unicode differ
-agree about every choice; at worst, two answers that one of them would fold are two choices.
+A voter normalises only its own answer. It signs a hash of the result as its choice, and the text
+travels beside it. So peers whose Unicode tables differ still agree about every choice. At worst,
+two answers that one of them would treat as equal are two choices.
 
     exact      canonical MessagePack: keys sorted, shortest forms, floats up to 2^53 that are whole
                as integers
@@ -12,14 +12,14 @@ agree about every choice; at worst, two answers that one of them would fold are 
     number-2   of a median: the number, exactly; `rules.py` orders them
     number     the same of earlier versions, in micro-units
 
-Which one it was is in the request, and so in the certificate: none of them ever changes, and a new
-one has a name of its own. Whoever asks for ``text`` or ``number`` today gets the newest (`newest`).
+The request names the folding, and so does the certificate. A folding therefore never changes, and a
+new one gets a new name. A caller that asks for ``text`` or ``number`` gets the newest (`newest`).
 
 `mesh/definitions/equal_answers.py` has the rule of ``text-2``, which handlers apply too.
 
-Who says nothing abstains: no answer, an empty text, one of blanks and punctuation, and what holds
-nothing else; unless it is one of the options. Nothing here looks inside an answer for its meaning:
-what is the same in other words is another choice.
+An answer of None abstains. An empty text, one of blanks and punctuation, or a value that holds
+nothing else is not a vote either, unless it is one of the options. Nothing here interprets an
+answer, so the same meaning in other words is another choice.
 """
 
 import hashlib
@@ -41,18 +41,18 @@ FOLDINGS = (EXACT, TEXT_1, TEXT)
 NUMBER_1, NUMBER = "number", "number-2"
 NUMBERS = (NUMBER_1, NUMBER)
 ANSWER_LIMIT = 4096
-"""Bytes of a normalised answer; a longer one is invalid."""
+"""The most bytes in a normalised answer. A longer one is invalid."""
 SAID_LIMIT = 4 * ANSWER_LIMIT
-"""Bytes of an answer before it is normalised, which may drop blanks."""
+"""The most bytes in an answer before normalisation, which may drop blanks."""
 DEPTH_LIMIT = 32
 ANSWER_DOMAIN = b"stigmesh/voting.answer/1\x00"
 INTEGER_LIMIT = 2**63
 WHOLE_LIMIT = float(2**53)
-"""Up to here a float that is whole is an integer where answers are compared exactly."""
+"""Under the `exact` folding, a whole float up to this size is treated as an integer."""
 
 
 class NoAnswer(ValueError):
-    """What was said is no vote; the message says why."""
+    """A skill's result cannot be counted as a vote. The message says why."""
 
 
 class Abstention(NoAnswer):
@@ -60,7 +60,7 @@ class Abstention(NoAnswer):
 
 
 def newest(folding: str) -> str:
-    """Return the newest rule for comparing texts or numbers. No certificate depends on it."""
+    """Return the newest version of a text or number folding. No certificate depends on this."""
     return {TEXT_1: TEXT, NUMBER_1: NUMBER}.get(folding, folding)
 
 
@@ -77,7 +77,7 @@ def normalised(answer: object, folding: str = TEXT) -> bytes:
         folding: one of `FOLDINGS`.
 
     Raises:
-        NoAnswer: there is none, or it is too long, too deep or no plain value.
+        NoAnswer: the answer is None, too long, nested too deeply, or not a plain value.
     """
     if answer is None:
         raise Abstention("the answer is empty")
@@ -102,7 +102,7 @@ def option(answer: object, options: Sequence[bytes], folding: str = TEXT) -> byt
     """Normalise an answer, which must not be empty and must be among the options, if any.
 
     Raises:
-        NoAnswer: it is none of them, or no answer at all.
+        NoAnswer: the answer is empty, invalid, or not among the options.
     """
     text = normalised(answer, folding)
     if text in options:
@@ -115,14 +115,14 @@ def option(answer: object, options: Sequence[bytes], folding: str = TEXT) -> byt
 
 
 def number(answer: object, folding: str = NUMBER) -> bytes:
-    """Return the choice of a number, for the median.
+    """Convert a numeric answer to its choice in a median ballot.
 
     Args:
         answer: what a skill returned.
         folding: one of `NUMBERS`.
 
     Raises:
-        NoAnswer: it is none, or too great.
+        NoAnswer: the answer is not a finite number, or is too large.
     """
     if answer is None:
         raise Abstention("the answer is not a number")

@@ -1,16 +1,16 @@
-"""What is to be put in order: this peer's own requests, and what it hears of others'.
+"""Submits this peer's actions to the log as orders, and pools the orders of other peers.
 
-A peer has one order under way. Meanwhile its requests wait, and go together into the next
-one. An order is said again until it is applied; a later one of the same submitter replaces it.
-An elector reads what came of its own from its copy of the log, and is told by nobody.
+A peer has one order under way. Meanwhile its requests wait, and go together into the next order. It
+resends an order until that is applied, and a later order of the same submitter replaces it. An
+elector reads the results of its own orders from its copy of the log.
 
-Peers that are no electors, the *outsiders*, have their orders settled, too, as the clients of PBFT
-do (Castro and Liskov, *Practical Byzantine fault tolerance*, 1999, §4.1). An outsider signs its
-order and sends it to all electors. Each elector that has applied it replies with what came of it,
-and what f + 1 of them reply alike is so, for one of those is honest. The outsider says its order
-again until then; the ledger carries it out once, and an elector replies from what it has kept.
-Where an outsider tells one elector alone, that one would wait for leaders that know of nothing to
-settle; so an order that is not settled soon is passed on to the others.
+Peers that are not electors, the *outsiders*, submit orders as the clients of PBFT do (Castro and
+Liskov, *Practical Byzantine fault tolerance*, 1999, §4.1). An outsider signs its order and sends it
+to all electors. Each elector that has applied it replies with the results, and the outsider accepts
+f + 1 equal replies, because one of those is honest. It resends its order until then. The ledger
+executes the order once, and an elector answers repeats from its cache. If an outsider sent its
+order to only one elector, that elector would wait for leaders that have nothing to propose. So an
+elector relays an order that is not finalised soon to the others.
 
 If n - f electors have answered and no f + 1 of them report the same result, the outcome is
 `unknown`: the order has either been executed already, or never will be.
@@ -24,9 +24,9 @@ A block is committed in three message delays and two syncs. An outsider's order 
 delays, and is still linearizable.
 
 Invariants:
-    one-order: this peer has one order under way, and its numbers grow for ever.
-    bounded-orders: what waits has a limit, and one order is kept of each submitter.
-    bounded-results: what is kept to answer outsiders once more has a limit.
+    one-order: this peer has at most one order under way, and its order numbers only grow.
+    bounded-orders: the waiting requests have a limit, and one order is pooled per submitter.
+    bounded-results: the cache of results for outsiders has a limit.
 """
 
 import hashlib
@@ -67,38 +67,41 @@ from protocols.voting.messages import OrderResult, OrderSent
 from protocols.wire import encode
 
 OUTSIDERS_LIMIT = 512
-"""Outsiders whose orders wait here at one time."""
+"""The most outsiders whose orders are pooled at one elector."""
 PASSED_LIMIT = 16
-"""Outsiders' orders that one elector has passed on, and that wait here."""
+"""The most pooled orders of outsiders that one other elector may have relayed."""
 PASS_ON_NS = 100 * MILLISECOND_NS
-"""After so long an outsider's order is passed on to the other electors."""
+"""How long an elector waits before it relays an outsider's order to the other electors."""
 BLOCK_MARGIN = 8 * 1024
-"""Bytes of a block that are not orders."""
+"""The bytes of a block that are set aside for everything but its orders."""
 SIGNED_MARGIN = 80
 """Bytes that an order takes in a block besides its body."""
 KEPT_LIMIT = 512
-"""Outsiders whose last results are kept."""
+"""The most outsiders whose last results are cached."""
 KEPT_BYTES = 8 * 1024 * 1024
 AGAIN_NS = 500 * MILLISECOND_NS
-"""So often at most an outsider is told the same."""
+"""The least time between two resends of the same result to an outsider."""
 _results_decoder = msgspec.msgpack.Decoder(tuple[Result, ...])
 WAITING_LIMIT = 1_024
-"""Requests of this peer's own that wait for its next order."""
+"""The most of this peer's own requests that wait for its next order."""
 RETRY_NS = SECOND_NS
 BUSY_RETRY_NS = SECOND_NS // 10
 UNKNOWN = "unknown"
-"""The reason of a result that nobody can tell."""
+"""The `Result.reason` of an action whose outcome no elector can report."""
 REQUEST_LIMIT = ORDER_LIMIT - CHAIN_LIMIT - 256
-"""Bytes of the actions in one order."""
+"""The most bytes of actions in one order."""
 
 
 def digest_of_order(order: Order) -> bytes:
-    """What an answer names an order by: an earlier life may have used its number."""
+    """Return the hash by which a reply identifies an order.
+
+    The order's number would not do, because a peer with a restored disk may reuse it.
+    """
     return hashlib.sha256(encode(order)).digest()
 
 
 class UnderWay(msgspec.Struct, frozen=True):
-    """This peer's own order, until it knows what came of it."""
+    """This peer's own pending order, with the local requests that it batches."""
 
     order: Order
     requests: tuple[PutInOrder, ...]
@@ -106,19 +109,18 @@ class UnderWay(msgspec.Struct, frozen=True):
 
 
 class Orders:
-    """The orders that one peer knows.
+    """Batches this peer's requests into orders, sends them, and reports their results.
 
     Attributes:
-        pool: those that wait to be put in order.
-        replies: what their submitters are told, where they are no electors.
-        leases: answers to requests with numbers below zero: those of `Leases`.
+        pool: the orders that wait for a block.
+        replies: the results that electors send to outsiders.
+        leases: the results of the requests with negative numbers, which `Leases` collects.
     """
 
     def __init__(
         self, keyring: Keyring, credential: bytes, boot: int, chain: Chain,
         electorates: Electorates, is_down: Callable[[bytes], bool], out: Outbox,
     ) -> None:  # fmt: skip
-        """Takes who this peer is, the log and whose it is, who is dead, and where effects go."""
         self._keyring = keyring
         self._me = keyring.peer
         self._credential = credential
@@ -137,14 +139,14 @@ class Orders:
 
     @property
     def _is_outsider(self) -> bool:
-        """Whether this peer is no elector, and is told what came of its orders."""
+        """Whether this peer is not an elector, and so learns its orders' results from replies."""
         asked = self._electorates.asked
         return asked is not None and self._me not in asked.electors
 
     # Own requests.
 
     def accept(self, command: PutInOrder) -> None:
-        """Takes a request of this peer's own.
+        """Validate a local request, and queue it for this peer's next order.
 
         Raises:
             Refused: see `PutInOrder`.
@@ -197,7 +199,7 @@ class Orders:
         self._waiting.append(command)
 
     def take_back(self, request: int) -> None:
-        """Forgets a request that is in no order yet.
+        """Cancel a local request that has not been put into an order yet.
 
         Raises:
             Refused: see `TakeBack`.
@@ -208,13 +210,14 @@ class Orders:
         self._waiting = deque(each for each in self._waiting if each.request != request)
 
     def is_under_way(self, command: PutInOrder) -> bool:
-        """Whether it is not known yet what came of a request."""
+        """Return whether a local request is still queued, or is in the pending order."""
         return command in self._waiting or (self._own is not None and command in self._own.requests)
 
     def order_next(self, is_returning: bool, now: Now) -> None:
-        """Makes the next order, of as much as fits of what waits.
+        """Sign and send the next order, with as many queued requests as fit, if none is pending.
 
-        An elector that is returning has none before it knows what it asked in earlier lives.
+        An elector that `is_returning` from a restart sends no order until its readmission has
+        ended, because it must first learn what it had submitted.
         """
         if self._own is not None or not self._waiting or (is_returning and not self._is_outsider):
             return
@@ -237,16 +240,16 @@ class Orders:
         signed = sign_order(self._keyring, order.number, order.actions, credential)
         self._own = UnderWay(order, tuple(batch), signed)
         self.replies.begin()
-        self._wait_in_pool()
+        self._pool_own_order()
         self._send(now)
 
-    def _wait_in_pool(self) -> None:
+    def _pool_own_order(self) -> None:
         roll = self._electorates.roll
         if self._own is not None and roll is not None and self._me in roll.electors:
             self.pool.put(self._own.order, self._own.signed)
 
     def _send(self, now: Now) -> None:
-        """Sends it to the electors of today and of the newest roll, for that may lack this one."""
+        """Send the pending order to the electors of the current roll and of the newest one."""
         assert self._own is not None, "one-order"
         self._resend = now.monotonic_ns + RETRY_NS
         rolls = (self._electorates.roll, self._electorates.asked)
@@ -256,23 +259,26 @@ class Orders:
                 self._out.send(elector, OrderSent(self._own.signed))
 
     def wake(self, now: Now) -> None:
-        """Says again what is not applied yet, and passes on what others may lack."""
+        """Resend this peer's pending order, and relay outsiders' orders, when those are due."""
         if self._electorates.roll is not None:
             self.pool.pass_on(self._electorates.roll, now)
         if self._own is not None and now.monotonic_ns >= self._resend:
             self._send(now)
 
     def deadline(self) -> Instant | None:
-        """When `wake` is wanted."""
+        """Return when `wake` must next be called, or None if no timer is set."""
         passing = self.pool.deadline()
         if self._own is None:
             return passing
         return self._resend if passing is None else min(self._resend, passing)
 
-    # What others say.
+    # Messages.
 
     def hear(self, link: bytes, message: OrderSent | OrderResult, now: Now) -> None:
-        """A peer asks this elector, or passes an order on; or an elector answers this outsider."""
+        """Pool a received order at an elector, or record an elector's result at an outsider.
+
+        An outsider that repeats an order which was already applied is sent its result again.
+        """
         roll = self._electorates.roll
         if isinstance(message, OrderResult):
             self._on_result(link, message)
@@ -298,30 +304,38 @@ class Orders:
         else:
             self._answer(told.results, told.height, told.time_ms)
 
-    # What came of them.
+    # Results.
 
     def applied(self, applied: Applied) -> None:
-        """A block was applied: answers this peer's own requests, and outsiders."""
+        """Report the results in an applied block to local callers and to outsiders."""
         self.tell_outsiders(applied)
         for order, results in zip(applied.orders, applied.results, strict=True):
-            # An earlier life on a later disk may have used the number for something else.
+            # Compare whole orders: before a restore, this peer may have used the number for another
+            # one.
             if self._own is not None and order == self._own.order:
                 self._answer(results, applied.height, applied.time_ms)
         self.pool.drop_applied()
         if self._own is not None and self._own.order.number <= self._ledger.applied(self._me):
-            # It was among blocks that came as a state: what it led to is not known here.
+            # The order was in blocks that a snapshot skipped, so its results are not known here.
             self._give_up()
 
     def tell_outsiders(self, applied: Applied | None) -> None:
-        """A block was applied, perhaps in an earlier life that did not come to tell them."""
+        """Cache a block's results for outsiders, and send them to those that wait here.
+
+        This also runs for blocks that are replayed after a restart, whose replies may never have
+        left.
+        """
         if applied is not None and self._electorates.roll is not None:
             self.replies.applied(applied, self._electorates.roll)
 
     def follow(self) -> None:
-        """Others may be the electors now."""
+        """Adapt to a new roll: drop the orders and fail the requests that it does not allow.
+
+        A peer that has become an outsider may no longer submit every action.
+        """
         if self._electorates.roll is not None:
             self.pool.keep(self._electorates.roll.electors)
-        self._wait_in_pool()
+        self._pool_own_order()
         if not self._is_outsider:
             return
         if self._own is not None and not self._chain.admits(self._own.order):
@@ -330,7 +344,7 @@ class Orders:
         self._waiting = deque(each for each in waiting if is_open_to_outsiders(each.actions))
         for command in waiting:
             if not is_open_to_outsiders(command.actions):
-                self._tell(command, _unknown(command.actions), 0, 0)
+                self._report(command, _unknown(command.actions), 0, 0)
 
     def _answer(self, results: tuple[Result, ...], height: int, time_ms: int) -> None:
         assert self._own is not None, "one-order"
@@ -338,10 +352,10 @@ class Orders:
         for command in self._own.requests:
             found = results[place : place + len(command.actions)]
             place += len(command.actions)
-            self._tell(command, found, height, time_ms)
+            self._report(command, found, height, time_ms)
         self._own = None
 
-    def _tell(
+    def _report(
         self, command: PutInOrder, results: tuple[Result, ...], height: int, time_ms: int
     ) -> None:
         done = PutInOrderDone(command.request, height, time_ms, results)
@@ -351,12 +365,12 @@ class Orders:
             self._out.emit(done)
 
     def _give_up(self) -> None:
-        """Answers that the outcome is unknown: nobody is left who could tell."""
+        """Answer all requests of the pending order with the outcome `unknown`."""
         assert self._own is not None, "one-order"
         self._answer(_unknown(self._own.order.actions), 0, 0)
 
     def check(self) -> None:
-        """Asserts the invariants."""
+        """Assert the invariants that the module docstring lists."""
         assert len(self._waiting) <= WAITING_LIMIT, "bounded-orders"
         assert self._own is None or self._own.order.number <= self._number, "one-order"
         self.pool.check()
@@ -364,7 +378,10 @@ class Orders:
 
 
 class Pooled(msgspec.Struct, frozen=True):
-    """An order that waits: who brought it, and whether it may stand in a block as an outsider's."""
+    """An order in the pool. `brought` is the peer that delivered it.
+
+    `is_open` says whether a block may contain it even if its submitter is not an elector.
+    """
 
     number: int
     signed: SignedOrder
@@ -372,17 +389,16 @@ class Pooled(msgspec.Struct, frozen=True):
     is_open: bool
 
 
-def _is_news(order: Order, link: bytes, known: Pooled) -> bool:
-    """Whether an order replaces the known one: it is later, or now its submitter brings it."""
+def _replaces(order: Order, link: bytes, known: Pooled) -> bool:
+    """Return whether an order replaces the pooled one: it is newer, or now comes first-hand."""
     who = order.submitter
     return (order.number, link == who) > (known.number, known.brought == who)
 
 
 class OrderPool:
-    """Orders that are signed, and newer than what was applied."""
+    """An elector's pool of signed orders that wait for a block, at most one per submitter."""
 
     def __init__(self, keyring: Keyring, chain: Chain, out: Outbox) -> None:
-        """Takes who this peer is, the log so far, and where effects go."""
         self._keyring = keyring
         self._me = keyring.peer
         self._chain = chain
@@ -392,19 +408,21 @@ class OrderPool:
         self._passing: deque[tuple[Instant, bytes, int]] = deque()
 
     def __bool__(self) -> bool:
-        """Whether there is something to settle."""
+        """Return whether any order waits for a block."""
         return bool(self._orders)
 
     def put(self, order: Order, signed: SignedOrder) -> None:
-        """Takes this elector's own order."""
+        """Add this elector's own order to the pool."""
         is_open = self._chain.admits(order)
         self._orders[self._me] = Pooled(order.number, signed, self._me, is_open)
 
     def hear(self, link: bytes, signed: SignedOrder, roll: Roll, now: Now) -> Order | None:
-        """Takes an order from its submitter, or an outsider's from another elector.
+        """Verify an order, and pool it if it is new and allowed.
+
+        An elector's order must come from that elector. An outsider's may be relayed by an elector.
 
         Returns:
-            The order; None where it is none.
+            The decoded order, whether or not it was pooled; None if it is invalid.
         """
         order = open_order(signed, self._keyring)
         if order is None:
@@ -414,7 +432,7 @@ class OrderPool:
         known = self._orders.get(who)
         if who == self._me or order.number <= self._ledger.applied(who):
             return order
-        if known is not None and not _is_news(order, link, known):
+        if known is not None and not _replaces(order, link, known):
             return order
         is_open = self._chain.admits(order)
         if who not in roll.electors:
@@ -428,7 +446,7 @@ class OrderPool:
         return order
 
     def _has_room(self, link: bytes, submitter: bytes, roll: Roll) -> bool:
-        """Outsiders bring their own; of an elector's word for them only so much is taken."""
+        """Return whether an outsider's order fits the limit for direct or for relayed orders."""
         if link == submitter:
             waiting = sum(each.brought == who for who, each in self._orders.items())
             return waiting < OUTSIDERS_LIMIT
@@ -436,17 +454,17 @@ class OrderPool:
         return link in roll.electors and passed < PASSED_LIMIT
 
     def is_from(self, submitter: bytes) -> bool:
-        """Whether a submitter has brought its waiting order here itself."""
+        """Return whether another peer's pooled order came directly from that peer."""
         pooled = self._orders.get(submitter)
         return submitter != self._me and pooled is not None and pooled.brought == submitter
 
     def actions_of(self, submitter: bytes) -> tuple[Action, ...]:
-        """The actions in the order of a submitter that waits here."""
+        """Return the actions in a submitter's pooled order, or none if it has no order here."""
         pooled = self._orders.get(submitter)
         return () if pooled is None else read_order(pooled.signed).actions
 
     def pass_on(self, roll: Roll, now: Now) -> None:
-        """Tells the other electors of outsiders' orders that have waited for long."""
+        """Relay to the other electors the outsiders' orders that have waited for `PASS_ON_NS`."""
         while self._passing and self._passing[0][0] <= now.monotonic_ns:
             _, who, number = self._passing.popleft()
             pooled = self._orders.get(who)
@@ -456,14 +474,14 @@ class OrderPool:
                     self._out.send(each, OrderSent(pooled.signed))
 
     def deadline(self) -> Instant | None:
-        """When `pass_on` is wanted."""
+        """Return when `pass_on` must next be called, or None if no order awaits relaying."""
         return self._passing[0][0] if self._passing else None
 
     def for_block(self, roll: Roll, height: int) -> tuple[SignedOrder, ...]:
-        """The orders of a block, as many as it holds.
+        """Select as many pooled orders as fit into the next block.
 
-        Each height begins with another elector, and every other one with the outsiders, those first
-        that wait longest: neither electors nor outsiders can keep the others out.
+        Each height starts with a different elector, and every second height starts with the
+        outsiders, longest wait first. So neither electors nor outsiders can starve the others.
         """
         first = height % len(roll.electors)
         electors = [*roll.electors[first:], *roll.electors[:first]]
@@ -481,7 +499,7 @@ class OrderPool:
         return tuple(orders)
 
     def drop_applied(self) -> None:
-        """Forgets the orders that were applied."""
+        """Remove the orders that the ledger has already applied from the pool."""
         for who, pooled in list(self._orders.items()):
             if pooled.number <= self._ledger.applied(who):
                 del self._orders[who]
@@ -489,24 +507,27 @@ class OrderPool:
             self._passing.popleft()
 
     def keep(self, electors: Sequence[bytes]) -> None:
-        """These are the electors from now on: of all others only what outsiders may ask is kept."""
+        """Drop the pooled orders that the new `electors` could not put into a block.
+
+        These are orders of non-electors that only an elector may submit.
+        """
         self._orders = {
             who: pooled for who, pooled in self._orders.items() if who in electors or pooled.is_open
         }
 
     def check(self) -> None:
-        """Asserts the invariants."""
+        """Assert that the pool is within its limit."""
         most = OUTSIDERS_LIMIT + ORDERS_LIMIT * (PASSED_LIMIT + 1)
         assert len(self._orders) <= most, "bounded-orders"
 
 
 class Reply(msgspec.Struct, frozen=True):
-    """What came of this outsider's order, as far as electors can tell.
+    """The outcome of an outsider's order, as it follows from the electors' replies.
 
     Attributes:
-        height, time_ms: where it was applied; 0 where that is not known.
-        results: of its actions; None where that is not known.
-        number: orders up to it are not applied any more.
+        height, time_ms: the block in which it was applied; 0 if that is not known.
+        results: the results of its actions; None if they are not known.
+        number: the ledger no longer applies this outsider's orders up to this number.
     """
 
     height: int
@@ -516,10 +537,9 @@ class Reply(msgspec.Struct, frozen=True):
 
 
 class OrderReplies:
-    """What an elector tells outsiders, and what an outsider is told."""
+    """Sends results to outsiders at an elector, and collects those replies at an outsider."""
 
     def __init__(self, pool: OrderPool, out: Outbox) -> None:
-        """Takes the orders that wait, and where effects go."""
         self._pool = pool
         self._out = out
         self._kept: OrderedDict[bytes, tuple[OrderResult, Instant]] = OrderedDict()
@@ -529,7 +549,7 @@ class OrderReplies:
     # At an elector.
 
     def applied(self, applied: Applied, roll: Roll) -> None:
-        """Tells outsiders what came of their orders; those that have not asked here may yet."""
+        """Cache the results of a block's outsiders, and send them to those that asked directly."""
         for order, results in zip(applied.orders, applied.results, strict=True):
             if order.submitter in roll.electors:
                 continue
@@ -550,7 +570,10 @@ class OrderReplies:
             self._bytes -= len(oldest.results)
 
     def again(self, order: Order, last: int, now: Now) -> None:
-        """An outsider says an order of which none up to `last` is applied any more."""
+        """Answer an outsider's repeat of an old order with the cached result, or with none.
+
+        `last` is the number of that outsider's last applied order.
+        """
         outsider, digest = order.submitter, digest_of_order(order)
         told, said = self._kept.get(outsider, (None, 0))
         if told is None or told.order != digest:
@@ -562,11 +585,15 @@ class OrderReplies:
     # At an outsider.
 
     def begin(self) -> None:
-        """Its next order is on its way: nobody has answered."""
+        """Clear the collected replies, because this outsider is sending a new order."""
         self._answers.clear()
 
     def hear(self, link: bytes, message: OrderResult, roll: Roll) -> Reply | None:
-        """An elector answers this outsider's order; tells what is so once enough have."""
+        """Record an elector's reply, and return the outcome once enough replies have arrived.
+
+        f + 1 equal replies give the results. n - f replies without such agreement give an unknown
+        outcome.
+        """
         self._answers[link] = message
         answers = [self._answers[each] for each in roll.electors if each in self._answers]
         bad = tolerated(len(roll.electors))
@@ -575,12 +602,12 @@ class OrderReplies:
             return Reply(message.height, message.time_ms, results, message.number)
         if len(answers) < len(roll.electors) - bad:
             return None
-        # Someone honest has got at least as far as the number that f others surpass.
+        # At least one honest elector has reached the (f + 1)-th highest number.
         number = sorted((each.number for each in answers), reverse=True)[bad]
         return Reply(0, 0, None, number)
 
     def check(self) -> None:
-        """Asserts the invariants."""
+        """Assert that the cache of results is within its limits."""
         assert len(self._kept) <= KEPT_LIMIT, "bounded-results"
         assert self._bytes == sum(len(told.results) for told, _ in self._kept.values()), (
             "bounded-results"
@@ -593,7 +620,7 @@ def _unknown(actions: tuple[Action, ...]) -> tuple[Result, ...]:
 
 
 def require_quorum(roll: Roll, is_down: Callable[[bytes], bool]) -> None:
-    """Looks whether so many electors are alive that they can settle anything.
+    """Refuse a request if fewer electors than a quorum are alive.
 
     Raises:
         Refused: `NoQuorum`.

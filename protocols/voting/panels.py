@@ -1,21 +1,23 @@
-"""Fewer voters than electors: a lot that nobody chooses, and the panel that it draws.
+"""Panels: a random subset of the electors that votes in a ballot, chosen by an unbiased lot.
 
-A panel of v voters is the first v electors by a hash of its lot, so nobody can be put on it or
-kept off it. All electors settle which answers count; only the panel answers. Its bound is
-f_v = ⌊(v−1)/3⌋: an outcome is certified if no more than so many of the panel lie, which is an
-**assumption**, stated in the certificate by the size of the panel. With all electors voting there
-is none beyond f itself.
+A *lot* is a random seed. A panel of v voters is the first v electors by a hash of its lot, so no
+peer can put an elector on it or keep one off it. Only the panel answers, but all electors agree on
+which answers count. The panel's bound is f_v = ⌊(v−1)/3⌋: an outcome is certified if no more than
+that many of the panel lie. This is an **assumption**, which the certificate states by the size of
+the panel. If all electors vote, nothing is assumed beyond f itself.
 
-Each ballot of a panel has a lot, made of several electors' secrets:
+Each ballot with a panel has its own lot, which is made from several electors' secrets by commit and
+reveal:
 
-    pledged   q electors have put the hashes of their secrets in order; all others come too late
-    told      all of their secrets are in order; or q electors have waited for them by their own
-              clocks, and told whatever they have heard; and f + 1 secrets are there
-    drawn     the lot is a hash of the ballot's id and of the secrets
+    pledged   the log has the hashes of q electors' secrets; any further pledge is too late
+    revealed  the log has all of those secrets; or it has f + 1 of them, and q electors have
+              stopped waiting by their own clocks and have revealed all that they had heard
+    drawn     the lot is a hash of the ballot's id and of the revealed secrets
 
-`Lots` is a part of the ledger, and as deterministic. Neither log time nor what a leader leaves out
-of its blocks decides which secrets count: an honest elector's is told by all that have heard it.
-docs/design/voting.md#panels says what it is for, and what liars can do.
+`Lots` is part of the ledger, and is equally deterministic. Neither log time nor what a leader
+leaves out of its blocks decides which secrets count, because every elector that has heard an honest
+elector's secret reveals it. docs/design/voting.md#panels says what panels are for, and what
+dishonest electors can do.
 
 Invariants:
     bounded-lots: the lots that are being drawn, and those that are remembered, have limits.
@@ -35,11 +37,11 @@ from protocols.voting.electorate import ELECTORS_LIMIT
 from protocols.wire import CountField
 
 DRAWING_MS = 60_000
-"""So long in log time electors have for pledges, and then for secrets, before it begins anew."""
+"""The log time that electors have for pledges, and again for reveals, before a drawing restarts."""
 DRAWING_LIMIT = 256
-"""Lots that are being drawn."""
+"""The most lots that are being drawn at one time."""
 DRAWN_LIMIT = 1_024
-"""Lots that are remembered."""
+"""The most finished lots that the ledger remembers."""
 SECRET_DOMAIN = b"stigmesh/voting.secret/1\x00"
 LOT_DOMAIN = b"stigmesh/voting.lot/1\x00"
 
@@ -49,7 +51,7 @@ LOT_BYTES = 32
 
 
 class Pledge(msgspec.Struct, frozen=True, array_like=True, tag="pledge"):
-    """An elector has a secret for a ballot's lot; `secret` is its hash."""
+    """An elector's commitment to its secret for a ballot's lot. `secret` is the secret's hash."""
 
     ballot: HashField
     nonce: CountField
@@ -57,7 +59,11 @@ class Pledge(msgspec.Struct, frozen=True, array_like=True, tag="pledge"):
 
 
 class Reveal(msgspec.Struct, frozen=True, array_like=True, tag="reveal"):
-    """It tells its secret; or all that it has heard of, once it `has_waited` for the others'."""
+    """An elector's reveal of its secret for a ballot's lot.
+
+    With `has_waited`, the elector has stopped waiting, and reveals the other secrets that it has
+    heard.
+    """
 
     ballot: HashField
     secrets: Annotated[tuple[HashField, ...], msgspec.Meta(max_length=ELECTORS_LIMIT)]
@@ -65,7 +71,7 @@ class Reveal(msgspec.Struct, frozen=True, array_like=True, tag="reveal"):
 
 
 class Pledged(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One elector's part in a lot; `told` is its secret, empty before it has told."""
+    """One elector's pledge in a drawing. `told` is its secret, or empty until that is revealed."""
 
     elector: bytes
     nonce: int
@@ -77,9 +83,9 @@ class Drawing(msgspec.Struct, frozen=True, array_like=True):
     """A lot that is being drawn.
 
     Attributes:
-        since_ms: when the first elector pledged, or the last that could.
-        is_closed: whether nobody can pledge any more.
-        pledged: the electors' parts, in the order in which they came; the first began it.
+        since_ms: the log time of the first pledge, or of the pledge that closed the drawing.
+        is_closed: whether a quorum has pledged, so that no further pledge is accepted.
+        pledged: the pledges in log order. The first one began the drawing.
         waited: the electors that wait for no more secrets.
     """
 
@@ -89,12 +95,12 @@ class Drawing(msgspec.Struct, frozen=True, array_like=True):
     waited: tuple[bytes, ...] = ()
 
     def of(self, elector: bytes) -> Pledged | None:
-        """What an elector has pledged."""
+        """Return an elector's pledge in this drawing, or None if it has not pledged."""
         return next((each for each in self.pledged if each.elector == elector), None)
 
 
 class LotsState(msgspec.Struct, frozen=True, array_like=True):
-    """All lots as they are written down, the oldest first, and of which epoch's electors."""
+    """The stored form of `Lots`: open drawings and finished lots, oldest first, and their epoch."""
 
     epoch: int = 0
     drawing: tuple[tuple[bytes, Drawing], ...] = ()
@@ -102,11 +108,11 @@ class LotsState(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Lots:
-    """The lots of the log.
+    """The ledger's record of the drawings in progress, and of the lots that were drawn.
 
     Attributes:
-        drawing: those that are not drawn yet, by their ballots.
-        drawn: the lots of the last ballots.
+        drawing: the drawings in progress, by ballot.
+        drawn: the lots of the most recent ballots, by ballot.
     """
 
     def __init__(self) -> None:
@@ -115,10 +121,10 @@ class Lots:
         self._epoch = 0
 
     def begin(self, time_ms: int, epoch: int) -> None:
-        """A block of the electors of an epoch comes: what was not drawn in time begins anew.
+        """Before applying a block, drop the drawings that have timed out, so that they restart.
 
-        So does all that is being drawn when the electors change: those that lie among the ones
-        before and the ones of today may together be more than f.
+        All drawings are dropped when the epoch changes, because the dishonest electors of the old
+        and the new roll may together be more than f.
         """
         if epoch != self._epoch:
             self._epoch = epoch
@@ -128,10 +134,10 @@ class Lots:
                 del self.drawing[ballot]
 
     def apply(self, elector: bytes, action: Pledge | Reveal, time_ms: int, count: int) -> str:
-        """Takes what one of `count` electors pledges or tells.
+        """Apply a pledge or reveal by one of `count` electors, and draw the lot if it is complete.
 
         Returns:
-            Why it changes nothing: ``late`` or ``full``; else empty.
+            An empty string, or the reason why the action was rejected: ``late`` or ``full``.
         """
         if isinstance(action, Pledge):
             return self._pledge(elector, action, time_ms, count)
@@ -174,7 +180,11 @@ class Lots:
         return ""
 
     def _make_room(self, count: int) -> bool:
-        """Drops a lot that liars alone may have begun: the oldest of whoever has begun the most."""
+        """Make room for a new drawing if the table is full, and return whether there is room.
+
+        Only a drawing with at most f pledges is evicted: the oldest of the elector that began most
+        of those.
+        """
         if len(self.drawing) < DRAWING_LIMIT:
             return True
         begun = {
@@ -189,32 +199,32 @@ class Lots:
         return True
 
     def state(self) -> LotsState:
-        """All of it."""
+        """Return all drawings and lots in the form that the ledger stores."""
         return LotsState(self._epoch, tuple(self.drawing.items()), tuple(self.drawn.items()))
 
     def restore(self, state: LotsState) -> None:
-        """Takes what was written down."""
+        """Replace all drawings and lots with those of a stored state."""
         self._epoch = state.epoch
         self.drawing, self.drawn = dict(state.drawing), dict(state.drawn)
 
     def check(self) -> None:
-        """Asserts the invariant."""
+        """Assert that the drawings and the remembered lots are within their limits."""
         assert len(self.drawing) <= DRAWING_LIMIT, "bounded-lots"
         assert len(self.drawn) <= DRAWN_LIMIT, "bounded-lots"
 
 
 def hash_of_secret(secret: bytes) -> bytes:
-    """What stands for a secret before it is told."""
+    """Return the hash with which an elector pledges a secret before revealing it."""
     return hashlib.sha256(SECRET_DOMAIN + secret).digest()
 
 
 def lot_of(ballot: bytes, secrets: Iterable[bytes]) -> bytes:
-    """The lot of a ballot, from the secrets in the order of their electors' ids."""
+    """Hash the revealed secrets, in the order of their electors' ids, into a ballot's lot."""
     return hashlib.sha256(LOT_DOMAIN + ballot + b"".join(secrets)).digest()
 
 
 def panel_of(lot: bytes, electors: int, size: int) -> tuple[int, ...]:
-    """The indices of those that vote, in order; all electors where `size` is 0."""
+    """Return the sorted indices of the `size` voters that a lot selects; all if `size` is 0."""
     places = range(electors)
     if not size:
         return tuple(places)
@@ -223,7 +233,7 @@ def panel_of(lot: bytes, electors: int, size: int) -> tuple[int, ...]:
 
 
 def risk(electors: int, liars: int, size: int, bound: int) -> Fraction:
-    """The chance that a panel drawn at random holds more than `bound` of so many liars."""
+    """Return the chance that a random panel of `size` has more than `bound` of the `liars`."""
     ways = sum(
         comb(liars, lying) * comb(electors - liars, size - lying)
         for lying in range(bound + 1, min(liars, size) + 1)

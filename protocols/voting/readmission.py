@@ -1,24 +1,28 @@
-"""Whether an elector may trust its own disk, and what it signs until it knows.
+"""Readmission: a restarted elector checks that its disk is current before it signs again.
 
-    asking    after a start with something remembered: it has asked the other electors what they
-              have seen of it, and signs nothing until a quorum, itself counted, has told
-    signing   it signs
-    restored  somebody has shown a statement of its own that its disk does not have: the disk is
-              an older copy. It asks (again), and what began before then it never signs in
+An elector that runs on an older copy of its disk has forgotten votes, and could contradict them.
 
-A statement is believed for its own signature, so nobody can make one up, and an old one that
-the disk has is no news. Whoever does not answer is not waited for beyond a quorum. All answer
-while they ask themselves, so a whole mesh that starts anew goes on as soon as its links are up.
+    asking    after a restart, the elector asks the other electors which of its signatures they
+              have seen, and signs nothing until a quorum, counting itself, has replied
+    signing   the elector signs as usual
+    restored  a peer has shown a statement by this elector that its disk lacks, so the disk is an
+              older copy. The elector asks (again), and never signs in what began before then
 
-In ballots an elector on an older copy signs nothing in any request that is open here, or numbered
-no higher than the newest of its opener that anybody has told it of: those began before.
+An elector believes a reported statement only because it bears its own signature, so no peer can
+invent one. A statement that the disk already has changes nothing. The elector waits for no more
+than a quorum. Electors reply even while they are asking themselves, so a whole mesh that restarts
+continues as soon as its links are up.
 
-In the log it leaves two heights more to the others: its earlier life signed at a height whose
-predecessor a quorum had finalised, and the height before that one every elector of that quorum had,
-one of those that told among them. Where nothing is settled without it (two electors) it signs on
-instead, and keeps to all that the other has shown. So it does after `LEFT_NS` without a new height,
-once all others have told: in a mesh that was restored as a whole all electors may leave the same
-heights to each other.
+In ballots, a restored elector never signs in a request that is open at it, or whose number is no
+higher than the newest of that opener which any elector has reported. Those ballots may have begun
+before the restore.
+
+In the log, it does not sign at the next two heights. Before the restore, it can have signed only at
+a height whose predecessor a quorum had finalised. Every elector of that quorum had the height
+before that one, and one of them is among those that replied. If no quorum exists without it (two
+electors), it signs on instead, and abides by all votes that the other has shown. It does the same
+after `LEFT_NS` without a new height, once all other electors have replied, because in a mesh that
+was restored as a whole, all electors may be leaving the same heights to each other.
 
 Invariants:
     bounded-bars: the openers whose requests are barred have a limit.
@@ -41,26 +45,26 @@ from protocols.voting.requests import REQUEST_DOMAIN, Request, decode_request
 from protocols.voting.votes import Proof, is_vote
 
 ASK_NS = SECOND_NS
-"""How often those that have not told yet are asked again."""
+"""The pause before the electors that have not replied are asked again."""
 BARS_LIMIT = 16_384
-"""Openers whose requests up to some number are barred; more than can be told of at one time."""
+"""The most openers whose old requests are barred. It exceeds what one enquiry can report."""
 HEIGHTS_LEFT = 2
-"""Heights after the last that an elector on an older copy leaves to the others."""
+"""The number of heights after its last block at which a restored elector does not sign."""
 LEFT_NS = 30 * SECOND_NS
-"""So long it waits for them to settle one."""
+"""How long a restored elector waits for the others to finalise such a height without it."""
 
 
 class Readmission:
-    """What one elector knows of how far it may trust its disk.
+    """The enquiry by which a restarted elector learns whether its disk is current.
 
     Attributes:
-        is_asking: it signs nothing now.
-        is_restored: its disk is an older copy, and it has not been readmitted.
-        bar: of the log: the last height at which it signs nothing.
+        is_asking: whether the elector waits for replies, and signs nothing meanwhile.
+        is_restored: whether its disk is an older copy, and it has not been readmitted yet.
+        bar: in the log, the last height at which it does not sign.
     """
 
     def __init__(self, me: bytes, where: str, out: Outbox) -> None:
-        """Begins as one that has nothing to remember; `where`: in ballots, or in the log."""
+        """Start as a new elector, which may sign. `where` is ``ballots`` or ``log``."""
         self._me = me
         self._where = where
         self._out = out
@@ -70,45 +74,45 @@ class Readmission:
         self._has_past = False
         self._number = 0
         self._ask_at: Instant | None = None
-        self._told: dict[bytes, int] = {}
+        self._replied: dict[bytes, int] = {}
         self._answered: dict[bytes, Instant] = {}
 
-    # Doubting.
+    # Starting and ending an enquiry.
 
     def started_again(self) -> None:
-        """It has started with something to remember."""
+        """Stop signing and start an enquiry, because this elector has restarted with a past."""
         self._has_past = True
-        self._doubt()
+        self._start_enquiry()
 
     def electorate_changed(self) -> bool:
-        """Others decide: an earlier life may have got so far, and signed among them.
+        """Repeat the enquiry under a new roll, and return True, if this elector has restarted.
 
-        Those who told this one enough for the electors before need not know of that. Returns
-        whether it asks anew.
+        Before the restart, it may have reached this roll and signed under it. The former electors
+        that replied need not know of that.
         """
         if self._has_past:
-            self._doubt(anew=True)
+            self._start_enquiry(anew=True)
         return self._has_past
 
-    def _found_old(self) -> None:
-        """Its disk lacks a statement of its own."""
+    def _mark_restored(self) -> None:
+        """Record that this disk is a restored copy, stop signing, and emit `DiskFoundOld`."""
         self.is_restored = True
-        self._doubt()
+        self._start_enquiry()
         self._out.persist(ReadmissionRecord(True, self.bar), sync=True)
         self._out.emit(DiskFoundOld(self._where))
 
-    def _doubt(self, anew: bool = False) -> None:
-        """Asks before anything is signed; what is asked already is asked once, or `anew`."""
+    def _start_enquiry(self, anew: bool = False) -> None:
+        """Stop signing and start an enquiry. A running enquiry is restarted only if `anew`."""
         if self.is_asking and not anew:
             return
         self.is_asking = True
         self._number, self._ask_at = 0, None
-        self._told.clear()
+        self._replied.clear()
 
     def _readmit(self) -> None:
-        """A quorum has told: it signs again."""
+        """End the enquiry, so that this elector signs again."""
         self.is_asking = self.is_restored = False
-        self._told.clear()
+        self._replied.clear()
 
     # Asking.
 
@@ -116,50 +120,55 @@ class Readmission:
         self, electors: Sequence[bytes], is_down: Callable[[bytes], bool], now: Now,
         reached: int = 0,
     ) -> tuple[int, list[bytes]]:  # fmt: skip
-        """The number of the enquiry, and who is to be asked now.
+        """Return the enquiry's number, and the electors to which it must be sent now.
 
-        Those that were further than this elector are asked again: after a recovery they need not
-        be, and nobody may ever get there.
+        An elector that reported a height above `reached` is asked again. After a recovery it may no
+        longer be that far, and no peer may ever reach that height.
         """
         if not self.is_asking or (self._ask_at is not None and now.monotonic_ns < self._ask_at):
             return self._number, []
-        # By the wall clock, so that what was told to an earlier life is not taken for an answer.
+        # The number is the wall clock, so that a reply to an enquiry from before the restart is not
+        # accepted.
         self._number = self._number or now.wall_ns
         self._ask_at = now.monotonic_ns + ASK_NS
         others = [peer for peer in electors if peer != self._me and not is_down(peer)]
-        return self._number, [peer for peer in others if not self._has_told(peer, reached)]
+        return self._number, [peer for peer in others if not self._has_replied(peer, reached)]
 
     def ask_soon(self) -> None:
-        """Somebody is there that was not: whoever has not told is asked at once."""
+        """Make the next round of the enquiry due at once, because a member has come up."""
         self._ask_at = None
 
     def is_answer(self, peer: bytes, number: int, reached: int = 0) -> bool:
-        """Whether a peer answers what is asked now, and has not told enough yet."""
-        return self.is_asking and number == self._number and not self._has_told(peer, reached)
+        """Return whether a reply is to the current enquiry, from a peer that is still awaited."""
+        return self.is_asking and number == self._number and not self._has_replied(peer, reached)
 
     def hear(self, peer: bytes, reached: int = 0) -> None:
-        """A peer has told all that it has seen of this one; it is as far as `reached`."""
-        self._told[peer] = reached
+        """Record that `peer` has replied to the enquiry, and that its log is at `reached`."""
+        self._replied[peer] = reached
 
-    def _has_told(self, peer: bytes, reached: int) -> bool:
-        return self._told.get(peer, reached + 1) <= reached
+    def _has_replied(self, peer: bytes, reached: int) -> bool:
+        return self._replied.get(peer, reached + 1) <= reached
 
     def is_enough(
         self, electors: Sequence[bytes], reached: int = 0, needs_all: bool = False
     ) -> bool:
-        """Whether a quorum has told, or all, of what lies no further than this elector is."""
-        told = sum(self._has_told(peer, reached) for peer in electors)
+        """Return whether a quorum, counting this elector, has replied; or all, if `needs_all`.
+
+        A reply counts only once this elector's height `reached` has caught up with the one in the
+        reply.
+        """
+        told = sum(self._has_replied(peer, reached) for peer in electors)
         needed = len(electors) if needs_all else quorum(len(electors))
         return self.is_asking and 1 + told >= needed
 
     def deadline(self) -> Instant | None:
-        """When whoever has not told is to be asked again."""
+        """Return when the enquiry is next resent to electors that have not replied, or None."""
         return self._ask_at if self.is_asking else None
 
     # Answering.
 
     def may_answer(self, peer: bytes, now: Now) -> bool:
-        """Whether to answer the enquiry of another elector; it counts as answered."""
+        """Return whether the rate limit allows a reply to this peer's enquiry, and record it."""
         before = self._answered.get(peer)
         if before is not None and now.monotonic_ns < before + ASK_NS // 2:
             return False
@@ -168,45 +177,44 @@ class Readmission:
 
 
 class BallotReadmission(Readmission):
-    """Whether an elector may sign in ballots.
+    """Decides in which ballots a restarted elector may sign.
 
     Attributes:
-        has_changed: whether what it may sign in is another than before; see `take_change`.
+        _has_changed: whether the ballots in which it may sign have changed; see `take_change`.
     """
 
     def __init__(self, me: bytes, out: Outbox) -> None:
-        """Begins as one that has nothing to remember."""
         super().__init__(me, "ballots", out)
         self._bars: dict[bytes, int] = {}
         self._newest: dict[bytes, int] = {}
         self._has_changed = False
 
     def is_silent(self, request: Request) -> bool:
-        """Whether it may sign nothing in a request's ballot, as things are now."""
+        """Return whether this elector must not sign in a ballot: it is asking, or is barred."""
         return self.is_asking or self.is_barred(request)
 
     def is_barred(self, request: Request) -> bool:
-        """Whether a request may have begun before its disk was found old."""
+        """Return whether a ballot may have begun before this elector's disk was restored."""
         return request.number <= self._bars.get(request.opener, -1)
 
     def disk_found_old(self) -> None:
-        """Somebody has shown a statement of its own that its disk did not have."""
+        """Mark the disk as restored, as it lacks a signature that this elector has made."""
         if not self.is_restored:
-            self._found_old()
+            self._mark_restored()
             self._has_changed = True
 
     def electorate_changed(self) -> bool:
-        """Others decide: see `Readmission`."""
+        """Repeat the enquiry under a new roll, and return whether `take_change` has a change."""
         self._has_changed = super().electorate_changed() or self._has_changed
         return self._has_changed
 
     def take_change(self) -> bool:
-        """Whether it may sign in other ballots than when this was asked last."""
+        """Return whether the ballots in which this elector may sign changed since the last call."""
         has_changed, self._has_changed = self._has_changed, False
         return has_changed
 
     def note(self, newest: SeenRequest, epoch: int, keyring: Keyring) -> None:
-        """Somebody tells of the newest request of an opener."""
+        """Verify and remember an opener's newest request, which another elector has reported."""
         request = decode_request(newest.request)
         if request is None or request.epoch < epoch:
             return
@@ -219,10 +227,10 @@ class BallotReadmission(Readmission):
                 self._newest[opener] = number
 
     def readmit(self, requests: Sequence[Request]) -> int:
-        """A quorum has told: it signs again, but not in what began before; these are open.
+        """End the enquiry. If the disk was restored, bar the open `requests` and all older ones.
 
         Returns:
-            The number of the newest request of its own that it was told of.
+            The number of this peer's own newest request that any elector has reported.
         """
         own = self._newest.get(self._me, 0)
         if self.is_restored:
@@ -242,50 +250,55 @@ class BallotReadmission(Readmission):
             self._out.persist(BarRecord(opener, number), sync=True)
 
     def _put_bar(self, opener: bytes, number: int) -> None:
-        """The one that was put first makes room: it is of an earlier return."""
+        """Set an opener's bar in memory.
+
+        Over the limit, evict the oldest, from an earlier restore.
+        """
         self._bars.pop(opener, None)
         self._bars[opener] = number
         if len(self._bars) > BARS_LIMIT:
             del self._bars[next(iter(self._bars))]
 
-    # The next life.
+    # Persistence.
 
     def restore(self, record: ReadmissionRecord | BarRecord) -> None:
-        """Takes what an earlier life knew of its disk."""
+        """Reload the restored flag, or an opener's bar, from the journal."""
         if isinstance(record, ReadmissionRecord):
             self.is_restored = record.is_restored
         else:
             self._put_bar(record.opener, record.number)
 
     def snapshot(self) -> Iterator[msgspec.Struct]:
-        """The same, for the next."""
+        """Yield the records that rebuild the bars and the restored flag."""
         for opener, number in self._bars.items():
             yield BarRecord(opener, number)
         if self.is_restored:
             yield ReadmissionRecord(True)
 
     def check(self) -> None:
-        """Asserts the invariant."""
+        """Assert that the tables of bars and newest requests are bounded."""
         assert len(self._bars) <= BARS_LIMIT, "bounded-bars"
         assert len(self._newest) <= BARS_LIMIT, "bounded-bars"
 
 
 class LogReadmission(Readmission):
-    """Whether an elector may sign in the log. Heights are of the last block that it has."""
+    """Decides at which heights a restarted elector may sign.
+
+    An argument `height` is that of this elector's last block, except in `may_sign`.
+    """
 
     def __init__(self, keyring: Keyring, out: Outbox) -> None:
-        """Begins as one that has nothing to remember."""
         super().__init__(keyring.peer, "log", out)
         self._keyring = keyring
         self._left: tuple[int, Instant] = (-1, 0)
-        """After which height it waits for the others to settle one, and until when."""
+        """The height after which this elector waits for the others' next block, and until when."""
         self._is_stuck = False
-        """Whether they have not, and it hears all of them out."""
+        """Whether that wait has expired, so that this elector now needs replies from all others."""
         self._shown: dict[bytes, LogSeen] = {}
 
     @property
     def is_waiting(self) -> bool:
-        """Whether it knows not yet what it signed, and others go on without it."""
+        """Whether this elector awaits replies to its enquiry, while the log goes on without it."""
         return self.is_asking and not self._is_stuck
 
     def may_sign(self, height: int) -> bool:
@@ -293,27 +306,30 @@ class LogReadmission(Readmission):
         return not self.is_asking and height > self.bar
 
     def disk_found_old(self, height: int) -> None:
-        """Somebody has shown a statement of its own that its disk did not have."""
+        """Mark the disk as restored, as it lacks a vote that this elector has signed.
+
+        A vote at a height that is already barred changes nothing.
+        """
         if not self.is_restored and height + 1 > self.bar:
-            self._found_old()
+            self._mark_restored()
 
     def electorate_changed(self) -> bool:
-        """Others settle the log: see `Readmission`."""
+        """Repeat the enquiry under a new roll, and return True, if this elector has restarted."""
         is_asked_anew = super().electorate_changed()
         if is_asked_anew:
             self._shown.clear()
         return is_asked_anew
 
     def on_seen(self, link: bytes, message: LogSeen, roll: Roll, height: int) -> None:
-        """An elector tells how far it is, and what it has seen."""
+        """Record another elector's reply, and detect a restore from votes at a later height."""
         if not self.is_answer(link, message.number, height):
             return
         if message.height > height and self._is_own(message, roll):
             self.disk_found_old(
                 height
-            )  # to sign there it must have had the blocks that its disk lacks
+            )  # To sign there, it must have had blocks that its disk lacks.
         if link in self._shown and self._shown[link].height < message.height:
-            return  # it was asked again, and has gone on: to get where it was is enough
+            return  # The peer has advanced since its first reply, whose height suffices.
         self.hear(link, message.height)
         self._shown[link] = message
 
@@ -335,7 +351,10 @@ class LogReadmission(Readmission):
         height: int,
         own: Iterable[LogVoteRecord | VoteRecord],
     ) -> None:
-        """A block is settled, by a proof that this elector may have a part in; it knows its own."""
+        """Mark the disk as restored if a proof has this elector's vote, but the disk does not.
+
+        `settled` is the finalised height, and `own` are the votes that this elector has stored.
+        """
         if self._me not in roll.electors or settled <= self.bar:
             return
         seat = roll.electors.index(self._me)
@@ -346,14 +365,18 @@ class LogReadmission(Readmission):
             self.disk_found_old(height)
 
     def shown(self, height: int, now: Now) -> list[LogSeen]:
-        """What was told of its votes, while it may not sign."""
+        """Return the replies to the running enquiry, with this elector's votes that they report.
+
+        If the log has been stuck too long at a height that this elector skips, this starts a new
+        enquiry.
+        """
         self._is_stuck = self._has_waited(height, now)
         if self._is_stuck:
-            self._doubt()
+            self._start_enquiry()
         return list(self._shown.values()) if self.is_asking else []
 
     def _has_waited(self, height: int, now: Now) -> bool:
-        """Whether the others have long not settled a height that it leaves to them."""
+        """Return whether the log has been stuck for `LEFT_NS` at a height barred to this peer."""
         if height >= self.bar or self.is_restored:
             self._left = -1, 0
             return False
@@ -364,7 +387,10 @@ class LogReadmission(Readmission):
     def go_on(
         self, roll: Roll, height: int, is_down: Callable[[bytes], bool], now: Now
     ) -> list[bytes]:
-        """Asks, and signs again where enough have told; returns who is ahead."""
+        """Send the enquiry when due, and resume signing once enough electors have replied.
+
+        Return the electors that have reported a greater height, from which this one must catch up.
+        """
         if not self.is_asking:
             return []
         number, asked = self.to_ask(roll.electors, is_down, now, height)
@@ -373,7 +399,7 @@ class LogReadmission(Readmission):
         if self.is_enough(roll.electors, height, needs_all=self._is_stuck):
             self._sign_again(roll, height)
             return []
-        return [peer for peer, theirs in self._told.items() if theirs > height]
+        return [peer for peer, theirs in self._replied.items() if theirs > height]
 
     def _sign_again(self, roll: Roll, height: int) -> None:
         if self._is_stuck:
@@ -387,17 +413,17 @@ class LogReadmission(Readmission):
         self._shown.clear()
         self._readmit()
 
-    # The next life.
+    # Persistence.
 
     def restore(self, record: ReadmissionRecord) -> None:
-        """Takes what an earlier life knew of its disk."""
+        """Reload the restored flag and the barred height from the journal."""
         self.is_restored, self.bar = record.is_restored, record.bar
 
     def snapshot(self) -> Iterator[ReadmissionRecord]:
-        """The same, for the next."""
+        """Yield the record that rebuilds the restored flag and the barred height, if one is set."""
         if self.is_restored or self.bar:
             yield ReadmissionRecord(self.is_restored, self.bar)
 
     def due(self, height: int) -> Instant | None:
-        """When somebody is to be asked again, or has been waited for long enough."""
+        """Return when the enquiry is next resent, or the wait at a barred height expires."""
         return self.deadline() if self.is_asking or height >= self.bar else self._left[1]

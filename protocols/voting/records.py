@@ -1,4 +1,4 @@
-"""What a peer writes down of ballots and of the ordered log."""
+"""The journal records of ballots and of the ordered log."""
 
 import msgspec
 
@@ -8,9 +8,9 @@ from protocols.wire import CountField, PeerIdField
 
 
 class BallotRecord(msgspec.Struct, frozen=True, array_like=True, tag="voting.ballot"):
-    """A ballot that is open here. `closes_ns` and `ends_ns` are by the wall clock.
+    """A ballot that is open at this peer. `closes_ns` and `ends_ns` are wall clock times.
 
-    `lot` is what its panel was drawn by; empty before, and where all electors vote.
+    `lot` is the seed of its panel. It is empty before the draw, and if all electors vote.
     """
 
     asked: Question
@@ -20,7 +20,7 @@ class BallotRecord(msgspec.Struct, frozen=True, array_like=True, tag="voting.bal
 
 
 class CastRecord(msgspec.Struct, frozen=True, array_like=True, tag="voting.cast"):
-    """This elector's own answer, before anybody hears of it."""
+    """This elector's own answer in a ballot, which is stored before it is sent."""
 
     ballot: bytes
     answer: SignedAnswer
@@ -29,33 +29,33 @@ class CastRecord(msgspec.Struct, frozen=True, array_like=True, tag="voting.cast"
 
 
 class DecidedRecord(msgspec.Struct, frozen=True, array_like=True, tag="voting.decided-record"):
-    """A settled ballot; its certificate is kept for those that are behind."""
+    """A decided ballot's certificate, which is kept for peers that are behind."""
 
     ballot: bytes
     certificate: bytes
 
 
 class EndedRecord(msgspec.Struct, frozen=True, array_like=True, tag="voting.ended"):
-    """A ballot that was given up; no answer of this elector's leaves in it any more."""
+    """A ballot that ended without a decision. This elector sends no more answers in it."""
 
     ballot: bytes
 
 
 class ErasedRecord(msgspec.Struct, frozen=True, array_like=True, tag="voting.erased"):
-    """Of these ballots, only the hashes and the signatures are kept."""
+    """Ballots whose questions and texts were erased. Only hashes and signatures are kept."""
 
     ballots: tuple[bytes, ...]
 
 
 class FloorRecord(msgspec.Struct, frozen=True, array_like=True, tag="voting.floor"):
-    """Requests of an opener up to this number are old: those that are not known are refused."""
+    """An opener's floor: its unknown requests up to `number` may be forgotten, and are refused."""
 
     opener: bytes
     number: CountField
 
 
 class VoteRecord(msgspec.Struct, frozen=True, array_like=True, tag="voting.mark-record"):
-    """A vote of this elector's own, before anybody sees it, and the payload that it notarises."""
+    """This elector's vote in a ballot, stored before it is sent, with the payload it notarises."""
 
     ballot: bytes
     elector: int
@@ -67,13 +67,13 @@ class VoteRecord(msgspec.Struct, frozen=True, array_like=True, tag="voting.mark-
 
 
 class BlockRecord(msgspec.Struct, frozen=True, array_like=True, tag="voting.block-record"):
-    """A finalised block, as it would be shown to another."""
+    """A finalised block with its proof, in the form in which it is sent to other peers."""
 
     block: LogBlock
 
 
 class LogVoteRecord(msgspec.Struct, frozen=True, array_like=True, tag="voting.log-mark-record"):
-    """A vote of this elector's own, before anybody sees it, and the block that it notarises."""
+    """This elector's vote in the log, stored before it is sent, with the block it notarises."""
 
     height: int
     elector: int
@@ -85,7 +85,10 @@ class LogVoteRecord(msgspec.Struct, frozen=True, array_like=True, tag="voting.lo
 
 
 class LogStateRecord(msgspec.Struct, frozen=True, array_like=True, tag="voting.log-state"):
-    """A ledger after some block, at a checkpoint; blocks up to it are only for others."""
+    """A checkpoint of the ledger after the block at `height`.
+
+    Stored blocks up to that height are not replayed, and are kept only for other peers.
+    """
 
     height: int
     head: bytes
@@ -97,19 +100,19 @@ class LogStateRecord(msgspec.Struct, frozen=True, array_like=True, tag="voting.l
 class LogElectorateRecord(
     msgspec.Struct, frozen=True, array_like=True, tag="voting.log-electorate"
 ):
-    """Whose log it is: the bundle that the root has signed."""
+    """The bundle of the roll that this peer's log follows."""
 
     bundle: bytes
 
 
 class ElectorateRecord(msgspec.Struct, frozen=True, array_like=True, tag="voting.electorate"):
-    """The electorate's bundle. A later record replaces it."""
+    """The bundle of the roll that decides this peer's ballots. A later record replaces it."""
 
     bundle: bytes
 
 
 class EvidenceRecord(msgspec.Struct, frozen=True, array_like=True, tag="voting.evidence"):
-    """Evidence against an elector, and when it was known here by the wall clock."""
+    """Evidence against an elector, and the wall clock time at which this peer learned of it."""
 
     elector: PeerIdField
     evidence: EvidenceField
@@ -117,9 +120,9 @@ class EvidenceRecord(msgspec.Struct, frozen=True, array_like=True, tag="voting.e
 
 
 class ReadmissionRecord(msgspec.Struct, frozen=True, array_like=True, tag="voting.standing"):
-    """Whether this disk was found to be an older copy; a later record replaces it.
+    """Whether this elector's disk is a restored older copy. A later record replaces this one.
 
-    `bar` is of the log: the last height that may have begun before.
+    In the log, `bar` is the last height at which it may have voted before the restore.
     """
 
     is_restored: bool
@@ -127,7 +130,7 @@ class ReadmissionRecord(msgspec.Struct, frozen=True, array_like=True, tag="votin
 
 
 class BarRecord(msgspec.Struct, frozen=True, array_like=True, tag="voting.bar"):
-    """In requests of an opener up to this number a restored elector signs nothing."""
+    """Bars an elector with a restored disk from signing in an opener's ballots up to `number`."""
 
     opener: PeerIdField
     number: CountField

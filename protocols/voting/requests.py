@@ -1,8 +1,8 @@
-"""What a ballot is about: the request, whose hash is the ballot's id.
+"""A ballot's request, which says what is asked, and whose hash is the ballot's id.
 
-A request names the electorate's epoch, who asks, which skill answers, and the rule. The
-input that the skill is given and the options travel beside it, and it holds their hashes.
-All that is signed in a ballot names its id, so nothing said in one can be shown in another.
+A request names the electorate's epoch, the opener, the skill that answers, and the rule. The
+skill's input and the options travel beside it, and it holds their hashes. Every signature in a
+ballot covers the ballot's id, so none can be replayed in another ballot.
 
 Before mesh version 10, peers open ballots with the first version of the request. Those ballots need
 n - f answers, count invalid and unfinished answers as abstentions, and neither queue nor close
@@ -48,14 +48,14 @@ BALLOT_DOMAIN = b"stigmesh/voting.ballot/1\x00"
 QUESTION_DOMAIN = b"stigmesh/voting.question/1\x00"
 OPTIONS_DOMAIN = b"stigmesh/voting.options/1\x00"
 REQUEST_LIMIT = 1024
-"""Bytes of an encoded request."""
+"""The most bytes in an encoded request."""
 ORIGIN_DOMAIN, ORIGIN_LIMIT = "voting.origin", 16 * 1024
 QUESTION_LIMIT = 48 * 1024
-"""Bytes of the input that voters are asked with."""
+"""The most bytes in the input of the voters' skill."""
 OPTIONS_LIMIT = 32
 CLOSE_MOST_MS = 24 * 3600 * 1000
 REQUEST_DOMAIN = "voting.request"
-"""What an opener signs its requests under."""
+"""The signature domain under which an opener signs its requests."""
 SECOND_VERSION, THIRD_VERSION = "voting.request-2", "voting.request-3"
 
 HashField = Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]
@@ -63,20 +63,20 @@ DurationField = Annotated[int, msgspec.Meta(ge=1, le=CLOSE_MOST_MS)]
 
 
 class Request(Message, frozen=True, array_like=True, tag="voting.request"):
-    """One question to an electorate.
+    """The terms of one ballot, which its opener signs.
 
     Attributes:
-        epoch: of the electorate whose members vote and finalise.
+        epoch: the epoch of the electorate whose members vote and finalise.
         opener: the peer that asks; it has no say in the outcome.
-        number: grows with each request of its opener, so that an old one is known as such.
-        skill, version: what each voter runs to have an answer.
+        number: grows with each request of its opener, so that old requests can be recognised.
+        skill, version: the skill that each voter runs to get its answer.
         question: the hash of the skill's input.
-        rule: as `rules.parse_rule` has it.
-        folding: how answers are made comparable (`normalising.py`): a number's for a median.
-        options: the hash of the options, or empty where any answer is one.
+        rule: the counting rule, in the syntax of `rules.parse_rule`.
+        folding: how answers are made comparable (`normalising.py`); a numeric one for a median.
+        options: the hash of the options, or empty if any answer is allowed.
         panel: how many electors vote, drawn by lot; 0 for all.
-        close_ms: how long after they first saw it voters may take.
-        deadline_ms: after so long electors give it up.
+        close_ms: how long a voter has to answer, from when it first sees the request.
+        deadline_ms: the time after which electors give the ballot up.
     """
 
     epoch: CountField
@@ -94,7 +94,7 @@ class Request(Message, frozen=True, array_like=True, tag="voting.request"):
 
 
 class Request2(Request, frozen=True, array_like=True, tag=SECOND_VERSION):
-    """The second version of a request. Verifiers count again, so its rules need a new name.
+    """The second version of a request. It has its own tag, because verifiers count it differently.
 
     Its voters sign invalid answers, timeouts and spellings (`answers.py`), a quorum of answers is
     enough, and its options are as the caller spelled them.

@@ -1,4 +1,4 @@
-"""What a set of answers says: who has won, and how sure that is.
+"""The counting rules: which choice wins a set of answers, and whether the win is certified.
 
 A ballot has n voters, of whom at most f lie, and a finalised set S of answers: a choice,
 or none (an abstention, or two votes that contradict each other). A vote that is not in
@@ -36,7 +36,7 @@ import msgspec
 
 CERTIFIED, LEANING, UNDECIDED = "certified", "leaning", "undecided"
 NO_CHOICE = b""
-"""An abstention, or a voter that contradicted itself: it answered, and counts for nothing."""
+"""Stands for an abstention or an equivocation: the voter has answered, but supports no choice."""
 MAJORITY, SUPERMAJORITY, UNANIMOUS, MEDIAN = "majority", "supermajority", "unanimous", "median"
 FAKES, VETOES = "fakes", "vetoes"
 DENOMINATOR_LIMIT = 1_000
@@ -50,7 +50,7 @@ _number_decoder = msgspec.msgpack.Decoder(int | float)
 
 
 class Rule(msgspec.Struct, frozen=True, gc=False):
-    """A rule, and for a supermajority its share and what it is proof against."""
+    """A counting rule. A supermajority also has its share, and the attack that it resists."""
 
     name: str
     numerator: int = 0
@@ -59,7 +59,7 @@ class Rule(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def text(self) -> str:
-        """The one way to write it, which requests carry."""
+        """The rule's canonical text, as requests carry it."""
         if self.name != SUPERMAJORITY:
             return self.name
         share = f"{self.name}:{self.numerator}/{self.denominator}"
@@ -67,15 +67,15 @@ class Rule(msgspec.Struct, frozen=True, gc=False):
 
 
 class Tally(msgspec.Struct, frozen=True, gc=False):
-    """What a set of answers says under a rule.
+    """The outcome of counting a set of answers under a rule.
 
     Attributes:
         status: certified, leaning or undecided.
-        choice: what won; empty where undecided.
+        choice: the winning choice; empty if the ballot is undecided.
         margin: by how many votes it leads its nearest rival; for a median, how many
             numbers there are.
-        needed: what the margin must exceed to be beyond the reach of liars and of voters
-            left out: ``f + (n - |S|)``; for a median ``2 f``.
+        needed: the number that the margin must exceed, so that neither dishonest nor omitted voters
+            can have caused it: ``f + (n - |S|)``, or ``2 f`` for a median.
         counts: each choice with its votes, most first, then by choice.
         answered: how many voters are in S, abstentions included.
         voters: n.
@@ -93,7 +93,7 @@ class Tally(msgspec.Struct, frozen=True, gc=False):
 
 
 def parse_rule(text: str) -> Rule:
-    """The rule behind a text: ``majority``, ``supermajority:2/3``, ``supermajority:2/3:vetoes``.
+    """Parse a rule such as ``majority``, ``supermajority:2/3`` or ``supermajority:2/3:vetoes``.
 
     Raises:
         ValueError: there is no such rule, or its share is not above a half and at most one.
@@ -123,14 +123,14 @@ def _supermajority(share: str, against: str) -> Rule:
 def tally(
     rule: Rule, voters: int, liars: int, answers: Sequence[bytes], has_invalid: bool = False
 ) -> Tally:
-    """What the answers in S say.
+    """Count a set S of answers under a rule, and return the winner with its status and margin.
 
     Args:
-        rule: the ballot's.
+        rule: the ballot's rule.
         voters: n, how many could vote.
         liars: f, how many of them may lie.
         answers: one for each member of S: a choice, or `NO_CHOICE`.
-        has_invalid: whether one of the others gave an invalid answer, which prevents unanimity.
+        has_invalid: whether a voter outside S gave an invalid answer, which prevents unanimity.
     """
     assert len(answers) <= voters, "a voter answers once"
     if rule.name == MEDIAN:
@@ -194,7 +194,7 @@ def _median(voters: int, liars: int, answers: Sequence[bytes]) -> Tally:
     amount, needed = len(ordered), 2 * liars
     status, choice = UNDECIDED, NO_CHOICE
     if amount > liars:
-        # The lower one of two in the middle: always a number that somebody named.
+        # Of two middle values the lower is taken, so the median is always a voter's own number.
         status, choice = LEANING, ordered[(amount - 1) // 2]
     if amount > needed:
         status = CERTIFIED
@@ -202,7 +202,7 @@ def _median(voters: int, liars: int, answers: Sequence[bytes]) -> Tally:
 
 
 def number_of(choice: bytes) -> int | float | Fraction:
-    """The number behind a choice of the median, exactly."""
+    """Decode a choice in a median ballot to its exact number."""
     if len(choice) == MICRO_BYTES:
         return Fraction(int.from_bytes(choice, "big", signed=True), MICRO)
     number: int | float = _number_decoder.decode(choice)
@@ -210,12 +210,12 @@ def number_of(choice: bytes) -> int | float | Fraction:
 
 
 def number_choice(number: int | float) -> bytes:
-    """The choice for a number: a whole one as an integer, where 64 bits hold it."""
+    """Encode a number as a choice in a median ballot, in MessagePack's shortest form."""
     return msgspec.msgpack.encode(number)
 
 
 def micro_choice(micro: int) -> bytes:
-    """The choice for a number of micro-units, in ballots of earlier versions.
+    """Encode a number of micro-units as a choice, for the median ballots of earlier versions.
 
     Raises:
         ValueError: it does not fit in 64 bits.
@@ -229,9 +229,9 @@ def micro_choice(micro: int) -> bytes:
 
 
 def is_lost(rule: Rule, voters: int, liars: int, answers: Sequence[bytes]) -> bool:
-    """Whether the rule names no winner whatever those who have not answered would say.
+    """Return whether the ballot must end undecided, whatever the missing voters answer.
 
-    There is nothing to wait for then: a quorum that cannot be reached any more is left.
+    The electors then need not wait for those voters.
     """
     missing = voters - len(answers)
     if rule.name == MEDIAN:
@@ -239,7 +239,8 @@ def is_lost(rule: Rule, voters: int, liars: int, answers: Sequence[bytes]) -> bo
         return numbers + missing <= liars
     counts = _counted(answers)
     rivals = [choice for choice, _ in counts] or [b"any"]
-    # Nothing helps a choice more than all the rest; what nobody has named yet may win too.
+    # A choice does best if all missing voters pick it. A choice that nobody has named yet may win
+    # too.
     if len(counts) and missing:
         rivals.append(b"another")
     return all(
@@ -249,7 +250,7 @@ def is_lost(rule: Rule, voters: int, liars: int, answers: Sequence[bytes]) -> bo
 
 
 def is_certain(rule: Rule, voters: int, liars: int, answers: Sequence[bytes], missing: int) -> bool:
-    """Whether a choice is certified, and stays so whatever `missing` more voters would say."""
+    """Return whether a choice is certified, and stays so whatever `missing` more voters answer."""
     known = tally(rule, voters, liars, answers)
     if known.status != CERTIFIED:
         return False

@@ -1,9 +1,10 @@
-"""One set, settled: Simplex (Chan and Pass 2023) for a single decision.
+"""Simplex (Chan and Pass 2023) for a single decision: a ballot's answers, or one block.
 
-    view v   the leader proposes; electors notarise at most one payload of it, nullify the view
-             when it takes too long, and go on to v + 1 with a quorum of either
-    finalise once a payload is notarised, by those that have not nullified its view
-    settled  a quorum finalised
+    view v   the leader proposes a payload. Each elector votes to notarise at most one, votes to
+             nullify the view if it times out, and enters v + 1 on a quorum of either vote
+    finalise once a payload is notarised, the electors that have not nullified its view vote
+             to finalise it
+    settled  a quorum has voted to finalise the payload
 
 The lines of the paper that the code cites:
 
@@ -14,24 +15,23 @@ The lines of the paper that the code cites:
     S4  an elector enters v + 1 with a notarisation or a nullification of v, and passes it on: a
         notarisation only where it is not finalised soon
 
-Deviations: one decision and no chain, so a payload is proposed again rather than extended, only
-where it is not finalised soon, and a finalisation of any view names its digest. A proposal is not
-signed and leaves before its leader's vote is on disk; electors keep to the first of a view. The
-view of a leader that led badly before is nullified at once, and so is that of one that counts as
-dead here while a quorum counts as alive. Timeouts grow with nullified views, and with the number
-of instances that run at once; none runs before the application is ready (a ballot waits for its
-voters).
-What was signed is on disk before it is sent, and said again until a set is settled. Who may not
-sign (`readmission.py`) follows only.
+Deviations: there is one decision and no chain. So a leader proposes a notarised payload again
+instead of extending it, and does so only if the payload is not finalised soon. A finalisation of
+any view names the payload's digest. A proposal is not signed, and is sent before its leader's vote
+is on disk; electors keep to the first proposal of a view. No timeout runs before the application is
+ready, because a ballot waits for its voters. An elector stores each vote before it sends it, and
+resends it until the instance is settled. An elector that may not sign (`readmission.py`) only
+follows.
 
-A view times out after 1 s, which doubles with each failure up to 16 s. Timeouts also grow while
-many ballots are open, so that busy electors can catch up. An elector nullifies a view at once if
-its leader has recently failed one, or if gossip reports the leader as dead and a quorum as alive.
+A view times out after 1 s, which doubles with each nullified view up to 16 s. Timeouts also grow
+while many ballots are open, so that busy electors can catch up. An elector nullifies a view at once
+if its leader has recently failed one, or if gossip reports the leader as dead and a quorum as
+alive.
 
 Invariants:
-    one-vote-a-view: one payload is notarised and one finalised in a view by this elector, and
-        no view is both nullified and finalised.
-    bounded-views: votes of views far ahead are dropped.
+    one-vote-a-view: this elector notarises at most one payload and finalises at most one in a view,
+        and never both nullifies and finalises a view.
+    bounded-views: votes for views far ahead are dropped.
 """
 
 from collections.abc import Callable, Sequence
@@ -63,83 +63,82 @@ from protocols.wire import encode
 
 REST_NS = 10 * SECOND_NS
 DOUBLINGS = 6
-"""Of that time at most."""
+"""How many times a failed leader's rest, which starts at `REST_NS`, may double."""
 FAILURES_LIMIT = 64
-"""Electors of whom it is remembered, those of past electorates included."""
+"""The most electors whose failures as leader are remembered, including those of past rolls."""
 TIMEOUT_NS = SECOND_NS
 TIMEOUT_MOST_NS = 16 * SECOND_NS
 RESEND_NS = 500 * MILLISECOND_NS
 RESEND_MOST_NS = 2 * SECOND_NS
-"""What was said is said again after the first of these, then ever less often, down to this."""
+"""The longest pause between resends of votes. The pause doubles from `RESEND_NS` up to this."""
 PATIENCE_NS = 100 * MILLISECOND_NS
-"""So long what was notarised may take to be finalised before it is shown and proposed again."""
+"""How long electors wait for a finalisation before they relay the notarisation, and repropose."""
 VIEWS_AHEAD = 16
-"""Views ahead of an elector's own whose votes it keeps."""
+"""How many views ahead of its own an elector accepts votes for."""
 VIEWS_BEHIND = 64
-"""Views behind whose proofs it keeps for those that are there."""
+"""How many views behind its own an elector keeps votes and proposals for."""
 
 
 class Application(Protocol):
-    """What one instance settles: a ballot, or the next height of the log."""
+    """The user of a Simplex instance, which makes and judges payloads: a ballot, or the log."""
 
     def propose(self, view: int, parent: bytes, now: Now) -> bytes | None:
-        """What this elector proposes as the leader of a view; None while there is nothing."""
+        """Return the payload to propose as the leader of `view`, or None if there is none yet."""
 
     def accepts(
         self, view: int, payload: bytes, parent: bytes, nullified_views: int, now: Now
     ) -> bool | None:
-        """Whether this elector notarises a proposed payload; None while it cannot tell."""
+        """Return whether to notarise a proposed payload, or None if it is too early to tell."""
 
     def finalised(self, payload: bytes, proof: Proof) -> None:
-        """A quorum has finalised a payload."""
+        """Receive the payload that a quorum has finalised, with the proof."""
 
     def may_sign(self) -> bool:
-        """Whether this elector may vote in this instance now."""
+        """Return whether this elector may sign votes in this instance now."""
 
     def disk_found_old(self) -> None:
-        """Somebody has shown a vote of this elector's own that its disk did not have."""
+        """Learn that a peer has shown a vote by this elector that its own disk did not have."""
 
 
 class Output(Protocol):
-    """The disk and the links of one instance."""
+    """The interface through which a Simplex instance stores votes and sends messages."""
 
     def write(self, vote: SignedVote, payload: bytes) -> None:
-        """Writes down this elector's vote before it is said; `Simplex.restore` takes both back."""
+        """Store this elector's vote before it is sent. `Simplex.restore` reloads both arguments."""
 
     def say(self, vote: SignedVote) -> None:
-        """Sends this elector's vote to all electors."""
+        """Send this elector's vote to all electors."""
 
     def propose(self, view: int, payload: bytes, parent: Proof | None) -> None:
-        """Sends a leader's proposal to all electors. It is not signed, and waits for no disk."""
+        """Send a leader's proposal to all electors. It is not signed, and waits for no write."""
 
     def prove(self, proof: Proof, to: int | None) -> None:
-        """Shows a notarisation, nullification or finalisation to one elector, or to all."""
+        """Send a quorum's proof to the elector with the index `to`, or to all if that is None."""
 
     def contradiction(self, one: SignedVote, other: SignedVote) -> None:
-        """An elector signed two votes that nobody honest signs both of."""
+        """Report two conflicting votes that one elector has signed."""
 
 
 class Leaders:
-    """Who of the electors led badly, over all that one elector settles: they rest.
+    """Tracks the leaders whose views failed, across all instances, so that they are skipped.
 
-    A view in which nothing is notarised costs everybody its timeout, and one that lies could see to
-    that whenever it leads. So whoever led such a view is not waited for in the next ones that it
-    leads: they are nullified at once, like those of the dead. After `REST_NS` it is tried again,
-    and rests twice as long each time that it fails again; what it leads to its end makes it good.
+    A view in which nothing is notarised costs all electors its timeout, and a dishonest leader
+    could cause that in each of its views. So the leader of such a view *rests*: its next views are
+    nullified at once, like those of a dead leader. After `REST_NS` it is tried again, and each
+    further failure doubles its rest. A finalised proposal clears its record.
 
-    Each elector judges for itself, and nothing rests on it but time: a view is nullified by a
-    quorum. Those rest whose views failed last, and at most f of them. All electors see the same
-    views fail; so once f have failed in a row nobody holds the next leader to be one that rests,
-    whatever each of them thought before.
+    Each elector judges for itself. That affects only timing, because nullifying a view takes a
+    quorum. At most f electors rest, namely those that failed last. All electors see the same views
+    fail, so after f failures in a row, none of them takes the next leader for a resting one,
+    whatever it believed before.
     """
 
     def __init__(self) -> None:
-        """Trusts everybody."""
         self._failures: dict[bytes, tuple[Instant, int]] = {}
-        """Until when somebody rests, and how often it failed; who failed last comes last."""
+        """When each failed leader's rest ends, and its number of failures; the latest is last."""
 
     def failed(self, peer: bytes, now: Now) -> None:
-        """A view that it led was nullified. While it rests that does not prolong its rest."""
+        """Record that a view led by `peer` was nullified, and start its rest if none runs."""
         until, times = self._failures.pop(peer, (0, 0))
         if now.monotonic_ns >= until:
             until, times = now.monotonic_ns + (REST_NS << min(times, DOUBLINGS)), times + 1
@@ -148,11 +147,11 @@ class Leaders:
             del self._failures[next(iter(self._failures))]
 
     def succeeded(self, peer: bytes) -> None:
-        """What it proposed was finalised."""
+        """Clear the failures of a leader whose proposal was finalised."""
         self._failures.pop(peer, None)
 
     def is_resting(self, peer: bytes, electors: Sequence[bytes], now: Now) -> bool:
-        """Whether one of these electors is not to be waited for."""
+        """Return whether `peer` failed recently as leader, so that its views are skipped."""
         if peer not in self._failures:
             return False
         resting = [
@@ -168,8 +167,8 @@ class Simplex:
     """One Simplex instance at one elector.
 
     Attributes:
-        view: where this elector is.
-        is_settled: a quorum has finalised, and this elector knows what.
+        view: this elector's current view.
+        is_settled: whether a quorum has finalised a payload, and this elector has that payload.
     """
 
     def __init__(
@@ -185,24 +184,24 @@ class Simplex:
         leaders: Leaders,
         output: Output,
     ) -> None:
-        """Begins in view 1, whose clock stands still.
+        """Start in view 1, with the view's timer stopped.
 
         Args:
-            epoch: of the electorate.
-            instance: what is settled; no two have the same.
+            epoch: the electorate's epoch.
+            instance: the unique name of this instance, which every vote includes.
             electors: the electorate.
             seat: this elector's index.
-            order: the permutation that leaders follow.
+            order: the electors' indices, in the order in which they lead views.
             keyring: signs as this elector.
-            application: what is settled.
+            application: makes and judges payloads, and receives the finalised one.
             is_down: whether an elector counts as dead here.
-            leaders: who of the others led badly before.
-            output: where it speaks and writes.
+            leaders: the record of the leaders whose views have failed.
+            output: stores votes and sends messages.
         """
         self._epoch = epoch
         self._instance = instance
         self._electors = electors
-        self._whose = (epoch, instance, electors, keyring)
+        self._signing_context = (epoch, instance, electors, keyring)
         self._seat = seat
         self._order = order
         self._keyring = keyring
@@ -225,14 +224,14 @@ class Simplex:
 
     @property
     def is_under_way(self) -> bool:
-        """Whether anybody has said something in this view or a later one, or had it notarised."""
+        """Whether a vote or proposal for this view or a later one, or a notarisation, is known."""
         last = max((*self._heard.views(), *self._proposed), default=0)
         return last >= self.view or bool(self._proofs.notarised)
 
-    # Told here.
+    # Inputs.
 
     def restore(self, vote: SignedVote, payload: bytes) -> None:
-        """Takes a vote of an earlier life."""
+        """Reload a vote that this elector signed before a restart, with its stored payload."""
         self._mine[(vote.view, vote.phase)] = vote
         self._heard.add(vote)
         self.view = max(self.view, vote.view)
@@ -245,23 +244,27 @@ class Simplex:
                 self._proposed[vote.view] = (vote.digest, payload)
 
     def reconsider(self, is_ready: bool, now: Now) -> None:
-        """The application may propose or accept what it did not before.
+        """Retry proposing and voting, because the application's state has changed.
 
-        The clock of the view runs while `is_ready`: while there is something to settle.
+        The view's timer runs only while `is_ready`, which means that there is something to decide.
         """
         if is_ready and not self._has_begun:
             self._clock.start(len(self._proofs.nullified), now)
         self._has_begun = is_ready
         for view in list(self._proofs.notarised):
-            self._finalise(view, now)  # what was notarised while this elector could not sign
+            # It may have been notarised while this elector could not sign.
+            self._finalise(view, now)
         self._advance(now)
 
     def votes_of(self, elector: int) -> list[SignedVote]:
-        """What an elector signed in its last view."""
+        """Return an elector's known votes in the latest view in which it has voted."""
         return self._heard.last_of(elector)
 
     def hear(self, vote: SignedVote, now: Now) -> bool:
-        """Takes somebody's vote; False where its signature is wrong."""
+        """Verify and count an elector's vote. Return False only if it is not validly signed.
+
+        A vote that conflicts with a known one is reported as a contradiction.
+        """
         is_own = vote.elector == self._seat
         if self.is_settled or not (is_own or self._is_near(vote.view)):
             return True
@@ -269,11 +272,11 @@ class Simplex:
             if vote.view < self.view and self._clock.ends and vote.phase != FINALISE:
                 self._show_missed_views(vote.elector, vote.view)
             return True
-        if not is_signed(vote, *self._whose):
+        if not is_signed(vote, *self._signing_context):
             return False
         rival = self._heard.rival(vote)
         if rival is not None:
-            if rival.digest != vote.digest:  # else another signature of the same
+            if rival.digest != vote.digest:  # Otherwise it is a second signature of the same vote.
                 self._out.contradiction(rival, vote)
             return True
         if is_own:
@@ -285,7 +288,10 @@ class Simplex:
     def hear_proposal(
         self, speaker: int, view: int, payload: bytes, parent: Proof | None, now: Now
     ) -> bool:
-        """Takes a payload; False where its speaker does not lead the view, or a proof is none."""
+        """Record a leader's proposal for a view, and vote on it if possible.
+
+        Return False if `speaker` does not lead the view, or the `parent` proof is invalid.
+        """
         if self.is_settled or not self._is_near(view) or view < 1:
             return True
         if speaker != self.leader(view) or (parent is not None and not self.prove(parent, now)):
@@ -298,10 +304,10 @@ class Simplex:
         return True
 
     def prove(self, proof: Proof, now: Now) -> bool:
-        """Takes a proof from another; False where it is none."""
+        """Verify and apply a proof from another elector. Return False only if it is invalid."""
         if self.is_settled or self._proofs.is_known(proof):
             return True
-        if not is_proof(proof, *self._whose):
+        if not is_proof(proof, *self._signing_context):
             return False
         for vote in votes_in(proof):
             if vote.elector == self._seat:
@@ -315,7 +321,7 @@ class Simplex:
     # Time.
 
     def deadline(self) -> Instant | None:
-        """When `wake` is wanted."""
+        """Return when `wake` must next be called, or None if no timer runs."""
         if self.is_settled:
             return None
         return self._clock.due(self._has_begun, self._may_end_view(self.view))
@@ -325,15 +331,16 @@ class Simplex:
         self._clock.stretch(slowdown)
 
     def wake(self, now: Now) -> None:
-        """Nullifies a view that takes too long; says again what it has said."""
+        """Handle due timers: resend votes and proofs, and vote to nullify a view that timed out."""
         if self.is_settled:
             return
         if self._clock.is_patience_over(now):
-            self._show(self.view - 1, None)  # S4
+            self._send_proofs(self.view - 1, None)  # S4
         if self._has_begun and self._clock.is_to_resend(now):
-            self._say_again()
+            self._resend()
         if self._has_begun and self._clock.is_late(now):
-            # Earlier views too whose end nobody may know any more: all that did have restarted.
+            # Also nullify the earlier views whose outcome is unknown, because every elector that
+            # knew it may have restarted.
             for view in (self.view, *self._proofs.unknown(self.view)):
                 if self._may_end_view(view):
                     self._sign(view, NULLIFY, NOTHING, b"", now)
@@ -342,11 +349,12 @@ class Simplex:
     # Leading and judging.
 
     def leader(self, view: int) -> int:
-        """The elector that leads a view."""
+        """Return the index of the elector that leads a view."""
         return self._order[(view - 1) % len(self._order)]
 
     def _advance(self, now: Now) -> None:
-        self._settle_if_final()  # a payload may come after the proof that it is final
+        """Take each step that is now possible: settle, propose, skip an idle leader, notarise."""
+        self._settle_if_final()  # A payload may arrive after its finalisation.
         if self.is_settled:
             return
         leader = self.leader(self.view)
@@ -358,12 +366,13 @@ class Simplex:
             self._notarise(now)
 
     def _is_idle(self, leader: int, now: Now) -> bool:
+        """Return whether to skip a leader's view, because the leader is dead or resting."""
         if self._is_down(leader) and self._is_quorum_alive():
             return True
         return self._leaders.is_resting(self._electors[leader], self._electors, now)
 
     def _is_quorum_alive(self) -> bool:
-        """Whether skipping the dead can lead to a view that settles.
+        """Return whether a quorum counts as alive, so that skipping dead leaders can help.
 
         After a partition, electors hear each other before they count each other as alive. If they
         all skipped every leader then, views would end as fast as messages travel.
@@ -409,23 +418,25 @@ class Simplex:
     # Votes and proofs.
 
     def _may_end_view(self, view: int) -> bool:
+        """Return whether this elector may still vote to nullify or finalise a view (S3)."""
         has_ended = (view, NULLIFY) in self._mine or (view, FINALISE) in self._mine
         return not (self.is_settled or has_ended) and self._application.may_sign()
 
     def _finalise(self, view: int, now: Now) -> None:
         if self._may_end_view(view):
-            # It will never help to nullify the view: its disk must show how that ended.
+            # This elector can never nullify the view after this vote, so it stores the
+            # notarisation, which shows how the view ended.
             proof = self._proofs.notarised[view]
             self._sign(view, FINALISE, proof.digest, encode(proof), now)
 
     def _adopt_own_vote(self, vote: SignedVote) -> None:
-        """A vote of its own that is not on disk: it keeps to that, too."""
+        """Store and abide by a vote of this elector's that a peer has shown, but its disk lacks."""
         self.restore(vote, b"")
         self._out.write(vote, b"")
         self._application.disk_found_old()
 
     def _sign(self, view: int, phase: str, digest: bytes, payload: bytes, now: Now) -> None:
-        """Writes a vote down, says it, and counts it."""
+        """Sign a vote, store it, send it to all electors, and count it."""
         self._check_unsigned(view, phase)
         body = encode(Vote(self._epoch, self._instance, view, phase, digest))
         vote = SignedVote(self._seat, view, phase, digest, self._keyring.sign(VOTE_DOMAIN, body))
@@ -451,6 +462,7 @@ class Simplex:
             self._end_view(proof, now)
 
     def _end_view(self, proof: Proof, now: Now) -> None:
+        """Record a new proof, vote to finalise if it notarises, and enter the next view."""
         view = proof.view
         if proof.phase == FINALISE:
             self._final = self._final or proof
@@ -481,45 +493,47 @@ class Simplex:
         self.view = view
         self._clock.start(len(self._proofs.nullified), now)
         oldest = view - VIEWS_BEHIND
-        # Its own votes it keeps for ever: it must not sign against one of them.
+        # An elector keeps its own votes for ever, so that it never contradicts one.
         self._heard.forget_before(oldest, but=self._seat)
         self._proposed = {v: it for v, it in self._proposed.items() if v >= oldest}
 
-    # Saying again.
+    # Resending.
 
     def _is_near(self, view: int) -> bool:
-        # How an old one ended may be forgotten by all: then it has to be nullified anew.
+        # All electors may have forgotten how an old view ended, and it must then be nullified
+        # again.
         is_old = view < self.view - VIEWS_BEHIND and not self._proofs.is_unknown(view, self.view)
         return not is_old and view <= self.view + VIEWS_AHEAD
 
-    def _say_again(self) -> None:
+    def _resend(self) -> None:
+        """Resend this elector's votes and proposal that still matter, and some earlier proofs."""
         for (view, phase), vote in self._mine.items():
             is_led = phase == NOTARISE and self.leader(view) == self._seat
             is_open = view >= self.view - 1 and (phase == FINALISE or is_led)
             if self._proofs.is_over(view) and not is_open:
-                continue  # its proof says more: to repeat a vote is to ask for that
+                continue  # The view has a proof, and repeating a vote would ask for it.
             if is_led and (mine := self._proposed.get(view)) is not None:
                 parent = self._proofs.notarised.get(self._proofs.parent(view))
                 self._out.propose(view, mine[1], parent)
             if phase == FINALISE or not self._proofs.is_over(view):
                 self._out.say(vote)
-        # Besides the last view's proof those of earlier ones in turn: who came late, or lost
-        # them in a restart, takes part only when it knows how every view ended.
+        # Send the last view's proof, and those of earlier views in rotation. An elector that came
+        # late, or lost them in a restart, can take part only when it knows how every view ended.
         self._turn += 1
         for view in self._proofs.in_turn(self.view, self._turn):
-            self._show(view, None)
+            self._send_proofs(view, None)
 
     def _show_missed_views(self, elector: int, view: int) -> None:
-        """An elector says again what it said in an earlier view: it lacks how that ended."""
+        """Send the proofs of up to four views to an elector that still repeats a vote of `view`."""
         for past in range(view, min(self.view, view + 4)):
-            self._show(past, elector)
+            self._send_proofs(past, elector)
 
-    def _show(self, view: int, elector: int | None) -> None:
+    def _send_proofs(self, view: int, elector: int | None) -> None:
         for proof in self._proofs.of(view):
             self._out.prove(proof, elector)
 
     def check(self) -> None:
-        """Asserts the invariants."""
+        """Assert the invariants that the module docstring lists."""
         for view, phase in self._mine:
             both = (view, NULLIFY) in self._mine and (view, FINALISE) in self._mine
             assert not both, "one-vote-a-view"
@@ -528,17 +542,16 @@ class Simplex:
 
 
 class ViewClock:
-    """The clock of one view; it stands still until it is first started.
+    """The timers of the current view, which do not run until the first `start`.
 
     Attributes:
-        ends: when the view has taken too long.
-        resend: when to say again what was said.
-        patient_until: what the last view notarised is left to be finalised until then, and
-            neither shown nor proposed again; 0 where there is nothing to wait for.
+        ends: when the view times out.
+        resend: when this elector next resends its votes.
+        patient_until: until when the previous view's notarised payload is given time to be
+            finalised, before it is relayed or proposed again; 0 if there is no such payload.
     """
 
     def __init__(self) -> None:
-        """Stands still."""
         self.ends: Instant = 0
         self.resend: Instant = 0
         self.patient_until: Instant = 0
@@ -548,7 +561,7 @@ class ViewClock:
         self._sent_at: Instant = 0
 
     def start(self, nullified: int, now: Now) -> None:
-        """A view begins, after so many that were nullified: each doubles its time."""
+        """Start a view's timers. The timeout doubles for each of the `nullified` earlier views."""
         self._started_at = self._sent_at = now.monotonic_ns
         self._timeout = min(TIMEOUT_NS << min(nullified, 8), TIMEOUT_MOST_NS)
         self.ends = now.monotonic_ns + self._timeout
@@ -562,18 +575,22 @@ class ViewClock:
             self.resend = self._sent_at + slowdown * self._pause
 
     def await_finalisation(self, is_notarised: bool, now: Now) -> None:
-        """The view before has ended; what it notarised, if anything, may soon be finalised."""
+        """Start the short wait for a finalisation if the last view was notarised, or clear it."""
         self.patient_until = now.monotonic_ns + PATIENCE_NS if is_notarised else 0
 
     def is_patience_over(self, now: Now) -> bool:
-        """Whether that has taken too long; told once."""
+        """Return True, once, when the wait for the last view's finalisation has expired."""
         if not self.patient_until or now.monotonic_ns < self.patient_until:
             return False
         self.patient_until = 0
         return True
 
     def due(self, has_begun: bool, can_end: bool) -> Instant | None:
-        """When there is something to do, for one that could still end the view or not."""
+        """Return when the next resend, timeout or wait for a finalisation is due, or None.
+
+        Resends count only if `has_begun`, and the timeout only if the elector also `can_end` the
+        view.
+        """
         dues = [self.resend] if has_begun else []
         if has_begun and can_end:
             dues.append(self.ends)
@@ -582,11 +599,11 @@ class ViewClock:
         return min(dues, default=None)
 
     def is_late(self, now: Now) -> bool:
-        """Whether the view takes too long."""
+        """Return whether the view has timed out."""
         return now.monotonic_ns >= self.ends
 
     def is_to_resend(self, now: Now) -> bool:
-        """Whether to say everything again; if so the time for the next begins."""
+        """Return whether a resend is due, and if so schedule the next after a doubled pause."""
         if now.monotonic_ns < self.resend:
             return False
         self._pause = min(2 * self._pause, RESEND_MOST_NS)
@@ -596,46 +613,45 @@ class ViewClock:
 
 
 class Votes:
-    """Who signed what, one vote of each elector in a phase of a view."""
+    """The known votes of one instance: at most one per elector, view and phase."""
 
     def __init__(self) -> None:
-        """Begins with none."""
         self._votes: dict[tuple[int, str], dict[int, SignedVote]] = {}
 
     def add(self, vote: SignedVote) -> None:
-        """Takes a vote that contradicts none."""
+        """Record a vote that conflicts with no known one."""
         self._votes.setdefault((vote.view, vote.phase), {})[vote.elector] = vote
 
     def get(self, view: int, phase: str, elector: int) -> SignedVote | None:
-        """An elector's vote in a phase."""
+        """Return an elector's vote in a phase of a view, or None."""
         return self._votes.get((view, phase), {}).get(elector)
 
     def rival(self, vote: SignedVote) -> SignedVote | None:
-        """What the same elector signed in that phase, or in the one that excludes it."""
+        """Return the same elector's known vote in this view and phase, or in the opposite phase."""
         known = self.get(vote.view, vote.phase, vote.elector)
         return known or self.get(vote.view, opposite_of(vote.phase), vote.elector)
 
     def same(self, vote: SignedVote) -> dict[int, bytes]:
-        """The signatures of all that signed just that."""
+        """Return the signatures, by elector, of all votes with this view, phase and digest."""
         heard = self._votes.get((vote.view, vote.phase), {})
         return {e: other.signature for e, other in heard.items() if other.digest == vote.digest}
 
     def last_of(self, elector: int) -> list[SignedVote]:
-        """What an elector has signed in the last view that it has signed something in."""
+        """Return an elector's votes in the latest view in which it has voted."""
         views = [view for (view, _), heard in self._votes.items() if elector in heard]
         last = max(views, default=0)
         votes = [self.get(last, phase, elector) for phase in PHASES]
         return [vote for vote in votes if vote is not None]
 
     def forget_before(self, view: int, but: int) -> None:
-        """Views before one are of no use any more, except for one elector's own votes."""
+        """Drop the votes of all views before `view`, except those of the elector `but`."""
         for key in [key for key in self._votes if key[0] < view]:
             kept = self._votes.pop(key)
             if but in kept:
                 self._votes[key] = {but: kept[but]}
 
     def views(self) -> list[int]:
-        """The views that are known of."""
+        """Return the views for which votes are known."""
         return [view for view, _ in self._votes]
 
 
@@ -647,38 +663,37 @@ class Proofs:
     """
 
     def __init__(self) -> None:
-        """Begins with none."""
         self.notarised: dict[int, Proof] = {}
         self.nullified: dict[int, Proof] = {}
 
     def restore(self, notarisation: bytes) -> None:
-        """Takes an encoded one from this elector's own disk."""
+        """Reload an encoded notarisation from this elector's own disk."""
         proof = msgspec.msgpack.decode(notarisation, type=Proof)
         self.notarised[proof.view] = proof
 
     def is_known(self, proof: Proof) -> bool:
-        """Whether a view is known to have ended that way."""
+        """Return whether this notarisation or nullification is known. A finalisation never is."""
         known = self.nullified if proof.phase == NULLIFY else self.notarised
         return proof.phase != FINALISE and proof.view in known
 
     def is_over(self, view: int) -> bool:
-        """Whether a view is known to have ended."""
+        """Return whether a view is known to be notarised or nullified."""
         return view in self.nullified or view in self.notarised
 
     def of(self, view: int) -> list[Proof]:
-        """How a view ended."""
+        """Return the known proofs of a view: its nullification, its notarisation, or both."""
         return [known[view] for known in (self.nullified, self.notarised) if view in known]
 
     def parent(self, view: int) -> int:
-        """The last view before one that was notarised; 0 for none."""
+        """Return the latest notarised view before `view`, or 0 if there is none."""
         return max((v for v in self.notarised if v < view), default=0)
 
     def are_nullified(self, after: int, before: int) -> bool:
-        """Whether all views between two are known to be nullified."""
+        """Return whether all views strictly between `after` and `before` are nullified."""
         return all(view in self.nullified for view in range(after + 1, before))
 
     def is_extended(self, view: int, digest: bytes) -> bool:
-        """Whether a payload was notarised before a view, and all views between are nullified."""
+        """Return whether `digest` was notarised before `view`, with all views between nullified."""
         return any(
             proof.digest == digest and self.are_nullified(parent, view)
             for parent, proof in self.notarised.items()
@@ -686,14 +701,17 @@ class Proofs:
         )
 
     def unknown(self, view: int) -> list[int]:
-        """The views since the parent of one of which it is not known how they ended."""
+        """Return the views between the last notarised one and `view` that have no known proof."""
         return [each for each in range(self.parent(view) + 1, view) if not self.is_over(each)]
 
     def is_unknown(self, earlier: int, view: int) -> bool:
-        """Whether an earlier view is one of those."""
+        """Return whether `earlier` is one of the views that `unknown(view)` returns."""
         return self.parent(view) < earlier < view and not self.is_over(earlier)
 
     def in_turn(self, view: int, turn: int) -> list[int]:
-        """Which of the views before one to show: the last, and in turn one since its parent."""
+        """Return the views whose proofs to resend: the previous one, and an older one by `turn`.
+
+        The older one rotates through the views since the last notarised one.
+        """
         first = max(1, self.parent(view))
         return sorted({first + turn % max(1, view - first), view - 1})

@@ -1,8 +1,8 @@
-"""What an elector signs while a set is settled, and the proof that a quorum has.
+"""The votes that electors sign in Simplex, and the proofs that a quorum has signed one.
 
-A vote names the epoch, the instance, the view, the phase and the digest of a payload (empty
-where a view is nullified), under a domain of its own. A proof is q votes that differ in their
-signer alone, in the order of electors: a notarisation, a nullification or a finalisation.
+A vote names the epoch, the instance, the view, the phase and the digest of a payload (empty in a
+vote to nullify). It is signed under a domain of its own. A proof is q votes that differ only in
+their signer, in the order of the electors: a notarisation, a nullification or a finalisation.
 """
 
 import hashlib
@@ -32,7 +32,7 @@ ElectorField = Annotated[int, msgspec.Meta(ge=0, lt=31)]
 
 
 class Vote(Message, frozen=True, array_like=True, tag="voting.mark"):
-    """What is signed."""
+    """The body that an elector signs to notarise, nullify or finalise in a view of an instance."""
 
     epoch: CountField
     instance: InstanceField
@@ -42,7 +42,7 @@ class Vote(Message, frozen=True, array_like=True, tag="voting.mark"):
 
 
 class SignedVote(msgspec.Struct, frozen=True, gc=False):
-    """A vote that somebody signed."""
+    """One elector's vote with its signature, in an instance that the context identifies."""
 
     elector: int
     view: int
@@ -52,7 +52,7 @@ class SignedVote(msgspec.Struct, frozen=True, gc=False):
 
 
 class Proof(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A quorum's votes on one thing."""
+    """A quorum's signatures of the same vote: a notarisation, nullification or finalisation."""
 
     view: CountField
     phase: PhaseField
@@ -66,7 +66,7 @@ _decoder = msgspec.msgpack.Decoder(Proof)
 
 
 def digest_of(payload: bytes) -> bytes:
-    """The digest that stands for a payload in votes."""
+    """Return the hash by which votes refer to a payload."""
     return hashlib.sha256(PAYLOAD_DOMAIN + payload).digest()
 
 
@@ -80,7 +80,7 @@ def is_vote(
     digest: bytes,
     signature: bytes,
 ) -> bool:
-    """Whether somebody signed a vote."""
+    """Return whether `signature` is the signature by `author` of the vote with these fields."""
     body = encode(Vote(epoch, instance, view, phase, digest))
     return keyring.verify(VOTE_DOMAIN, author, body, signature)
 
@@ -88,13 +88,13 @@ def is_vote(
 def make_proof(
     view: int, phase: str, digest: bytes, signatures: Mapping[int, bytes], needed: int
 ) -> Proof:
-    """A proof of exactly as many votes as are needed, of the first electors."""
+    """Build a proof from exactly `needed` of the signatures, those of the lowest indices."""
     first = itertools.islice(sorted(signatures.items()), needed)
     return Proof(view, phase, digest, tuple(first))
 
 
 def decode_proof(data: bytes) -> Proof | None:
-    """A proof in its one encoding; None where it is none."""
+    """Decode a proof, or return None if it is malformed or not encoded canonically."""
     try:
         proof = _decoder.decode(data)
     except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError):
@@ -105,7 +105,10 @@ def decode_proof(data: bytes) -> Proof | None:
 def is_proof(
     proof: Proof, epoch: int, instance: bytes, electors: Sequence[bytes], keyring: Keyring
 ) -> bool:
-    """Whether a quorum of an electorate signed it; checks every signature that is there."""
+    """Return whether a proof is well formed, and validly signed by a quorum of `electors`.
+
+    Every signature in it is checked, including any beyond the quorum.
+    """
     signers = [elector for elector, _ in proof.signatures]
     if proof.phase not in PHASES or len(signers) < quorum(len(electors)):
         return False
@@ -123,12 +126,15 @@ def is_proof(
 
 
 def opposite_of(phase: str) -> str:
-    """The phase in which nobody honest signs who has signed in this one; empty for none."""
+    """Return the phase that a vote in `phase` excludes in the same view, or "" if there is none.
+
+    An honest elector never both nullifies and finalises a view.
+    """
     return _OPPOSITE.get(phase, "")
 
 
 def votes_in(proof: Proof) -> Iterator[SignedVote]:
-    """What those signed that a proof counts."""
+    """Yield the individual signed votes that make up a proof."""
     for elector, signature in proof.signatures:
         yield SignedVote(elector, proof.view, proof.phase, proof.digest, signature)
 
@@ -136,7 +142,7 @@ def votes_in(proof: Proof) -> Iterator[SignedVote]:
 def is_signed(
     vote: SignedVote, epoch: int, instance: bytes, electors: Sequence[bytes], keyring: Keyring
 ) -> bool:
-    """Whether an elector really signed a vote, and it has the form of one."""
+    """Return whether a vote is well formed, and signed by the elector that it names."""
     if not 0 <= vote.elector < len(electors) or vote.phase not in PHASES:
         return False
     if len(vote.digest) != (0 if vote.phase == NULLIFY else 32):

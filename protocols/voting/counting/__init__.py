@@ -1,1 +1,1 @@
-"""What the end of a voter's task counts as, and which of the signed answers count."""
+"""Turns a voter's task result into its signed choice, and selects the answers to count."""

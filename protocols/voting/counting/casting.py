@@ -1,4 +1,4 @@
-"""From the end of a voter's task to the choice that it signs, in the forms of `answers.py`."""
+"""Converts the result of a voter's task into the choice that it signs (see `answers.py`)."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -18,11 +18,11 @@ from protocols.wire import encode
 EXCERPT_CHARACTERS = 500
 """How much is shown of an invalid answer that is over `ANSWER_LIMIT`."""
 ABSTAIN = encode("abstain")
-"""Where this word is no valid answer, it abstains as None does."""
+"""The answer "abstain", which abstains as None does unless it is a valid answer in the ballot."""
 
 
 class Cast(NamedTuple):
-    """A choice, the normalised and the given text that it names, and why it is no vote."""
+    """A voter's choice, the normalised and original texts behind it, and why it is not a vote."""
 
     choice: bytes
     text: bytes = b""
@@ -31,7 +31,7 @@ class Cast(NamedTuple):
 
 
 def cast_of(request: Request, options: Sequence[bytes], command: CastAnswer) -> Cast:
-    """Return what a voter signs for the end of its task."""
+    """Convert a voter's task result to the choice to sign: a vote, an abstention or a failure."""
     if not isinstance(request, Request2):
         cast = _cast_of(request.folding, options, command)
         if cast.choice in (UNANSWERED, UNAVAILABLE) or cast.given:

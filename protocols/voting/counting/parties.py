@@ -25,11 +25,11 @@ from protocols.voting.requests import Request, is_independent
 from protocols.voting.rules import CERTIFIED, MEDIAN, NO_CHOICE, Tally, parse_rule, tally
 
 SETS_REMEMBERED = 256
-"""A ballot counts the same answers again whenever it hears something."""
+"""The size of the cache of disjoint sets. A ballot recounts the same answers after each message."""
 
 
 def sources_of(answered: Answered, electors: Sequence[bytes]) -> sources.Sources:
-    """Return an answer's elector, followed by the other sources that it has signed."""
+    """Return the sources of an answer: its own elector, and then the others that it has signed."""
     (own,) = sources.of_peers(electors[answered.elector])
     signed = answered.answers[0].sources if len(answered.answers) == 1 else ()
     return (own, *[source for source in signed if source != own])
@@ -38,12 +38,15 @@ def sources_of(answered: Answered, electors: Sequence[bytes]) -> sources.Sources
 def tally_for(
     request: Request, electors: Sequence[bytes], voters: int, answers: AnswerSet
 ) -> Tally:
-    """Count a set of answers as its request says."""
+    """Tally a set of answers by the request's rule, without those that `countable` drops."""
     return tally_of(request.rule, voters, tolerated(voters), countable(request, electors, answers))
 
 
 def countable(request: Request, electors: Sequence[bytes], answers: AnswerSet) -> AnswerSet:
-    """Return a set without the answers that are not counted because they share a party."""
+    """Return the answers that count: in an independent ballot, no two alike share a party.
+
+    In any other ballot, all answers count.
+    """
     if not is_independent(request):
         return answers
     alike: dict[bytes, list[Answered]] = {}
