@@ -96,10 +96,12 @@ def arguments_for(function, option, value):
         "what": lambda: True, "fault": "outage", "ref": "0" * 64, "skills": ["echo"],
         "grant": Grant(name="word", token=1, ends=0), "agents": Agent("none"),
         "agent": Agent("none"), "url": "http://127.0.0.1:1", "words": ["true"],
+        "owner": Agent("none"),
     }  # fmt: skip
     args, kwargs = [], {option: value}
     for each in inspect.signature(function).parameters.values():
-        if each.default is each.empty and each.name != option and "VAR" not in each.kind.name:
+        is_needed = each.default is each.empty or each.name == "words"  # Or else a known agent.
+        if is_needed and each.name != option and "VAR" not in each.kind.name:
             sample = samples.get(each.name, "word")
             if each.kind is each.POSITIONAL_ONLY:
                 args.append(sample)
