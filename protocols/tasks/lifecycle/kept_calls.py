@@ -83,7 +83,7 @@ class KeptCalls(Part):
         self._priced_by = NEVER
 
     def place(self, task: Task, now: Now) -> bool:
-        """Put a voter's call that is at the gate into its pool. Return whether it may go on."""
+        """Put a voter's call at the gate into its pool. Return whether it first awaits prices."""
         envelope, voter = task.envelope, self._local.voter_of(task)
         slots = self._own_slots(task)
         if voter is not None:
@@ -91,14 +91,14 @@ class KeptCalls(Part):
         stays = voter is not None and slots and _may_stay(task)
         if stays and not (task.is_independent or task.kept_until) and self._rivals(task):
             if self._awaits_prices(task, now.monotonic_ns):
-                return False
+                return True
             own = self._sellers(task, self._me)
             if own and all(is_beyond_vote(task, it.usd, it.duration_us) for it in own):
                 task.kept_until, stays = GONE_OUT, False
         if not stays:
             if task.is_kept:
                 self._pools.transfer(task, self._pools.of(envelope))
-            return True
+            return False
         pool = self._pools.get(envelope.skill, envelope.version, self._me, envelope.requires)
         pool.known = pool.known or task.pool.known
         self._pools.transfer(task, pool)
@@ -107,7 +107,7 @@ class KeptCalls(Part):
             pool.hold("", self._me, lacking, 0)
         if not task.kept_until:
             self._look_at(task, now.monotonic_ns + _patience_ns(task, now))
-        return True
+        return False
 
     def _own_slots(self, task: Task) -> int:
         envelope = task.envelope

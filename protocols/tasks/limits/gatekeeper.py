@@ -267,7 +267,7 @@ class Gatekeeper(TimedPart):
         if reason := self._local.holds_back(task):
             task.waits_for = reason
             return False
-        if is_voters_call(envelope) and not self._place_voters_call(task, now):
+        if is_voters_call(envelope) and self._place_voters_call(task, now):
             return False
         if envelope.skill == SCHEDULE:
             # A new schedule has to claim its name in time, even during a pause.
@@ -316,11 +316,12 @@ class Gatekeeper(TimedPart):
         )
 
     def _place_voters_call(self, task: Task, now: Now) -> bool:
+        """Return whether a voter's call has to wait before it can be placed."""
         before = key_of(task)
-        is_placed = self._kept_calls.place(task, now)
+        must_wait = self._kept_calls.place(task, now)
         if key_of(task) != before:
             self._cache.leave(before, task, now.monotonic_ns)
-        return is_placed
+        return must_wait
 
     def _is_within_limits(self, task: Task, now: Now) -> bool:
         if task.redriven_wall and task.bounds.budgets:

@@ -223,7 +223,7 @@ def test_a_token_that_answers_for_everybody_is_reported(is_restricted):
 
 
 def test_the_judge_finds_a_peer_that_wins_the_calls_of_all_voters(monkeypatch):
-    monkeypatch.setattr(KeptCalls, "place", lambda *_: True)
+    monkeypatch.setattr(KeptCalls, "place", lambda *_: False)
     monkeypatch.setattr(Promotion, "_stays", lambda *_: False)
     with running(everywhere()) as mesh:
         corrupted(mesh)
@@ -231,7 +231,7 @@ def test_the_judge_finds_a_peer_that_wins_the_calls_of_all_voters(monkeypatch):
 
 
 def test_the_judge_finds_a_restricted_token_that_gets_the_calls(monkeypatch):
-    monkeypatch.setattr(KeptCalls, "place", lambda *_: True)
+    monkeypatch.setattr(KeptCalls, "place", lambda *_: False)
     monkeypatch.setattr(worker, "shuns_restricted", lambda *_: False)
     with running(everywhere()) as mesh:
         holders(mesh, declared(tools(), "plain"), is_restricted=True)

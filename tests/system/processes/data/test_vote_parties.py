@@ -1,5 +1,6 @@
 """Votes on real peers, at each of which a partner has a worker with one restricted token."""
 
+import signal
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -52,3 +53,22 @@ def test_two_hundred_honest_votes_with_a_slow_and_flaky_tool_are_all_certified(t
             lambda n: client.decide("judge", {"claim": n}, independent=True), range(200)
         )
         assert Counter((each.status, each.why) for each in burst) == {("certified", ""): 200}
+
+
+def test_honest_votes_are_certified_while_one_elector_is_paused_and_then_killed(tmp_path):
+    with (
+        local_mesh(tmp_path / "mesh", 4, [str(AGENTS / "jury.py")]) as mesh,
+        mesh.client("peer-1") as client,
+        ThreadPoolExecutor(40) as threads,
+    ):
+        burst = [
+            threads.submit(client.decide, "judge", {"claim": n}, independent=True)
+            for n in range(40)
+        ]
+        until(lambda: any(each.done() for each in burst), "the first decision")
+        mesh.signal("peer-4", signal.SIGSTOP)
+        until(lambda: "absent_electors" in client.budget("anybody"), "a bill to name the elector")
+        mesh.signal("peer-4", signal.SIGCONT)
+        mesh.kill("peer-4")
+        mesh.up()
+        assert Counter(each.result().why for each in burst) == {"": 40}
