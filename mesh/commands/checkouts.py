@@ -497,7 +497,7 @@ class Checkout(abc.ABC):
     def _unreached(self, view: View, tips: Mapping[str, str], known: list[str]) -> dict[str, str]:
         """Return the tips that are no ancestors of known commits, or of the tips after them."""
         found: dict[str, str] = {}
-        for what, id in reversed(tips.items()):
+        for what, id in reversed([*tips.items()]):
             if id not in (others := [*known, self.base, *found.values()]):
                 asked = "".join([f"{id}\n", *[f"^{it}\n" for it in others]]).encode()
                 if view.run("rev-list", "-1", "--ignore-missing", "--stdin", stdin=asked):
