@@ -10,7 +10,7 @@ from typing import Generic, TypeVar
 
 import msgspec
 
-from mesh.agent.context.counting import SPELLING_SINCE, keys_among
+from mesh.agent.context import counting
 from mesh.agent.current import current_context
 from mesh.definitions import equal_answers
 from mesh.local.ipc import value_encoding
@@ -71,8 +71,10 @@ def same_answer(one: object, other: object) -> bool:
     """
     ctx = current_context()
     plain = [value_encoding.made_plain(each) for each in (one, other)]
-    is_earlier = ctx is not None and ctx._counting_rules < SPELLING_SINCE  # noqa: SLF001
-    first, second = map(equal_answers.answer_key, plain) if is_earlier else keys_among(plain)
+    is_earlier = ctx is not None and ctx._counting_rules < counting.SPELLING_SINCE  # noqa: SLF001
+    first, second = (
+        map(equal_answers.answer_key, plain) if is_earlier else counting.keys_among(plain)
+    )
     return first == second
 
 

@@ -3,6 +3,7 @@
 import json
 import shlex
 import shutil
+import textwrap
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -17,6 +18,7 @@ from mesh.commands.preparation import SetupFailed
 from mesh.crew.repository import Repository
 from mesh.crew.settings import Settings
 
+NAME_CHARACTERS = 80
 OUTPUT_BYTES = 1024 * 1024
 """How much of the end of a shell line's output is kept."""
 _IMPORTED_FOLDERS = """
@@ -65,7 +67,8 @@ def run_line(
     except _TimeIsUp as error:
         why = str(error)
     gap = f"[{dropped:,} bytes are left out]\n" if dropped else ""
-    return Ran(why and f"`{words[-1]}` {why}", gap + printed.decode(errors="replace"))
+    name = textwrap.shorten(words[-1], NAME_CHARACTERS, placeholder=" …")
+    return Ran(why and f"`{name}` {why}", gap + printed.decode(errors="replace"))
 
 
 class Checks:

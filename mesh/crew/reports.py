@@ -6,7 +6,7 @@ The fields of `Row`, `Details` and `Bill` are keys of ``--json``, so they stay.
 import base64
 import time
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -14,9 +14,9 @@ import msgspec
 from mesh import BlobRef, Client, MeshError
 from mesh.commands.changes import listed
 from mesh.commands.transcripts import transcript_of
-from mesh.crew.board import ITEMS, PROGRESS, CrewBoard
+from mesh.crew.board import ITEMS, ORDERS, PROGRESS, CrewBoard
 from mesh.crew.errors import CrewError
-from mesh.crew.records import HEADERS, Event, Header, Item, Progress, Stage
+from mesh.crew.records import HEADERS, Event, Header, Item, Order, Progress, Stage
 
 ACTIVE = ("working", "testing", "reviewing", "landing")
 TASKS_LIMIT = 10_000
@@ -42,6 +42,7 @@ class Row(msgspec.Struct, frozen=True):
         note: What it waits for, or what there is to know about its end.
         warnings: What a person should check, such as changed tests.
         is_settled: Whether it is done with. One that has landed may have yet to be published.
+        answer: What a person has decided about it, until a run has taken that in.
     """
 
     item: str
@@ -56,6 +57,7 @@ class Row(msgspec.Struct, frozen=True):
     note: str
     warnings: list[str]
     is_settled: bool
+    answer: str = ""
 
 
 class Said(msgspec.Struct, frozen=True):
@@ -135,7 +137,18 @@ def read_rows(board: CrewBoard) -> list[Row]:
     progress = board.all(PROGRESS, Progress)
     is_active = any(each.workflow for each in progress.values())
     activities = _activities_or_stop(board, progress) if is_active else {}
-    return rows_of(board.all(ITEMS, Item), progress, activities)
+    rows, orders = (
+        rows_of(board.all(ITEMS, Item), progress, activities),
+        board.all(ORDERS, list[Order]),
+    )
+    return [_answered(row, progress.get(row.item), orders.get(row.item, ())) for row in rows]
+
+
+def _answered(row: Row, progress: Progress | None, orders: Sequence[Order]) -> Row:
+    if progress is None or row.stage != "needs-person" or len(orders) <= progress.orders:
+        return row
+    verb = "revised" if orders[-1].note else "accepted"
+    return msgspec.structs.replace(row, answer=f"{verb} by {orders[-1].by}")
 
 
 def _activities_or_stop(board: CrewBoard, items: Iterable[str]) -> dict[str, Activity]:
@@ -225,7 +238,7 @@ def read_details(board: CrewBoard, id: str) -> tuple[Row, Details]:
     """
     if (item := board.item(id)) is None:
         raise CrewError(f"there is no item {id!r}: `mesh crew show` lists them")
-    client, progress = board.client, board.progress(id)
+    client, progress, orders = board.client, board.progress(id), board.orders(id)
     activity = _activities_or_stop(board, [id]).get(id) if progress.workflow else None
     others = [(board.item(each), board.progress(each)) for each in item.after]
     awaited = [it.id for it, own in others if it and not it.is_removed and own.stage != "landed"]
@@ -234,7 +247,7 @@ def read_details(board: CrewBoard, id: str) -> tuple[Row, Details]:
     task = activity.task if activity is not None and is_working else progress.last_task
     certificate = _blob(client, progress.certificate)
     details = Details(
-        item.text, item.after, [order.note for order in board.orders(id) if order.note],
+        item.text, item.after, [order.note for order in orders if order.note],
         change.summary if change else "", progress.tree or None,
         _text(client, change.snapshot.patch if change else None).partition("\n\n")[2],
         _text(client, tested.output if tested else None),
@@ -242,7 +255,7 @@ def read_details(board: CrewBoard, id: str) -> tuple[Row, Details]:
         base64.b64encode(certificate).decode() if certificate else None,
         _transcript(client, task), progress.history, task or None,
     )  # fmt: skip
-    return _row(item, progress, awaited, activity), details
+    return _answered(_row(item, progress, awaited, activity), progress, orders), details
 
 
 def _blob(client: Client, blob: BlobRef | None) -> bytes:

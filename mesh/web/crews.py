@@ -10,9 +10,9 @@ import msgspec
 
 from mesh.client import Client
 from mesh.crew import reports
-from mesh.crew.board import ORDERS, CrewBoard
+from mesh.crew.board import CrewBoard
 from mesh.crew.errors import CrewError
-from mesh.crew.records import Header, Names, Order, Progress
+from mesh.crew.records import Header, Names
 from mesh.crew.reports import Bill, Details, Row
 from mesh.web.excerpts import DiffExcerpt, diff_excerpt
 from mesh.web.wording import line
@@ -27,14 +27,12 @@ class Overview(NamedTuple):
 
     Attributes:
         crews: All crews of the mesh, the latest first.
-        answers: For each item that needs a person, the answer that no run has taken in yet.
     """
 
     header: Header
     crews: list[Header]
     rows: list[Row]
     bill: Bill
-    answers: dict[str, str]
 
 
 class Inspection(NamedTuple):
@@ -49,7 +47,6 @@ class Inspection(NamedTuple):
     row: Row
     details: Details
     diff: DiffExcerpt
-    answer: str
     records: Any
     due: float
 
@@ -73,13 +70,7 @@ def read_overview(client: Client, crew: str) -> Overview:
     crews = sorted(reports.headers(client), key=lambda it: -it.began)
     header = _header_of(crews, crew)
     board = CrewBoard(client, Names(header.crew))
-    rows, orders = reports.read_rows(board), board.all(ORDERS, list[Order])
-    answers = {
-        row.item: _answer(board.progress(row.item), orders[row.item])
-        for row in rows
-        if row.stage == "needs-person" and row.item in orders
-    }
-    return Overview(header, crews, rows, reports.read_bill(board), answers)
+    return Overview(header, crews, reports.read_rows(board), reports.read_bill(board))
 
 
 def inspect(client: Client, crew: str, id: str, known: Inspection | None) -> Inspection:
@@ -90,25 +81,18 @@ def inspect(client: Client, crew: str, id: str, known: Inspection | None) -> Ins
     """
     header = known.header if known else _header_of(reports.headers(client), crew)
     board, begun = CrewBoard(client, Names(header.crew)), time.monotonic()
-    _, progress, orders = records = board.item(id), board.progress(id), board.orders(id)
+    records = board.item(id), board.progress(id), board.orders(id)
     if known is not None and known.records == records and begun < known.due:
         return known
     row, details = reports.read_details(board, id)
     diff, now = diff_excerpt(details.diff), time.monotonic()
     is_resting = row.stage in ("needs-person", "landed", "cancelled")
     due = float("inf") if is_resting else now + max(FOLLOW_S, FOLLOW_FACTOR * (now - begun))
-    answer = _answer(progress, orders) if row.stage == "needs-person" else ""
     details = msgspec.structs.replace(details, diff="")
-    return Inspection(header, row, details, diff, answer, records, due)
+    return Inspection(header, row, details, diff, records, due)
 
 
 def _header_of(crews: Sequence[Header], crew: str) -> Header:
     if found := [it for it in crews if crew in ("", it.crew)]:
         return max(found, key=lambda it: it.began)
     raise CrewError(f"This mesh has no crew “{line(crew)}”." if crews else NO_CREW)
-
-
-def _answer(progress: Progress, orders: Sequence[Order]) -> str:
-    if len(orders) <= progress.orders:
-        return ""
-    return f"{'Revised' if orders[-1].note else 'Accepted'} by {line(orders[-1].by)}"

@@ -37,6 +37,7 @@ def _clock(seconds: float) -> str:
 def _cells(row: Row) -> dict[str, str]:
     has_begun = row.round > 0
     note = row.note.partition("\n")[0] or (row.commit or "")[:10]
+    note = f"{row.answer}: it goes on in the next run" if row.answer else note
     return {
         "item": row.item, "stage": row.stage, "agent": row.agent or "",
         "round": str(row.round) * has_begun, "time": _clock(row.seconds) * has_begun,

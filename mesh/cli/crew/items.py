@@ -26,10 +26,11 @@ def show(
 
     Notes:
         --json prints `{"backlog", "branch", "items", "bill"}`. Each item has the keys `item`,
-        `title`, `stage`, `agent`, `round`, `seconds`, `usd`, `tokens`, `commit`, `note`, `warnings`
-        and `is_settled`. The stages are blocked, ready, working, testing, reviewing, landing,
-        needs-person, landed and cancelled. The bill has `usd`, `tokens`, `budget`, and for its
-        `agents` each `agent` with its `attempts`, how many items it has `landed`, and its `usd`.
+        `title`, `stage`, `agent`, `round`, `seconds`, `usd`, `tokens`, `commit`, `note`,
+        `warnings`, `is_settled`, and a person's `answer` that no run has taken in yet. The stages
+        are blocked, ready, working, testing, reviewing, landing, needs-person, landed and
+        cancelled. The bill has `usd`, `tokens`, `budget`, and for its `agents` each `agent` with
+        its `attempts`, how many items it has `landed`, and its `usd`.
 
         With an ITEM, it prints that item's keys, and also `text`, `after`, `instructions`,
         `summary`, `tree`, `diff`, `tests`, `reviews`, `transcript`, `history`, `task` and
@@ -62,7 +63,7 @@ def show(
             print_json(msgspec.to_builtins(row) | msgspec.to_builtins(details))
             return
         display.print_details(row, details)
-        if row.stage == "needs-person":
+        if row.stage == "needs-person" and not row.answer:
             print("\nNext:")
             display.print_choices(item)
 

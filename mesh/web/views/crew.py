@@ -38,9 +38,12 @@ def stage_name(stage: str) -> str:
     return "needs you" if stage == "needs-person" else stage
 
 
+_OPENINGS = ("it ", "its ", "no ", "the ", "accepted ", "revised ")
+
+
 def sentence(note: str) -> str:
     """Return one of a crew's notes with a capital letter, unless it may begin with a name."""
-    return note[0].upper() + note[1:] if note.startswith(("it ", "its ", "no ", "the ")) else note
+    return note[0].upper() + note[1:] if note.startswith(_OPENINGS) else note
 
 
 class CrewView:
@@ -127,7 +130,7 @@ class CrewView:
             if wanted in f"{row.title}\n{row.item}\n{row.agent or ''}".casefold()
         ]
         # What a person has yet to see to comes first.
-        rows.sort(key=lambda row: row.is_settled or bool(overview.answers.get(row.item)))
+        rows.sort(key=lambda row: row.is_settled or bool(row.answer))
         for title, stages in COLUMNS.items():
             own = [row for stage in stages for row in rows if row.stage == stage]
             self._columns[title].show(overview, own)
@@ -159,7 +162,7 @@ def _card(overview: Overview, row: reports.Row) -> dict[str, Any]:
         duration(row.seconds) * (row.seconds >= 1),
         amounts({"usd": row.usd}),
     ]
-    answer = overview.answers.get(row.item, "")
+    answer = sentence(line(row.answer))
     landed = f"Commit `{row.commit[:10]}`" if row.commit and row.stage == "landed" else ""
     return {
         "key": row.item,

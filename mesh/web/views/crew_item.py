@@ -93,8 +93,10 @@ class CrewItemView:
         row, details, everything = found.row, found.details, show_command(found.header, self._item)
         self._empty.text, self._body.visible = "", True
         self._back.text, self._title.text = line(f"Crew {found.header.backlog}"), row.title
-        tone = "plain" if found.answer else TONES.get(row.stage, "plain")
-        self._note.text = f"{found.answer}. {GOES_ON}" if found.answer else sentence(row.note)
+        tone = "plain" if row.answer else TONES.get(row.stage, "plain")
+        self._note.text = (
+            f"{sentence(line(row.answer))}. {GOES_ON}" if row.answer else sentence(row.note)
+        )
         self._note.classes(replace=f"notice {tone}")
         self._warnings.text = "\n".join(map(sentence, row.warnings))
         has_begun, task = row.round > 0, details.task
@@ -146,7 +148,7 @@ class CrewItemView:
 
     def _offer(self, found: Inspection) -> None:
         row, names = found.row, Names(found.header.crew)
-        may_accept = row.stage == "needs-person" and not found.answer
+        may_accept = row.stage == "needs-person" and not row.answer
         may_revise = not row.commit and row.stage not in ("landed", "cancelled")
         if (offered := (may_accept, may_revise, found.details.tree)) == self._offered:
             return

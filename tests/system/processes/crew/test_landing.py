@@ -90,6 +90,7 @@ def test_another_agent_gets_an_item_after_two_setbacks_and_a_person_after_three(
     assert (len(shop.attempts), row["round"]) == (3, 3)
     assert "3 setbacks" in row["note"]
     shop.revise("a", "--accept")
+    assert shop.show()["items"][0]["answer"].startswith("accepted by")
     assert shop.run().ends(1).items["a"]["stage"] == "needs-person"
     assert (shop.landed(), len(shop.attempts)) == ([], 3)
     shop.revise("a", "Write no bug.")
