@@ -24,7 +24,7 @@ from mesh.runtime.workers.fleet import Fleet
 from mesh.runtime.workers.hosted_skills import skill_spec
 from protocols.tasks.commands import HostSkills, TaskSpec
 from protocols.tasks.events import AttemptsStarted, TasksSettled
-from simulations.clients.callers import Callers
+from simulations.clients.callers import Callers, Manner
 from simulations.handlers.attempt import ATTEMPT
 from simulations.workloads.coders import SKILL, CoderLoad
 from simulations.workloads.programs import encoded
@@ -101,8 +101,8 @@ class Coders:
 
     def _submit(self, world: World, specs: tuple[TaskSpec, ...]) -> None:
         if homes := world.homes:
-            home, manner = self._rng.choice(homes), self._rng.choice(("submitted", "awaited"))
-            self._callers.submit(world, home, specs, manner)
+            manners: tuple[Manner, ...] = ("submitted", "awaited")
+            self._callers.submit(world, self._rng.choice(homes), specs, self._rng.choice(manners))
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Follow who has had each task, and check the invariants when it ends."""
