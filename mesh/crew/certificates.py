@@ -25,8 +25,10 @@ def objection(proved: Mapping[str, Any], names: Names, question: Question) -> st
     is_same = isinstance(asked, dict) and {name: asked.get(name) for name in wanted} == wanted
     if proved["skill"] != f"{names.skill('vote')}@{VERSION}" or not is_same:
         return "its certificate is for another change"
-    if proved["outcome"] != APPROVE or any(it["answer"] == REJECT for it in proved["votes"]):
+    if any(it["answer"] == REJECT for it in proved["votes"]):
         return "its certificate has a rejection"
+    if proved["outcome"] != APPROVE:
+        return "its certificate has no approval"
     is_whole = proved.get("independent") and proved["rule"] == "majority" and not proved["panel"]
     if proved["status"] != "certified" or not is_whole or proved["tolerates"] < 1:
         return "its certificate would not hold against a lying elector"

@@ -52,6 +52,14 @@ class Host:
         rows = self.board.client.agents(self.names.skill("code"))
         return sorted(row["agent"] for row in rows if row["hosts"])
 
+    def voters(self) -> tuple[int, int]:
+        """Return how many electors have a voter now, and how many a certificate needs."""
+        client = self.board.client
+        electors = client.ask("electorate")["electors"]
+        hosts = {name for row in client.agents(self.names.skill("vote")) for name in row["hosts"]}
+        present = [it for it in client.peers() if it["id"] in electors and it["name"] in hosts]
+        return len(present), len(electors) - (len(electors) - 1) // 3
+
     def facts(
         self, item: Item, orders: Sequence[Order], present: Collection[str], agents: Sequence[str]
     ) -> Facts:

@@ -37,6 +37,7 @@ LOST_PAUSES = 40
 NOTE_BYTES, REVIEWS_BYTES = 2000, 6000
 OVER_BUDGET, FAILED = "the budget is used up", "no agent could finish it"
 """How the obstacles begin after which a run starts no further items."""
+NO_VOTERS = "its vote waits for `mesh crew run` on more electors' hosts"
 _PASSING = ("NoBidder", "UnknownSkill", "NoHost", "Cancelled", *PASSING)
 """The kinds of errors that say nothing about an item: agents have left, or peers are down."""
 
@@ -144,7 +145,9 @@ class Turns:
         for task in tasks:
             with _unless_refused_for_good():  # The task may have expired.
                 told = client.why(task)
-                counted = [(each["agent"], 1, 0.0) for each in told["history"] if each["agent"]]
+                # A host refuses an attempt for which it has no slot, and then runs nothing.
+                begun = [each for each in told["history"] if each["status"] != "refused"]
+                counted = [(each["agent"], 1, 0.0) for each in begun if each["agent"]]
                 counted += [(each["agent"], 0, each["usd"]) for each in told.get("by_agent", ())]
                 for agent, attempts, usd in counted:
                     before = shares.get(name := clipped(agent, 80), (0, 0.0))
@@ -242,10 +245,7 @@ class Turns:
                 )
         doubt = certificates.objection(proved, self._host.names, question)
         if doubt and proved["valid"] and proved["status"] != "certified":
-            doubt = (
-                f"{len(reviews)} of {proved['voters']} electors have answered, and {doubt}. Run "
-                "the crew on each elector's host"
-            )
+            doubt = f"{len(reviews)} of {proved['voters']} electors have answered, and {doubt}"
         self._take_reviews(progress, reviews, doubt)
 
     def _take_reviews(self, progress: Progress, reviews: list[Review], doubt: str = "") -> None:
@@ -362,6 +362,13 @@ class Turns:
         question = Question(progress.id, progress.revision, base, change.tree, change.snapshot)
         inputs = _plain({"question": question})
         if settings.vote:
+            # An elector without a voter abstains at once, and the others' reviews would be wasted.
+            present, needed = self._host.voters()
+            if present < needed:
+                _wait(progress, f"{NO_VOTERS}: {needed} are needed, and it runs on {present}")
+                return []
+            if progress.note.startswith(NO_VOTERS):
+                progress.pauses = 0
             return [Call("vote", inputs, close_s=settings.timeout)]
         others = [name for name in settings.reviewers if name != change.agent]
         return [Call(f"review.{name}", inputs) for name in others or settings.reviewers]

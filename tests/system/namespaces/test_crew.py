@@ -79,6 +79,8 @@ def work_off_under_faults(team, items, agent, test, **settings):
     assert other_bills == [bill, bill]
     by_agent = {row["agent"]: row for row in bill["agents"]}
     assert by_agent["bob@laptop"]["landed"] >= 1
+    # One attempt may have been on its way when the line was cut.
+    assert by_agent["bob@laptop"]["attempts"] - len(laptop.attempts) in (0, 1)
     assert sum(row["landed"] for row in by_agent.values()) == len(items)
     assert bill["usd"] == pytest.approx(sum(row["usd"] for row in by_agent.values()))
     return bill
@@ -110,7 +112,10 @@ def test_a_reviewer_that_approves_everything_lands_nothing_that_two_honest_ones_
         agents = {"ann": WRITES, "judge": {"command": script, "slots": 0}}
         clone.configure(agents, branch=BRANCH, reviewers="judge", vote=True, rounds=1)
 
-    runs = [clone.run() for clone in team.clones.values()]
+    first, *others = team.clones.values()
+    runs = [first.run()]
+    runs[0].until("good", "reviewing", "3 are needed, and it runs on 1")
+    runs += [clone.run() for clone in others]
 
     for run in runs:
         assert "rejected its change" in run.ends(1).items["bad"]["note"]
@@ -122,3 +127,17 @@ def test_a_reviewer_that_approves_everything_lands_nothing_that_two_honest_ones_
     (team.folder / "good.cert").write_bytes(base64.b64decode(clone.show("good")["certificate"]))
     proved = host.run("verify", str(team.folder / "good.cert")).row
     assert (proved["status"], proved["input"]["question"]["item"]) == ("certified", "good")
+
+
+def test_a_vote_needs_only_three_of_four_hosts_to_run(team):
+    _, *clones = team.clones.values()
+    for clone in clones:
+        clone.backlog("Good")
+        agents = {"ann": WRITES, "judge": {"command": "cat > /dev/null; echo APPROVE", "slots": 0}}
+        clone.configure(agents, branch=BRANCH, reviewers="judge", vote=True)
+
+    for run in [clone.run() for clone in clones]:
+        run.ends()
+
+    team.person.git("fetch", "-q")
+    assert team.person.landed(BRANCH) == ["good"]
