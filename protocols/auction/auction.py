@@ -245,7 +245,10 @@ class Auction:
         return self._bidder.reputations.of(peer)
 
     def held(self, skill: str, version: str, requires: tuple[str, ...] = ()) -> int:
-        """Return how many slots this peer holds as an issuer for a skill and labels, in band 0."""
+        """Return how many slots this peer has won as an issuer for a skill and labels.
+
+        Only the slots for tasks without limits on their bids count, which form band 0.
+        """
         return self._issuer.holdings.sum((skill, version, requires, 0))
 
     def granted(self, skill: str, version: str) -> int:

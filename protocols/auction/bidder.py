@@ -125,7 +125,10 @@ class Bid:
         return self.issuer != self._me and self.invited <= {self.issuer, self._me}
 
     def pair_book(self) -> tuple[messages.Sealed, ...]:
-        """Return the book that a pair must have: this commitment, and the issuer's if it bids."""
+        """Return the book of a lot to which only this peer and its issuer are invited.
+
+        It has this peer's commitment, and the issuer's if the issuer bids too.
+        """
         lines = [messages.Sealed(self._me, self.commitment)]
         if self.invite.seal:
             lines.append(messages.Sealed(self.issuer, self.invite.seal))

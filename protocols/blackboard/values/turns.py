@@ -70,9 +70,10 @@ def has_turn(op: Op, turn: Turn) -> bool:
 
 
 def without_late(cell: list[Op]) -> list[Op]:
-    """Return a cell's ops without late writes and without write-backs that lose to an edit.
+    """Return a cell's ops without those that their own source has replaced by a later turn.
 
-    If every op is late with respect to another, none is treated as late.
+    A reaction's write to its own entry (a write-back) is left out too, if somebody else has edited
+    that entry meanwhile. If every op is late with respect to another, none is treated as late.
     """
     return without_yielded([op for op in cell if not _is_late(op, cell)] or cell)
 
