@@ -43,6 +43,9 @@ if TYPE_CHECKING:
 SPEND, LIMIT = "spend", "limit"
 PARK_S = 0.1
 """A handler gives its slot back once it has waited so long."""
+CHECK_PARK_S = 30.0
+"""The same for the check after `spend`. That waits only for a round trip, whereas the slot would
+come back only after the next task's whole attempt, by when this one may have timed out."""
 FRESH_S = 0.25
 """A turn is given back where the slot to use it took longer to come."""
 SILENCE_S = 1.0
@@ -414,7 +417,9 @@ class Spending(StreamingSteps):
                 "TooLarge", f"{text}: make fewer at once, or split the work into several tasks"
             )
         try:
-            step, _ = await self._granted(SPEND, SPEND, self._meter.report(wanted=reservation))
+            report = self._meter.report(wanted=reservation)
+            park_s = PARK_S if any(reservation.most) else CHECK_PARK_S
+            step, _ = await self._granted(SPEND, SPEND, report, park_s)
             if self._job.left is not None:
                 self._meter.answered(step)
         except BaseException:
@@ -488,7 +493,9 @@ class Spending(StreamingSteps):
             with step_runner.scheduler.in_one_turn():
                 await take_turn()
 
-    async def _granted(self, kind: str, label: str, body: msgspec.Raw) -> tuple[KeptStep, float]:
+    async def _granted(
+        self, kind: str, label: str, body: msgspec.Raw, park_s: float = PARK_S
+    ) -> tuple[KeptStep, float]:
         """Returns the leader's answer and when it came. A long wait gives the slot back."""
         parking = self._port.parking(self._job.job)
         answered = parking.make_event()
@@ -503,7 +510,7 @@ class Spending(StreamingSteps):
             answered.set()
 
         async def park() -> None:
-            await self._at_most(answered, PARK_S)
+            await self._at_most(answered, park_s)
             if not answers:
                 async with parking.waiting():
                     await answered.wait()
