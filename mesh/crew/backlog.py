@@ -9,7 +9,7 @@ import re
 import textwrap
 import unicodedata
 from collections.abc import Collection, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -43,6 +43,7 @@ class _Draft:
     """The numbers of those lines that are outside code blocks."""
     id: str = ""
     after: list[str] = field(default_factory=list)
+    is_heading: bool = False
     is_closed: bool = False
     is_partial: bool = False
     """Whether its file may leave out predecessors that are done, as a tracker's list does."""
@@ -134,7 +135,7 @@ def _from_markdown(text: str) -> Iterator[_Draft]:
     ends = [start for start, _, _ in headings[1:]] + [len(lines)]
     for (start, tag, title), end in zip(headings, ends, strict=True):
         if tag == "h2":
-            yield _draft(title, lines, prose, start, start + 1, end)
+            yield replace(_draft(title, lines, prose, start, start + 1, end), is_heading=True)
 
 
 def _prose(tokens: list[Token], lines: list[str]) -> set[int]:
@@ -294,6 +295,12 @@ class _Names:
                 f"{draft.place}: {draft.id} is too large. An item may have {PREDECESSORS_LIMIT} "
                 f"predecessors and {TEXT_BYTES // 1024} KiB of text: commit the rest as a file, "
                 "and name that"
+            )
+        rows = [line.strip()[2:] for line in text.split("\n") if line.strip()]
+        if draft.is_heading and rows and all(map(_CHECKBOX.fullmatch, rows)):
+            self.warnings.append(
+                f"{draft.id} is one item, although it has only checkboxes. If each of those is "
+                "meant to be an item, use ### for all sections"
             )
         return Item(draft.id, draft.title, text, after)
 

@@ -1,6 +1,7 @@
 """Runs the team's shell lines: the tests, each time in a clean clone, and `publish`."""
 
 import json
+import os
 import shlex
 import shutil
 import textwrap
@@ -76,7 +77,8 @@ class Checks:
 
     def __init__(self, repository: Repository, settings: Settings) -> None:
         self._top, self._settings = repository.top, settings
-        self._clones = Clones(repository.top, "tests-of-crews")
+        self._clones = Clones(repository.top / settings.folder, "tests-of-crews")
+        self._imported: list[Path] = []
 
     def sweep(self) -> None:
         """Delete the clones that killed runs have left."""
@@ -101,8 +103,8 @@ class Checks:
             except (SetupFailed, _TimeIsUp) as error:
                 return Ran("`setup` failed", f"$ {settings.setup}\n{error}")
             for line, item in lines:
-                told, held = variables(item, branch), (clone.fileno(),)
-                ran = run_line(["sh", "-c", line], clone.path, told, self._timed(check), held)
+                told, held = variables(item, branch) | self._imports(clone.path), (clone.fileno(),)
+                ran = run_line(["sh", "-c", line], clone.cwd, told, self._timed(check), held)
                 suffix = f" for {item}" * (line != settings.test)
                 outputs.append(f"$ {line}{'  #' * bool(suffix)}{suffix}\n{ran.output}")
                 if ran.failure:
@@ -126,21 +128,32 @@ class Checks:
 
     def publish(self, item: str, branch: str, check: Check) -> Ran:
         """Run `publish` in the user's checkout."""
-        words = ["sh", "-c", self._settings.publish]
-        return run_line(words, self._top, variables(item, branch), self._timed(check))
+        words, folder = ["sh", "-c", self._settings.publish], self._top / self._settings.folder
+        return run_line(words, folder, variables(item, branch), self._timed(check))
 
-    def imported_checkout(self, check: Check) -> str:
-        """Return a folder of the user's checkout from which the tests' Python imports, or ""."""
+    def redirect_imports(self, check: Check) -> list[Path]:
+        """Find the folders of the user's checkout from which the tests' Python imports.
+
+        From now on, the tests have the same folders of their clone first on ``$PYTHONPATH``.
+        """
         if (python := _python_of(self._settings.test)) is None:
-            return ""
+            return []
         ran = run_line([python, "-c", _IMPORTED_FOLDERS], Path("/"), {}, self._timed(check))
         try:
-            folders, urls = json.loads(ran.output.strip().rpartition("\n")[2])
+            listed, urls = json.loads(ran.output.strip().rpartition("\n")[2])
         except (TypeError, ValueError):
-            return ""
-        folders += [unquote(urlsplit(url).path) for url in urls]
-        inside = (it for it in folders if it and Path(it).resolve().is_relative_to(self._top))
-        return next(inside, "")
+            return []
+        folders = [Path(each).resolve() for each in listed if each]
+        projects = [Path(unquote(urlsplit(url).path)).resolve() for url in urls]
+        # An editable install is either on the path, or is found by an import hook.
+        folders += [it for it in projects if not any(each.is_relative_to(it) for each in folders)]
+        self._imported = [it for it in dict.fromkeys(folders) if it.is_relative_to(self._top)]
+        return self._imported
+
+    def _imports(self, clone: Path) -> dict[str, str]:
+        own = [str(clone / each.relative_to(self._top)) for each in self._imported]
+        path = os.pathsep.join(filter(None, [*own, os.environ.get("PYTHONPATH")]))
+        return {"PYTHONPATH": path} if own else {}
 
     def _timed(self, check: Check) -> Check:
         seconds = self._settings.timeout

@@ -70,8 +70,8 @@ class Command:
         try:
             self.bid = Bid(**{"confidence": CLAIMED_CONFIDENCE, **own.bid})
             self.runner: CommandRunner = command_runner(
-                words, cwd=repository.top, clone=True, copy=settings.copy, setup=settings.setup,
-                **options,
+                words, cwd=repository.top / settings.folder, clone=True, copy=settings.copy,
+                setup=settings.setup, **options,
             )  # fmt: skip
         except (TypeError, ValueError) as error:
             raise CrewError(f"the agent {name} cannot run: {error}") from None

@@ -109,7 +109,8 @@ class Gate:
             merged = repository.merge(base, tree, tip)
             if merged.conflicts:
                 return Verdict(
-                    "conflict", f"it conflicts with the branch in {listed(merged.conflicts)}"
+                    "conflict",
+                    f"The change conflicts with the branch in {listed(merged.conflicts)}",
                 )
             tree = merged.tree
             if refusal := self._refusal(job, facts, question, tip, tree):

@@ -30,6 +30,7 @@ class Memory(msgspec.Struct):
         place: Git's folder when the file was last written.
         mesh: The mesh folder.
         crews: The crew of each backlog, the latest last.
+        files: The file of each backlog, from the top of the checkout if it is in there.
         read: For each crew, a digest of each item as this host's file last had it.
         shown: For each crew, the tree that `mesh crew show` has last shown of an item.
     """
@@ -38,6 +39,7 @@ class Memory(msgspec.Struct):
     place: str
     mesh: str = ""
     crews: dict[str, str] = {}
+    files: dict[str, str] = {}
     read: dict[str, dict[str, str]] = {}
     shown: dict[str, dict[str, str]] = {}
 
@@ -84,6 +86,23 @@ class Home:
                     "with `mesh crew show`"
                 ) from None
             yield
+
+    def claim(self, backlog: str, file: Path) -> None:
+        """Note a backlog's file.
+
+        Raises:
+            CrewError: Another file that still exists has had that name.
+        """
+        top, path = self._repository.top, file.absolute().parent.resolve() / file.name
+        with self.changing() as memory:
+            other = top / memory.files.get(backlog, path)
+            if other.exists() and not other.samefile(path):
+                raise CrewError(
+                    f"{path} has the same name as {other}, so they would share one branch and "
+                    "cancel each other's items: rename this one, or remove the other if this "
+                    "replaces it"
+                )
+            memory.files[backlog] = str(path.relative_to(top) if path.is_relative_to(top) else path)
 
     def choose_mesh(self, named: Path | None, running: Path | None) -> Path:
         """Return the crews' mesh folder. The first one is kept for as long as it exists.

@@ -88,17 +88,19 @@ def take_change(
     tests.sort()
     if len(tests) > NAMED_LIMIT:
         tests[NAMED_LIMIT:] = [f"… and {len(tests) - NAMED_LIMIT:,} more"]
-    warnings = returned.warnings
-    if len(warnings) > WARNINGS_LIMIT:
-        warnings = [
-            *warnings[: WARNINGS_LIMIT - 1],
-            f"`mesh logs --task {task}` has further warnings",
-        ]
     return Change(
         snapshot_of(host, progress.id, bases, tree, contents), tree, returned.agent, machine,
         clipped(returned.summary, SUMMARY_BYTES + 100), task, len(changed),
-        [clipped(each, 150) for each in tests], [clipped(each, 400) for each in warnings],
+        [clipped(each, 150) for each in tests], warnings_of(returned, task),
     )  # fmt: skip
+
+
+def warnings_of(returned: Returned, task: str) -> list[str]:
+    """Return a result's warnings, as far as an item's progress has room for them."""
+    warnings = [clipped(each, 400) for each in returned.warnings[:WARNINGS_LIMIT]]
+    if len(returned.warnings) > WARNINGS_LIMIT:
+        warnings[-1] = f"`mesh logs --task {task}` has further warnings"
+    return warnings
 
 
 def snapshot_of(

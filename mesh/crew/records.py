@@ -188,6 +188,22 @@ class Tested(msgspec.Struct, frozen=True):
     failed_before: bool | None = None
 
 
+class Share(msgspec.Struct, frozen=True):
+    """One agent's attempts at an item, and the latest error among those that have failed."""
+
+    attempts: int = 0
+    usd: float = 0.0
+    failed: int = 0
+    error: str = ""
+    failed_at: float = 0.0
+
+    def plus(self, other: "Share") -> "Share":
+        """Return the sum of two shares."""
+        latest = max(self, other, key=lambda each: each.failed_at)
+        sums = self.attempts + other.attempts, self.usd + other.usd, self.failed + other.failed
+        return Share(*sums, latest.error, latest.failed_at)
+
+
 class Event(msgspec.Struct, frozen=True):
     """A line of an item's history."""
 
@@ -210,6 +226,7 @@ class Progress(msgspec.Struct):
         conflicts: How often its change has conflicted with the branch.
         has_markers: Whether an agent has been given conflict markers, and may have left some.
         idle: The agents that have changed nothing.
+        warnings: What their checkouts have warned of, such as work that was left on a branch.
         accepted: The tree that a person has accepted.
         verdict: What the review of its tree has come to, or "" before that.
         obstacle: Something that stops it for now, and that the next run tries again.
@@ -219,7 +236,7 @@ class Progress(msgspec.Struct):
         last_task: The latest task of an agent for it, which has a transcript.
         spent: What it has cost so far, by unit.
         spent_earlier: The part of that from before its latest workflow.
-        shares: The attempts and the dollars of each agent that has worked on it or reviewed it.
+        shares: The share of each agent that has worked on it or reviewed it.
         seconds: How long it had been under way at its latest turn, which was `turned`.
         changed: When its stage last changed.
     """
@@ -239,6 +256,7 @@ class Progress(msgspec.Struct):
     conflicts: int = 0
     has_markers: bool = False
     idle: list[str] = []
+    warnings: list[str] = []
     accepted: str | None = None
     tested: Tested | None = None
     verdict: Literal["", "approved"] = ""
@@ -251,7 +269,7 @@ class Progress(msgspec.Struct):
     last_task: str = ""
     spent: dict[str, float] = {}
     spent_earlier: dict[str, float] = {}
-    shares: dict[str, tuple[int, float]] = {}
+    shares: dict[str, Share] = {}
     seconds: float = 0.0
     turned: float = 0.0
     changed: float = 0.0

@@ -16,7 +16,7 @@ from mesh.commands.changes import listed
 from mesh.commands.transcripts import transcript_of
 from mesh.crew.board import ITEMS, ORDERS, PROGRESS, CrewBoard
 from mesh.crew.errors import CrewError
-from mesh.crew.records import HEADERS, Event, Header, Item, Order, Progress, Stage
+from mesh.crew.records import HEADERS, Event, Header, Item, Order, Progress, Share, Stage
 
 ACTIVE = ("working", "testing", "reviewing", "landing")
 TASKS_LIMIT = 10_000
@@ -92,12 +92,18 @@ class Details(msgspec.Struct, frozen=True):
 
 
 class AgentBill(msgspec.Struct, frozen=True):
-    """One agent's work. Its dollars are what its own program has reported."""
+    """One agent's work. Its dollars are what its own program has reported.
+
+    Attributes:
+        failed: How many of its attempts have given no result, and `error` why the latest has not.
+    """
 
     agent: str
     attempts: int
     landed: int
     usd: float
+    failed: int
+    error: str | None
 
 
 class Bill(msgspec.Struct, frozen=True):
@@ -197,7 +203,7 @@ def _row(item: Item, progress: Progress, awaited: list[str], activity: Activity 
 
 
 def _warnings(progress: Progress) -> list[str]:
-    change, tested, found = progress.change, progress.tested, []
+    change, tested, found = progress.change, progress.tested, [*progress.warnings]
     if change is not None:
         deleted = [each[2:] for each in change.tests if each.startswith("D ")]
         changed = [
@@ -218,14 +224,16 @@ def _warnings(progress: Progress) -> list[str]:
 
 def read_bill(board: CrewBoard) -> Bill:
     """Return a crew's bill, which is the same at every host."""
-    attempts, landed, usd = Counter[str](), Counter[str](), defaultdict[str, float](float)
+    shares, landed = defaultdict[str, Share](Share), Counter[str]()
     for progress in board.all(PROGRESS, Progress).values():
         if progress.commit and progress.change is not None:
             landed[progress.change.agent] += 1
-        for agent, (count, dollars) in progress.shares.items():
-            attempts[agent] += count
-            usd[agent] += dollars
-    agents = [AgentBill(it, attempts[it], landed[it], round(usd[it], 9)) for it in sorted(attempts)]
+        for agent, share in progress.shares.items():
+            shares[agent] = shares[agent].plus(share)
+    agents = [
+        AgentBill(agent, it.attempts, landed[agent], round(it.usd, 9), it.failed, it.error or None)
+        for agent, it in sorted(shares.items())
+    ]
     header, spent = board.header(), board.client.budget(board.names.principal)["spent"]
     return Bill(spent["usd"], spent["tokens"], header.budget if header else {}, agents)
 

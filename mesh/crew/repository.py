@@ -90,6 +90,11 @@ class Repository:
         except GitFailed:
             return ""
 
+    def hooks(self, *names: str) -> list[str]:
+        """Return those of some hooks that the user has."""
+        folder = self.top / self.git("rev-parse", "--git-path", "hooks")
+        return [name for name in names if os.access(folder / name, os.X_OK)]
+
     def contains(self, tips: Iterable[str], commits: Iterable[str]) -> bool:
         """Return whether each of some commits is one of `tips`, or an ancestor of one."""
         try:

@@ -70,12 +70,10 @@ class Session:
     ) -> None:
         self._file, self._warn = file, warn
         self._repository = repository = Repository(Path.cwd())
-        self.settings = settings = read_settings(repository.top, name_of(file), agents, test)
-        for other in {Path.cwd(), file.absolute().parent}:
-            if (other / FILE).exists() and other.resolve() != repository.top:
-                warn(
-                    f"{other / FILE} is not read: the settings belong into {repository.top / FILE}"
-                )
+        settings = read_settings(repository.top, Path.cwd(), name_of(file), agents, test)
+        self.settings, beside = settings, file.resolve().parent
+        if (beside / FILE).exists() and beside != repository.top / settings.folder:
+            warn(f"{beside / FILE} is not read: run the crew in that folder to use it")
         self.branch = open_branch(repository, settings)
         self.branch.refresh()
         self._items = self._read_items(warn)
@@ -89,6 +87,7 @@ class Session:
             name: coders.Command(name, settings, repository) for name in settings.agents
         }
         self._checks, self.home = Checks(repository, settings), Home(repository)
+        self.home.claim(settings.backlog, file)
         self._workers, self._others = contextlib.ExitStack(), contextlib.ExitStack()
 
     @property
@@ -134,6 +133,9 @@ class Session:
         lacking = ("rev-list", "--count", "--ignore-missing", "HEAD", f"^{tip}")
         if behind := int(repository.git(*lacking)):
             self._warn(self._lag(behind, tip))
+        if hooks := repository.hooks("pre-commit", "commit-msg"):
+            named = f"{' and '.join(hooks)} hook{'s' * (len(hooks) > 1)}"
+            self._warn(f"the crew's commits do not run your {named}: add such checks to `test`")
         checks.sweep()
         if len(self.landed) < self.size:
             self._test(tip)
@@ -154,6 +156,12 @@ class Session:
 
     def _test(self, tip: str) -> None:
         checks, landed = self._checks, [] if self.settings.separate else self.branch.landings.ids
+        if folders := checks.redirect_imports(unchecked):
+            self._warn(
+                f"Python imports from {folders[0]}, as after `pip install -e`. The tests get their "
+                "clone's folder first on $PYTHONPATH, but what agents run themselves may still "
+                "import your checkout: install the project in `setup`"
+            )
         ran, is_flaky = checks.run_twice(tip, checks.lines("", landed), self.branch.name, unchecked)
         if ran.failure:
             raise CrewError(
@@ -163,12 +171,6 @@ class Session:
             )
         if is_flaky:
             self._warn("the tests are flaky: they have failed, and then passed in a fresh clone")
-        if folder := checks.imported_checkout(unchecked):
-            self._warn(
-                f"Python imports from {folder}, as after `pip install -e`. So the tests may run "
-                "your checkout's code instead of a change: install the project in `setup`, or put "
-                "PYTHONPATH=src or the like before the test command"
-            )
 
     @contextlib.contextmanager
     def opened(self, folder: Path, machine: Machine) -> Iterator[Scheduler]:

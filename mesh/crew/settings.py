@@ -30,8 +30,8 @@ PROTECTED = (
 REVIEWERS_LIMIT = 8
 _LISTS = ("copy", "protected", "reviewers", "trusted")
 _SHARED = (
-    "test", "item_test", "setup", "prompt", "protected", "rounds", "vote", "separate", "trusted",
-    "budget",
+    "folder", "test", "item_test", "setup", "prompt", "protected", "rounds", "vote", "separate",
+    "trusted", "budget",
 )  # fmt: skip
 
 StructT = TypeVar("StructT", bound=msgspec.Struct)
@@ -70,11 +70,13 @@ class Settings(msgspec.Struct, frozen=True):
     """A crew's settings. docs/build/crew.md explains each.
 
     Attributes:
-        backlog: The backlog's name. This and `workers` are not in the file.
+        backlog: The backlog's name. This and the next two are not in the file.
+        folder: Where agents and shell lines run, from the top of a checkout.
         workers: The names of the agents that work on this machine.
     """
 
     backlog: str = ""
+    folder: str = "."
     workers: list[str] = []
     branch: str = ""
     test: str = ""
@@ -101,7 +103,7 @@ class Settings(msgspec.Struct, frozen=True):
     @property
     def tests_digest(self) -> str:
         """A digest of the settings on which the result of a test depends."""
-        return digest(self.test, self.item_test, self.setup, *self.copy)
+        return digest(self.folder, self.test, self.item_test, self.setup, *self.copy)
 
     @property
     def shared(self) -> dict[str, str]:
@@ -112,18 +114,29 @@ class Settings(msgspec.Struct, frozen=True):
         return {name: digest(repr(value))[:8] for name, value in found.items()}
 
 
-def read_settings(top: Path, backlog: str, agents: Sequence[str], test: str | None) -> Settings:
-    """Return the settings of a checkout, with the options ``--agent`` and ``--test``.
+def read_settings(
+    top: Path, here: Path, backlog: str, agents: Sequence[str], test: str | None
+) -> Settings:
+    """Return the settings for a folder of a checkout, with ``--agent`` and ``--test``.
+
+    A shell line runs in the folder in which it was written, which is that of the nearest file, or
+    for an option the current one.
 
     Raises:
         CrewError: The file cannot be read, or something in it or in the options is not valid.
     """
+    above = (it for it in (here, *here.parents) if it.is_relative_to(top))
+    home = next((it for it in above if (it / FILE).exists()), here)
     try:
-        settings = _from_file(top / FILE)
+        settings = _from_file(home / FILE)
     except OSError as error:
-        raise CrewError(f"cannot read {top / FILE}: {error.strerror}") from None
+        raise CrewError(f"cannot read {home / FILE}: {error.strerror}") from None
     except (TypeError, ValueError) as error:
-        raise CrewError(f"{top / FILE}: {error}") from None
+        raise CrewError(f"{home / FILE}: {error}") from None
+    if test and home != here:
+        test = f"cd {shlex.quote(f'./{here.relative_to(home)}')} || exit; {test}"
+    folder = home.relative_to(top)
+    nested = [it for it in settings.protected if "/" in it.rstrip("/") and home != top]
     known = dict(settings.agents)
     workers = [_agent_given(each, known) for each in agents] or list(known)
     for name in settings.reviewers:
@@ -133,6 +146,8 @@ def read_settings(top: Path, backlog: str, agents: Sequence[str], test: str | No
     return msgspec.structs.replace(
         settings,
         backlog=backlog,
+        folder=str(folder),
+        protected=[*settings.protected, *(f"{folder}/{it.lstrip('/')}" for it in nested)],
         workers=[name for name in dict.fromkeys(workers) if known[name].slots],
         branch=settings.branch.removeprefix("refs/heads/") or f"crew/{backlog}",
         test=(settings.test if test is None else test).strip(),
@@ -145,7 +160,7 @@ def _from_file(path: Path) -> Settings:
         return Settings()
     with path.open("rb") as file:
         data = parse_toml(read_at_most(file))
-    table = _keys(data, set(Settings.__struct_fields__) - {"backlog", "workers"}, "")
+    table = _keys(data, set(Settings.__struct_fields__) - {"backlog", "folder", "workers"}, "")
     table |= {name: [table[name]] for name in _LISTS if isinstance(table.get(name), str)}
     if "budget" in table:
         table["budget"] = _amounts("budget", table["budget"])

@@ -193,7 +193,10 @@ def _after_other_landing(progress: Progress, facts: Facts) -> Decision | None:
         other, commit = facts.renamed
         return Decision("rest", "landed", f"its text has landed as {other}, in {commit[:10]}")
     if progress.commit:
-        return _person(f"it had landed as {progress.commit[:10]}, which the branch no longer has")
+        return _person(
+            f"it had landed as {progress.commit[:10]}, which the branch no longer has. If its "
+            "change was merged in another way, remove the item from the backlog"
+        )
     return None
 
 
@@ -204,7 +207,8 @@ def _work(progress: Progress, facts: Facts, rules: Rules) -> Decision:
         return _person(f"it has had {count} setback{'s' * (count > 1)}, and the last was: {last}")
     able = {agent for agent in facts.agents if agent not in progress.idle}
     if facts.agents and not able:
-        return _person("no agent has changed anything" + " more" * (progress.change is not None))
+        why = progress.evidence.partition("\n")[0]
+        return _person("no agent has changed anything" + f" since it went back: {why}" * bool(why))
     machine = ""
     if progress.change is not None and _is_unseen(progress, rules):
         machine = progress.change.machine
@@ -224,12 +228,13 @@ def _work(progress: Progress, facts: Facts, rules: Rules) -> Decision:
 def changed(progress: Progress, change: Change) -> None:
     """Record an agent's new change, which has to pass every stage again."""
     progress.change, progress.needs_work, progress.evidence = change, False, ""
-    progress.tested, progress.verdict, progress.certificate, progress.idle = None, "", None, []
+    progress.tested, progress.verdict, progress.certificate = None, "", None
+    progress.idle, progress.warnings = [], []
 
 
-def unchanged(progress: Progress, agent: str) -> None:
+def unchanged(progress: Progress, agent: str, warnings: Sequence[str] = ()) -> None:
     """Record that an agent has left the files as it got them."""
-    progress.idle = [*progress.idle, agent]
+    progress.idle, progress.warnings = [*progress.idle, agent], [*warnings] or progress.warnings
 
 
 def set_back(progress: Progress, agent: str, reason: str, evidence: str) -> None:
@@ -238,13 +243,13 @@ def set_back(progress: Progress, agent: str, reason: str, evidence: str) -> None
     progress.needs_work, progress.evidence = True, evidence
 
 
-def conflicted(progress: Progress, agent: str) -> None:
+def conflicted(progress: Progress, agent: str, evidence: str) -> None:
     """Send the item back, because the branch has moved. Only every third time is a setback."""
     progress.conflicts += 1
-    progress.needs_work, progress.evidence = True, ""
+    progress.needs_work, progress.evidence = True, evidence
     if progress.conflicts % CONFLICTS_PER_SETBACK == 0:
         reason = f"its change has conflicted with the branch {progress.conflicts} times"
-        set_back(progress, agent, reason, "")
+        set_back(progress, agent, reason, evidence)
 
 
 def reviewed(progress: Progress, agent: str, reviews: list[Review], doubt: str = "") -> None:

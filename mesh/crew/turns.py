@@ -24,9 +24,9 @@ from mesh.crew.commits import summary_in
 from mesh.crew.errors import PASSING, CrewError, is_passing
 from mesh.crew.gate import Job, Verdict
 from mesh.crew.host import Host
-from mesh.crew.intake import read_result, snapshot_of, take_change
+from mesh.crew.intake import read_result, snapshot_of, take_change, warnings_of
 from mesh.crew.prompts import work_prompt
-from mesh.crew.records import Progress, Question, Review, Snapshot, clipped
+from mesh.crew.records import Progress, Question, Review, Share, Snapshot, clipped
 from mesh.crew.stages import Action, Decision, Facts
 
 PAUSE_FIRST_S, PAUSE_MOST_S = 0.5, 15.0
@@ -147,11 +147,11 @@ class Turns:
                 told = client.why(task)
                 # A host refuses an attempt for which it has no slot, and then runs nothing.
                 begun = [each for each in told["history"] if each["status"] != "refused"]
-                counted = [(each["agent"], 1, 0.0) for each in begun if each["agent"]]
-                counted += [(each["agent"], 0, each["usd"]) for each in told.get("by_agent", ())]
-                for agent, attempts, usd in counted:
-                    before = shares.get(name := clipped(agent, 80), (0, 0.0))
-                    shares[name] = before[0] + attempts, before[1] + usd
+                counted = [(each["agent"], _share_of(each)) for each in begun if each["agent"]]
+                counted += [(it["agent"], Share(usd=it["usd"])) for it in told.get("by_agent", ())]
+                for agent, share in counted:
+                    name = clipped(agent, 80)
+                    shares[name] = shares.get(name, Share()).plus(share)
         progress.shares = shares
 
     def _take_failure(self, progress: Progress, turn: Turn, failure: Outcome) -> None:
@@ -183,7 +183,7 @@ class Turns:
             self._set_back(progress, agent, outcome.task, reason, progress.evidence)
             return
         if change is None:
-            stages.unchanged(progress, returned.agent)
+            stages.unchanged(progress, returned.agent, warnings_of(returned, outcome.task))
             progress.log(time.time(), f"{returned.agent} changed nothing: {returned.summary}")
             self._score(outcome.task, 0)
             return
@@ -219,7 +219,7 @@ class Turns:
                 self._set_back(progress, agent, task, verdict.note, evidence)
             case "conflict":
                 progress.log(time.time(), verdict.note)
-                stages.conflicted(progress, agent)
+                stages.conflicted(progress, agent, verdict.note)
             case "unapproved":
                 progress.log(time.time(), verdict.note)
                 progress.verdict = ""
@@ -397,6 +397,13 @@ def _unless_refused_for_good() -> Iterator[None]:
     except Refused as refused:
         if is_passing(refused):
             raise
+
+
+def _share_of(attempt: Mapping[str, Any]) -> Share:
+    if attempt["status"] not in ("failed", "crashed", "timeout", "limited"):
+        return Share(1)
+    error = clipped(" ".join(str(attempt["message"] or attempt["status"]).split()), 300)
+    return Share(1, 0.0, 1, error, attempt["ended"] or 0.0)
 
 
 def _wait(progress: Progress, note: str) -> None:

@@ -1,5 +1,6 @@
 """Prints a crew's progress, its summary, and the details of one item."""
 
+import re
 import shlex
 import sys
 import time
@@ -98,7 +99,8 @@ class Watcher:
 
 
 def _state(row: Row) -> tuple[object, ...]:
-    return row.stage, row.agent, row.round, row.note
+    """Return what makes a row news. The numbers in a note may be a countdown."""
+    return row.stage, row.agent, row.round, re.sub(r"[\d.,]+ ?(ms|s|min|h|d)?\b ?", "", row.note)
 
 
 def _line(row: Row) -> str:
@@ -184,6 +186,8 @@ def _print_bill(bill: Bill) -> None:
         attempts = f"{each.attempts} attempt{'s' * (each.attempts != 1)}"
         cost = usd_text(each.usd) if each.usd else "no cost reported"
         print(line_of(f"  {each.agent}: {each.landed} landed, {attempts}, {cost}"))
+        if each.failed:
+            print(line_of(f"      {each.failed} failed, the latest with: {each.error}"))
 
 
 def print_details(row: Row, details: Details) -> None:

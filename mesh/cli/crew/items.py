@@ -30,7 +30,8 @@ def show(
         `warnings`, `is_settled`, and a person's `answer` that no run has taken in yet. The stages
         are blocked, ready, working, testing, reviewing, landing, needs-person, landed and
         cancelled. The bill has `usd`, `tokens`, `budget`, and for its `agents` each `agent` with
-        its `attempts`, how many items it has `landed`, and its `usd`.
+        its `attempts`, its `usd`, how many items it has `landed`, how many attempts have `failed`,
+        and their latest `error`.
 
         With an ITEM, it prints that item's keys, and also `text`, `after`, `instructions`,
         `summary`, `tree`, `diff`, `tests`, `reviews`, `transcript`, `history`, `task` and

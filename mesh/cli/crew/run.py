@@ -14,7 +14,7 @@ import typer
 from mesh.cli.crew.options import AgentOption, CrewDirOption, TestOption
 from mesh.cli.terminal.interrupts import INTERRUPTED, TERMINATED
 from mesh.cli.terminal.options import JsonOption
-from mesh.cli.terminal.output import FAILED, REFRESH_S, print_json, say, say_if_slow
+from mesh.cli.terminal.output import FAILED, REFRESH_S, plain, print_json, say, say_if_slow
 
 if TYPE_CHECKING:
     from mesh.crew.reports import Row
@@ -58,8 +58,14 @@ def run(
     from mesh.crew.reports import read_bill
     from mesh.crew.session import Session
 
+    warnings: list[str] = []
+
+    def warn(text: str) -> None:
+        warnings.append(text)
+        say(f"mesh: warning: {text}")
+
     with explained():
-        session = Session(backlog, agents or [], test, lambda text: say(f"mesh: warning: {text}"))
+        session = Session(backlog, agents or [], test, warn)
         with session.home.running(session.settings.backlog):
             folder = mesh_for_run(session.home, folder)
             _announce(session, folder, as_json)
@@ -67,7 +73,7 @@ def run(
                 session.check_repository()
             earlier = session.landed
             with session.opened(folder, ThisMachine()) as scheduler:
-                signals = _follow(session, scheduler, as_json)
+                at_start, signals = [*warnings], _follow(session, scheduler, as_json)
                 rows, header = scheduler.rows(), session.board.header()
                 bill = read_bill(session.board)
     assert header is not None, "this run has written it"
@@ -76,6 +82,8 @@ def run(
         print_json({"event": "end", **display.report(header, rows, bill), "halted": halted})
     else:
         display.print_summary(header, rows, bill, earlier)
+        if at_start:
+            print(plain("\n  ".join(["\nThe warnings at the start were:", *at_start])))
         _advise(session, rows, scheduler.halted)
     if session.is_backlog_edited:
         say(f"mesh: {backlog} has been edited meanwhile: run this again to take that in")
@@ -95,10 +103,11 @@ def _announce(session: "Session", folder: Path, as_json: bool) -> None:
             "budget": settings.budget, "timeout": settings.timeout, "dir": str(folder),
         })  # fmt: skip
         return
+    inside = f", in {settings.folder}" * (settings.folder != ".")
     done = f" ({landed:,} landed)" * bool(landed)
     say(
         f"{items:,} item{'s' * (items != 1)}{done} for {settings.branch}, with "
-        f"{', '.join(settings.workers) or 'the agents of other machines'}\n"
+        f"{', '.join(settings.workers) or 'the agents of other machines'}{inside}\n"
         f"The budget is {amounts_text(settings.budget)}, and an attempt or a test may take "
         f"{exact_duration(settings.timeout)}. The mesh is in {folder}"
     )

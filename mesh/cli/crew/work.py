@@ -80,7 +80,7 @@ def lend(
     text = token_text(token)
     with explained():
         grant, top = read_token(text).grant(), Repository(Path.cwd()).top
-        settings = read_settings(top, "", agents or [], test)
+        settings = read_settings(top, Path.cwd(), "", agents or [], test)
         if not settings.workers:
             raise CrewError("name an agent to lend, as in --agent codex")
         loan = Loan(crew_of(grant.workers or ()), grant.name, str(top), settings)

@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from tests.support.crews.project import WRITES
+from tests.support.crews.project import WRITES, until
 
 pytestmark = pytest.mark.slow
 
@@ -28,6 +28,16 @@ def test_an_agent_at_its_usage_limit_costs_no_round_and_no_money(shop):
     bill = run.events[-1]["bill"]
     assert (bill["usd"], [each["usd"] for each in bill["agents"]]) == (3, [3, 0])
     assert shop.show()["bill"] == bill
+
+
+def test_a_log_says_that_the_only_agent_is_at_its_usage_limit(shop):
+    shop.configure({"tired": {"command": "exit 42", "limit_status": 42}})
+    shop.backlog("A")
+
+    run = shop.start("run", "backlog.md")
+
+    until(lambda: "usage limit" in run.stderr, "a line that says so")
+    assert len(shop.attempts) == 1
 
 
 def test_the_agent_that_lands_more_gets_more_of_the_work(shop):
@@ -75,3 +85,4 @@ def test_agents_that_cannot_work_do_not_use_up_the_backlog(shop):
     (shop.notes / "logged-in").touch()
     shop.run().ends()
     assert len(shop.landed()) == 12
+    assert "Please log in." in shop.show()["bill"]["agents"][0]["error"]

@@ -44,16 +44,35 @@ def test_a_mistake_is_named_and_costs_nothing(shop, spoil, words, cause):
 
 
 @pytest.mark.slow
-def test_an_editable_install_of_the_checkout_gives_a_warning(shop):
+def test_an_editable_install_does_not_hide_a_change_from_the_tests(shop):
     venv = shop.home / "venv"
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", venv], check=True)
     shop.commit("Code", {"src/till.py": ""})
     [site] = venv.glob("lib/*/site-packages")
     (site / "till.pth").write_text(str(shop.top / "src"))
-    shop.configure({"ann": WRITES}, test=f"{venv}/bin/python -c 'import till'")
+    test = f"{venv}/bin/python -c 'import till'"
+    shop.configure({"ann": "echo 'no Python' > src/till.py"}, test=test, rounds=1)
     shop.backlog("A")
+    shop.hook("pre-commit", "exit 1")
 
-    assert f"Python imports from {shop.top / 'src'}" in shop.run().ends().stderr
+    said = shop.start("run", "backlog.md").ends(1).stdout
+
+    assert f"Python imports from {shop.top / 'src'}" in said
+    assert "do not run your pre-commit hook" in said
+    assert shop.landed() == []
+
+
+@pytest.mark.slow
+def test_in_a_subfolder_the_tests_and_the_backlog_are_that_folders(shop):
+    shop.commit("Parts", {"api/backlog.md": "## A", "web/backlog.md": "## A"})
+    top, shop.top = shop.top, shop.top / "api"
+    words = ("--agent", "touch broken", "--test", "test ! -e broken -a -e backlog.md")
+
+    assert shop.run(*words).ends(1).items["a"]["stage"] == "needs-person"
+
+    assert "b/api/broken" in shop.show("a")["diff"]
+    shop.top = top / "web"
+    assert "has the same name as" in shop.run(*words).ends(2).stderr
 
 
 @pytest.mark.slow

@@ -133,6 +133,12 @@ def test_prose_that_looks_like_a_field_stays_text_with_a_warning():
     assert "names no item" in backlog.warnings[0]
 
 
+def test_a_section_of_checkboxes_gives_a_warning():
+    [warning] = parse_backlog("## Done\n- [x] A\n- [x] B\n## C\nSteps:\n- [ ] One").warnings
+
+    assert warning.startswith("done is one item")
+
+
 @pytest.mark.parametrize(
     ("text", "cause"),
     [

@@ -20,7 +20,7 @@ bid = { cost = 3 }
 def read(folder, text=None, agents=(), test=None):
     if text is not None:
         (folder / "crew.toml").write_bytes(text if isinstance(text, bytes) else text.encode())
-    return read_settings(folder, "backlog", agents, test)
+    return read_settings(folder, folder, "backlog", agents, test)
 
 
 def test_without_a_file_the_options_are_enough(tmp_path):
@@ -82,3 +82,14 @@ def test_a_mistake_is_named(tmp_path, text, cause):
         read(tmp_path, text)
     assert cause in str(refusal.value)
     assert "crew.toml" in str(refusal.value)
+
+
+def test_a_shell_line_runs_where_it_was_written(tmp_path):
+    (inner := tmp_path / "api" / "v 2").mkdir(parents=True)
+    assert read_settings(tmp_path, inner, "backlog", [], "make").folder == "api/v 2"
+    (tmp_path / "api" / "crew.toml").write_text('protected = ["tests/*.py", "*.lock"]')
+
+    settings = read_settings(tmp_path, inner, "backlog", [], "make")
+
+    assert (settings.folder, settings.test) == ("api", "cd './v 2' || exit; make")
+    assert settings.protected == ["tests/*.py", "*.lock", "api/tests/*.py"]

@@ -68,8 +68,11 @@ def test_the_only_agent_gets_every_round():
 def test_only_every_third_conflict_is_a_setback():
     story = Story()
     for _ in range(7):
-        stages.conflicted(story.progress, "ann")
+        stages.conflicted(story.progress, "ann", "It conflicts.")
     assert len(story.progress.setbacks) == 2
+    for agent in ("ann", "bob"):
+        stages.unchanged(story.progress, agent)
+    assert story.next().note.endswith("since it went back: It conflicts.")
 
 
 def test_an_item_that_no_agent_changes_waits_until_a_new_agent_comes():
