@@ -424,9 +424,12 @@ class Checkout(abc.ABC):
         prepared = {path: Entry(*entry) for path, entry in self.notes.get("prepared", {}).items()}
         copied = tuple(f"{path}/" for path in self.notes.get("copied", ()))
         undone, left_out, mixed = {}, self._strays(view, snapshot), []
+        hidden = self._hidden(view) if changed else {}
         for path, (old, new) in changed.items():
             if new == prepared.get(path):
                 undone[path] = old
+            elif new.mode != REPOSITORY and hidden.get(path, new) != new:
+                undone[path], left_out[path] = hidden[path], new
             elif f"{path}/".startswith(copied) and (old.mode == ABSENT or path in prepared):
                 undone[path], left_out[path] = old, new  # It may well hold secrets.
             elif new.mode == REPOSITORY:
@@ -437,6 +440,10 @@ class Checkout(abc.ABC):
             warnings.append(f"the change includes what the setup has written to {listed(mixed)}")
         left_out = {path: entry for path, entry in left_out.items() if entry.mode != ABSENT}
         return _Work(base, head, view.edited(snapshot.tree, undone), left_out, warnings)
+
+    def _hidden(self, view: View) -> dict[str, Entry]:
+        """Return what a patch has for the files that the command has told git to overlook."""
+        return {}
 
     def _strays(self, view: View, snapshot: Snapshot) -> dict[str, Entry]:
         """Return the new files in the folders of submodules.
@@ -526,8 +533,8 @@ class Checkout(abc.ABC):
             message = f"Files that the change of {self.name} leaves out"
             commit = self._commit(view, view.edited(None, work.left_out), message)
             notes.append(
-                f"the change lacks {listed([*work.left_out])}, because a patch holds neither "
-                "files in a submodule's folder nor copied ones. They are in the host's "
+                f"the change lacks {listed([*work.left_out])}, because a patch holds no files that "
+                "are in a submodule's folder, copied, or hidden from git. They are in the host's "
                 f"repository: `git show {self._save_as(view, '.left-out', commit)}`"
             )
         for number, (what, commit) in enumerate(self._side_work(view, work.head).items(), 1):

@@ -6,8 +6,8 @@ from pathlib import Path
 
 from mesh.commands.checkouts import Checkout, Checkouts, delete
 from mesh.commands.clone_folders import copy_keys
-from mesh.commands.git import Check, git, line, unchecked
-from mesh.commands.snapshots import View
+from mesh.commands.git import Check, fields, git, line, unchecked
+from mesh.commands.snapshots import Entry, View
 
 
 class Worktree(Checkout):
@@ -37,6 +37,21 @@ class Worktree(Checkout):
         tips = self._left_behind(self.own)
         refs = line(view.run("rev-parse", "--all")).split() if tips else []
         return self._unreached(view, tips, [head, *refs])
+
+    def _hidden(self, view: View) -> dict[str, Entry]:
+        own = view._replace(settings={})
+        rows = [row.split("\t", 1) for row in fields(own.run("ls-files", "-z", "--stage", "-v"))]
+        flagged = {path: about.split() for about, path in rows if about[0] in "hsS"}
+
+        def is_on(setting: str) -> bool:
+            return line(own.run("config", "--type=bool", "--default=false", setting)) == "true"
+
+        # With these settings, git sets the flags itself, so they say nothing of what is meant.
+        meant = "hs" if flagged and not is_on("core.ignoreStat") else ""
+        meant += "Ss" if flagged and not is_on("core.sparseCheckout") else ""
+        return {
+            path: Entry(mode, id) for path, (tag, mode, id, _) in flagged.items() if tag in meant
+        }
 
     def _keep(self, view: View, commit: str) -> None:
         pass

@@ -45,12 +45,16 @@ one matches too, or a long list of numbers would take quadratic time."""
 _NO_STOP_BEHIND = f"{STOPS}…/\\"
 _CAPITALISED = re.compile(r"(?<![^\W\d_])(?!M[a-z]\b|[A-Z]b\b)[A-Z][a-z]{1,2}\b")
 """A short word whose first capital tells no units apart, as in 3 May and 5 Kg, but not Mg or Gb."""
-_KNOWN_UNITS = frozenset(
-    prefix + unit
-    for prefix in ("", *"pnμmckMGTP")
-    for unit in (*"mgsthAVWJNFHSTMGLΩbB", "Hz", "Pa", "Wh", "eV", "Sv")
-) - {"b", "B"}
-"""The units whose case a tally respects. A bare b or B after a number is seldom one."""
+_SYMBOLS = (*"mgsthAVWJNFHSTMGLΩCKUbB", "Hz", "Pa", "Wh", "Ah", "VA", "eV", "Sv", "Gy", "Bq", "Ci")
+_KNOWN_UNITS = {
+    unit: unit
+    for unit in (
+        *[prefix + symbol for prefix in ("", *"pnμmckMGTP") for symbol in (*_SYMBOLS, "IU")],
+        *[f"{prefix}i{symbol}" for prefix in "KMGTP" for symbol in "bB"],
+    )
+    if unit not in ("b", "B")
+} | {"KB": "kB", "Kb": "kb"}
+"""The units whose case a tally respects, by spelling. A bare b or B is seldom one."""
 
 
 def answer_key(answer: object) -> Hashable:
@@ -81,7 +85,7 @@ def have_different_units(answers: Iterable[object]) -> bool:
     for answer in answers:
         numbers = (number for text in _texts(answer) for number in _UNIT.finditer(_plain(text)))
         for place, number in enumerate(numbers):
-            if number[2] in _KNOWN_UNITS and units.setdefault(place, number[2]) != number[2]:
+            if (unit := _KNOWN_UNITS.get(number[2])) and units.setdefault(place, unit) != unit:
                 return True
     return False
 

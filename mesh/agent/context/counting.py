@@ -16,6 +16,7 @@ import msgspec
 from mesh.agent.combining import Answer, Count, DecidedBy, Tally
 from mesh.agent.outcome import Result
 from mesh.definitions.equal_answers import answer_key, caseless_key, have_different_units, is_blank
+from mesh.local import changed_meanings
 from mesh.local.ipc.value_encoding import made_plain
 from mesh.local.values.conversion import GIVEN
 from mesh.local.values.plain import Style
@@ -26,6 +27,11 @@ SPELLING_SINCE = 13
 """The one from which the commonest spelling wins, and case only tells known units apart."""
 NAMED_LIMIT = 5
 """How many members a warning names. It quotes no answer, because that may be erased."""
+CHANGED_CHOICE = (
+    "a tally's choice is not that of release 0.5, which took the first spelling of the winning "
+    "answer, and told answers apart by the case of any short word after a number: `votes` in the "
+    "result of ctx.tally has each spelling, and units that are written out are always told apart"
+)
 _KEYS = Answer.__struct_fields__
 _ABSTENTIONS = WeakValueDictionary[int, Answer]()
 """The answers that stand for a skill's bare None. A field would change what a history records."""
@@ -174,7 +180,10 @@ class Poll:
     @property
     def agreed_answer(self) -> Any:
         """The answer that stands for all, if they are equal."""
-        return self._spelled(range(len(self.answers)), [1.0] * len(self.answers))
+        weights = [1.0] * len(self.answers)
+        agreed = self._spelled(range(len(self.answers)), weights)
+        self._warn_if_changed(agreed, weights)
+        return agreed
 
     @property
     def _overconfident(self) -> str:
@@ -187,6 +196,7 @@ class Poll:
         counts = self._counts(self.keys, weights)
         won = max(counts.values(), key=lambda each: each.weight)
         tally = self.tally(won.answer, "vote", weights, rounds)
+        self._warn_if_changed(won.answer, weights)
         if tally.is_tie:
             self.warnings.append(
                 "a vote among answers was a tie, which went to the earliest of them: check "
@@ -231,17 +241,32 @@ class Poll:
             rounds=rounds,
         )
 
+    def _warn_if_changed(self, choice: Any, weights: Sequence[float]) -> None:
+        """Warns the process if the rules before `SPELLING_SINCE` would have chosen otherwise."""
+        values = [each.value for each in self.answers]
+        if self.rules < SPELLING_SINCE or len({*map(_spelling, values)}) == len({*self.keys}):
+            return
+        keys = [answer_key(made_plain(each)) for each in values]
+        sums: dict[Hashable, float] = {}
+        for key, weight in zip(keys, weights, strict=True):
+            sums[key] = sums.get(key, 0.0) + weight
+        if values[keys.index(max(sums, key=lambda key: _rounded(sums[key])))] is not choice:
+            changed_meanings.warn(CHANGED_CHOICE)
+
     def _outnumber(self, votes: int) -> bool:
         """Returns whether the skills that returned None would have beaten so many votes."""
         is_first = bool(self._left_out) and self._left_out[0].index < self._first_index
         return len(self._left_out) + is_first > votes
 
     def _spelled(self, places: Sequence[int], weights: Sequence[float]) -> Any:
-        """Returns the heaviest spelling among equal answers, and the earliest of several."""
-        for form in (earlier_key, _spelling) if self.rules >= SPELLING_SINCE and places[1:] else ():
+        """Returns the heaviest spelling among equal answers, and the earliest of several.
+
+        Texts that differ only in case and blanks are one spelling, as in every release.
+        """
+        if self.rules >= SPELLING_SINCE and places[1:]:
             groups: dict[str, list[int]] = {}
             for place in places:
-                groups.setdefault(form(self.answers[place].value), []).append(place)
+                groups.setdefault(earlier_key(self.answers[place].value), []).append(place)
             places = max(groups.values(), key=lambda it: _rounded(sum(weights[at] for at in it)))
         return self.answers[places[0]].value
 

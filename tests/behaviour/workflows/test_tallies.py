@@ -8,6 +8,7 @@ from mesh import Agent, Answer, Best, Bid, Context, Deliberate, Escalate, NoRetr
 from mesh.agent.jobs.authors import MAPPED_LIMIT
 from mesh.agent.rules import same_answer
 from mesh.core.settings import CoreSettings
+from mesh.local import changed_meanings
 from mesh.testing import LocalMesh, replay
 from protocols.versions import Software
 
@@ -156,7 +157,6 @@ def test_none_wins_without_a_warning_as_an_answer(mesh):
         ({"file": "readme.md"}, {"file": "README.md"}),
         (["userid"], ["userId"]),
         ("print(\u201chi\u201d)", 'print("hi")'),
-        ("readme.md", "README.md"),
     ],
 )
 def test_the_commonest_spelling_is_the_choice(mesh, one, two):
@@ -164,13 +164,38 @@ def test_the_commonest_spelling_is_the_choice(mesh, one, two):
     assert ended(mesh, "mapped", **sure((one, 0.2), (one, 0.2), (two, 0.9))).value["choice"] == two
 
 
+@pytest.mark.parametrize(
+    ("said", "choice", "has_changed"),
+    [
+        (["Paris", "paris", "paris"], "Paris", False),
+        (["Yes", "yes.", "yes."], "yes.", True),
+        (["none", "none", "8 B", "8 b", "8 b"], "8 B", True),
+        (["none", "none", "64 KB", "64 Kb", "64 Kb"], "none", False),
+    ],
+)
+def test_a_choice_is_that_of_the_last_release_or_warns(
+    mesh, monkeypatch, said, choice, has_changed
+):
+    monkeypatch.setattr(changed_meanings, "warn", (warned := []).append)
+    assert ended(mesh, "mapped", said=said).value["choice"] == choice
+    assert any("release 0.5" in text for text in warned) == has_changed
+
+
+def test_case_tells_known_units_apart():
+    pairs = [("KB", "Kb"), ("kB", "Kb"), ("GiB", "Gib"), ("mAh", "MAh"), ("mIU", "MIU")]
+    assert not any(same_answer(f"4 {one}", f"4 {other}") for one, other in pairs)
+    assert same_answer("4 KB", "4 kB")
+
+
 @agent.workflow(strict=True)
 async def compared(ctx: Context) -> list:
     units = [same_answer("5 mW", other) for other in ("5 mw", "5 MW")]
-    return [await ctx.combine(["a", "A", "A"], Vote()), *units]
+    return [await ctx.combine(["a", "A.", "A."], Vote()), *units]
 
 
-@pytest.mark.parametrize(("version", "told"), [(12, ["a", False, False]), (13, ["A", True, False])])
+@pytest.mark.parametrize(
+    ("version", "told"), [(12, ["a", False, False]), (13, ["A.", True, False])]
+)
 def test_a_run_counts_by_the_rules_of_the_version_in_which_it_began(version, told):
     settings = CoreSettings(software=Software(active=version))
     with LocalMesh(peers=1, agents=agent, settings=settings) as mesh:

@@ -255,11 +255,10 @@ def the_most_answers_win(diary):
         best = [it for it in answers if votes[it.strip(" .").lower()] == max(votes.values())]
         is_tie = list(votes.values()).count(max(votes.values())) > 1
         choice = best[0]
-        if not diary.takes_first_spelling:  # The commonest, by its punctuation and then its case.
+        if not diary.takes_first_spelling:  # The commonest, by its punctuation.
             won = [it for it in best if it.strip(" .").lower() == choice.strip(" .").lower()]
             forms = [it.strip().lower() for it in won]
-            won = [it for it in won if it.strip().lower() == max(forms, key=forms.count)]
-            choice = max(won, key=won.count)
+            choice = won[forms.index(max(forms, key=forms.count))]
         if jury.counted != (choice, is_tie, *map(jury.heard.count, ("abstains", "fails"))):
             yield f"{jury.task} has counted {jury.heard} as {jury.counted}"
 

@@ -92,11 +92,18 @@ def test_nothing_that_the_command_has_configured_is_obeyed(vendored, git_home):
     assert not (git_home / "ran").exists()
 
 
-@both_kinds
-def test_the_index_hides_no_change_and_says_which_ignored_files_count(repo, kind):
+def test_the_index_hides_no_change_and_says_which_ignored_files_count(repo):
     script = """git update-index --assume-unchanged old; git update-index --skip-worktree src/kept
     echo x > old; echo x > src/kept; mkdir build; touch build/a build/b; git add -f build/a"""
-    assert after(script, repo, kind).files == ["build/a", "old", "src/kept"]
+    assert after(script, repo).files == ["build/a", "old", "src/kept"]
+
+
+@pytest.mark.parametrize("flag", ["--assume-unchanged", "--skip-worktree"])
+def test_what_a_command_hides_in_a_worktree_is_saved_and_not_in_its_patch(repo, flag):
+    change = after(f"git update-index {flag} old; echo secret > old; touch new", repo, Worktrees)
+    assert (change.files, b"secret" in change.patch) == (["new"], False)
+    assert "lacks old" in change.missing[0]
+    assert [git(repo, "show", f"{ref}:old") for ref in unsaved(repo)] == ["secret"]
 
 
 def test_the_files_are_collected_although_the_git_folder_is_gone(repo):
