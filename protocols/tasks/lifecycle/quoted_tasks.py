@@ -60,7 +60,6 @@ from protocols.tasks.placement.agent_records import AgentRecords
 from protocols.tasks.placement.bound_runs import awaited_agent, is_bound
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.invitees import FILLED_LIMIT, Invitees
-from protocols.tasks.placement.offers import is_avoided
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.quote_holds import QuoteHold, hold_number
 from protocols.tasks.placement.quote_ranking import (
@@ -484,25 +483,8 @@ class QuotedTasks(TimedPart):
         self.follow()
         while self._ready:
             bidder = self._ready.popitem()[0]
-            while bidder.takes_next and (task := bidder.line.first()) is not None:
-                bidding = self._waiting[task]
-                if self._catalogue.troubled and self._is_winner_avoided(bidding):
-                    self._rank_again(bidding, now)
-                else:
-                    bidder.line.take(task)
-                    self._start(bidding, now)
-
-    def _is_winner_avoided(self, bidding: _Bidding) -> bool:
-        """Return whether a task's winner has come to be avoided since the task was ranked."""
-        assert bidding.ranking.winner is not None, "quoted-aside: in a line without a bid"
-        offer, pool = bidding.ranking.winner[1], bidding.window.pool
-        return not offer.doubt and is_avoided(self._catalogue, pool, offer.peer, offer.title)
-
-    def _rank_again(self, bidding: _Bidding, now: Now) -> None:
-        _leave_count(bidding)
-        self._rank(bidding, now, is_counted=False)
-        if bidding.ranking.winner is None:
-            self._ask_again(bidding)
+            while bidder.takes_next and (task := bidder.line.pop()) is not None:
+                self._start(self._waiting[task], now)
 
     def _start(self, bidding: _Bidding, now: Now) -> None:
         task, (bids, winner, _) = bidding.task, bidding.ranking
@@ -669,7 +651,10 @@ class QuotedTasks(TimedPart):
             for priority, count in counts.items():
                 winner.lined[priority] = winner.lined.get(priority, 0) + count
         for bidding in behind:
-            self._rank_again(bidding, now)
+            _leave_count(bidding)
+            self._rank(bidding, now, is_counted=False)
+            if bidding.ranking.winner is None:
+                self._ask_again(bidding)
 
     def check(self) -> None:
         """Check the invariant in the module docstring."""

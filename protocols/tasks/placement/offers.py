@@ -1,6 +1,5 @@
 """What the ranking needs to know from the catalogue, for quotes and standing prices alike."""
 
-from protocols.signals import AVOIDED
 from protocols.tasks.bounds import BidLimits, Worth
 from protocols.tasks.causes import owner_in
 from protocols.tasks.placement.ranking import Terms
@@ -48,11 +47,3 @@ def agent_behind(catalogue: Catalogue, pool: Pool, peer: bytes, title: str) -> s
     names = [each.name for each in catalogue.agents_at(peer, skill) if not each.quotes]
     named = [name for name in names if f"{title} on ".startswith(f"{name} on "[:NAME_LIMIT])]
     return max(named, key=len, default=fitted(NAMELESS + catalogue.name_of(peer)))
-
-
-def is_avoided(catalogue: Catalogue, pool: Pool, peer: bytes, agent: str) -> bool:
-    """Return whether a host says that an agent keeps failing there, and is not to be tried yet."""
-    return peer in catalogue.troubled and any(
-        it.name == agent and it.state == AVOIDED and it.until_ms
-        for it in catalogue.agents_at(peer, (pool.skill, pool.version))
-    )

@@ -12,7 +12,6 @@ import msgspec
 
 from protocols.machine import MILLISECOND_NS, NEVER, SECOND_NS, Now
 from protocols.signals import (
-    AVOIDED,
     NO_PRICE,
     PAUSED,
     PRICES_VALID_NS,
@@ -29,7 +28,7 @@ from protocols.tasks.placement.absent_hosts import RETURN_NS, AbsentHosts
 from protocols.tasks.placement.agent_records import AgentRecords
 from protocols.tasks.placement.breakers import OPEN
 from protocols.tasks.placement.offers import agent_behind, terms_of
-from protocols.tasks.placement.ranking import DOUBTS, KEEPS_FAILING, Offer, cost_of, rank
+from protocols.tasks.placement.ranking import DOUBTS, Offer, cost_of, rank
 from protocols.tasks.placement.scheduler import Pool
 from protocols.tasks.placement.tiers import Entry, Needs, Tiers
 from protocols.tasks.skills.adverts import eligible
@@ -171,13 +170,12 @@ class PriceBook(Part):
         return [it for it in sellers if it.title not in unfit]
 
     def _offer(self, pool: Pool, peer: bytes, seller: Seller, needs: Needs) -> Offer:
-        obstacle, doubt, pace = "", "", pool.paces.get(peer)
+        obstacle, pace = "", pool.paces.get(peer)
         agent = agent_behind(self._catalogue, pool, peer, seller.title)
         if peer in self._catalogue.troubled:
             adverts = self._catalogue.agents_at(peer, (pool.skill, pool.version))
             states = {it.state if it.until_ms else "" for it in adverts if it.name == agent}
             obstacle = "paused at a usage limit" * (states == {PAUSED})
-            doubt = KEEPS_FAILING * (states == {AVOIDED})
         if needs.limits is not None and seller.is_unknown:
             obstacle = "its price is not known"
         elif pool.breaker_of(peer).state == OPEN:
@@ -186,7 +184,7 @@ class PriceBook(Part):
         return Offer(
             peer, seller.name, self._catalogue.name_of(peer), seller.title,
             agent, seller, seller.slots, 0 if pace is None else round(pace.mean_us),
-            failures=(0, has_failed), obstacle=obstacle, doubt=doubt,
+            failures=(0, has_failed), obstacle=obstacle,
         )  # fmt: skip
 
     def is_hopeless(self, market: Market, pool: Pool, tiers: Tiers, now: int) -> bool:

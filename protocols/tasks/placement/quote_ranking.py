@@ -18,9 +18,9 @@ from protocols.tasks.placement.bound_runs import (
     is_bound,
     recorder_of,
 )
-from protocols.tasks.placement.offers import agent_behind, caller_of, is_avoided, terms_of
+from protocols.tasks.placement.offers import agent_behind, caller_of, terms_of
 from protocols.tasks.placement.queue import Queue
-from protocols.tasks.placement.ranking import KEEPS_FAILING, Offer, Terms, cost_of, rank
+from protocols.tasks.placement.ranking import Offer, Terms, cost_of, rank
 from protocols.tasks.placement.scheduler import OVERTAKING_LIMIT, pool_of
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.failures import failures_by_agent
@@ -200,13 +200,12 @@ class Bidders:
 
     def _offer(self, task: Task, bidder: Bidder, quote: Quote) -> Offer:
         load, peer, ahead = bidder.load, bidder.peer, bidder.ahead_of(task.envelope.priority)
-        doubt = KEEPS_FAILING * is_avoided(self._catalogue, pool_of(task), peer, quote.agent)
         return Offer(
             peer, quote.bidder, self._catalogue.name_of(peer), quote.agent,
             quote.agent or agent_behind(self._catalogue, pool_of(task), peer, ""), quote, 1,
             load.mean_us, max(0, ahead - load.slots + 1) / load.slots, load.full_us,
             ahead / load.slots, _failures(task, peer, quote),
-            doubt=doubt if quote.answer == "bid" else "made no bid",
+            doubt="" if quote.answer == "bid" else "made no bid",
         )  # fmt: skip
 
 

@@ -61,8 +61,7 @@ OVERSPENT = "over max_cost after correction"
 DISTRUSTED = "fails far more often than it claims"
 TOO_SLOW = "too slow for the deadline"
 TOO_DEAR = "over the budget"
-KEEPS_FAILING = "avoided, because it keeps failing"
-DOUBTS = (KEEPS_FAILING, DISCREDITED, OVERSPENT, DISTRUSTED, TOO_SLOW, TOO_DEAR)
+DOUBTS = (DISCREDITED, OVERSPENT, DISTRUSTED, TOO_SLOW, TOO_DEAR)
 """The outcomes of bids that win only if no other can, because only work can earn trust back."""
 
 

@@ -15,8 +15,8 @@ An agent *keeps failing* after five failures in a row, of at least three tasks, 
 without a success. A *rival* is another healthy agent with the skill and the labels that the task
 requires. If the inputs are at fault, the rivals fail too, so nobody stays shut out.
 
-An agent that wins its tasks by a bid keeps its slots while it is avoided, and is only ranked last.
-Its rivals may abstain or be too dear, which only a leader can tell.
+The failure of a task that was placed by a bid does not count here. The agent's record weighs it
+against the prices of its rivals, which may abstain or be far dearer, and only a leader knows those.
 
 Nothing here is stored. A peer that restarts, or an agent that registers anew, is simply tried.
 
@@ -62,7 +62,6 @@ class _Breaker:
         until_wall: When its pause ends. It ends at `until` if the wall clock is set back.
         trips: How many pauses it has had in a row.
         is_probing: Its pause is over, and no attempt has ended since.
-        has_bid: Its last failed task was placed by a bid.
         tasks: Some of the tasks that it has failed since its last success.
     """
 
@@ -71,14 +70,13 @@ class _Breaker:
     until: int = NEVER
     trips: int = 0
     is_probing: bool = False
-    has_bid: bool = False
     failures: int = 0
     tasks: set[str] = field(default_factory=set)
 
     @property
     def most_slots(self) -> int:
         """How many of its slots may be used."""
-        if self.state not in (PAUSED, AVOIDED) or (self.state == AVOIDED and self.has_bid):
+        if self.state not in (PAUSED, AVOIDED):
             return NEVER
         return int(self.is_probing)
 
@@ -144,7 +142,7 @@ class AgentBreakers(TimedPart):
         if not is_spent or since_ns < UNSUCCESSFUL_NS:
             return
         if any(works := self._rivals_work(job)):
-            breaker.trips, breaker.has_bid = breaker.trips + 1, job.has_bid
+            breaker.trips += 1
             _pause(breaker, AVOIDED, _grown(AVOIDED_FIRST_NS, AVOIDED_MOST_NS, breaker.trips), now)
         else:
             breaker.state = FAILING if works else ""
@@ -236,6 +234,8 @@ def _speaks_against_agent(job: HeldJob, outcome: Outcome) -> bool:
     """Return whether an attempt has failed for a reason that another agent might not have."""
     sent, usual_ms = job.job, job.hosted.spec.timeout_ms
     if sent is None or sent.principal == VOTER_PRINCIPAL or outcome.retry_after_ms:
+        return False
+    if job.has_bid:
         return False
     if not (job.may_move or job.hosted.is_shared):
         return False  # Its task may have named this peer, and then no rival could have it.

@@ -4,8 +4,7 @@ Invariants:
     quoted-first: an agent runs only tasks that it has bid for, within their callers' limits.
     best-quote-wins: an award shows the prices that were really quoted, and its winner has the best
         score of those that have not failed at the task. Agents that have earned less than a
-        third of their claims, are too slow for the task's deadline, or are avoided by their hosts,
-        come after all others.
+        third of their claims, or are too slow for the task's deadline, come after all others.
     quotes-are-kept: a running peer does not ask an agent again that has answered for a task.
     quotes-see-named-inputs: an invitation has only the inputs that quote handlers name.
     no-bidder-is-true: a task ends as NoBidder only if no agent would have run it.
@@ -19,7 +18,7 @@ from protocols.auction.messages import InviteQuotes
 from protocols.quotes import agent_of
 from protocols.tasks.awards import NO_BIDDER, Award, ScoredBid, decoded_award
 from protocols.tasks.events import AttemptsStarted, AttemptView, RunQuote, StopQuote, TasksSettled
-from protocols.tasks.placement.ranking import KEEPS_FAILING, TOO_SLOW
+from protocols.tasks.placement.ranking import TOO_SLOW
 from simulations.workloads import quotes
 from simulations.world.observations import Sent
 from simulations.world.peer import SimulatedPeer
@@ -141,5 +140,4 @@ def _least_slow_us(task: str, award: Award, deadline_ns: int) -> float:
 def _place(bid: ScoredBid, slow_us: float, margin: float = 1.0) -> tuple[bool, float]:
     price = _duration_us(bid) + bid.delay_us + bid.cost
     score = price / max(0.01, bid.confidence * bid.correction / 1e12)
-    is_doubted = bid.correction < 333_333 or bid.outcome == KEEPS_FAILING
-    return is_doubted or _duration_us(bid) >= slow_us, score * margin
+    return bid.correction < 333_333 or _duration_us(bid) >= slow_us, score * margin

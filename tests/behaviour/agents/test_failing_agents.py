@@ -45,7 +45,21 @@ def test_it_is_avoided_until_it_works_again(layout):
         assert sum(handle.state == "done" for handle in handles) >= 14
         for handle in [mesh.client.submit("fix", issue=n) for n in range(4)]:
             handle.result()
-        assert layout in ("quotes", "prices") or not troubles(mesh)
+        assert not troubles(mesh)
+
+
+@pytest.mark.parametrize("layout", ["quotes", "prices"])
+def test_bad_inputs_do_not_send_the_work_to_a_far_dearer_bidder(layout):
+    def bad(ctx, issue):
+        return ValueError("no such issue") if issue < 0 else None
+
+    ann = Coder("ann", layout, error=bad, usd=0.01, retries=0)
+    bob = Coder("bob", layout, error=bad, usd=1, retries=0)
+    with mesh_of(layout, ann, bob) as mesh:
+        for n in range(1, 7):
+            with pytest.raises(TaskFailed):
+                mesh.client.call("fix", issue=-n)
+        assert [mesh.client.call("fix", issue=n) for n in range(20)].count("ann") >= 19
 
 
 def test_a_task_that_names_its_peer_still_reaches_it():
