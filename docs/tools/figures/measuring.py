@@ -33,6 +33,7 @@ COLLECTIONS = "COLLECTIONS"
 BENCHMARKS = {
     "rival_swarm": Benchmark(timeout_s=600),
     "swarm": Benchmark(timeout_s=900),
+    "crew": Benchmark(timeout_s=300),
     "calls": Benchmark(),
     "quotes": Benchmark(),
     "streams": Benchmark(),

@@ -12,8 +12,8 @@ FILES = (ROOT / "docs/benchmarks.md", ROOT / "docs/images/benchmarks.svg")
 README = ROOT / "README.md"
 HEADLINE = re.compile(r"(?<=\[)\d[^]]*(?=\]\(docs/benchmarks\.md#a-swarm-beside-restate\))")
 """The README's one figure is the text of this link."""
-OWN_MACHINE = ("real_text", "rival_steps", "rival_swarm", "swarm")
-"""These compare systems within one run. The page names their machines, so those may be others."""
+OWN_MACHINE = ("crew", "real_text", "rival_steps", "rival_swarm", "swarm")
+"""The page names the machine of each of these, so it may differ from that of the others."""
 
 
 def amount(value: float, unit: str) -> str:
