@@ -238,7 +238,7 @@ class Gatekeeper(TimedPart):
             if not task.envelope.stands_for:
                 self._mailboxes.look(task, now)
         if bounds.event is not None:
-            self._deliveries.look(task, bounds.event)
+            self._deliveries.look(task, bounds.event, now)
         if task.account.nth:
             self._count(task, task.account.nth)
         if bounds.skill.cache_ms and task.account.digest:

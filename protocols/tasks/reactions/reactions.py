@@ -98,6 +98,7 @@ from protocols.tasks.reactions.payers import MIXED, choose_payer, note_writers, 
 from protocols.tasks.reactions.share import REACTIONS, ReactionProgress, Share, partition_of_key
 from protocols.tasks.reactions.start import ALWAYS, Start, start_at
 from protocols.tasks.reactions.waits import (
+    RUNS_AGAIN,
     STARTED_AGAIN,
     displaced,
     end_wait,
@@ -916,7 +917,7 @@ class Reactions(Feeder[Share]):
                 return _data(change.key, version, share.waits.values(change.key, state.wait))
         return _data(change.key, version, parts)
 
-    def look(self, task: Task, event: TopicEvent) -> None:
+    def look(self, task: Task, event: TopicEvent, now: Now) -> None:
         """Release the key of a task that has ended."""
         if task.state not in FINISHED or not task.account.subscription:
             return
@@ -934,6 +935,7 @@ class Reactions(Feeder[Share]):
         self._release_chains(share, task, event.key, state)
         if share.terms.is_batch and event.change and self._is_cancelled_with_chain(task):
             keep_unsent(state, event.change.version)
+            self._outcomes.warn(task, (RUNS_AGAIN,), now)
         if state.wait is not None and event.change and task.error_kind != SUPERSEDED:
             end_wait(state, event.change.version)
         if event.change and event.change.lacks and task.state == DONE:

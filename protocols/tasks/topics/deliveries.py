@@ -293,10 +293,10 @@ class Deliveries(Feeder[Subscription]):
 
     # Ending.
 
-    def look(self, task: Task, event: TopicEvent) -> None:
+    def look(self, task: Task, event: TopicEvent, now: Now) -> None:
         """Let the next event of a key follow, if its delivery has ended."""
         if event.change is not None:
-            self._reactions.look(task, event)
+            self._reactions.look(task, event, now)
             return
         if task.state not in FINISHED or not (number := task.account.subscription):
             return

@@ -96,6 +96,7 @@ def test_a_batch_that_is_cancelled_with_one_chain_is_sent_later():
         chain.cancel()
         mesh.run(120)
         assert (sent, mesh.client.board.get("unsent/all")) == ([(3, "")], 0)
+        assert sum("runs again" in text for text in warnings_of(mesh, "flush")) == 1
 
 
 def joined(risk_s=0, within=300, writes=False, **terms):
