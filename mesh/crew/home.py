@@ -5,7 +5,6 @@ It is kept in git's own folder, so it is never among the user's files.
 
 import contextlib
 import fcntl
-import os
 import secrets
 from collections.abc import Iterator
 from io import FileIO
@@ -18,6 +17,7 @@ from mesh.crew.backlog import slug
 from mesh.crew.errors import CrewError
 from mesh.crew.records import Names, digest
 from mesh.crew.repository import Repository
+from mesh.local.syncing import sync_file
 
 FOLDER = "mesh-crew"
 
@@ -71,7 +71,7 @@ class Home:
             with (self._folder / "memory.new").open("wb") as file:
                 file.write(msgspec.json.encode(memory))
                 file.flush()
-                os.fsync(file.fileno())
+                sync_file(file.fileno())
             (self._folder / "memory.new").replace(self._folder / "memory.json")
 
     @contextlib.contextmanager

@@ -10,7 +10,6 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
 from mesh.definitions.quantities import amounts_text, unpriced_text
-from mesh.local.wording.votes import missing_voters
 
 if TYPE_CHECKING:
     from mesh.telemetry.stories import TaskStory
@@ -57,6 +56,8 @@ def bounds_lines(task: Mapping[str, Any]) -> list[str]:
     if task.get("unpriced"):
         lines.append(f"unpriced, so missing from the dollars: {unpriced_text(task['unpriced'])}")
     if task.get("absent_electors"):
+        from mesh.local.wording.votes import missing_voters
+
         lines.append(f"the bill {missing_voters(task['absent_electors'])}")
     if any((task.get("undo_spent") or {}).values()):
         lines.append(f"of that, on undo steps: {_spent(task['undo_spent'])}")

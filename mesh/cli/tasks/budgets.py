@@ -9,7 +9,6 @@ from mesh.cli.terminal.options import DirOption, JsonOption
 from mesh.cli.terminal.output import plain, print_json, print_table
 from mesh.cli.terminal.target import connect
 from mesh.definitions.quantities import unpriced_text, usd_text
-from mesh.local.wording.votes import missing_voters
 
 BudgetOption = Annotated[
     list[str] | None,
@@ -98,6 +97,8 @@ def budget(
     if unpriced := told.get("unpriced"):
         print(f"unpriced, so missing from the dollars: {plain(unpriced_text(unpriced))}")
     if absent := told.get("absent_electors"):
+        from mesh.local.wording.votes import missing_voters
+
         print(f"this bill {plain(missing_voters(absent))}")
     if reset:
         print("these are the amounts before the reset; spending now starts again from zero")

@@ -1,6 +1,5 @@
 """The client's methods for those who take tasks from a queue, for coroutines."""
 
-import logging
 import os
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
@@ -133,6 +132,8 @@ class AsyncQueueCalls(AsyncRequests):
             with suppress(Refused):  # The peer answers from the look that it has just had.
                 answer = await self._send("work.wait", wanted)
         if missing := answer.get("missing"):
+            import logging  # A client starts faster without it.
+
             logging.getLogger("mesh.client").warning(
                 "no task of %s was found, but the partitions %s did not answer, and may have some: "
                 "take again later, or run `mesh doctor`", wanted["queue"], missing,

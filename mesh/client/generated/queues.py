@@ -1,7 +1,6 @@
 # Made of mesh/client/calls/async_queues.py by `make unasync`: change that one.
 """The client's methods for those who take tasks from a queue, for synchronous code."""
 
-import logging
 import os
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
@@ -134,6 +133,8 @@ class QueueCalls(Requests):
             with suppress(Refused):  # The peer answers from the look that it has just had.
                 answer = self._send("work.wait", wanted)
         if missing := answer.get("missing"):
+            import logging  # A client starts faster without it.
+
             logging.getLogger("mesh.client").warning(
                 "no task of %s was found, but the partitions %s did not answer, and may have some: "
                 "take again later, or run `mesh doctor`", wanted["queue"], missing,
