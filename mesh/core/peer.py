@@ -215,6 +215,7 @@ class PeerCore:
         self._declared: HostSkills | None = None
         """What this peer's agents offer. The mesh version and their breakers may allow less."""
         self._hosted = HostSkills(())
+        self._shown_as_host: MemberUp | None = None
         self._left: tuple[tuple[str, str], ...] = ()
         """The skills that it leaves to other peers because of its own troubles."""
         self._must_review_hosts = False
@@ -734,8 +735,11 @@ class PeerCore:
         command = msgspec.structs.replace(self._hosted, left_to_others=left)
         self._skills, self.labels = advertised(command), command.labels
         self._enqueue([(TASKS, command)])
-        self._enqueue((name, self._myself()) for name in (AUCTION, PARTITIONS, BLOBS))
-        self._advertise()
+        # Under load, a workflow's slots change several times a second, and no advert has them.
+        if (myself := self._myself()) != self._shown_as_host:
+            self._shown_as_host = myself
+            self._enqueue((name, myself) for name in (AUCTION, PARTITIONS, BLOBS))
+            self._advertise()
 
     def _left_to_others(self, hosted: HostSkills) -> tuple[tuple[str, str], ...]:
         """Return the skills that others can run, if this peer has withdrawn or they are blocked.

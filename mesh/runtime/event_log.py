@@ -70,6 +70,7 @@ from protocols.tasks.events import (
     TasksListed,
     TasksSettled,
     TasksTimed,
+    WorkAnnounced,
 )
 from protocols.voting.events import BallotDecided, PutInOrderDone
 
@@ -81,7 +82,7 @@ OFFENCE_LIMIT = 512
 """Characters of an offence: it may quote what the peer sent."""
 ROTATE_BYTES = 32 * 1024 * 1024
 """Size at which ``events.jsonl`` becomes ``events.1.jsonl``, replacing the one before."""
-DELAY_S = 0.005
+DELAY_S = 0.02
 """How long what was noted may wait to be written."""
 NOTED_LIMIT = 1024
 """Noted events that are written at once."""
@@ -96,12 +97,13 @@ ANSWERS = frozenset(
         PartsRead, RegisterSwapped, RunAnswered, Committed, LeaderReported, ReplicasSurveyed,
         EndsRead, LeaderAnswered, ReloadReceived, RosterReceived, BackupReceived,
         CopiesCounted, EventSearchReceived, SettingsReceived,
-        CopyMessageReceived, ChainReported, CredentialOffered,
+        CopyMessageReceived, ChainReported, CredentialOffered, WorkAnnounced,
     }
 )  # fmt: skip
 """What only answers one client or handler: whoever looks shall not fill the log with it."""
 
 Event = dict[str, Any]
+_SCALARS = frozenset((str, int, bool))
 
 
 def public(event: msgspec.Struct) -> Event:
@@ -114,6 +116,8 @@ def public(event: msgspec.Struct) -> Event:
 
 
 def _plain(value: Any) -> Any:
+    if type(value) in _SCALARS:
+        return value
     if isinstance(value, msgspec.Struct):
         return {name: _plain(getattr(value, name)) for name in value.__struct_fields__}
     if isinstance(value, bytes):

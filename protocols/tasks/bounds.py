@@ -59,7 +59,7 @@ def total(amounts: Iterable[Amounts]) -> Amounts:
     for each in amounts:
         if each != NOTHING:
             assert len(each) == len(NOTHING), "amounts have a number for each unit"
-            sums = tuple(map(add, sums, each))
+            sums = each if sums is NOTHING else tuple(map(add, sums, each))
     if sums is NOTHING or (min(sums) >= 0 and max(sums) <= AMOUNT_LIMIT):
         return (*sums,)  # A copy, because an encoder knows a field's default by its identity.
     return tuple([0 if each < 0 else min(AMOUNT_LIMIT, each) for each in sums])
@@ -72,12 +72,14 @@ def plus(*amounts: Amounts) -> Amounts:
 
 def minus(one: Amounts, other: Amounts) -> Amounts:
     """Return the difference in each unit, but at least 0."""
+    if one in (other, NOTHING):
+        return (*NOTHING,)
     return tuple([a - b if a > b else 0 for a, b in zip(one, other, strict=True)])
 
 
 def only(unit: int, amount: int) -> Amounts:
     """Return amounts that are 0 in all units but one."""
-    return tuple([amount if each == unit else 0 for each in range(len(UNITS))])
+    return (*NOTHING[:unit], amount, *NOTHING[unit + 1 :])
 
 
 def in_words(unit: int, amount: int) -> str:
@@ -533,7 +535,7 @@ class Budget(msgspec.Struct, frozen=True, array_like=True):
     @property
     def only_counts(self) -> bool:
         """Whether it is a chain's limit on tasks, and limits nothing else."""
-        others = (most for unit, most in enumerate(self.limits) if unit != CALLS)
+        others = self.limits[:CALLS] + self.limits[CALLS + 1 :]
         return self.asks_for_calls and min(others) == AMOUNT_LIMIT
 
     def asks_for(self, unit: int) -> bool:
@@ -645,6 +647,8 @@ class Tab(msgspec.Struct, frozen=True, array_like=True):
     @property
     def held(self) -> Amounts:
         """What is reserved, and not spent."""
+        if not self.holds:
+            return minus(self.floor, self.spent)
         own = total([most for number, most in self.holds.items() if number >= 0])
         held = tuple(map(max, own, minus(self.floor, self.spent)))
         return plus(held, *quotes.values()) if (quotes := self.quote_holds) else held

@@ -29,6 +29,7 @@ A run's budget does limit the chains that the run posts, which are parts of its 
 """
 
 from collections.abc import Callable
+from functools import lru_cache
 from hashlib import blake2b
 from typing import Annotated, Final, Literal, NamedTuple
 from zlib import crc32
@@ -208,10 +209,13 @@ _BEFORE_HOPS = Cause(NO_CHAIN, 0, "", "", ())
 _ALWAYS_ENCODED = Cause.__struct_fields__.index("seen")
 _WITH_ORIGIN = encode([None] * (Cause.__struct_fields__.index("origin") + 1))[:1]
 """The least first byte of a cause whose origin is encoded."""
+CAUSES_CACHED = 128
+"""Each hop's cause is read dozens of times while its task is open."""
 _decoder = msgspec.msgpack.Decoder(Cause)
 _place_decoder = msgspec.msgpack.Decoder(Place)
 
 
+@lru_cache(maxsize=CAUSES_CACHED)
 def _whole(encoded: bytes) -> Cause | None:
     try:
         cause = _decoder.decode(encoded) if encoded else None

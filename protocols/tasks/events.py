@@ -595,6 +595,13 @@ class LeaderAnswered(msgspec.Struct, frozen=True, tag="tasks.leader-answered"):
     answer: LeaderAnswer
 
 
+class WorkAnnounced(msgspec.Struct, frozen=True, tag="tasks.work-announced"):
+    """A leader has a ready task for the takers that wait for a queue with these labels."""
+
+    queue: str
+    labels: tuple[str, ...]
+
+
 class ChainReported(msgspec.Struct, frozen=True, tag="tasks.chain-reported"):
     """The answer to `AwaitChain`."""
 

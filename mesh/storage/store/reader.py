@@ -18,7 +18,6 @@ from mesh.storage.watchdog import Watchdog
 from protocols.errors import StorageCorrupt
 from protocols.partitions.storage.store import SPACE_LIMIT, Row
 
-_GET = "SELECT crc, value FROM rows WHERE key = ?"
 _RANGE = "SELECT key, crc, value FROM rows WHERE key >= ? AND key < ? ORDER BY key LIMIT ?"
 _NEXT_KEY = "SELECT min(key) FROM rows WHERE key >= ?"
 _DAMAGED_NEIGHBOURS = """
@@ -30,12 +29,13 @@ _DAMAGED_NEIGHBOURS = """
     WHERE entry.key IS NOT (SELECT key FROM rows NOT INDEXED WHERE id = entry.id)
 """
 _MANY = 64
-_GET_MANY = f"""
-    WITH wanted (name) AS (VALUES {",".join(["(?)"] * _MANY)})
+_GET_ANY = f"""
+    WITH wanted (name) AS (VALUES {{}})
     SELECT name, id, crc, value FROM wanted LEFT JOIN rows ON key = name
     WHERE name NOT NULL AND (id NOT NULL OR ({_DAMAGED_NEIGHBOURS.replace("?", "name")}))
 """  # noqa: S608
 """Finds the rows that exist, and without an id those that damage may hide."""
+_GET, _GET_MANY = _GET_ANY.format("(?)"), _GET_ANY.format(",".join(["(?)"] * _MANY))
 _PAGES = "SELECT * FROM pragma_page_count, pragma_freelist_count, pragma_page_size"
 _ALL_ROWS = -1
 
@@ -67,17 +67,14 @@ class StoreReader:
         """Return the value of one row, or None if there is no such row."""
         stored_key = prefix_of(space) + key
         try:
-            found = self._database.execute(_GET, (stored_key,)).fetchone()
-            if found is not None:
-                return self._checked(stored_key, *found)
-            self._check_neighbours(stored_key, stored_key)
+            found = self._database.execute(_GET, (bytearray(stored_key),)).fetchall()
         except sqlite3.Error as error:
             raise self._unreadable(error) from error
-        return None
+        return self._found(*found[0]) if found else None
 
     def get_many(self, space: int, keys: Sequence[bytes]) -> list[bytes | None]:
         """Return what `get` would for each of a few keys."""
-        prefix, found = prefix_of(space), {}
+        prefix, found = prefix_of(space), dict[bytes, bytes]()
         stored_keys = [prefix + key for key in keys]
         try:
             for start in range(0, len(keys), _MANY):
@@ -85,10 +82,7 @@ class StoreReader:
                 some = list(map(bytearray, stored_keys[start : start + _MANY]))
                 rows = self._database.execute(_GET_MANY, [*some, *[None] * (_MANY - len(some))])
                 self._database.watch()
-                for key, id_, crc, value in rows.fetchall():
-                    if id_ is None:
-                        raise self._damaged(f"its index does not match its rows near space {space}")
-                    found[key] = self._checked(key, crc, value)
+                found |= {row[0]: self._found(*row) for row in rows.fetchall()}
         except sqlite3.Error as error:
             raise self._unreadable(error) from error
         finally:
@@ -192,10 +186,18 @@ class StoreReader:
             raise self._damaged(f"{row} has a wrong checksum")
         return checked
 
+    def _found(self, key: bytes, id_: int | None, crc: object, value: object) -> bytes:
+        if id_ is None:
+            raise self._mismatch(key)
+        return self._checked(key, crc, value)
+
+    def _mismatch(self, key: bytes) -> StorageCorrupt:
+        return self._damaged(f"its index does not match its rows near space {space_of(key)}")
+
     def _check_neighbours(self, start: bytes, end: bytes) -> None:
         """Check the last index entry before `start`, and the first one from `end` on."""
         if self._database.execute(_DAMAGED_NEIGHBOURS, (start, end)).fetchone()[0]:
-            raise self._damaged(f"its index does not match its rows near space {space_of(start)}")
+            raise self._mismatch(start)
 
     def _damaged(self, finding: str) -> StorageCorrupt:
         return self._reported(self._database.damaged(finding))

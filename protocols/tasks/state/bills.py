@@ -55,8 +55,8 @@ def owes_report(task: Task) -> bool:
     """Return whether a task's payer has yet to acknowledge some of its spending."""
     if not (task.account.spent_by and payer_of(task)):
         return False
-    extra = task.account.extra
-    return task.account.reported != totals_of(task) or extra.reported != extra.run
+    extra, reported = task.account.extra, task.account.reported
+    return reported is None or reported != totals_of(task) or extra.reported != extra.run
 
 
 def totals_of(task: Task) -> tuple[Amounts, Amounts]:
