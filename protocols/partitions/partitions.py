@@ -127,7 +127,7 @@ class Partitions:
         self._tick_at = self._announce_at = 0
         self._repeats = 0
         """How often the announcement has been repeated since it, or who needs it, last changed."""
-        self._answers: dict[bytes, tuple[messages.Available, int]] = {}
+        self._answers: dict[bytes, tuple[messages.Available, int, Instant]] = {}
         """The answer for each leader that is up, and for how many announcements it has held."""
         self._is_stopping = False
 
@@ -172,7 +172,9 @@ class Partitions:
 
     def preferred_leader(self, route: Route) -> bytes:
         """Return the voter that should lead a partition, as far as this peer can tell."""
-        suitable = self._context.suitable_leaders(route.partition, route.voters, route.leader)
+        suitable = self._context.suitable_leaders(
+            route.partition, self.count, route.voters, route.leader
+        )
         return suitable[0] if suitable else route.leader
 
     def require_right(self) -> None:
@@ -669,17 +671,20 @@ class Partitions:
         """Answer an announcement. In a large mesh, the peers take turns to repeat themselves.
 
         A leader keeps an answer until it sees the peer go down, so a repeat only makes up for that
-        or for a loss. That is urgent only for the peers that hold the leader's replicas.
+        or for a loss. That is urgent only for the peers that hold the leader's replicas. While
+        replicas move, a leader announces many changes at once, and one answer serves for them all.
         """
-        answer, up = self._tenure.answer(now), self._members.up
+        answer, up, at = self._tenure.answer(now), self._members.up, now.monotonic_ns
         if leader in up:
-            last, count = self._answers.get(leader, (None, 0))
+            last, count, answered_at = self._answers.get(leader, (None, 0, at))
             count = count + 1 if answer == last else 1
-            self._answers[leader] = answer, count
+            self._answers[leader] = answer, count, answered_at
             has_turn = (count + sum(self._me)) % math.ceil(len(up) / ANSWERS_PER_REPEAT) == 0
             prompt_answers = PATIENT_ANNOUNCEMENTS if _holds_any(self._me, routes) else 1
-            if is_repeat and count > prompt_answers and not has_turn:
+            is_due = has_turn if is_repeat else at >= answered_at + self._parameters.announce_ns
+            if count > prompt_answers and not is_due:
                 return
+            self._answers[leader] = answer, count, at
         self._outbox.send(leader, answer)
 
     def _on_routes(

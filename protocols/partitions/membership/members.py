@@ -64,6 +64,8 @@ class Members:
         revoked: The peers that have been revoked.
         clocks: Whose clocks are fit for leading.
         unfit: The peers that should not lead, because they have a trouble, and how bad it is.
+        voters: The peers that vote in each partition, in the order of their ids.
+        voter_changes: Grows whenever those change.
         changes: Grows whenever something here changes that placement may depend on.
     """
 
@@ -80,9 +82,10 @@ class Members:
         self._away: dict[bytes, tuple[Member, Instant]] = {}
         """The peers that are down, but count for their zones for a while or as long as they vote.
         So a restart does not change which zone is the larger."""
-        self._voters: dict[int, list[bytes]] = {}
+        self.voters: dict[int, list[bytes]] = {}
+        self.voter_changes = 0
         self._votes: dict[bytes, int] = {}
-        """The peers that vote in each partition, and how many votes that makes for each."""
+        """In how many partitions each peer votes."""
         self._preferred: tuple[int, Preferences] | None = None
 
     def note_up(self, member: MemberUp, now: Instant) -> bool:
@@ -140,10 +143,11 @@ class Members:
     def note_route(self, route: Route) -> None:
         """Note who votes in a partition."""
         voters = sorted(set(map(peer_of, route.voters)))
-        before = self._voters.get(route.partition, [])
+        before = self.voters.get(route.partition, [])
         if voters != before:
             self.changes += 1
-            self._voters[route.partition] = voters
+            self.voter_changes += 1
+            self.voters[route.partition] = voters
             for peer in voters:
                 self._votes[peer] = self._votes.get(peer, 0) + 1
             for peer in before:
@@ -175,7 +179,7 @@ class Members:
 
     def fellows_of(self, peer: bytes) -> list[bytes]:
         """Return the peers on other hosts that vote in a partition together with this one."""
-        groups = [voters for voters in self._voters.values() if peer in voters]
+        groups = [voters for voters in self.voters.values() if peer in voters]
         fellows = dict.fromkeys(each for voters in groups for each in voters)
         return [each for each in fellows if self.site_of(each).host != self.site_of(peer).host]
 

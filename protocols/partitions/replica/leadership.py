@@ -56,17 +56,17 @@ class Leadership:
         self._chosen: tuple[object, list[bytes]] | None = None
         """What the suitable voters were last worked out from, and the result."""
         me = context.members.up.get(context.me)
-        # A preferred voter that has just given up the leadership is stopping, or has failed.
-        is_stand_in = self._suitable()[0] not in (raft.id, predecessor)
-        self._hurries_until = (
-            (now if me is None else me.since) + context.parameters.starting_ns if is_stand_in else 0
-        )
+        self._hurries_until = (now if me is None else me.since) + context.parameters.starting_ns
+        self._predecessor = predecessor
+        self._stays_at = -1
+        """The count of the members' changes at which it last saw no reason to hurry."""
+        self._voter_changes = context.members.voter_changes
 
     def advance(self, now: Instant) -> None:
         """Report what Raft has committed and applied since the last call."""
         raft, record = self._raft, self._record
-        if now < self._hurries_until and raft.transfer_target is None:
-            self._give_way(now, up_since=now)
+        if now < self._hurries_until and self._stays_at != self._context.members.changes:
+            self._hurry(now)
         if self.commits is None:
             if raft.applied_index < raft.term_start_index:
                 return
@@ -99,6 +99,10 @@ class Leadership:
         self._raft.check_quorum_early(now, self._context.parameters.heartbeat_ns)
         self.snapshots.tick(now)
         self.repair.tick(now)
+        if self._voter_changes != self._context.members.voter_changes:
+            self._voter_changes = self._context.members.voter_changes
+            if self._raft.id in self._suitable():  # The plan changes while replicas are moving.
+                self._balance_at = now + self._context.parameters.balance_ns
         clocks = self._context.members.clocks
         if is_stopping or (clocks.is_disputed and self.route is None):
             self.hand_over(now)
@@ -179,8 +183,8 @@ class Leadership:
         context, voters = self._context, self._raft.configuration.voters
         basis = voters, context.members.changes, context.round_trips.changes, context.version.number
         if self._chosen is None or self._chosen[0] != basis:
-            suitable = context.suitable_leaders(self._record.partition, voters, self._raft.id)
-            self._chosen = basis, suitable
+            partition, me = self._record.partition, self._raft.id
+            self._chosen = basis, context.suitable_leaders(partition, self._count, voters, me)
         return self._chosen[1]
 
     def _may_succeed(self, voter: bytes, now: Instant) -> bool:
@@ -194,6 +198,14 @@ class Leadership:
             and not members.is_evacuated(peer_of(voter))
             and self.replacement.is_caught_up(voter, now)
         )
+
+    def _hurry(self, now: Instant) -> None:
+        """Give way without the usual delay, because this peer has only just started."""
+        # A preferred voter that has just given up the leadership is stopping, or has failed.
+        if self._suitable()[0] in (self._raft.id, self._predecessor):
+            self._stays_at = self._context.members.changes
+        elif self._raft.transfer_target is None:
+            self._give_way(now, up_since=now)
 
     def _give_way(self, now: Instant, up_since: Instant) -> None:
         """Give way to the voter that should lead, or to any suitable one if this one is not."""

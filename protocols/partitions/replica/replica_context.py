@@ -9,10 +9,11 @@ from protocols.partitions.membership.members import Members
 from protocols.partitions.membership.placement import leader_order
 from protocols.partitions.parameters import PartitionParameters
 from protocols.partitions.replica.disk_space import Space
-from protocols.partitions.replica.leader_choice import suitable_leaders
+from protocols.partitions.replica.leader_choice import EVEN_LEADERS, LeaderPlan, suitable_leaders
 from protocols.partitions.replica.raft_outbox import RaftOutbox
 from protocols.partitions.replica.troubles import Troubles
 from protocols.partitions.round_trips import RoundTrips
+from protocols.partitions.routes import peer_of
 from protocols.partitions.storage.store import Store
 from protocols.partitions.storage.write_queue import WriteQueue
 from protocols.partitions.tenure import SITES
@@ -33,6 +34,7 @@ class ReplicaContext(msgspec.Struct, frozen=True):
     version: ActiveVersion
     round_trips: RoundTrips
     troubles: Troubles
+    plan: LeaderPlan
 
     @classmethod
     def of(
@@ -62,12 +64,18 @@ class ReplicaContext(msgspec.Struct, frozen=True):
             version,
             trips,
             troubles,
+            LeaderPlan(members),
         )
 
     def suitable_leaders(
-        self, partition: int, voters: Sequence[bytes], leader: bytes
+        self, partition: int, count: int, voters: Sequence[bytes], leader: bytes
     ) -> list[bytes]:
-        """Return the voters that should lead a partition, the best first."""
+        """Return the voters that should lead one of `count` partitions, the best first."""
         if not self.version.allows(SITES):  # An older release would hand the leadership back.
             return leader_order(partition, voters)
-        return suitable_leaders(partition, voters, leader, self.members, self.round_trips)
+        suitable = suitable_leaders(partition, voters, leader, self.members, self.round_trips)
+        if self.version.allows(EVEN_LEADERS):
+            # Without a plan the leader stays, or a peer that has one would undo the move.
+            planned = self.plan.leader_of(partition, count) or peer_of(leader)
+            suitable.sort(key=lambda voter: peer_of(voter) != planned)
+        return suitable

@@ -59,3 +59,14 @@ def test_a_changed_answer_does_not_wait_for_its_turn():
         cluster[name].slept_ns = HOUR_NS
     cluster.run(REPEAT_S)
     assert set(answers(cluster, AvailableForNow)) == set("bcd")
+
+
+def test_one_answer_serves_for_the_many_changes_of_replicas_that_move():
+    cluster = Cluster("abc", partitions=16)
+    cluster.run(20)
+    cluster.start("d")
+    cluster.run(9)
+    cluster.sent.clear()
+    cluster.run(REPEAT_S)
+    assert sum("d" in cluster.voters(each) for each in range(16)) >= 8
+    assert answers(cluster)["a"] <= 3 * 3, "each of three leaders has one repeat, and changes"
