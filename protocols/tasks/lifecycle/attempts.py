@@ -934,7 +934,8 @@ class Attempts:
         (transitions.park if waiting else transitions.unpark)(task, attempt)
         if waiting and slots is not None:
             slots.heard_at = now
-            self.vacated[slots] = self.vacated.get(slots, 0) + 1
+            if not pool.idle_time.doublings:
+                self.vacated[slots] = self.vacated.get(slots, 0) + 1
 
     # Attempts that outlive their peer.
 
