@@ -152,6 +152,7 @@ def wire_services(host: ServiceHost) -> Services:
     )  # fmt: skip
     token_admin = TokenAdmin(tokens, host.signer, views.name_of(core.peer), core.version)
     joins = JoinService(core, leaders, host.spawn)
+    queues = QueueService(core, driver, leaders, waits)
     answers: dict[str, Answerer] = {
         "peers": lambda _: views.peers(),
         "skills": lambda _: views.skills(),
@@ -163,7 +164,7 @@ def wire_services(host: ServiceHost) -> Services:
         **chains.verbs(),
         **ballots.verbs(),
         **BacklogService(core, driver, leaders).verbs(),
-        **QueueService(core, driver, leaders, waits).verbs(),
+        **queues.verbs(),
         **TopicService(core, leaders).verbs(),
         **ReactionService(core, leaders).verbs(),
         **joins.verbs(),
@@ -176,7 +177,7 @@ def wire_services(host: ServiceHost) -> Services:
         lookups={"task": views.task, "tasks": views.listed, "why": views.why},
         listeners=(
             origins, board, questions, outcomes, runs, registers, ballots, leaders, pauses, gate,
-            market, chains, joins,
+            market, chains, joins, queues,
         ),
         origins=origins,
         sessions=Sessions(core, driver, board.vectors, host.attempt_of),

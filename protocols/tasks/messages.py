@@ -19,6 +19,7 @@ from mesh.definitions.limits import (
     TAG_NAME_LIMIT,
     TAG_VALUE_LIMIT,
     TAGS_LIMIT,
+    TAKER_LABELS_LIMIT,
     VALUE_LIMIT,
 )
 from mesh.definitions.sensitive_spans import SPANS_BYTES
@@ -57,6 +58,7 @@ BATCH_LIMIT = 2048
 INPUT_LIMIT = VALUE_LIMIT
 NIL = msgspec.Raw(b"\xc0")
 """An encoded nil, used where there is no value."""
+TakerLabels = Annotated[tuple[NameField, ...], msgspec.Meta(max_length=TAKER_LABELS_LIMIT)]
 
 TaskId = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
 VersionField = Annotated[str, msgspec.Meta(max_length=32)]
@@ -620,6 +622,8 @@ WITHDRAW, AWAIT = "withdraw", "await"
 """Requests about steps that are on record: give them up, or wait for the end of a `BEGIN`."""
 WARN = "warn"
 """A request to store a warning at once, because a replay may skip the code that found it."""
+PEEK, PEEKS = "peek", "tasks.steps:peek"
+"""A request to read an actor's memory without a record of the result, and its format."""
 OPEN, DONE = "open", "done"
 UNDO = "undo"
 """The place of the `BEGIN` which marks that a workflow may have undo steps.
@@ -647,7 +651,7 @@ class Step(msgspec.Struct, frozen=True, array_like=True):
       With the body ``true`` it ends at once, with `OWN`.
     - `WITHDRAW`: a `Withdrawal`.
     - `WARN`: the text.
-    - `MEMORY`: `Operations`.
+    - `MEMORY` and `PEEK`: `Operations`.
     - `AWAIT`, `CLOSE`, `RELEASE`, `ACQUIRE` and `STEER`: nothing.
     """
 
@@ -1709,6 +1713,13 @@ class LeaderRequest(Message, frozen=True, array_like=True, tag="tasks.leader-req
     body: bytes
 
 
+class WorkReady(Message, frozen=True, array_like=True, tag="tasks.work-ready"):
+    """A leader that had no task of a queue for takers with these labels has one now."""
+
+    queue: NameField
+    labels: TakerLabels
+
+
 class LeaderAnswer(Message, frozen=True, array_like=True, tag="tasks.leader-answer"):
     """An encoded answer, or a refusal. `retry_ms` is -1 if trying again cannot help."""
 
@@ -1758,5 +1769,5 @@ KINDS = (
     MoveJobs, JobMoved, SpentLate, SpentLateAck, SpendingReport, SpendingAck, FeedbackWanted,
     Adopt, Redirect, SubmitBatch, SubmitAnswer, ImportChunk, ImportProgress, PermitsWanted,
     ClaimKeys, ClaimsAnswer, VerifyClaims, ClaimsUnused, SwapWanted, SwapAnswer, DetailsWanted,
-    ForkWanted, EraseWanted, TasksErased, ChannelBatch, ChannelAck, *CHAIN_KINDS,
+    ForkWanted, EraseWanted, TasksErased, ChannelBatch, ChannelAck, WorkReady, *CHAIN_KINDS,
 )  # fmt: skip

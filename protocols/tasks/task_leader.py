@@ -108,6 +108,7 @@ from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.questions import Questions
 from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.timers import Timers
+from protocols.tasks.takers.announcements import Announcements
 from protocols.tasks.takers.offers import Offers
 from protocols.tasks.takers.predecessors import Predecessors
 from protocols.tasks.takers.tickets import Tickets
@@ -208,9 +209,11 @@ class TaskLeader:
         price_book = PriceBook(context, absent, self.records)
         self.kept_calls = KeptCalls(context, local, pools, gate, outcomes, self.quoted, price_book)
         self.prices = StandingPrices(price_book, pools, self.attempts, outcomes)
+        announcements = Announcements(context)
         self.dispatcher = Dispatcher(
             context, timers, breakers, pools, gate, self.attempts, direct, self.quoted,
             self.reclaiming, self.prices, self.stopping, self.task_timers, last_attempts,
+            announcements,
         )  # fmt: skip
         self.channels = Channels(context)
         self.cleaning = Cleaning(context)
@@ -326,7 +329,7 @@ class TaskLeader:
             context, self.cleaning, self.reactions, self.open_work, self.chain_cancels, board
         )
         self.predecessors = Predecessors(gate, watches)
-        offers = Offers(context, pools, reasons)
+        offers = Offers(context, pools, reasons, announcements)
         tickets = Tickets(context, pools, gate, outcomes, timers, self.budgets, offers)
         self.partition_handlers = PartitionHandlers(
             context, gate, self.cleaning, self.retention, topic_requests,

@@ -50,7 +50,13 @@ from protocols.tasks.bounds import ActorTerms, ReactionTerms
 from protocols.tasks.chain_messages import ChainStirred, ChainsTold, ChainsWanted
 from protocols.tasks.chains.expiry import ChainExpiry
 from protocols.tasks.chains.waits import ChainWaits
-from protocols.tasks.events import BreakerView, RosterReceived, ScoreCommitted, TaskView
+from protocols.tasks.events import (
+    BreakerView,
+    RosterReceived,
+    ScoreCommitted,
+    TaskView,
+    WorkAnnounced,
+)
 from protocols.tasks.failover import Failover
 from protocols.tasks.handlers.ended_runs import EndedRuns
 from protocols.tasks.limits.cache import Cache
@@ -99,6 +105,7 @@ FOR_THE_WORKER = frozenset(
         messages.Assign,
         messages.ResultsAck,
         messages.StepsTold,
+        messages.WorkReady,
         commands.KeepStep,
         QuotesAsked,
         commands.QuoteGiven,
@@ -1042,6 +1049,9 @@ class Tasks:
         ),
         ChainsTold: lambda self, link, told, now: self._chain_waits.told(link, told, now),
         ChainStirred: lambda self, link, message, now: self._chain_waits.stirred(message, now),
+        messages.WorkReady: lambda self, link, ready, now: self._outbox.emit(
+            WorkAnnounced(ready.queue, ready.labels)
+        ),
         messages.TasksErased: _on_erased,
         messages.EndsWanted: lambda self, link, message, _: self._ended_runs.wanted(link, message),
         messages.EndsTold: lambda self, link, told, now: self._ended_runs.told(link, told, now),

@@ -26,6 +26,7 @@ BENCHMARKS = (
     "speeds",
     "mixed_durations",
     "idle",
+    "takers",
     "demo",
     "crew",
     "recorder",
@@ -63,7 +64,7 @@ OPTIONS = (
     (
         "beside",
         Path,
-        "replication, streams, swarm, real_text: another checkout with a .venv, to compare with",
+        "replication, streams, swarm, takers, real_text: a checkout with a .venv, to compare with",
     ),
     ("rounds", int, "how often each row is measured, in the benchmarks that repeat theirs"),
     ("rivals", Path, "rivals, rival_workers: the folder of a harness for JetStream and Ray"),

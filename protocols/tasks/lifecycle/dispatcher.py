@@ -12,11 +12,13 @@ from protocols.tasks.lifecycle.reclaiming import Reclaiming
 from protocols.tasks.lifecycle.standing_prices import StandingPrices
 from protocols.tasks.lifecycle.stopping import Stopping
 from protocols.tasks.lifecycle.task_timers import TaskTimers
+from protocols.tasks.options import QUEUE
 from protocols.tasks.parts import Part
 from protocols.tasks.placement.breakers import OPEN, Breakers
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.state.timers import Timers
+from protocols.tasks.takers.announcements import Announcements
 
 
 class Dispatcher(Part):
@@ -37,7 +39,9 @@ class Dispatcher(Part):
         stopping: Stopping,
         task_timers: TaskTimers,
         last_attempts: LastAttempts,
+        announcements: Announcements,
     ) -> None:
+        self._announcements = announcements
         self._last_attempts = last_attempts
         self._store = context.store
         self._timers = timers
@@ -74,6 +78,8 @@ class Dispatcher(Part):
                     pool.retried.clear()
                     self._quoted.fill(pool, now)
                     continue
+                if pool.placing == QUEUE and pool.queue.size:
+                    self._announcements.announce(pool)
                 if pool.retried:
                     self._last_attempts.divert(pool, now)
                 has_host = not pool.to or self._direct.tend(pool, mono)

@@ -5,16 +5,15 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from mesh.definitions.limits import AFTER_LIMIT, TAKER_LABELS_LIMIT, WORK_LISTED_LIMIT, Tags
+from mesh.definitions.limits import AFTER_LIMIT, WORK_LISTED_LIMIT, Tags
 from protocols.sources import SourcesField
 from protocols.tasks.bounds import Amounts, LeaseMs
-from protocols.tasks.messages import NIL, TaskId
+from protocols.tasks.messages import NIL, TakerLabels, TaskId
 from protocols.wire import CountField, NameField, TextField, encode
 
 OFFERS_LIMIT = 16
 """How many tasks a leader offers at once, so that takers who ask together all get one."""
 
-Labels = Annotated[tuple[NameField, ...], msgspec.Meta(max_length=TAKER_LABELS_LIMIT)]
 Action = Literal["renew", "finish", "fail", "reject", "give back"]
 """What a taker reports. After ``fail`` a task may be retried, and after ``reject`` it is not."""
 
@@ -32,7 +31,7 @@ class FindWork(msgspec.Struct, frozen=True, array_like=True, tag="work.find"):
     """Asks which tasks a taker with these labels could get, or whether it holds one as `lot`."""
 
     queue: NameField
-    labels: Labels = ()
+    labels: TakerLabels = ()
     lot: NameField = ""
 
 
@@ -96,7 +95,7 @@ class WorkItem(msgspec.Struct, frozen=True, array_like=True):
     retries_left: CountField = 0
     priority: int = 0
     accepted_wall_ns: int = 0
-    requires: Labels = ()
+    requires: TakerLabels = ()
     tags: Tags = ()
     after: Annotated[tuple[TaskId, ...], msgspec.Meta(max_length=AFTER_LIMIT)] = ()
     taker: NameField = ""

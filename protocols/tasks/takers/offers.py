@@ -21,6 +21,7 @@ from protocols.tasks.rows import index
 from protocols.tasks.rows.kinds import Kind
 from protocols.tasks.rows.partition import Partition
 from protocols.tasks.state.task import ACCEPTED, OWN_STATUSES, TAKER, UNFINISHED, WAITING, Task
+from protocols.tasks.takers.announcements import Announcements
 from protocols.tasks.takers.messages import (
     OFFERS_LIMIT,
     FindWork,
@@ -40,23 +41,33 @@ LISTED_TEXT = 256
 class Offers:
     """Reads the queues of one leader."""
 
-    def __init__(self, context: LeaderContext, pools: Pools, reasons: WaitReasons) -> None:
+    def __init__(
+        self,
+        context: LeaderContext,
+        pools: Pools,
+        reasons: WaitReasons,
+        announcements: Announcements,
+    ) -> None:
+        self._announcements = announcements
         self._store = context.store
         self._catalogue = context.catalogue
         self._partitions = context.partitions
         self._pools = pools
         self._reasons = reasons
 
-    def find(self, partition: Partition, request: FindWork) -> WorkFound:
+    def find(self, link: bytes, partition: Partition, request: FindWork) -> WorkFound:
         """Return those of this leader's next tasks that are in a partition."""
         known = self._catalogue.queue(request.queue)
         digest = b"" if known is None else known.spec.digest()
         for task in self._store.flights.get(TAKER, ()) if request.lot else ():
             if task.history[-1].lot == request.lot and task.partition == partition.number:
                 return WorkFound((Offer(task.id, task.attempts - 1),), True, digest)
+        ready = list(islice(self._ready(request), OFFERS_LIMIT))
+        if not ready and known is not None:
+            self._announcements.watch(link, request)
         offers = [
             Offer(task.id, task.attempts, task.envelope.priority, place, task.accepted_wall)
-            for place, task in enumerate(islice(self._ready(request), OFFERS_LIMIT))
+            for place, task in enumerate(ready)
             if task.partition == partition.number
         ]
         return WorkFound(tuple(offers), False, digest)

@@ -106,7 +106,7 @@ class Tickets:
             text = f"this peer's hosting limit does not include {request.queue}: use another peer"
             raise Refused("Forbidden", text)
         if isinstance(request, FindWork):
-            return self._offers.find(partition, request)
+            return self._offers.find(link, partition, request)
         if isinstance(request, ListWork):
             return self._offers.listed(partition, request, now)
         return self._take(partition, request, now)

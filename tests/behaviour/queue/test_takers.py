@@ -55,6 +55,21 @@ def mesh():
         yield running
 
 
+@pytest.mark.parametrize(("is_announced", "most_s"), [(True, 0.1), (False, 1.1)])
+def test_a_waiting_taker_gets_a_task_as_soon_as_it_is_ready(
+    mesh, monkeypatch, is_announced, most_s
+):
+    if not is_announced:
+        monkeypatch.setitem(INTRODUCED, "tasks.work-ready", NEWEST_VERSION + 1)
+    waits = []
+    for delay in (3.2, 3.5, 3.8):
+        began = mesh.now
+        run = mesh.client.options(delay=delay).submit("fix", bug=1)
+        assert mesh.client.take("fix", wait=10).task == run.id
+        waits.append(mesh.now - began - delay)
+    assert most_s - 0.7 < max(waits) < most_s
+
+
 @contextlib.contextmanager
 def refused(kind, text=""):
     with pytest.raises(Refused, match=text or None) as caught:

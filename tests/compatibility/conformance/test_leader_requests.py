@@ -5,7 +5,7 @@ import pytest
 
 from protocols.tasks.actors.administration import DeleteActor, ListActors, Preview, ShowActor
 from protocols.tasks.handlers.backlog_counts import BacklogCounted, CountBacklog, SkillCount
-from protocols.tasks.messages import LeaderAnswer, LeaderRequest
+from protocols.tasks.messages import LeaderAnswer, LeaderRequest, WorkReady
 from protocols.tasks.takers.messages import FindWork, ListWork, Offer, ReportWork, TakeWork, lot_of
 from protocols.wire import encode
 
@@ -21,6 +21,7 @@ FROZEN = [
     (CountBacklog(skill="s", after="a"), ["backlog.count", "s", "a"]),
     (BacklogCounted({"s": SkillCount(queued=1, running=2, oldest_ms=3)}), [{"s": [1, 2, 3, 0, 0]}]),
     (FindWork("q", ("gpu",), "l"), ["work.find", "q", ["gpu"], "l"]),
+    (WorkReady("q", ("gpu",)), ["tasks.work-ready", "q", ["gpu"]]),
     (ListWork("q", 2), ["work.list", "q", 2]),
     (
         TakeWork("q", (Offer("t", 1, 2, 3, 4),), LOT, "ann", 1000),

@@ -1,7 +1,8 @@
 """Answers the requests of takers. It holds no state that a repeat at another peer would need.
 
 A take asks all partitions for their offers, and then the one with the best offer for a task. Only
-that second request writes, so an idle taker leaves nothing in any history.
+that second request writes, so an idle taker leaves nothing in any history. Takers that wait share
+their looks for work (`taker_line.py`).
 
 A ticket is ``TASK.PARTITION.ATTEMPT.SECRET``. The secret comes from the take's key, so a repeated
 take finds the task that it holds, and returns the same ticket. A client without a token can give a
@@ -10,10 +11,10 @@ task back without that secret, by naming the attempt's lot in its place.
 
 import hashlib
 import json
-import math
 import re
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Annotated, Any
 
 import msgspec
@@ -27,19 +28,22 @@ from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.leaders import LOOK_S, LeaderClient
 from mesh.runtime.local_server.refusals import unavailable
+from mesh.runtime.local_server.tasks.taker_line import PAUSE_MOST_S, TakerLine
 from mesh.runtime.local_server.waits import Waits
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS
 from protocols.sources import of_token
 from protocols.tasks.bounds import QUEUES, Amounts, LeaseMs, QueueTerms
-from protocols.tasks.events import WaitingDeclared
+from protocols.tasks.events import WaitingDeclared, WorkAnnounced
+from protocols.tasks.messages import TakerLabels
 from protocols.tasks.options import NEEDS_QUEUES
 from protocols.tasks.skill_specs import SKILL_SPEC_LIMIT, USUAL_RETRIES, SkillSpec
+from protocols.tasks.takers.announcements import ANNOUNCEMENTS
 from protocols.tasks.takers.messages import (
     Action,
     FindWork,
-    Labels,
     ListWork,
+    Offers,
     ReportWork,
     TakeWork,
     WorkFound,
@@ -55,8 +59,6 @@ FIND_MS = 1000
 """How long a take waits for a silent partition before it makes do with the others."""
 TRIES = 16
 """How often a take asks for new offers while other takers are faster."""
-PAUSE_MOST_S = 1.0
-"""The longest time between two looks for work."""
 SPREAD_S = 3.0
 """How long a declaration waits for all leaders to know it."""
 _TICKET = re.compile(
@@ -82,7 +84,7 @@ class _List(msgspec.Struct, forbid_unknown_fields=True):
 
 class _Wait(msgspec.Struct, forbid_unknown_fields=True):
     queue: _Name
-    labels: Labels = ()
+    labels: TakerLabels = ()
     wait_ms: Annotated[int, msgspec.Meta(ge=0, le=int(WAIT_LIMIT_S * 1000))] = 0
 
 
@@ -90,7 +92,7 @@ class _Take(msgspec.Struct, forbid_unknown_fields=True):
     queue: _Name
     key: Annotated[str, msgspec.Meta(min_length=1, max_length=256)]
     taker: Annotated[str, msgspec.Meta(pattern=rf"\A[\w.@:+-]{{1,{TAKER_NAME_LIMIT}}}\Z")]
-    labels: Labels = ()
+    labels: TakerLabels = ()
     lease_ms: LeaseMs | None = None
     principal: NameField = ""
 
@@ -122,6 +124,8 @@ class _Fail(_End):
 class QueueService:
     """Answers the ``work.`` requests of one peer's clients."""
 
+    hears = (WorkAnnounced,)
+
     def __init__(
         self, core: PeerCore, driver: CommandSink, leaders: LeaderClient, waits: Waits
     ) -> None:
@@ -129,8 +133,8 @@ class QueueService:
         self._driver = driver
         self._leaders = leaders
         self._waits = waits
-        self._looked_at: dict[FindWork, float] = {}
-        """When a waiting taker last found nothing, so that others like it need not look too."""
+        self._lines: dict[FindWork, TakerLine] = {}
+        self._swept_at = 0.0
         self._missing: list[int] = []
         """The partitions that did not answer the last look for work."""
 
@@ -147,6 +151,13 @@ class QueueService:
             "work.fail": self._fail,
             "work.give_back": self._give_back,
         }
+
+    def notify(self, event: msgspec.Struct) -> None:
+        """Take an event of the core."""
+        if isinstance(event, WorkAnnounced):
+            line = self._lines.get(FindWork(event.queue, event.labels))
+            if line is not None:
+                line.announce()
 
     # Declarations.
 
@@ -208,26 +219,27 @@ class QueueService:
         found, self._missing = await self._leaders.ask_each(request, WorkFound, wait_ms=FIND_MS)
         return found, list(self._missing)
 
-    def _note_nothing(self, request: FindWork) -> None:
-        now = self._waits.time()
-        self._looked_at = {it: at for it, at in self._looked_at.items() if at > now - PAUSE_MOST_S}
-        self._looked_at[request] = now
+    async def _count_offers(self, request: FindWork) -> int:
+        found, _ = await self._find(request)
+        return sum(len(it.offers) for it in found.values())
+
+    def _line_of(self, asked: _Wait | _Take) -> TakerLine:
+        request, now = FindWork(asked.queue, asked.labels), self._waits.time()
+        if request not in self._lines:
+            if now >= self._swept_at + PAUSE_MOST_S:
+                self._lines = {key: it for key, it in self._lines.items() if not it.is_unused}
+                self._swept_at = now
+            is_announced = partial(self._leaders.understand, ANNOUNCEMENTS)
+            count = partial(self._count_offers, request)
+            self._lines[request] = TakerLine(self._waits, count, is_announced)
+        return self._lines[request]
 
     async def _wait(self, arguments: Any) -> dict[str, Any]:
-        asked, time = checked(arguments, _Wait), self._waits.time
+        asked = checked(arguments, _Wait)
         self._terms_of(asked.queue)
-        request = FindWork(asked.queue, asked.labels)
-        ends, pause = time() + asked.wait_ms / 1000, LOOK_S
-        while True:
-            if self._looked_at.get(request, -math.inf) <= time() - pause:
-                if any(it.offers for it in (await self._find(request))[0].values()):
-                    self._looked_at.pop(request, None)
-                    return {"ready": True}
-                self._note_nothing(request)
-            if time() >= ends:
-                return {"ready": False, **({"missing": self._missing} if self._missing else {})}
-            await self._waits.sleep(max(0.0, min(pause, ends - time())))
-            pause = min(2 * pause, PAUSE_MOST_S)
+        if await self._line_of(asked).wait(asked.wait_ms / 1000):
+            return {"ready": True}
+        return {"ready": False, **({"missing": self._missing} if self._missing else {})}
 
     async def _take(self, arguments: Any) -> dict[str, Any] | None:
         asked = checked(arguments, _Take)
@@ -237,21 +249,22 @@ class QueueService:
         secret = hashlib.blake2b(seed, digest_size=8, person=b"mesh take").hexdigest()
         lot = lot_of(asked.principal, secret)
         taker = f"{asked.principal}/{asked.taker}" if asked.principal else asked.taker
-        for _ in range(TRIES):
-            found, _ = await self._find(FindWork(asked.queue, asked.labels, lot))
-            if not found:
-                raise unavailable(f"the queue {asked.queue}", "no partition's leader has answered")
-            offering = [number for number in found if found[number].offers]
-            if not offering:
-                self._note_nothing(FindWork(asked.queue, asked.labels))
-                return None
-            best = min(offering, key=lambda it: (not found[it].is_held, found[it].offers[0].order))
-            take = TakeWork(asked.queue, found[best].offers, lot, taker[:NAME_LIMIT], lease_ms)
-            item = (await self._leaders.ask(best, take, WorkTaken, is_write=True)).item
-            if item is not None:
-                ticket = f"{item.task}.{best}.{item.attempts}.{secret}"
-                token = item.fencing_token or item.attempts
-                return {"ticket": ticket, "fencing_token": token, **_row(item)}
+        with (line := self._line_of(asked)).taking():
+            for _ in range(TRIES):
+                found, _ = await self._find(FindWork(asked.queue, asked.labels, lot))
+                if not found:
+                    why = "no partition's leader has answered"
+                    raise unavailable(f"the queue {asked.queue}", why)
+                if not any(it.offers for it in found.values()):
+                    line.found_nothing()
+                    return None
+                for number, offers in _best_first(found):
+                    take = TakeWork(asked.queue, offers, lot, taker[:NAME_LIMIT], lease_ms)
+                    item = (await self._leaders.ask(number, take, WorkTaken, is_write=True)).item
+                    if item is not None:
+                        ticket = f"{item.task}.{number}.{item.attempts}.{secret}"
+                        token = item.fencing_token or item.attempts
+                        return {"ticket": ticket, "fencing_token": token, **_row(item)}
         raise Refused("Busy", "other takers were faster each time: try again", SECOND_NS // 10)
 
     # Reports.
@@ -291,6 +304,22 @@ class QueueService:
         report = ReportWork(parts[1], int(parts[3]), lot, action, **fields)
         row = _row(await self._leaders.ask(int(parts[2]), report, WorkItem, is_write=True))
         return {name: row[name] for name in ("task", "queue", "state", "lease_ends")}
+
+
+def _best_first(found: dict[int, WorkFound]) -> Iterator[tuple[int, Offers]]:
+    """Yield the best partition with its offers, and then the others' offers of the same priority.
+
+    So a taker that has lost a race need not ask all partitions again.
+    """
+    offering = [number for number in found if found[number].offers]
+    best, *others = sorted(
+        offering, key=lambda it: (not found[it].is_held, found[it].offers[0].order)
+    )
+    yield best, found[best].offers
+    priority = found[best].offers[0].priority
+    for number in () if found[best].is_held else others:
+        if equal := tuple([it for it in found[number].offers if it.priority == priority]):
+            yield number, equal
 
 
 def _spec_of(asked: _Declare) -> SkillSpec:
