@@ -18,7 +18,7 @@ from mesh.agent.actors.turn import TurnSteps, split_list
 from mesh.agent.outcome import StepFailed
 from mesh.agent.records.fingerprints import of_values
 from mesh.agent.records.new_fields import Digested
-from mesh.agent.records.step_records import LABEL_LIMIT, MEMORY
+from mesh.agent.records.step_records import LABEL_LIMIT, MEMORY, NOWHERE, PEEK
 from mesh.agent.signatures.signature import is_sensitive_type, note_received
 from mesh.agent.workflow.history import Request
 from mesh.definitions.limits import VALUE_LIMIT, NotAValue, check_value
@@ -255,6 +255,10 @@ async def _apply(
     steps: TurnSteps, operations: list[_Operation], label: str = "", page: int = 0
 ) -> list[Any]:
     """Takes one step, and returns the result of each operation."""
+    if steps.is_unrecorded:
+        runner, body = steps.step_runner, _body_of(steps, operations)
+        results = (await runner.children.keep(runner.job, NOWHERE, PEEK, PEEK, body)).value
+        return list(map(partial(_result_of, steps), operations, split_list(results)))
     said = ", ".join(f"{each.verb} {each.name}".rstrip() for each in operations)
     label = (label or said)[:LABEL_LIMIT]
     is_read = not any(each.verb in WRITES for each in operations)
@@ -292,6 +296,11 @@ async def _followed(
         items = [msgspec.Raw(value.encoded) for each in writes for value in each.values]
         answer.note_appended(answer.name, map(decode_value, items))
     return results
+
+
+def unrecorded(memory: Memory) -> Memory:
+    """Returns a query's memory for use inside one of its steps, where reads are not recorded."""
+    return Memory(memory._steps._replace(is_unrecorded=True))  # noqa: SLF001  # It is of this module.
 
 
 def partial_answer_of(memory: Memory) -> PartialAnswer | None:

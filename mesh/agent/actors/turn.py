@@ -53,6 +53,8 @@ class TurnSteps(NamedTuple):
     overtaken: int = 0
     """For an undo step, what `StepRunner.overtaken` was when it was registered."""
     partial: PartialAnswer | None = None
+    is_unrecorded: bool = False
+    """Whether the memory is read without steps; see `memory.unrecorded`."""
 
     def place(self, what: str, *, is_harmless: bool, page: int = 0) -> AbstractContextManager[str]:
         """Begins a step and gives its place. Each page of a long read needs a name of its own."""

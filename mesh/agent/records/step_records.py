@@ -19,6 +19,8 @@ WITHDRAW, AWAIT = "withdraw", "await"
 """Requests about steps that are on record: give them up, or wait for the end of a `BEGIN`."""
 WARN, WARN_SINCE = "warn", 10
 """The request that stores a warning, and the mesh version from which it exists."""
+PEEK, PEEK_SINCE = "peek", 13
+"""The same for a read of an actor's memory that is not recorded."""
 NOWHERE = "-"
 """The place of what is in no history."""
 UNAWAITED = -1

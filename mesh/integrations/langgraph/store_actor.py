@@ -3,10 +3,16 @@
 One writes, and one is a query that reads. A search whose index is out of step goes on to the third,
 which holds the actor's key, so that nothing is written while it waits for the index or repairs it.
 Each namespace that has items also has a value that counts them.
+
+A step's result goes to three disks, and a search reads far more than it returns, above all vectors.
+So a query first tries its searches inside one step, which records nothing that they read. If that
+fails or is replayed, they run again as recorded steps, which may wait for the index.
 """
 
 from base64 import b64decode, b64encode
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from langgraph.store.base import MatchCondition
@@ -15,6 +21,8 @@ from msgspec.msgpack import decode, encode
 from msgspec.structs import replace
 
 from mesh.agent import Context, Refused
+from mesh.agent.records.step_records import PEEK_SINCE
+from mesh.integrations.durable import units
 from mesh.integrations.langgraph.digests import name_digest
 from mesh.integrations.langgraph.patches import matches_namespace
 from mesh.integrations.langgraph.store_index import OutOfStep
@@ -75,16 +83,20 @@ async def write(ctx: Context, store: str, encoded_request: InternalPayload) -> N
 
 async def read(ctx: Context, store: str, encoded_request: InternalPayload) -> InternalPayload:
     """Reads from LangGraph's store, and is not meant to be called directly."""
-    memory = OwnMemory(ctx)
-    found: list[Any] = []
-    for each in decode(b64decode(encoded_request), type=list[Get | Search | Namespaces]):
-        if isinstance(each, Namespaces):
-            found.append(await _namespaces(memory, each))
-        elif isinstance(each, Get):
-            found.append(_shown(await read_items(memory, [name_of(each.namespace, each.key)])))
-        else:
-            found.append(_shown(await _search(ctx, store, each)))
-    return _payload(found)
+    reads = decode(b64decode(encoded_request), type=list[Get | Search | Namespaces])
+    answers: list[InternalPayload] = []
+    if Search in map(type, reads) and units.workflow()[1].mesh_version >= PEEK_SINCE:
+        memory = OwnMemory(ctx, is_recorded=False)
+        items = IndexedItems(ctx, memory)
+
+        async def search() -> None:
+            with suppress(OutOfStep, Refused):
+                answers.append(await _answer(reads, memory, items.search))
+
+        await ctx.step(search)
+    if answers:
+        return answers[0]
+    return await _answer(reads, OwnMemory(ctx), partial(_search, ctx, store))
 
 
 async def index(ctx: Context, store: str, encoded_request: InternalPayload) -> InternalPayload:
@@ -113,9 +125,25 @@ async def index(ctx: Context, store: str, encoded_request: InternalPayload) -> I
     return _payload(_shown(await scan(OwnMemory(ctx), search, why) if found is None else found))
 
 
+async def _answer(
+    reads: list[Get | Search | Namespaces],
+    memory: OwnMemory,
+    search: Callable[[Search], Awaitable[list[Stored]]],
+) -> InternalPayload:
+    found: list[Any] = []
+    for each in reads:
+        if isinstance(each, Namespaces):
+            found.append(await _namespaces(memory, each))
+        elif isinstance(each, Get):
+            found.append(_shown(await read_items(memory, [name_of(each.namespace, each.key)])))
+        else:
+            found.append(_shown(await search(each)))
+    return _payload(found)
+
+
 async def _search(ctx: Context, store: str, search: Search) -> list[Stored]:
     if not has_index():
-        return await scan(OwnMemory(ctx), search, "it needs `mesh upgrade finalize`")
+        return await scan(OwnMemory(ctx), search, "it needs `mesh upgrade finalize`", limit=None)
     with suppress(OutOfStep):
         return await IndexedItems(ctx).search(search)
     assert ctx.actor is not None, "this runs in a turn"

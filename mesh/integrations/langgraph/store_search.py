@@ -79,9 +79,10 @@ async def read_items(memory: OwnMemory, names: Iterable[str]) -> list[Stored]:
     return [decode(each, type=Stored) for each in found if each]
 
 
-async def scan(memory: OwnMemory, search: Search, why: str) -> list[Stored]:
+async def scan(
+    memory: OwnMemory, search: Search, why: str, limit: int | None = SEARCHED_LIMIT + 1
+) -> list[Stored]:
     """Searches by reading every item below the prefix. `why` says why the index was not used."""
-    limit = SEARCHED_LIMIT + 1 if has_index() else None
     names = await memory.names(ITEMS + path_of(search.prefix), limit=limit)
     if len(names) > SEARCHED_LIMIT:
         raise Refused(
@@ -97,8 +98,8 @@ async def scan(memory: OwnMemory, search: Search, why: str) -> list[Stored]:
 class IndexedItems:
     """The items of the running turn's store, with their index. A query may only call `search`."""
 
-    def __init__(self, ctx: Context) -> None:
-        self._memory = OwnMemory(ctx)
+    def __init__(self, ctx: Context, memory: OwnMemory | None = None) -> None:
+        self._memory = memory or OwnMemory(ctx)
         _, self._step_runner = units.workflow()
         assert ctx.actor is not None, "this runs in a turn"
         root = store_root(self._step_runner.job.space, ctx.actor.type, ctx.actor.key)

@@ -132,6 +132,7 @@ STEP_RULES: dict[str, Callable[[Grant, local.Keep, bool], local.Keep]] = {
     ),
     **dict.fromkeys((steps.SPEND, steps.WITHDRAW, steps.AWAIT, steps.WARN), _of_its_run),
     **dict.fromkeys((steps.MEMORY, steps.RELEASE, steps.ACQUIRE, steps.STEER), _of_its_actor),
+    steps.PEEK: _of_its_actor,
     steps.ASK: _question,
     steps.REST: _chain,
     steps.LIMIT: _rate_limit,

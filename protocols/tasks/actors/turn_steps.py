@@ -27,6 +27,7 @@ from protocols.tasks.messages import (
     Operations,
     PartialAnswer,
     Step,
+    StepTold,
 )
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.records import StepSnapshot
@@ -90,6 +91,21 @@ class TurnSteps:
                 kept, fingerprint=(SENSITIVE_VALUE + kept.fingerprint)[:FINGERPRINT_BYTES]
             )
         return replace(kept, value=msgspec.Raw(encoded))
+
+    def peek(self, task: Task, step: Step, now: Now) -> StepTold:
+        """Read the memory for a query, and record nothing. The answer waits as a step's does.
+
+        Raises:
+            Refused: The task is no query, or the memory cannot be read in that way.
+            ValueError: The request is malformed.
+        """
+        turn, operations = task.bounds.turn, body_of(replace(step, kind=MEMORY))
+        if turn is None or not (turn.is_query and task.envelope.is_workflow):
+            raise Refused("InvalidStep", "only a query can read the memory without a step")
+        assert isinstance(operations, tuple), "that is the body of a memory step"
+        self._partitions.confirm(task.partition)
+        value = msgspec.Raw(encode(self._apply(task, operations, now)))
+        return StepTold(step.place, step.kind, step.label, DONE, value)
 
     def snapshot(self, task: Task) -> bytes:
         """Return the memory from which a new attempt may defer its steps, or no bytes."""

@@ -52,6 +52,8 @@ from protocols.tasks.messages import (
     NIL,
     NOTE,
     OPEN,
+    PEEK,
+    PEEKS,
     RECEIVE,
     RELEASE,
     REST,
@@ -117,7 +119,7 @@ _BODIES: dict[str, msgspec.msgpack.Decoder[Any]] = {
     LIMIT: msgspec.msgpack.Decoder(TurnWanted),
     WARN: msgspec.msgpack.Decoder(TextField),
     WITHDRAW: msgspec.msgpack.Decoder(Withdrawal),
-    MEMORY: msgspec.msgpack.Decoder(Operations),
+    **dict.fromkeys((MEMORY, PEEK), msgspec.msgpack.Decoder(Operations)),
     **dict.fromkeys((CLOSE, RELEASE, ACQUIRE, STEER), msgspec.msgpack.Decoder(None)),
 }
 _step = msgspec.msgpack.Decoder(Step)
@@ -263,6 +265,8 @@ class StepClient(Part):
             require_version(self._version)
         if step.kind == WARN and not self._version.allows("tasks.steps:warn"):
             raise Refused("OlderPeer", "a warning is stored at once only from mesh version 10")
+        if step.kind == PEEK and not self._version.allows(PEEKS):
+            raise Refused("OlderPeer", "reads are left unrecorded only from mesh version 13")
         self._check_room(job, len(step.body))
         attempt = self._attempt_of(job)
         if len(attempt.waiting) >= WAITING_LIMIT:
@@ -632,7 +636,7 @@ def _checked(step: Step) -> Step:
             "InvalidStep",
             "a call of a skill must be submitted as a task, not recorded as a plain step",
         )
-    if step.kind not in (*STEP_KINDS, SPEND, LIMIT, WARN, WITHDRAW, AWAIT):
+    if step.kind not in (*STEP_KINDS, SPEND, LIMIT, WARN, PEEK, WITHDRAW, AWAIT):
         raise Refused(
             "InvalidStep",
             f"the step kind {step.kind[:32]!r} is not one of {', '.join(STEP_KINDS[1:])}",

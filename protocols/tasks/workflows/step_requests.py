@@ -66,6 +66,7 @@ from protocols.tasks.messages import (
     NIL,
     NOTE,
     OPEN,
+    PEEK,
     PENDING,
     REST,
     SHARED,
@@ -190,6 +191,11 @@ class StepRequests(Part):
                 return
             if len(message.steps) == 1 and message.steps[0].kind == WARN:
                 self._warn(task, link, message, now)
+                return
+            if len(message.steps) == 1 and message.steps[0].kind == PEEK:
+                told = (self._turn_steps.peek(task, message.steps[0], now),)
+                answer = StepsTold(task.id, message.attempt, message.number, told)
+                self._outbox.send_about(task, link, answer)
                 return
             if len(message.steps) == 1 and message.steps[0].kind == WITHDRAW:
                 places = self._withdraw(task, message.steps[0], now)

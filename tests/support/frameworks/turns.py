@@ -1,7 +1,8 @@
 """Strict turns of an actor in the test's process, on a memory that follows their cut records."""
 
 from mesh.agent import Agent, Context
-from mesh.local.messages import Keep, KeptStep, Part
+from mesh.local.ipc.codec import encode_value
+from mesh.local.messages import Keep, Kept, KeptStep, Part
 from tests.support.frameworks.attempts import FreePort, Workflow
 from tests.support.workers.custody import decode
 
@@ -10,8 +11,16 @@ class TurnPort(FreePort):
     def send(self, message):
         if isinstance(message, Keep) and message.kind in ("memory", "steer"):
             self.custody.apply(message)
-        if not isinstance(message, Part):
+        if isinstance(message, Keep) and message.kind == "peek":
+            self.start_soon(self._answer_peek, message)
+        elif not isinstance(message, Part):
             super().send(message)
+
+    async def _answer_peek(self, asked):
+        memory = dict(self.custody.memory)
+        value = encode_value([_result(memory, *operation) for operation in decode(asked.body)])
+        told = KeptStep(place=asked.place, kind=asked.kind, label="", state="done", value=value)
+        self.children.receive(Kept(request=asked.request, steps=[told]))
 
 
 class Turn(Workflow):

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 from typing import Protocol
 
 from mesh.agent import Context, Refused
-from mesh.agent.actors.memory import OPERATIONS_LIMIT
+from mesh.agent.actors.memory import OPERATIONS_LIMIT, unrecorded
 from mesh.agent.masking.redaction import redactor
 from mesh.agent.records.step_records import DONE, LABEL_LIMIT, MEMORY
 from mesh.local.messages import KeptStep
@@ -25,8 +25,8 @@ class Source(Protocol):
 class OwnMemory:
     """The memory of the actor whose handler is running. It is also a `Source`."""
 
-    def __init__(self, ctx: Context) -> None:
-        self._memory = ctx.memory
+    def __init__(self, ctx: Context, *, is_recorded: bool = True) -> None:
+        self._memory = ctx.memory if is_recorded else unrecorded(ctx.memory)
         self._superseded: dict[str, str] = {}
 
     def delete_with(self, name: str, own: str) -> None:

@@ -7,7 +7,8 @@ import pytest
 from langgraph.store.base import PutOp
 
 from mesh import Agent, Context, Edits, Refused, Sensitive, TaskFailed
-from mesh.integrations.langgraph import MeshStore, store_index, store_search
+from mesh.agent import current_context
+from mesh.integrations.langgraph import MeshStore, store_actor, store_index, store_search
 from mesh.integrations.langgraph.threads.actor_memory import OwnMemory
 from mesh.local.api.async_board import AsyncBoard
 from mesh.local.store_keys import store_root
@@ -51,7 +52,7 @@ def mesh():
 
 @pytest.fixture
 def read(monkeypatch):
-    """The items that the store's turns have read, and so recorded."""
+    """The items that the store's turns have read."""
     names, values = set(), OwnMemory.values
 
     def noting(self, wanted):
@@ -88,6 +89,52 @@ def test_a_search_reads_only_its_results(mesh, read, monkeypatch):
         read.clear()
         assert keys(mesh, limit=3, **how)[0] == first
         assert len(read) == 3
+
+
+def test_a_search_records_nothing_that_it_reads(mesh, monkeypatch):
+    def recorded_bytes():
+        assert keys(mesh, query="text 7", limit=20)[0] == "7"
+        return mesh.client.tasks(skill="store.read_items", limit=1)[0]["steps_bytes"]
+
+    mesh.client.call(put, items=docs(*range(30)))
+    mesh.run(1)
+    assert recorded_bytes() < 300
+    monkeypatch.setattr(store_actor, "PEEK_SINCE", 1000)
+    assert recorded_bytes() > 3000
+
+
+def test_a_search_whose_peer_dies_after_its_unrecorded_reads_reads_again(monkeypatch):
+    searches, search = [], store_search.IndexedItems.search
+
+    async def noting(self, asked):
+        searches.append(found := await search(self, asked))
+        if len(searches) == 1:
+            hosts.append((ctx := current_context()).peer)
+            await ctx.board.sql("select 1")
+        return found
+
+    with LocalMesh(peers=3, agents=agent, seed=1) as mesh:
+        mesh.client.call(put, items=docs(1, 2, 3))
+        mesh.run(1)
+        monkeypatch.setattr(store_search.IndexedItems, "search", noting)
+        hosts, how = [], {"query": "text 2", "limit": 1}
+        run = mesh.client.options(key="k").submit(find, prefix=["docs"], how=how)
+        mesh.run_until(lambda: bool(hosts))
+        mesh.kill(hosts[0])
+        mesh.restart(hosts[0])
+        assert [key for key, *_ in mesh.client.handle(run.id).result()] == ["2"]
+    assert len(searches) == 2
+
+
+def test_only_a_query_may_read_without_a_step():
+    other = Agent("other")
+
+    @other.actor("box", key="name").handler(retries=0)
+    async def sneak(ctx: Context, name: str) -> None:
+        await OwnMemory(ctx, is_recorded=False).values(["secret"])
+
+    with LocalMesh(agents=other) as mesh, pytest.raises(TaskFailed, match="only a query"):
+        mesh.client.call(sneak, name="a")
 
 
 def test_a_new_embedding_model_is_refused_until_all_items_have_it(mesh, monkeypatch):
