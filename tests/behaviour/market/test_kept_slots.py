@@ -31,7 +31,7 @@ def lots_of_calls(mesh, pause_s):
 
 
 def test_a_steady_stream_needs_few_auctions_and_a_rare_call_has_its_own():
-    with LocalMesh(agents=agent, seed=1) as mesh:
+    with LocalMesh(peers=1, agents=agent, seed=1) as mesh:
         assert len(set(lots_of_calls(mesh, 0.5)[4:])) == 1
         mesh.run(10)
         assert len(set(lots_of_calls(mesh, 6))) == 12
