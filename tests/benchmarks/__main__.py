@@ -80,7 +80,7 @@ OPTIONS = (
     ("entries", int, "crowded_entries: how many the burst has, else 10,000"),
     ("workers", int, "worker_starts: how many the larger fleet has, else 100"),
     ("minutes", int, "steady, swarm_soak: how long it runs, else 60"),
-    ("rate", float, "swarm_soak: chains a second, else 3"),
+    ("rate", float, "swarm_soak: chains a second, else 4"),
     ("turn", float, "swarm, rival_swarm: for how many seconds a turn starts chains, else 5"),
     ("chains", int, "swarm_history: how many the shorter history has, else 400"),
 )

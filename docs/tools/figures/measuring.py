@@ -43,6 +43,7 @@ BENCHMARKS = {
     "decisions": Benchmark("--brief"),
     "replication": Benchmark("--rounds 0 --takeovers 3"),
     "idle": Benchmark(),
+    "takers": Benchmark(),
     "first_result": Benchmark("--rounds 3"),
     "rival_starts": Benchmark(),
     "rival_steps": Benchmark(timeout_s=1200),

@@ -4,6 +4,7 @@
 
     slow-disk      a sync takes `SYNC_S` longer than it does
     silent-leader  as an elector it never proposes anything, and is there otherwise
+    short-logs     its event log rotates at `LOG_BYTES`
     timed-loop     it notes the long turns of its event loop in the file `MESH_PAUSES`
 """
 
@@ -16,6 +17,7 @@ from pathlib import Path
 import trio
 
 from mesh.core.records import StepRecord
+from mesh.runtime import event_log
 from mesh.runtime.transport.transport import Transport
 from mesh.storage.journal import Journal
 from protocols.voting.messages import LogProposal, Proposal
@@ -23,6 +25,7 @@ from protocols.wire import tag_of
 
 SYNC_S = 0.002
 NOTED_S = 0.01
+LOG_BYTES = 1024 * 1024
 PROPOSALS = tuple(tag_of(kind).encode() for kind in (Proposal, LogProposal))
 
 
@@ -68,5 +71,14 @@ def _timed_loop() -> None:
     trio.run = partial(trio.run, instruments=[_Turns()])
 
 
-BENDS = {"slow-disk": _slow_disk, "silent-leader": _silent_leader, "timed-loop": _timed_loop}
+def _short_logs() -> None:
+    event_log.ROTATE_BYTES = LOG_BYTES
+
+
+BENDS = {
+    "slow-disk": _slow_disk,
+    "silent-leader": _silent_leader,
+    "short-logs": _short_logs,
+    "timed-loop": _timed_loop,
+}
 BENDS[os.environ["MESH_BENT"]]()

@@ -21,8 +21,8 @@ ROWS = (
 )
 
 
-def run(rounds: int = 3, turn: float = 5) -> Iterator[Figure]:
-    """Yield the medians of so many rounds."""
+def run(rounds: int = 5, turn: float = 5) -> Iterator[Figure]:
+    """Yield the medians of so many rounds, and the spread of their ratios."""
     restate = restate_cluster.name()
     turns: dict[tuple[str, int], list[Turn]] = defaultdict(list)
 
@@ -44,3 +44,8 @@ def run(rounds: int = 3, turn: float = 5) -> Iterator[Figure]:
         values = {it: getattr(medians(turns[it, callers]), field) for it in ("swarm", *WORKFLOWS)}
         others = {f"{restate}, {how}": values[it] for it, how in WORKFLOWS.items()}
         yield Figure(name, values["swarm"], unit, others=others)
+    for workflow, how in WORKFLOWS.items():
+        pairs = zip(turns["swarm", IN_FLIGHT], turns[workflow, IN_FLIGHT], strict=True)
+        ratios = [ours.rate / theirs.rate for ours, theirs in pairs]
+        yield Figure(f"lowest ratio of the rates, {how}", min(ratios), "")
+        yield Figure(f"highest ratio of the rates, {how}", max(ratios), "")

@@ -2,7 +2,7 @@
 
 Each chain's entries are deleted once its verdict has been checked. Chains are swept and Raft logs
 are trimmed every five minutes, so a run of less than half an hour cannot show a plateau. The event
-logs and flight recordings rotate at fixed sizes, and are reported apart from the stored data.
+logs and flight recordings rotate at sizes that are lowered here, so that the run reaches them.
 """
 
 import asyncio
@@ -17,23 +17,28 @@ from mesh import AsyncClient
 from tests.benchmarks.figures import Figure, replicated_mesh
 from tests.benchmarks.swarms.driver import AGENTS, IN_FLIGHT, PEERS
 from tests.benchmarks.swarms.load import expect, incident
-from tests.benchmarks.swarms.usage import heap_of, memory_of
+from tests.benchmarks.swarms.usage import heap_of, mapped_of
 
 PARTS = 6
 SAMPLE_S, TIMEOUT_S = 5, 120
 LEVEL_KB = 2
 """A figure has levelled off if a chain adds at most this, about a hundredth of what it stores."""
-OPTIONS = ["--retention", "1m", "--recording", "16"]
+OPTIONS = ["--retention", "1m", "--recording", "8"]
 """With these, a slow run also fills what the peers keep."""
-FILES = {"journals": "journal.db", "other databases": ".db"}
+FILES = {
+    "journals": "journal.db",
+    "other databases": ".db",
+    "event logs": ".jsonl",
+    "recordings": ".rec",
+}
 """Kinds of files, by what their paths contain."""
-OTHER_FILES = "logs, recordings and other files"
+OTHER_FILES = "search indexes and other files"
 
 
-def run(minutes: int = 60, rate: float = 3) -> Iterator[Figure]:
+def run(minutes: int = 60, rate: float = 4) -> Iterator[Figure]:
     """Yield the means of all four peers together for each sixth of the run, and then a verdict."""
     parts, numbers = [], itertools.count()
-    with replicated_mesh(PEERS, [AGENTS], options=OPTIONS) as (folder, up):
+    with replicated_mesh(PEERS, [AGENTS], options=OPTIONS, bent="short-logs") as (folder, up):
         pids = [peer["pid"] for peer in up["peers"]]
         for part in range(1, PARTS + 1):
             samples, reached = asyncio.run(_part(folder, pids, numbers, minutes * 60 / PARTS, rate))
@@ -79,4 +84,6 @@ def _sample(folder: Path, pids: list[int]) -> dict[str, int]:
         with suppress(FileNotFoundError):
             kind = next((kind for kind, text in FILES.items() if text in path), OTHER_FILES)
             sizes[kind] += file.stat().st_size
-    return {"memory": memory_of(pids), "memory without mapped files": heap_of(pids), **sizes}
+    heap = heap_of(pids)
+    memory = {"memory without mapped files": heap, "memory": heap + mapped_of(pids, folder)}
+    return memory | sizes

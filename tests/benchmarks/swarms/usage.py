@@ -25,22 +25,26 @@ def work_of(pids: Iterable[int]) -> tuple[float, int]:
     return seconds, written
 
 
-def memory_of(pids: Iterable[int]) -> int:
-    """Return the bytes of memory, in which shared pages count once."""
-    size = 0
-    for each in families(pids):
-        with suppress(psutil.NoSuchProcess):  # A peer forks briefly to capture its state.
-            size += each.memory_full_info().pss
-    return size
-
-
 def heap_of(pids: Iterable[int]) -> int:
-    """Return the part of `memory_of` without mapped files, which vary with other processes."""
+    """Return the bytes of memory without mapped files, in which shared pages count once."""
     size = 0
     for each in families(pids):
+        # A peer forks briefly to capture its state.
         with suppress(FileNotFoundError, ProcessLookupError):
             lines = Path(f"/proc/{each.pid}/smaps_rollup").read_text().splitlines()
             size += sum(int(it.split()[1]) * 1024 for it in lines if it.startswith("Pss_Anon:"))
+    return size
+
+
+def mapped_of(pids: Iterable[int], folder: Path) -> int:
+    """Return the resident bytes of the mapped files in a folder.
+
+    Libraries are left out, because their share depends on what else runs on the machine.
+    """
+    size = 0
+    for each in families(pids):
+        with suppress(psutil.NoSuchProcess):
+            size += sum(it.pss for it in each.memory_maps() if it.path.startswith(str(folder)))
     return size
 
 

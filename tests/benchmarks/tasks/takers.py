@@ -10,6 +10,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+from mesh.storage.folder import MeshFolder
 from tests.benchmarks.figures import Figure, environment_of, median, replicated_mesh
 from tests.benchmarks.swarms.usage import work_of
 
@@ -37,9 +38,9 @@ def run(beside: Path | None = None, rounds: int = 1) -> Iterator[Figure]:
 def _measure(python: str) -> list[float]:
     with replicated_mesh(PEERS, python=python) as (folder, up):
         pids = [peer["pid"] for peer in up["peers"]]
-        command = [python, Path(__file__).with_name("takers_client.py"), folder]
+        command = [python, Path(__file__).with_name("takers_client.py")]
         with subprocess.Popen(
-            [*command, *[peer["name"] for peer in up["peers"]]],
+            [*command, *[peer.socket for peer in MeshFolder.open(folder).peers()]],
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=environment_of(python),
         ) as client:  # fmt: skip
 

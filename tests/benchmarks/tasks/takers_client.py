@@ -32,10 +32,10 @@ async def submit(client: AsyncClient, count: int) -> float:
     return taken_at[-1] - began
 
 
-async def main(folder: str, *peers: str) -> None:
+async def main(*sockets: str) -> None:
     async with AsyncExitStack() as stack:
         enter, takers = stack.enter_async_context, []
-        clients = [await enter(AsyncClient(dir=folder, peer=peer)) for peer in peers]
+        clients = [await enter(AsyncClient(address=it)) for it in sockets]
         await clients[0].add_queue(QUEUE)
         while line := await asyncio.to_thread(sys.stdin.readline):
             verb, count = json.loads(line)
