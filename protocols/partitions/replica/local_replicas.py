@@ -31,10 +31,10 @@ from protocols.partitions.storage.store import DropSpace
 APPLY_DELAY_NS = 200 * MILLISECOND_NS
 """Committed entries are applied in one write once the store has had no write for this long. No
 commit waits for that, and applying each with the next write would make every sync slower."""
-APPLY_MOST_NS = 4000 * MILLISECOND_NS
+APPLY_MOST_NS = 8000 * MILLISECOND_NS
 """A busy store applies them after this long. A row that has changed several times by then is
 written once, and so is a page that many rows share."""
-APPLY_BYTES = 128 * 1024
+APPLY_BYTES = 256 * 1024
 """If a log holds more than this in memory, the next write takes its entries along at once."""
 SURVEY_BYTES = 8 * 1024 * 1024
 """About this much of the replicas is checked for damage with each survey."""

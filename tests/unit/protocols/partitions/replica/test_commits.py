@@ -36,7 +36,7 @@ def test_a_busy_replica_applies_seldom_but_does_apply_and_a_quiet_one_catches_up
     leader, seen = cluster.leader(), set()
     for number in range(200):
         cluster.commit({b"key": b"%d" % number})
-        cluster.run(0.05)
+        cluster.run(0.1)
         seen.update(cluster[leader].rows().values())
     assert 2 <= len(seen) <= 4
     cluster.run(0.25)
