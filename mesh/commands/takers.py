@@ -28,8 +28,6 @@ from mesh.local.requests.work import Work
 PURPOSE, BASE = "takers", "base"
 IDLE_S = 86_400.0
 """How long the files of a void ticket's checkout must be unchanged before it is removed."""
-PREDECESSORS_LIMIT = 16
-"""How many predecessors' changes are looked for in a base."""
 _ENDED = ("done", "failed", "dead", "cancelled", "expired")
 
 Look = Callable[[str], Mapping[str, Any]]
@@ -99,7 +97,7 @@ class TakenCheckouts:
                     f"the files already have the work that an earlier attempt has saved in "
                     f"{saved}: `git diff --cached` shows it"
                 )
-            for task in work.after[:PREDECESSORS_LIMIT]:
+            for task in work.after:
                 warnings += _lacking(checkout, task, lookups)
         finally:
             checkout.release()

@@ -78,9 +78,9 @@ def erase(
 
         `remains` lists the `entries` and `actors` that the runs are known to have used, the
         `topics` with events that have yet to be handled, and under `ballots_at` the peers that
-        have not answered. If there are any, it also lists the blobs of `patches` in the first 256
-        results, and under `transcripts_at` the peers that may still have a command's transcript.
-        With `is_kept_cut`, more children stay than `kept` lists.
+        have not answered. If there are any, it also lists the blobs of `patches` in the results,
+        and under `transcripts_at` the peers that may still have a command's transcript. With
+        `is_kept_cut`, more children stay than `kept` lists.
 
         `recipients` lists up to 100 other runs that may have their data, and that stay even with
         --chain: the receivers of their messages, and the reactions that have handled their entries

@@ -161,9 +161,11 @@ class JoinRequests:
             case FindQueued():
                 return self._find_queued(partition.number, request.key)
             case WarnJoin():
+                names = request.queued.names
+                more = ", and perhaps others" if len(names) == QUEUED_LIMIT else ""
                 text = (
                     "its time was up while these reactions were still queued for its entry: "
-                    f"{', '.join(request.queued.names)}; give them more slots, or a longer within="
+                    f"{', '.join(names)}{more}; give them more slots, or a longer within="
                 )
                 self._warn(partition.number, request.task, text, now)
                 return PartsChanged()

@@ -11,8 +11,8 @@ from mesh.runtime.local_server.pending import PendingRequests
 from protocols.tasks.commands import LookUpTask
 from protocols.tasks.events import TaskLookedUp, TaskView
 
-RESULTS_LIMIT = 256
-"""How many results one erasure reads. Lists have none, so each takes a lookup."""
+RESULTS_AT_ONCE = 32
+"""How many results an erasure reads together. Lists have none, so each takes a lookup."""
 
 
 class _Ref(msgspec.Struct):
@@ -41,10 +41,11 @@ def _blobs_of_change(result: msgspec.Raw) -> list[str]:
 async def patches_of(
     views: Iterable[TaskView], lookups: PendingRequests[TaskLookedUp]
 ) -> list[str]:
-    """Return the blobs in the first results of these tasks that are the changes of checkouts."""
+    """Return the blobs in those results of these tasks that are the changes of checkouts."""
     done = [view.task for view in views if view.state == "done" and not view.is_workflow]
     blobs = []
-    for task in done[:RESULTS_LIMIT]:
-        if (view := (await lookups.ask(partial(LookUpTask, task=task))).view) is not None:
-            blobs += _blobs_of_change(view.value)
+    for at in range(0, len(done), RESULTS_AT_ONCE):
+        asked = [partial(LookUpTask, task=task) for task in done[at : at + RESULTS_AT_ONCE]]
+        for found in await lookups.ask_all(asked):
+            blobs += [] if found.view is None else _blobs_of_change(found.view.value)
     return list(dict.fromkeys(blobs))
