@@ -117,3 +117,16 @@ def run_seed() -> int:
 def rng(run_seed: int, request: pytest.FixtureRequest) -> random.Random:
     """A generator of the test's own, the same in every run with this seed."""
     return random.Random(f"{run_seed}/{request.node.nodeid}")
+
+
+@pytest.fixture
+def readers_model(monkeypatch):
+    """A server on loopback in place of the model that the swarm tutorial has its reader choose."""
+    from tests.support.frameworks.scripted_model import ScriptedModel
+
+    key = "a-key-for-tests"
+    with ScriptedModel([{"value": "renew the certificate"}], key=key) as model:
+        monkeypatch.setenv("MODEL", "scripted")
+        monkeypatch.setenv("MODEL_URL", model.url)
+        monkeypatch.setenv("MESH_SECRET_MODEL", key)
+        yield model

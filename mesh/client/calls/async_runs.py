@@ -11,6 +11,7 @@ from mesh.client.calls.async_shared_state import AsyncSharedStateCalls
 from mesh.client.calls.async_topics import AsyncTopicCalls
 from mesh.client.core import OUTCOME_UNKNOWN
 from mesh.definitions.limits import DRAWN_MARK
+from mesh.local.changed_meanings import warn
 from mesh.local.errors import Refused, with_unknown_outcome
 from mesh.local.options import SkillLike, skill_named, typed
 from mesh.local.requests import chain_trace
@@ -75,7 +76,8 @@ class AsyncRunCalls(AsyncSharedStateCalls, AsyncTopicCalls):
         Args:
             states: Only tasks in one of these states.
             limit: The most tasks on the page.
-            everywhere: Has no effect. The list always covers the tasks of all peers.
+            everywhere: Has no effect. The list always covers the tasks of all peers, and False
+                warns if it has those of others than the home peer.
             skill: Only tasks of this skill, in any version.
             key: Only the task with this idempotency key.
             tags: Only tasks that have all of these tags.
@@ -100,7 +102,7 @@ class AsyncRunCalls(AsyncSharedStateCalls, AsyncTopicCalls):
             skill=skill, key=key, tags=tags, principal=principal, text=text, since=since,
             until=until, before=before, actor=actor,
         )  # fmt: skip
-        return await self._listed({"states": states, "limit": limit, "only": only})
+        return await self._listed({"states": states, "limit": limit, "only": only}, everywhere)
 
     async def why(self, task: str) -> dict[str, Any]:
         """Returns a task's history, which explains where and how often it ran.
@@ -156,7 +158,7 @@ class AsyncRunCalls(AsyncSharedStateCalls, AsyncTopicCalls):
         These arguments mean the same as for `tasks`, which also lists other tasks and has filters.
         """
         wanted = {"workflows": True, "states": states, "limit": limit}
-        return list(await self._listed(wanted))
+        return list(await self._listed(wanted, everywhere))
 
     async def export(self, task: str, *, sensitive: bool = False) -> "RunHistory":
         """Returns the recorded history of a workflow run, to replay it with `mesh.testing.replay`.
@@ -416,6 +418,12 @@ class AsyncRunCalls(AsyncSharedStateCalls, AsyncTopicCalls):
         shown = chain_trace.with_pending(nodes, key, told["due"], lagging)
         return ChainTrace(shown, unanswered or unheard(told) or lagging.unanswered)
 
-    async def _listed(self, wanted: dict[str, Any]) -> TaskPage:
+    async def _listed(self, wanted: dict[str, Any], everywhere: bool = True) -> TaskPage:
         told = await self.ask("tasks", {**wanted, "everywhere": True})
-        return page_of(told, wanted.get("only", {}))
+        page = page_of(told, wanted.get("only", {}))
+        if not everywhere and any(row["custodian"] != self.home for row in page):
+            warn(
+                "everywhere=False no longer narrows a list of tasks to this peer's, because tasks "
+                'belong to partitions: keep the rows whose "custodian" is `client.home`'
+            )
+        return page

@@ -12,6 +12,7 @@ from mesh.client.generated.moves import Move, Progress
 from mesh.client.generated.shared_state import SharedStateCalls
 from mesh.client.generated.topics import TopicCalls
 from mesh.definitions.limits import DRAWN_MARK
+from mesh.local.changed_meanings import warn
 from mesh.local.errors import Refused, with_unknown_outcome
 from mesh.local.options import SkillLike, skill_named, typed
 from mesh.local.requests import chain_trace
@@ -76,7 +77,8 @@ class RunCalls(SharedStateCalls, TopicCalls):
         Args:
             states: Only tasks in one of these states.
             limit: The most tasks on the page.
-            everywhere: Has no effect. The list always covers the tasks of all peers.
+            everywhere: Has no effect. The list always covers the tasks of all peers, and False
+                warns if it has those of others than the home peer.
             skill: Only tasks of this skill, in any version.
             key: Only the task with this idempotency key.
             tags: Only tasks that have all of these tags.
@@ -101,7 +103,7 @@ class RunCalls(SharedStateCalls, TopicCalls):
             skill=skill, key=key, tags=tags, principal=principal, text=text, since=since,
             until=until, before=before, actor=actor,
         )  # fmt: skip
-        return self._listed({"states": states, "limit": limit, "only": only})
+        return self._listed({"states": states, "limit": limit, "only": only}, everywhere)
 
     def why(self, task: str) -> dict[str, Any]:
         """Returns a task's history, which explains where and how often it ran.
@@ -157,7 +159,7 @@ class RunCalls(SharedStateCalls, TopicCalls):
         These arguments mean the same as for `tasks`, which also lists other tasks and has filters.
         """
         wanted = {"workflows": True, "states": states, "limit": limit}
-        return list(self._listed(wanted))
+        return list(self._listed(wanted, everywhere))
 
     def export(self, task: str, *, sensitive: bool = False) -> "RunHistory":
         """Returns the recorded history of a workflow run, to replay it with `mesh.testing.replay`.
@@ -415,6 +417,12 @@ class RunCalls(SharedStateCalls, TopicCalls):
         shown = chain_trace.with_pending(nodes, key, told["due"], lagging)
         return ChainTrace(shown, unanswered or unheard(told) or lagging.unanswered)
 
-    def _listed(self, wanted: dict[str, Any]) -> TaskPage:
+    def _listed(self, wanted: dict[str, Any], everywhere: bool = True) -> TaskPage:
         told = self.ask("tasks", {**wanted, "everywhere": True})
-        return page_of(told, wanted.get("only", {}))
+        page = page_of(told, wanted.get("only", {}))
+        if not everywhere and any(row["custodian"] != self.home for row in page):
+            warn(
+                "everywhere=False no longer narrows a list of tasks to this peer's, because tasks "
+                'belong to partitions: keep the rows whose "custodian" is `client.home`'
+            )
+        return page

@@ -13,7 +13,7 @@ LIST = Path(__file__).with_suffix(".toml")
 class Difference(msgspec.Struct, forbid_unknown_fields=True):
     """An entry of `differences.toml`, which describes the fields."""
 
-    kind: Literal["corrected", "internals", "wording"]
+    kind: Literal["corrected", "internals", "superseded", "wording"]
     reason: Annotated[str, msgspec.Meta(min_length=1)]
     tests: tuple[str, ...] = ()
     rigs: tuple[Annotated[str, msgspec.Meta(pattern="^tests/support/")], ...] = ()

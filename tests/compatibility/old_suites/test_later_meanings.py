@@ -95,3 +95,19 @@ def test_a_handler_that_takes_a_steps_object_for_a_dict_is_told(declared, read, 
 
     found, warnings = ended(agent, "total")
     assert (found, "declare `-> Any`" in warnings) == (state, is_warned)
+
+
+def test_a_list_that_is_not_narrowed_to_the_home_peer_warns():
+    agent = Agent("a")
+
+    @agent.skill
+    def echo(number: int) -> int:
+        return number
+
+    with LocalMesh(peers=3, agents=agent, seed=4) as mesh:
+        for name in ("peer-1", "peer-2"):
+            mesh.connect(name).call(echo, number=1)
+        assert len(mesh.client.tasks()) == 2
+        with pytest.warns(ChangedMeaning, match="custodian"):
+            rows = mesh.client.tasks(everywhere=False)
+        assert len([row for row in rows if row["custodian"] == mesh.client.home]) == 1

@@ -28,6 +28,7 @@ def distinct_pages():
 
 @pytest.mark.slow
 @pytest.mark.processes
+@pytest.mark.usefixtures("readers_model")
 @pytest.mark.parametrize(("release", "name"), list(distinct_pages()))
 def test_the_commands_of_a_released_page_work(release, name, monkeypatch):
     monkeypatch.setenv("PYTHONPATH", str(ROOT))

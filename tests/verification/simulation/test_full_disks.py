@@ -14,13 +14,13 @@ from simulations.world.world import Violation
 pytestmark = pytest.mark.slow
 
 
-def run_without_random_faults(**fields):
-    Run(draw(replace(SCENARIOS["full-disks"], rates=Rates(), **fields), 1)).execute()
+def run_without_random_faults(seed=1, **fields):
+    Run(draw(replace(SCENARIOS["full-disks"], rates=Rates(), **fields), seed)).execute()
 
 
-def run_with_full_disks(*peers):
+def run_with_full_disks(*peers, seed=1):
     faults = [DiskTrouble(at_ms=25_000, peer=it, kind="crowded", for_ms=25_000) for it in peers]
-    run_without_random_faults(faults=tuple(faults))
+    run_without_random_faults(seed, faults=tuple(faults))
 
 
 @pytest.mark.parametrize(
@@ -53,5 +53,10 @@ def test_deleting_failed_runs_for_a_majority_of_disks_is_noticed(monkeypatch):
     monkeypatch.setattr("simulations.faults.quotas.ROOMS", (1.0,))
     monkeypatch.setattr("protocols.signals.SpaceUse.excess_bytes", property(lambda _: 1))
     monkeypatch.setattr("protocols.tasks.paging.early_deletion._examine", lambda *_: (1, False))
+
+    def run_seeds():
+        for seed in range(1, 7):  # Only some have a failed run that is old enough to be deleted.
+            run_with_full_disks("peer-1", "peer-2", seed=seed)
+
     with pytest.raises(Violation, match="only-the-deleted-is-gone"):
-        run_with_full_disks("peer-1", "peer-2")
+        run_seeds()
