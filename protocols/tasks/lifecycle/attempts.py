@@ -934,8 +934,7 @@ class Attempts:
         (transitions.park if waiting else transitions.unpark)(task, attempt)
         if waiting and slots is not None:
             slots.heard_at = now
-            if not pool.idle_time.doublings:
-                self.vacated[slots] = self.vacated.get(slots, 0) + 1
+            self.vacated[slots] = self.vacated.get(slots, 0) + 1
 
     # Attempts that outlive their peer.
 

@@ -7,9 +7,7 @@ when it grows, and lowered when slots have been idle for a while. A pool for one
 For a short skill, an auction and the commit that has to wait for it cost more than a faster host
 could save. So the leader keeps one idle slot at its own peer for five seconds, unless another
 issuer wants it. It keeps none elsewhere, because that would take renewals over the network, and
-could send a task to a peer that has just failed. Only a pool in steady use keeps all its slots for
-longer (`idle_time.py`), unless prices rank its sellers: a recall could then come too late for
-another leader, whose tasks go to a dearer seller after a short wait.
+could send a task to a peer that has just failed.
 
 With ``least_loaded`` there is no auction either. Two peers are sampled, and the less loaded one
 takes the task. This is the power of two choices (M. Mitzenmacher, 2001): the result is nearly as
@@ -223,7 +221,6 @@ class Pools(Part):
         for pool in self._pools.values():
             slots = pool.slots.get((command.lot, command.bidder))
             if slots is not None and command.slots > 0 and not pool.has_no_lots:
-                pool.idle_time.contended(now)
                 if command.if_idle:
                     self.vacate(slots, command.slots, now)
                     return pool
@@ -277,7 +274,6 @@ class Pools(Part):
     def apply_ranking(self, pool: Pool, ranking: Tiers, now: int) -> None:
         """Restrict a pool to a shortlist, and give back the idle slots of other sellers."""
         pool.ranking = ranking
-        pool.idle_time.contended(now)
         for slots in [it for it in pool.free if (it.peer, it.seller) not in ranking.admitted]:
             if (idle := slots.count - len(slots.running)) > 0:
                 if pool.shortlist != ranking.shortlist:  # Or the auction would buy them again.
@@ -305,7 +301,6 @@ class Pools(Part):
             self._pay(pool)
         wanted = pool.demand(self._parameters.units, now)
         if wanted > pool.asked:
-            pool.idle_time.wanted(now)
             self._ask(pool, wanted, pool.avoided(now))
         elif pool.asked and pool.has_urgency_changed() and self._version.allows(ONE_ORDER):
             self._ask(pool, pool.asked, pool.avoided(now))
@@ -315,8 +310,7 @@ class Pools(Part):
             if is_met or pool.shortlist != pool.ranking.shortlist:
                 self._ask(pool, wanted)
         if wanted < pool.asked or (pool.check_at == NEVER and pool.has_idle()):
-            idle_ns = self._parameters.idle_ns << pool.idle_time.doublings
-            pool.check_at = min(pool.check_at, now + idle_ns)
+            pool.check_at = min(pool.check_at, now + self._parameters.idle_ns)
         self._time(pool)
 
     def stop_buying(self, pool: Pool) -> None:
@@ -381,7 +375,6 @@ class Pools(Part):
         # Lower the demand first, or the auction would at once try to replace the returned slots.
         self._ask(pool, min(pool.asked, pool.demand(self._parameters.units, now)))
         self._give_back(pool, slots, count)
-        pool.idle_time.returned(now)
 
     def wake(self, now: Now) -> None:
         """Handle the pools whose timers are due."""
@@ -411,7 +404,6 @@ class Pools(Part):
             slots.peak = min(slots.count, len(slots.running))
             if count > (slots is kept):
                 self._give_back(pool, slots, count - (slots is kept))
-                pool.idle_time.returned(now)
         if kept is not None:
             pool.check_at = kept.heard_at + KEPT_NS
 

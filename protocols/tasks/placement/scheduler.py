@@ -32,7 +32,6 @@ from protocols.tasks.awards import Claim
 from protocols.tasks.messages import BATCH_LIMIT, IN_CROWD
 from protocols.tasks.parameters import CROWD, CROWD_LOSSES, NEVER, PARKED_PER_SLOT, PARKED_SPARE
 from protocols.tasks.placement.breakers import CLOSED, HALF_OPEN, Breaker, Breakers
-from protocols.tasks.placement.idle_time import IdleTime
 from protocols.tasks.placement.queue import Queue
 from protocols.tasks.placement.tiers import Tiers, needs_of
 from protocols.tasks.skill_specs import KnownSkill
@@ -306,7 +305,6 @@ class Pool:
         """The skill as it was when a task was last accepted, or None after a restart."""
         self.check_at = NEVER
         """When to check for idle slots."""
-        self.idle_time = IdleTime()
         self.again_at = NEVER
         """When to try again to bind the tasks that were held back."""
         self.target_us = target_us
