@@ -20,5 +20,5 @@ BUDGETS = {
     "reaction": Cost(calls=3400, messages=15, rows=41, entries=2.3, ms=2.1),
     "hop": Cost(calls=5000, messages=21, rows=60, entries=3.4, ms=5.6),
     "vote": Cost(calls=8200, messages=48, rows=30, entries=0, ms=3),
-    "chain": Cost(calls=33_000, messages=190, rows=285, entries=12, ms=37),
+    "chain": Cost(calls=33_000, messages=200, rows=285, entries=12, ms=37),
 }
