@@ -172,6 +172,10 @@ class Members:
         member = self._known(peer)
         return member is not None and not member.takes_replicas
 
+    def knows(self, peer: bytes) -> bool:
+        """Return whether a peer is up, or has been seen up lately."""
+        return self._known(peer) is not None
+
     def is_steady(self, peer: bytes) -> bool:
         """Return whether a peer can be dialled and has not slept lately, as far as is known."""
         member = self._known(peer)

@@ -21,6 +21,7 @@ times the best one plus 5 ms, and loses it only above twice the best one plus 10
 """
 
 from collections.abc import Sequence
+from itertools import chain
 
 from protocols.partitions.membership.even_leaders import Candidates, even_leaders
 from protocols.partitions.membership.members import Members
@@ -44,7 +45,11 @@ class LeaderPlan:
         self._leaders: dict[int, bytes] = {}
 
     def leader_of(self, partition: int, count: int) -> bytes | None:
-        """Return a partition's peer, or None until the voters of all `count` are known."""
+        """Return a partition's peer, or None until the voters of all `count` are known.
+
+        A peer that has started while a voter is away does not know that voter's zone, or whether
+        it sleeps. Its plan could differ from that of the others, who would undo each of its moves.
+        """
         members = self._members
         if len(members.voters) < count:
             return None
@@ -55,6 +60,8 @@ class LeaderPlan:
                 for number, voters in members.voters.items()
                 if voters
             }
+            if not all(map(members.knows, chain(*members.voters.values()))):
+                candidates = {}
             if candidates != self._candidates:
                 self._candidates, self._leaders = candidates, even_leaders(candidates)
         return self._leaders.get(partition)

@@ -63,6 +63,20 @@ def test_a_restart_moves_only_that_peers_partitions_and_they_come_back():
     ]
 
 
+def test_a_peer_that_has_never_seen_an_absent_voter_moves_no_leader():
+    cluster = Cluster("abc", partitions=16)
+    for name, zone in zip("abc", ("east", "west", "west"), strict=True):
+        cluster.announce(name, zone=zone)
+    cluster.run(25)
+    cluster.kill("c")
+    cluster.kill("b")
+    cluster.start("b")
+    cluster.run(25)
+    before = terms(cluster)
+    cluster.run(30)
+    assert terms(cluster) == before
+
+
 def test_a_peer_that_joins_gets_its_share():
     cluster = Cluster("abc", partitions=16)
     cluster.run(15)
