@@ -79,7 +79,7 @@ def minus(one: Amounts, other: Amounts) -> Amounts:
 
 def only(unit: int, amount: int) -> Amounts:
     """Return amounts that are 0 in all units but one."""
-    return (*NOTHING[:unit], amount, *NOTHING[unit + 1 :])
+    return (*NOTHING[:unit], int(amount), *NOTHING[unit + 1 :])  # A bool would not decode.
 
 
 def in_words(unit: int, amount: int) -> str:
