@@ -48,7 +48,7 @@ OWN_POSTS = "only its own posts"
 STEPS = {
     **dict.fromkeys(("note", "begin", "sleep", "receive", "close", "withdraw", "await"), FREE),
     **dict.fromkeys(("warn", "spend", "limit"), FREE),
-    **dict.fromkeys(("memory", "release", "acquire", "steer"), "--actor-types"),
+    **dict.fromkeys(("memory", "release", "acquire", "steer", "peek"), "--actor-types"),
     "ask": "--asks finance", "call": NEVER, "rest": OWN_POSTS,
 }  # fmt: skip
 OWN_BLOBS = "there is no blob"
@@ -135,7 +135,7 @@ def tags(union):
 
 def test_everything_in_the_protocol_has_been_classified():
     assert (tags(local.FromLocal), tags(local.FromPeer)) == (set(FROM_WORKER), set(TO_WORKER))
-    requested = (steps.SPEND, steps.LIMIT, steps.WARN, steps.WITHDRAW, steps.AWAIT)
+    requested = (steps.SPEND, steps.LIMIT, steps.WARN, steps.WITHDRAW, steps.AWAIT, steps.PEEK)
     assert set(STEPS) == {*steps.STEP_KINDS, *requested} == {"call", *worker_rights.STEP_RULES}
     assert set(VERBS) == CONTEXT_VERBS - {"parts", "withdraw"}
     assert {it for it in VERBS if VERBS[it][1] != NEVER} == set(worker_requests.RULES) - {"parts"}
