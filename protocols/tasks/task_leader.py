@@ -90,6 +90,7 @@ from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.price_book import PriceBook
 from protocols.tasks.placement.versions import Versions
+from protocols.tasks.placement.work_announcements import Announcements
 from protocols.tasks.reactions.joins import JoinRequests
 from protocols.tasks.reactions.reactions import Reactions
 from protocols.tasks.reactions.requests import ReactionRequests
@@ -108,7 +109,6 @@ from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.questions import Questions
 from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.timers import Timers
-from protocols.tasks.takers.announcements import Announcements
 from protocols.tasks.takers.offers import Offers
 from protocols.tasks.takers.predecessors import Predecessors
 from protocols.tasks.takers.tickets import Tickets

@@ -17,8 +17,8 @@ from protocols.tasks.parts import Part
 from protocols.tasks.placement.breakers import OPEN, Breakers
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
+from protocols.tasks.placement.work_announcements import Announcements
 from protocols.tasks.state.timers import Timers
-from protocols.tasks.takers.announcements import Announcements
 
 
 class Dispatcher(Part):

@@ -17,11 +17,11 @@ from protocols.tasks.messages import NIL
 from protocols.tasks.operations.wait_reasons import WaitReasons
 from protocols.tasks.options import QUEUE
 from protocols.tasks.placement.pools import Pools
+from protocols.tasks.placement.work_announcements import Announcements
 from protocols.tasks.rows import index
 from protocols.tasks.rows.kinds import Kind
 from protocols.tasks.rows.partition import Partition
 from protocols.tasks.state.task import ACCEPTED, OWN_STATUSES, TAKER, UNFINISHED, WAITING, Task
-from protocols.tasks.takers.announcements import Announcements
 from protocols.tasks.takers.messages import (
     OFFERS_LIMIT,
     FindWork,
@@ -64,7 +64,7 @@ class Offers:
                 return WorkFound((Offer(task.id, task.attempts - 1),), True, digest)
         ready = list(islice(self._ready(request), OFFERS_LIMIT))
         if not ready and known is not None:
-            self._announcements.watch(link, request)
+            self._announcements.watch(link, request.queue, request.labels)
         offers = [
             Offer(task.id, task.attempts, task.envelope.priority, place, task.accepted_wall)
             for place, task in enumerate(ready)

@@ -37,8 +37,8 @@ from protocols.tasks.bounds import QUEUES, Amounts, LeaseMs, QueueTerms
 from protocols.tasks.events import WaitingDeclared, WorkAnnounced
 from protocols.tasks.messages import TakerLabels
 from protocols.tasks.options import NEEDS_QUEUES
+from protocols.tasks.placement.work_announcements import ANNOUNCEMENTS
 from protocols.tasks.skill_specs import SKILL_SPEC_LIMIT, USUAL_RETRIES, SkillSpec
-from protocols.tasks.takers.announcements import ANNOUNCEMENTS
 from protocols.tasks.takers.messages import (
     Action,
     FindWork,

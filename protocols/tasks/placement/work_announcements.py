@@ -9,7 +9,6 @@ from collections import OrderedDict
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.messages import WorkReady
 from protocols.tasks.placement.scheduler import Pool
-from protocols.tasks.takers.messages import FindWork
 from protocols.wire import tag_of
 
 ANNOUNCEMENTS = tag_of(WorkReady)
@@ -25,10 +24,10 @@ class Announcements:
         self._outbox = context.outbox
         self._watchers = OrderedDict[tuple[bytes, WorkReady], None]()
 
-    def watch(self, peer: bytes, request: FindWork) -> None:
+    def watch(self, peer: bytes, queue: str, labels: tuple[str, ...]) -> None:
         """Note that a peer has found nothing."""
         if self._version.allows(ANNOUNCEMENTS):
-            self._watchers[peer, WorkReady(request.queue, request.labels)] = None
+            self._watchers[peer, WorkReady(queue, labels)] = None
             if len(self._watchers) > WATCHERS_LIMIT:
                 self._watchers.popitem(last=False)
 
