@@ -22,7 +22,7 @@ class Announcements:
     def __init__(self, context: LeaderContext) -> None:
         self._version = context.version
         self._outbox = context.outbox
-        self._watchers = OrderedDict[tuple[bytes, WorkReady], None]()
+        self._watchers: OrderedDict[tuple[bytes, WorkReady], None] = OrderedDict()
 
     def watch(self, peer: bytes, queue: str, labels: tuple[str, ...]) -> None:
         """Note that a peer has found nothing."""
