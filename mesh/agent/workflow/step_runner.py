@@ -436,8 +436,11 @@ class StepRunner:
         self.has_sensitive_values |= request.fingerprint.is_sensitive
         if request.place[0] in ":=":
             self._label(request)
+        released = self.scheduler.released
+        if (checked := CHECKED.get()) and checked.released == released:
+            released = -1  # A replay is shown a stream's end with its first item, before any check.
         try:
-            return self.history.claim(request, self.scheduler.released)
+            return self.history.claim(request, released)
         except WorkflowChanged as error:
             self.fail(error)
 

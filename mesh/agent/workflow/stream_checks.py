@@ -80,7 +80,7 @@ class Reading:
     def start_task(self) -> "Checked":
         """Notes that the reader starts a task, and returns that task's value of `CHECKED`."""
         self._has_tasks = True
-        return Checked(self, self.digest)
+        return Checked(self, self.digest, self._step_runner.scheduler.released)
 
     @contextmanager
     def check(self) -> Iterator[None]:
@@ -121,10 +121,11 @@ class Reading:
 
 
 class Checked(NamedTuple):
-    """The loop in which a task was started, and that loop's digest at the time."""
+    """The loop in which a task was started, and the digest and last released end at the time."""
 
     reading: Reading
     digest: str
+    released: int
 
 
 CHECKED: ContextVar[Checked | None] = ContextVar("mesh_checked", default=None)
