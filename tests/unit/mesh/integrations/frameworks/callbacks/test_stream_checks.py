@@ -118,10 +118,22 @@ STREAMS = [sdk_stream, pydantic_stream, graph_stream, step_stream]
 @pytest.mark.parametrize("stream", STREAMS)
 @pytest.mark.parametrize("check", [sdk_check, pydantic_check, step_check])
 def test_no_word_follows_a_bad_one(model, stream, check):
-    # A verdict that can come before the answer's end has to, because that end waits for it here.
-    end, comes_early = Hold(None), check is not step_check or stream is pydantic_stream
-    model.script = writing("bad", pause=end if comes_early else None)
+    # An agent's verdict has to come before the answer's end, which waits for it here.
+    end = Hold(None)
+    model.script = writing("bad", pause=None if check is step_check else end)
     assert checked(model, stream, check, end.release).finish(lambda *_: "yes") == ["bad"]
+    assert CALLS == ["check", "ended"]
+
+
+def test_a_step_that_ends_before_the_answer_is_replayed(model):
+    model.script = writing("bad", pause=(end := Hold(None)))
+
+    async def check(client, word):
+        verdict = await step_check(client, word)
+        end.release()
+        return verdict
+
+    assert checked(model, pydantic_stream, check).finish(lambda *_: "yes") == ["bad"]
     assert CALLS == ["check", "ended"]
 
 
