@@ -70,6 +70,20 @@ def test_a_waiting_taker_gets_a_task_as_soon_as_it_is_ready(
     assert most_s - 0.7 < max(waits) < most_s
 
 
+def test_a_take_gets_the_task_that_its_repeat_has_taken_while_it_waited(mesh, monkeypatch):
+    client, other, taken = mesh.client, mesh.connect("peer-2"), []
+    wait = client._await_work  # noqa: SLF001
+
+    def overtaken(*arguments):
+        monkeypatch.undo()
+        other.submit(fix, bug=1)
+        taken.append(other.take("fix", key="k", wait=5))
+        return wait(*arguments)
+
+    monkeypatch.setattr(client, "_await_work", overtaken)
+    assert client.take("fix", key="k", wait=5).ticket == taken[0].ticket
+
+
 @contextlib.contextmanager
 def refused(kind, text=""):
     with pytest.raises(Refused, match=text or None) as caught:
