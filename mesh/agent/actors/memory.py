@@ -4,7 +4,7 @@ Each call is one step, whose operations the leader applies atomically. Only a re
 for one step takes several.
 """
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import count as count_from
@@ -15,6 +15,7 @@ import msgspec
 from mesh.agent.actors.memory_values import Value
 from mesh.agent.actors.partial_answer import PartialAnswer
 from mesh.agent.actors.turn import TurnSteps, split_list
+from mesh.agent.masking.redaction import VALUE_LEAST
 from mesh.agent.outcome import StepFailed
 from mesh.agent.records.fingerprints import of_values
 from mesh.agent.records.new_fields import Digested
@@ -36,6 +37,8 @@ PAGE_ITEMS = 10_000
 """The most items or names that one step reads."""
 INDEX_LIMIT = 2**53
 WRITES = ("set", "delete", "append", "pop", "clear")
+PACKED_LEAST = 3
+"""Any bytes may contain a shorter value in MessagePack by chance."""
 
 
 class _Operation(NamedTuple):
@@ -325,17 +328,32 @@ def partial_report(steps: TurnSteps, parts: list[msgspec.Raw]) -> tuple[str, byt
 def _storing(steps: TurnSteps) -> Callable[[str, Value], msgspec.Raw]:
     """Returns a function that gives the value of an operation its mark, if it needs one."""
     schema, step_runner = steps.signature.input_schema, steps.step_runner
-    marked = Marks(schema).texts(decode_value(step_runner.job.input)) if is_marked(schema) else []
-    inherited = [value for _, value in values_at(step_runner.job.sensitive, step_runner.job.input)]
-    marked += [str(each) for each in leaves_of(inherited) if bytes_of(each)]
+    parts = [value for _, value in values_at(step_runner.job.sensitive, step_runner.job.input)]
+    marked = [str(each) for each in leaves_of(parts) if bytes_of(each)]
+    if is_marked(schema):
+        marks, inputs = Marks(schema), decode_value(step_runner.job.input)
+        marked += marks.texts(inputs)
+        parts += [part for _, part, _ in marks.places(inputs)]
+    in_bytes = list(_spellings_in_bytes(parts))
 
     def stored(verb: str, value: Value) -> msgspec.Raw:
-        is_sensitive = step_runner.has_sensitive_values or (
-            bool(marked) and holds_any(decode_value(msgspec.Raw(value.encoded)), marked)
+        is_sensitive = (
+            step_runner.has_sensitive_values
+            or (bool(marked) and holds_any(decode_value(msgspec.Raw(value.encoded)), marked))
+            or (isinstance(value.given, bytes) and any(each in value.given for each in in_bytes))
         )
         return value.stored(is_sensitive=is_sensitive and verb in WRITES)
 
     return stored
+
+
+def _spellings_in_bytes(parts: list[Any]) -> Iterator[bytes]:
+    """Yields how bytes, such as a graph's checkpoint, would hold these values, if not by chance."""
+    for leaf in leaves_of(parts):
+        if len(text := bytes_of(leaf)) >= VALUE_LEAST:
+            yield text
+        if len(packed := msgspec.msgpack.encode(leaf)) >= PACKED_LEAST:
+            yield packed
 
 
 def _body_of(steps: TurnSteps, operations: list[_Operation]) -> msgspec.Raw:
