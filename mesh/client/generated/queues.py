@@ -114,23 +114,29 @@ class QueueCalls(Requests):
         """
         ends = self._core.clock() + checked_seconds("wait", wait)
         wanted = {"queue": queue, "labels": checked_labels(labels)}
-        is_shared, key = bool(key), key or os.urandom(16).hex()
-        lease_ms = None if lease is None else lease_ms_of(lease)
-        while True:
-            work = self._ask_work("take", **wanted, taker=taker, key=key, lease_ms=lease_ms)
-            if work is not None:
-                return msgspec.convert(work, Work)
-            if not self._await_work(wanted, ends, is_shared):
-                return None
+        asked = {**wanted, "taker": taker, "key": key or os.urandom(16).hex()}
+        if lease is not None:
+            asked["lease_ms"] = lease_ms_of(lease)
+        while (work := self._ask_work("take", **asked)) is None:
+            is_waiting = self._core.clock() < ends
+            if not self._await_work(wanted, ends):
+                work = self._take_once(asked) if key and is_waiting else None
+                break
+        return None if work is None else msgspec.convert(work, Work)
 
-    def _await_work(self, wanted: dict[str, Any], ends: float, is_key_shared: bool) -> bool:
+    def _take_once(self, asked: dict[str, Any]) -> Any:
+        """Returns the task that a take with the same key may have got during this one's wait."""
+        try:
+            return self._send("work.take", asked)
+        except Refused as error:
+            return self._ask_work("take", **asked) if error.outcome_unknown else None
+
+    def _await_work(self, wanted: dict[str, Any], ends: float) -> bool:
         answer: dict[str, Any] = {}
         while (left := ends - self._core.clock()) > 0:
             wait_ms = milliseconds(min(left, WAIT_LIMIT_S))
             if (answer := self._ask_work("wait", **wanted, wait_ms=wait_ms))["ready"]:
                 return True
-        if is_key_shared and answer and "missing" not in answer:
-            return True  # Another take with the same key may have got a task meanwhile.
         if not answer:
             with suppress(Refused):  # The peer answers from the look that it has just had.
                 answer = self._send("work.wait", wanted)

@@ -84,6 +84,21 @@ def test_a_take_gets_the_task_that_its_repeat_has_taken_while_it_waited(mesh, mo
     assert client.take("fix", key="k", wait=5).ticket == taken[0].ticket
 
 
+def test_a_take_with_a_key_ends_in_time_if_its_peer_is_cut_off_at_the_end(mesh, monkeypatch):
+    client, began = mesh.client, mesh.now
+    wait = client._await_work  # noqa: SLF001
+
+    def cut_off_afterwards(*arguments):
+        is_ready = wait(*arguments)
+        mesh.partition(["peer-1"], ["peer-2", "peer-3"])
+        mesh.run(10)
+        return is_ready
+
+    monkeypatch.setattr(client, "_await_work", cut_off_afterwards)
+    assert client.take("fix", key="k", wait=5) is None
+    assert mesh.now - began < 17
+
+
 @contextlib.contextmanager
 def refused(kind, text=""):
     with pytest.raises(Refused, match=text or None) as caught:

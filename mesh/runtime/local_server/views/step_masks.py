@@ -3,13 +3,8 @@
 A step's own value has no schema, and may repeat a sensitive input or an earlier step's sensitive
 result. So the marked parts of those are searched for in everything that is shown. As in a worker's
 redaction, what a handler derives from them, such as a hash or a half, is not recognised.
-
-A value that is one text in base64, and perhaps compressed, is searched in its decoded form too. The
-checkpoints and the stream of a graph are recorded like that.
 """
 
-import base64
-import zlib
 from collections.abc import Iterator, Sequence
 from typing import Any
 
@@ -30,9 +25,6 @@ SHORTEST_PART = 4
 PREFIX_LENGTH = 8
 """Recorded arguments may be cut off within a secret, so they are searched for its beginning."""
 CUT = "…"
-ZLIB_STARTS = (b"\x78\x01", b"\x78\x5e", b"\x78\x9c", b"\x78\xda")
-INFLATED_BYTES = 1024 * 1024
-"""A compressed value that has more is masked without a search."""
 Secret = str | bytes | int | float
 
 
@@ -99,8 +91,6 @@ class StepMasks:
         if self.hides_all:
             return MASK
         value = self._masked[raw] if raw in self._masked else decoded(encoded)
-        if self._secrets and isinstance(value, str) and self._may_encode_secret(value):
-            return MASK
         if not any(needle in raw for needle in self._needles):
             return value
         try:
@@ -136,19 +126,6 @@ class StepMasks:
             return MASK
         is_cut = bool(self._secrets) and recorded.endswith(CUT)
         return recorded[:-PREFIX_LENGTH] + CUT if is_cut else recorded
-
-    def _may_encode_secret(self, text: str) -> bool:
-        try:
-            data = base64.b64decode(text, validate=True)
-            if data.startswith(ZLIB_STARTS):
-                data = zlib.decompressobj().decompress(data, INFLATED_BYTES)
-                if len(data) == INFLATED_BYTES:
-                    return True
-        except (ValueError, zlib.error):
-            return False
-        # An id is valid base64 too, and may contain the one byte of a small number by chance.
-        is_record = isinstance(decoded(msgspec.Raw(data)), list)
-        return any(needle in data for needle in (self._needles if is_record else self._encoded))
 
     def _cleaned(self, value: Any) -> Any:
         if isinstance(value, dict):

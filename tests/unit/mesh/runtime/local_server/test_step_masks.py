@@ -1,18 +1,10 @@
 """A sensitive value of a task is masked wherever its steps repeat it."""
 
-import base64
-import zlib
-
 import pytest
 
 from mesh.local.ipc.codec import encode_value
 from mesh.local.values.sensitive import MASK
-from mesh.runtime.local_server.views.step_masks import (
-    INFLATED_BYTES,
-    SEARCHED_BYTES,
-    SECRETS_LIMIT,
-    StepMasks,
-)
+from mesh.runtime.local_server.views.step_masks import SEARCHED_BYTES, SECRETS_LIMIT, StepMasks
 from mesh.runtime.local_server.views.step_rows import step_rows
 from protocols.tasks.messages import ASK, NIL, DetailsPage, MarkedValue, StepDetail, StepTold
 
@@ -39,24 +31,6 @@ def masks_of(secret, schema=SCHEMA):
 )
 def test_a_value_is_shown_without_the_secret(secret, value, shown):
     assert masks_of(secret).value(encode_value(value)) == shown
-
-
-@pytest.mark.parametrize(
-    ("secret", "data", "is_masked"),
-    [
-        ("hunter22", b"ann:hunter22", True),
-        ("hunter22", zlib.compress(b"ann:hunter22"), True),
-        ("hunter22", b"ann:hunter23", False),
-        ("hunter22", zlib.compress(bytes(INFLATED_BYTES - 1)), False),
-        ("hunter22", zlib.compress(bytes(INFLATED_BYTES) + b"hunter22"), True),
-        (7, bytes(encode_value(["put", {"pin": 7}])), True),
-        (7, bytes(range(24)), False),
-    ],
-    ids=range(7),
-)
-def test_a_text_in_base64_is_masked_if_it_encodes_the_secret(secret, data, is_masked):
-    text = base64.b64encode(data).decode()
-    assert masks_of(secret).value(encode_value(text)) == (MASK if is_masked else text)
 
 
 @pytest.mark.parametrize(
