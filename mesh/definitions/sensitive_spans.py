@@ -20,6 +20,7 @@ SPANS_SINCE = 9
 WHOLE = b"\xc3"
 _FIELD_NAME = re.compile(r"[A-Za-z_]+[0-9]?")
 _spans = msgspec.msgpack.Decoder(list[Span])
+_packed = msgspec.msgpack.Decoder(list[msgspec.Raw] | dict[str, msgspec.Raw])
 
 
 def leaves_of(value: Any) -> list[Any]:
@@ -47,6 +48,15 @@ def bytes_of(leaf: Any) -> bytes:
     if leaf is None or isinstance(leaf, bool):
         return b""
     return leaf if isinstance(leaf, bytes) else str(leaf).encode()
+
+
+def is_packed(data: bytes) -> bool:
+    """Returns whether bytes are one list or object in MessagePack, as a graph's records are."""
+    try:
+        _packed.decode(data)
+    except UNDECODABLE:
+        return False
+    return True
 
 
 def values_at(spans: bytes, raw: bytes | msgspec.Raw) -> list[tuple[str, Any]]:

@@ -4,7 +4,7 @@ Each call is one step, whose operations the leader applies atomically. Only a re
 for one step takes several.
 """
 
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import count as count_from
@@ -24,7 +24,7 @@ from mesh.agent.signatures.signature import is_sensitive_type, note_received
 from mesh.agent.workflow.history import Request
 from mesh.definitions.limits import VALUE_LIMIT, NotAValue, check_value
 from mesh.definitions.quantities import size_text
-from mesh.definitions.sensitive_spans import bytes_of, leaves_of, values_at
+from mesh.definitions.sensitive_spans import bytes_of, is_packed, leaves_of, values_at
 from mesh.local.errors import Refused
 from mesh.local.ipc.value_encoding import decode_value
 from mesh.local.options import Options, typed
@@ -38,7 +38,7 @@ PAGE_ITEMS = 10_000
 INDEX_LIMIT = 2**53
 WRITES = ("set", "delete", "append", "pop", "clear")
 PACKED_LEAST = 3
-"""Any bytes may contain a shorter value in MessagePack by chance."""
+"""A record may contain a value with fewer bytes in MessagePack by chance."""
 
 
 class _Operation(NamedTuple):
@@ -334,26 +334,27 @@ def _storing(steps: TurnSteps) -> Callable[[str, Value], msgspec.Raw]:
         marks, inputs = Marks(schema), decode_value(step_runner.job.input)
         marked += marks.texts(inputs)
         parts += [part for _, part, _ in marks.places(inputs)]
-    in_bytes = list(_spellings_in_bytes(parts))
 
     def stored(verb: str, value: Value) -> msgspec.Raw:
         is_sensitive = (
             step_runner.has_sensitive_values
             or (bool(marked) and holds_any(decode_value(msgspec.Raw(value.encoded)), marked))
-            or (isinstance(value.given, bytes) and any(each in value.given for each in in_bytes))
+            or (isinstance(value.given, bytes) and _packs_any(value.given, parts))
         )
         return value.stored(is_sensitive=is_sensitive and verb in WRITES)
 
     return stored
 
 
-def _spellings_in_bytes(parts: list[Any]) -> Iterator[bytes]:
-    """Yields how bytes, such as a graph's checkpoint, would hold these values, if not by chance."""
-    for leaf in leaves_of(parts):
-        if len(text := bytes_of(leaf)) >= VALUE_LEAST:
-            yield text
-        if len(packed := msgspec.msgpack.encode(leaf)) >= PACKED_LEAST:
-            yield packed
+def _packs_any(data: bytes, parts: list[Any]) -> bool:
+    """Returns whether bytes are MessagePack, as a graph's thread is, and hold a part of a value."""
+    if not parts or not is_packed(data):
+        return False
+    return any(
+        (len(text := bytes_of(leaf)) >= VALUE_LEAST and text in data)
+        or (len(packed := msgspec.msgpack.encode(leaf)) >= PACKED_LEAST and packed in data)
+        for leaf in leaves_of(parts)
+    )
 
 
 def _body_of(steps: TurnSteps, operations: list[_Operation]) -> msgspec.Raw:

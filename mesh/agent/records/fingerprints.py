@@ -54,6 +54,8 @@ SENSITIVE_ARGUMENTS = "sensitive arguments"
 """The description of a function whose annotations mark something as sensitive."""
 SENSITIVE_VALUE = "!"
 """How a recorded fingerprint starts if the step's value has to be masked."""
+FRAMEWORK_RUN = "run/"
+"""How the fingerprint of a step starts that an integration records for a framework's run."""
 INPUTS_LIMIT = 6
 """Inputs of a call that its description tells apart."""
 DEPTH_LIMIT = 32

@@ -19,7 +19,7 @@ from contextvars import ContextVar
 from typing import NamedTuple
 
 from mesh.agent import WorkflowChanged
-from mesh.agent.records.fingerprints import of_values
+from mesh.agent.records.fingerprints import FRAMEWORK_RUN, of_values
 from mesh.agent.records.step_records import LABEL_LIMIT, NOTE
 from mesh.agent.workflow.step_positions import Branch
 from mesh.agent.workflow.step_runner import StepRunner
@@ -31,7 +31,7 @@ CHECKED_SINCE = 11
 """The mesh version of the format ``step run inputs``."""
 SIBLING_S, _LOOK_S = 10.0, 0.1
 """How long a recorded inner run may take to start again, and how often that is checked."""
-_PREFIX, _FIRST_USE = "run/", "first use of "
+_FIRST_USE = "first use of "
 INSTEAD = "Build its input from the handler's inputs and steps alone, such as `await ctx.now()`"
 
 
@@ -59,7 +59,7 @@ class _Runs:
         """Of the runs that differ: the recorded names and inputs, and the present ones."""
         for step in step_runner.history.steps.values():
             parts = step.fingerprint.rstrip().replace(" ", "/").split("/")[1:]
-            if step.fingerprint.startswith(_PREFIX) and len(parts) == len(_Mark._fields):
+            if step.fingerprint.startswith(FRAMEWORK_RUN) and len(parts) == len(_Mark._fields):
                 self.add(mark := _Mark(*parts))
                 self.uses.add((mark.lane, step.label))
 
@@ -81,7 +81,7 @@ class CheckedRun:
         self._asked = _Mark(around, _digest(lane.place), _digest(name), of_values(input).arguments)
         self._is_new = self._asked.lane not in self._runs.recorded.get(around, ())
         self._mark = self._runs.add(self._asked)
-        self.fingerprint = f"{_PREFIX}{'/'.join(self._mark[:-1])} {self._mark.input} "
+        self.fingerprint = f"{FRAMEWORK_RUN}{'/'.join(self._mark[:-1])} {self._mark.input} "
 
     @contextmanager
     def running(self, *, checks_name: bool) -> Iterator[None]:

@@ -5,11 +5,13 @@ result. So the marked parts of those are searched for in everything that is show
 redaction, what a handler derives from them, such as a hash or a half, is not recognised.
 """
 
+import base64
 from collections.abc import Iterator, Sequence
 from typing import Any
 
 import msgspec
 
+from mesh.definitions.sensitive_spans import is_packed
 from mesh.local.values.json_values import json_bytes
 from mesh.local.values.sensitive import MASK, Marks, is_marked
 from protocols.tasks.events import TaskView
@@ -25,6 +27,8 @@ SHORTEST_PART = 4
 PREFIX_LENGTH = 8
 """Recorded arguments may be cut off within a secret, so they are searched for its beginning."""
 CUT = "…"
+COMPRESSED = b"\x78\x01"
+"""How the record of a graph's stream starts."""
 Secret = str | bytes | int | float
 
 
@@ -98,6 +102,18 @@ class StepMasks:
         except RecursionError:
             return MASK
 
+    def record(self, encoded: msgspec.Raw) -> Any:
+        """Returns the `value` of a step of a framework, without what cannot be searched.
+
+        A graph's checkpoints and stream are encoded, and a model's chunks split a secret.
+        """
+        value = self.value(encoded)
+        if not self._secrets:
+            return value
+        if isinstance(value, dict) and "chunks" in value and value != decoded(encoded):
+            return {**value, "chunks": MASK}
+        return MASK if _is_encoded(decoded(encoded)) else value
+
     def text(self, text: str) -> str:
         """Returns a name or an error message without the secrets that are known."""
         for part in self._parts:
@@ -158,6 +174,14 @@ def without_inputs(value: Any, view: TaskView, schema: bytes | None = None) -> A
 
 def _encoded(value: Any) -> msgspec.Raw:
     return msgspec.Raw(msgspec.msgpack.encode(value))
+
+
+def _is_encoded(value: Any) -> bool:
+    try:
+        data = base64.b64decode(value, validate=True)
+    except (TypeError, ValueError):
+        return False
+    return data.startswith(COMPRESSED) or is_packed(data)
 
 
 def _secrets_in(value: Any, shown: Any) -> Iterator[Secret]:

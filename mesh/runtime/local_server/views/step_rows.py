@@ -6,7 +6,7 @@ These dictionaries are a public interface (`docs/reference/cli.md`).
 from collections.abc import Callable
 from typing import Any
 
-from mesh.agent.records.fingerprints import SENSITIVE_ARGUMENTS, Fingerprint
+from mesh.agent.records.fingerprints import FRAMEWORK_RUN, SENSITIVE_ARGUMENTS, Fingerprint
 from mesh.local.values.json_values import json_bytes
 from mesh.local.values.sensitive import MASK
 from mesh.runtime.local_server.answer_warnings import warn_caller
@@ -56,12 +56,14 @@ def _row(
     detail: StepDetail, masks: StepMasks, name_of: Callable[[bytes], str], prompts: bool
 ) -> dict[str, Any]:
     step, begun, ended = detail.step, detail.begun_wall_ns, detail.ended_wall_ns
-    recorded = Fingerprint.of_text(step.fingerprint.decode(errors="replace")).description
+    fingerprint = Fingerprint.of_text(step.fingerprint.decode(errors="replace"))
+    function, recorded = fingerprint.function, fingerprint.description
+    is_record = step.kind == NOTE and (not function or function.startswith(FRAMEWORK_RUN))
     # A function that takes something sensitive may return it.
     takes_secrets = recorded == SENSITIVE_ARGUMENTS
     value = None
     if step.state == DONE and step.value != NIL:
-        value = MASK if takes_secrets else masks.value(step.value)
+        value = MASK if takes_secrets else (masks.record if is_record else masks.value)(step.value)
     if step.kind == CALL:
         arguments = None if detail.input == NIL else _as_text(masks.value(detail.input))
     elif takes_secrets:

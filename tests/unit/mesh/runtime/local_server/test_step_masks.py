@@ -1,12 +1,14 @@
 """A sensitive value of a task is masked wherever its steps repeat it."""
 
+import base64
+
 import pytest
 
 from mesh.local.ipc.codec import encode_value
 from mesh.local.values.sensitive import MASK
 from mesh.runtime.local_server.views.step_masks import SEARCHED_BYTES, SECRETS_LIMIT, StepMasks
 from mesh.runtime.local_server.views.step_rows import step_rows
-from protocols.tasks.messages import ASK, NIL, DetailsPage, MarkedValue, StepDetail, StepTold
+from protocols.tasks.messages import ASK, NIL, NOTE, DetailsPage, MarkedValue, StepDetail, StepTold
 
 SCHEMA = b'{"properties": {"secret": {"sensitive": true}}}'
 
@@ -31,6 +33,26 @@ def masks_of(secret, schema=SCHEMA):
 )
 def test_a_value_is_shown_without_the_secret(secret, value, shown):
     assert masks_of(secret).value(encode_value(value)) == shown
+
+
+PACKED = base64.b64encode(encode_value(["put", 7])).decode()
+
+
+@pytest.mark.parametrize(
+    ("fingerprint", "value", "shown"),
+    [
+        (b"", PACKED, MASK),
+        (b"1a2b3c4d 5e6f ", PACKED, PACKED),
+        (b"", "gYAB", "gYAB"),
+        (b"", {"a": "hunter22", "chunks": ["hun", "ter22"]}, {"a": MASK, "chunks": MASK}),
+        (b"", {"a": "ann", "chunks": ["a", "nn"]}, {"a": "ann", "chunks": ["a", "nn"]}),
+    ],
+)
+def test_a_framework_shows_nothing_that_cannot_be_searched(fingerprint, value, shown):
+    marked = (MarkedValue(b'{"sensitive":true}', encode_value("hunter22")),)
+    told = StepTold("1", NOTE, "name", "done", encode_value(value), fingerprint=fingerprint)
+    page = DetailsPage("task", (StepDetail(told, 1, 2, 0, "", NIL),), 0, marked)
+    assert step_rows(page, bytes.hex)["steps"][0]["value"] == shown
 
 
 @pytest.mark.parametrize(

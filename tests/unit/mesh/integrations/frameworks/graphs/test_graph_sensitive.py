@@ -40,6 +40,11 @@ async def knock(ctx: Context, name: str, secret: Annotated[str | int, Sensitive]
     await run(in_thread, secret)
 
 
+@threads.handler
+async def keep_photo(ctx: Context, name: str, secret: Annotated[int, Sensitive]) -> None:
+    await ctx.memory.set("photo", b"\xff\xd8" + msgspec.msgpack.encode(secret))
+
+
 @agent.workflow
 async def greet(ctx: Context, name: str, secret: str) -> None:
     await run(alone, secret)
@@ -60,12 +65,12 @@ def steps_of(skill, secret):
     with LocalMesh(peers=1, agents=agent) as mesh:
         task = mesh.client.submit(skill, name="ada", secret=secret)
         task.result()
-        memory = mesh.client.actor("door", "ada") if skill is knock else None
+        memory = mesh.client.actor("door", "ada") if skill in (knock, keep_photo) else None
         return mesh.client.steps(task.id), memory
 
 
 @pytest.mark.parametrize("skill", [enter, knock])
-@pytest.mark.parametrize("secret", ["hunter2-swordfish", "q7z", 471_108])
+@pytest.mark.parametrize("secret", ["hunter2-swordfish", "q7z", 4711])
 def test_no_record_of_a_graph_shows_a_sensitive_input(skill, secret):
     steps, memory = steps_of(skill, secret)
     assert {step["value"] for step in steps if step["name"] == "chunks"} == {MASK}
@@ -76,3 +81,8 @@ def test_the_records_of_a_run_without_sensitive_values_are_shown():
     steps, _ = steps_of(greet, "hunter2-swordfish")
     for name in ("checkpoint", "chunks"):
         assert b"hunter2-swordfish" in readable([it for it in steps if it["name"] == name])
+
+
+def test_other_bytes_are_not_masked_for_holding_a_short_value_by_chance():
+    _, memory = steps_of(keep_photo, 4711)
+    assert b"\xff\xd8" in readable(memory)
