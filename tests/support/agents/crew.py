@@ -114,12 +114,10 @@ def polite(ctx: Context, path: str) -> str:
 
 
 @agent.skill(slots=16)
-def mark_index(path: str, index: int, seconds: float = 0.0, gate: str = "") -> int:
-    """Gives its index back, after a while, or when a file is there."""
+def mark_index(path: str, index: int, seconds: float = 0.0) -> int:
+    """Gives its index back, after a while."""
     if seconds:
         time.sleep(seconds)
-    while gate and not Path(gate).exists():
-        time.sleep(0.005)
     return index
 
 

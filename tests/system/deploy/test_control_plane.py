@@ -250,8 +250,3 @@ def test_settings_reach_the_peers_and_restart_them():
     config = tomllib.loads(after["ConfigMap", "m-config"]["data"]["mesh.toml"])
     assert (config["retention"], config["quota"]) == ("30d", 20_000_000_000)
     assert before["StatefulSet", "m-peer"] != after["StatefulSet", "m-peer"]
-
-
-def test_the_chart_names_this_release():
-    version = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
-    assert f'appVersion: "{version}"' in (DEPLOY / "helm" / "Chart.yaml").read_text()

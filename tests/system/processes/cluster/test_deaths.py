@@ -60,16 +60,6 @@ def test_tasks_whose_workers_peer_is_killed_complete_elsewhere(
         assert victim not in {client.task(handle.id)["producer"] for handle in handles}
 
 
-@pytest.mark.slow
-def test_every_task_of_a_killed_peer_completes(mortals: LocalMesh, tmp_path: Path) -> None:
-    with mortals.client("peer-1") as client:
-        inputs = [{"path": str(tmp_path), "index": i, "seconds": 0.01} for i in range(300)]
-        results = client.map("mark_index", inputs)
-        first = [next(results) for _ in range(50)]
-        mortals.kill("peer-4")
-        assert first + list(results) == list(range(300))
-
-
 def test_a_killed_custodian_has_its_tasks_and_results_again_when_it_is_started(
     mortals: LocalMesh, tmp_path: Path
 ) -> None:

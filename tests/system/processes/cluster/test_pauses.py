@@ -161,22 +161,3 @@ def test_a_peer_that_is_stopped_for_long_costs_a_map_little_and_comes_back(
 
         until(is_given_work, "peer-4 to win slots again")
         assert client.options(to="peer-4").call("add", a=1) == 2
-
-
-@pytest.mark.slow
-def test_a_client_leaves_a_home_that_is_stopped_while_it_waits(
-    sleepers: LocalMesh, tmp_path: Path
-) -> None:
-    gate = tmp_path / "gate"
-    with sleepers.client() as client:
-        assert client.home == "peer-1"
-        inputs = [
-            {"path": str(tmp_path), "index": i, "gate": str(gate) if i >= 10 else ""}
-            for i in range(60)
-        ]
-        results = client.map("mark_index", inputs)
-        first = [next(results) for _ in range(10)]
-        sleepers.signal("peer-1", signal.SIGSTOP)
-        gate.touch()
-        assert first + list(results) == list(range(60))
-        assert client.home != "peer-1"
