@@ -113,7 +113,7 @@ class QueueCalls(Requests):
                 principal. After ``OutcomeUnknown``, repeat the take with the same `key`.
         """
         ends = self._core.clock() + checked_seconds("wait", wait)
-        wanted = {"queue": queue, "labels": checked_labels(labels)}
+        wanted: dict[str, Any] = {"queue": queue, "labels": checked_labels(labels)}
         asked = {**wanted, "taker": taker, "key": key or os.urandom(16).hex()}
         if lease is not None:
             asked["lease_ms"] = lease_ms_of(lease)
