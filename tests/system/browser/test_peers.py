@@ -83,6 +83,7 @@ def test_peers_are_paused_resumed_and_drained_and_all_may_go_and_come(page, mesh
             press(page.get_by_role("dialog"), f"{action} peer-4")
         expect(row.locator(".badge")).to_have_text(state)
     assert mesh.status("peer-4")["state"] == "left"
+    press(page.get_by_role("alert").filter(has_text="peer-4 is still an elector"), "Close")
     mesh.cli("down")
     expect(page.get_by_text("may be out of date")).to_be_visible()
     mesh.up()
