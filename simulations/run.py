@@ -300,7 +300,7 @@ def checkers_of(plan: Plan) -> tuple[Checker, ...]:
         NoActorRowsAreLeft(),
         RequestsAreAnswered(),
         WorkPassesCutLinks(has_only_lasting_cuts(plan)),
-        *([DataFitsTheLines()] if has_only_slow_lines(plan) else []),
+        *([DataFitsTheLines(SETTLING_NS)] if has_only_slow_lines(plan) else []),
         SlowDisksLeadNothing(_has_only_slow_disks(plan)),
         _loss_checker(plan),
         NobodyWaitsBehindASlowOne(_may_run_anywhere(plan)),

@@ -42,11 +42,17 @@ def has_only_slow_lines(plan: Plan) -> bool:
 
 
 class DataFitsTheLines:
-    """Watches the queues of the lines, what crosses them, and what peers conclude."""
+    """Watches the queues of the lines, what crosses them, and what peers conclude.
+
+    Args:
+        slow_from_ns: Before this time no line is slow and no data is sent. The peers are starting
+            then, and hand over partitions until each leads equally many.
+    """
 
     hears = (Piece, MemberSuspected, MemberDown, LeadershipEnded, TasksSettled)
 
-    def __init__(self) -> None:
+    def __init__(self, slow_from_ns: int = 0) -> None:
+        self._slow_from_ns = slow_from_ns
         self._receivers: dict[tuple[bytes, bytes], Receiver] = {}
         self._copies: Counter[tuple[bytes, bytes, bytes, bytes]] = Counter()
 
@@ -61,6 +67,8 @@ class DataFitsTheLines:
                 for settled in event.settled:
                     if settled.attempts > 1:
                         raise Violation(f"data-is-no-failure: {settled.task} was run again")
+            case LeadershipEnded() if world.now < self._slow_from_ns:
+                pass
             case MemberSuspected() | MemberDown() | LeadershipEnded():
                 raise Violation(f"data-is-no-failure: {peer.name} reports {event}")
 
