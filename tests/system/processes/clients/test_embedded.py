@@ -476,7 +476,8 @@ def test_a_notebook_starts_afresh_after_its_folder_was_deleted(folder):
     running = mesh.embedded(echoing(), dir=folder)
     try:
         running.start().board.put("old", 1)
-        shutil.rmtree(folder)
+        # The running peer may add a file to a folder that is being emptied.
+        until(lambda: shutil.rmtree(folder, ignore_errors=True) or not folder.exists(), "it to go")
         assert running.start().board.get("old") is None
     finally:
         running.stop()
