@@ -3,11 +3,13 @@
 import contextlib
 import signal
 import threading
+import time
 
 import pytest
 
 from mesh import Agent, Bid, Context, embedded
 from mesh.agent.outcome import UsageLimit
+from protocols.tasks.placement.quote_ranking import AHEAD_US
 from tests.support.processes.fleet import invite
 from tests.support.processes.rig import PATIENCE_S, finish, local_mesh, until
 from tests.system.processes.commands.launching import offered
@@ -90,6 +92,7 @@ def test_quoting_agents_of_one_embedded_worker_share_the_tasks(tmp_path):
             tried.append(name)
             if error:
                 raise error
+            time.sleep(2 * AHEAD_US / 1e6)  # Shorter tasks are sent ahead to an agent that is busy.
             together.wait()  # It passes only while both healthy agents work.
             return name
 
