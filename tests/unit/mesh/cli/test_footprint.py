@@ -79,4 +79,6 @@ def test_the_two_processes_of_a_worker_do_not_import_each_others_libraries(tmp_p
                 worker.kill()
     watched = {*PEERS_OWN, "anyio", "asyncio", "cryptography", "zmq", "mesh.agent"}
     assert handlers & watched == {"mesh.agent"}
-    assert supervisor & watched == {"cryptography", "zmq"}
+    assert supervisor & watched == {"cryptography", "zmq", "mesh.core"}
+    of_core = {name for name in supervisor if name.startswith("mesh.core.")}
+    assert of_core == {"mesh.core.bulk", "mesh.core.bulk.line_window"}
