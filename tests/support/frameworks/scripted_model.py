@@ -20,7 +20,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-PATIENCE_S = 120
+PATIENCE_S, RAMBLE_S = 120, 0.05
 PATHS = ("/v1/chat/completions", "/responses", "/messages", "enerateContent")
 """Only chat completions are made up here. The others need a `Reply.raw`, as in `providers.py`."""
 
@@ -44,6 +44,8 @@ class Reply:
     """A stream's connection is closed after so many words."""
     pause: "Hold | None" = None
     """A stream waits for this after its words."""
+    rambles: bool = False
+    """It repeats its last word during that pause."""
     raw: bytes | dict | list | None = None
     """Sent as it is: a body, or the events of a stream as data or as text."""
 
@@ -221,7 +223,11 @@ class _Handler(BaseHTTPRequestHandler):
             delta(content=word)
         if reply.pause is not None:
             reply.pause.arrived.set()
-            reply.pause.ended.wait(PATIENCE_S)
+            for _ in range(int(PATIENCE_S / RAMBLE_S)):
+                if reply.pause.ended.wait(RAMBLE_S):
+                    break
+                if reply.rambles:
+                    delta(content=words[-1])
         if reply.breaks_after is not None:
             return
         for number, call in enumerate(calls):

@@ -106,7 +106,8 @@ def checked(model, stream, check, on_stop=lambda: None):
 def writing(word, **how):
     def script(body):
         if body.get("stream"):
-            return Reply(" ".join([word] * 20), **how)
+            # Words that arrive during a check reach the reader with the next one.
+            return Reply(" ".join([word] * 20), rambles=True, **how)
         return called("check", body["messages"][-1]["content"])
 
     return script
