@@ -6,12 +6,13 @@ import time
 
 import pytest
 
+from mesh import Client
 from tests.support.applications.order_desk.day import SOURCE, a_day
 from tests.support.applications.order_desk.judge import judge
 from tests.support.processes.rig import until
 from tests.support.processes.shifted_clock import ShiftedClock
 from tests.support.processes.troubled_disk import TroubledDisk
-from tests.support.releases.release import FIFTH, FOURTH, Version, at_hand
+from tests.support.releases.release import FIFTH, FOURTH, Version, at_hand, socket_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.processes]
 GRACE_S = 5
@@ -87,9 +88,12 @@ def a_peer_is_frozen(day):
 
 
 def the_bank_is_down(day):
+    """A peer stores new tasks in a partition that it leads, so peer-2's disk gets these."""
     (outage := day.file.with_name("bank-is-down")).touch()
-    for refund in [day.client.submit("refund", complaint=number) for number in range(10)]:
-        refund.outcome(120)
+    until(lambda: _leads(day, "peer-2"), "peer-2 to lead", 120)
+    with Client(address=socket_of(day.version.folder, "peer-2")) as client:
+        for refund in [client.submit("refund", complaint=number) for number in range(10)]:
+            refund.outcome(120)
     outage.unlink()
 
 
@@ -106,7 +110,7 @@ def that_disk_fills_and_empties(day):
     with day.disk.being("full"):
         until(lambda: day.client.ask("status")["short_of_space"], "the others to notice", 60)
         day.customers.order_more()
-        time.sleep(20)
+        time.sleep(70)  # For a minute, a new leader keeps ended tasks in memory and deletes none.
 
 
 def the_mesh_is_lost_and_restored(day):
