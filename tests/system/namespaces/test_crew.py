@@ -89,9 +89,11 @@ def work_off_under_faults(team, items, agent, test, **settings):
 
 def test_each_item_lands_once_although_hosts_die_and_sleep_and_a_person_pushes(team):
     items = [f"I{n}" + f"\nafter: i{n - 6}" * (n >= 6) for n in range(ITEMS)]
-    # An item needs its predecessor's file, and every fourth has a bug at first.
+    # An item needs its predecessor's file. Three have a bug at first, but none of the first six,
+    # because the laptop has to land whichever of those it gets, with one attempt.
     agent = f"""n=${{MESH_ITEM#i}}; [ $n -lt 6 ] || [ -e i$((n - 6)).txt ] || exit 1
-        if [ $((n % 4)) = 3 ] && [ ! -e i$n.txt ]; then echo BUG > i$n.txt; else {WRITES}; fi"""
+        if [ $((n > 6 && n % 2)) = 1 ] && [ ! -e i$n.txt ]; then echo BUG > i$n.txt
+        else {WRITES}; fi"""
 
     work_off_under_faults(team, items, agent, NO_BUGS)
 
