@@ -21,6 +21,7 @@ from mesh.agent.worker import check_skills
 from mesh.client.client import Client
 from mesh.client.fork_safety import follow
 from mesh.client.outcome import has_logged
+from mesh.local.errors import NoPeer
 from mesh.local.ipc.discovery import MESH_FOLDER, is_running, read_mesh
 from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
 from mesh.local.notices.watch import Watch
@@ -141,8 +142,9 @@ class EmbeddedMesh:
     def __enter__(self) -> Client:
         session = self._begin()
         try:
-            session.host(self._agents)
-            return session.client()
+            with session.naming_a_full_disk():
+                session.host(self._agents)
+                return session.client()
         except BaseException:
             self.__exit__()
             raise
@@ -161,8 +163,9 @@ class EmbeddedMesh:
         self._async_client: AsyncClient | None = None
         self._loop = None if self._has_own_loop or not self._agents else _application_loop()
         try:
-            await run_sync(session.host, self._agents, self._loop)
-            self._async_client = await AsyncClient(self.dir).connect()
+            with session.naming_a_full_disk():
+                await run_sync(session.host, self._agents, self._loop)
+                self._async_client = await AsyncClient(self.dir).connect()
         except BaseException:
             await self.__aexit__()
             raise
@@ -251,6 +254,16 @@ class _Session:
 
     def client(self) -> Client:
         return self._exits.enter_context(Client(self._folder))
+
+    @contextlib.contextmanager
+    def naming_a_full_disk(self) -> Iterator[None]:
+        """A peer may start on a full disk, and close its socket before it has noted why."""
+        try:
+            yield
+        except NoPeer:
+            if self._ownership is not None and self._folder.exists():
+                self._ownership.check_room()
+            raise
 
     def is_current(self) -> bool:
         """Return whether the mesh still runs. Its folder may have been deleted, to start afresh."""

@@ -126,13 +126,22 @@ class Ownership:
             crashed = [pid.parent for pid in pids if pid.exists() or disk_fault(pid.parent)]
             if not (crashed and self._is_supervised):
                 return False
-            self._check_room()
+            self.check_room()
             note_restart(crashed[0], is_expected=True)
             try:
                 self._start(turn)
             finally:
                 note_restart(crashed[0], is_expected=False)
             return True
+
+    def check_room(self) -> None:
+        """Raise `NoPeer` if the folder's disk is full."""
+        disk = os.statvfs(self.folder)
+        if disk.f_blocks and disk.f_bavail * disk.f_frsize < ROOM_BYTES:
+            raise NoPeer(
+                f"the mesh in {self.folder} cannot run, because its disk is full: free some "
+                "space. Everything that it has acknowledged is kept"
+            )
 
     @contextlib.contextmanager
     def _turn(self) -> Iterator[FileIO]:
@@ -150,14 +159,6 @@ class Ownership:
                 raise NoPeer(f"the peers in {self.folder} run but do not answer: see `mesh peers`")
             time.sleep(POLL_S)
         return False
-
-    def _check_room(self) -> None:
-        disk = os.statvfs(self.folder)
-        if disk.f_blocks and disk.f_bavail * disk.f_frsize < ROOM_BYTES:
-            raise NoPeer(
-                f"the mesh in {self.folder} cannot run, because its disk is full: free some "
-                "space. Everything that it has acknowledged is kept"
-            )
 
     def _start(self, turn: FileIO) -> None:
         # The supervisor shares the turn, so no second one starts if this process is killed now.
@@ -182,7 +183,7 @@ class Ownership:
                     print(said, end="", file=sys.stderr)
                     return
                 said += line
-        self._check_room()  # The peer could not have logged that.
+        self.check_room()  # The peer could not have logged that.
         raise NoPeer(f"cannot start the mesh in {self.folder}: {said.strip() or 'it was killed'}")
 
 

@@ -365,6 +365,17 @@ def test_without_agents_a_killed_peer_is_started_again_too(shared):
         assert client.ask("status")["pid"] == running_pid(peer)
 
 
+def test_a_peer_that_starts_on_a_full_disk_and_stops_at_once_is_explained(folder, monkeypatch):
+    def stop(socket):
+        os.kill(running_pid(folder / "peers/peer-1"), signal.SIGKILL)
+        until(lambda: not is_running(folder), "the peer's end")
+
+    monkeypatch.setattr("mesh.local.ownership.ROOM_BYTES", 2**62)
+    monkeypatch.setattr("mesh.embedded_mesh.await_subscriptions", stop)
+    with pytest.raises(mesh.NoPeer, match="its disk is full"):
+        mesh.embedded(dir=folder).start()
+
+
 def test_a_killed_script_resumes_although_its_forked_child_lives_on(folder, python):
     (folder.parent / "protocols.py").write_text("raise ImportError('the user has this name')")
     (folder.parent / "pack").touch()

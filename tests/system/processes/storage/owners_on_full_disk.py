@@ -24,6 +24,11 @@ async def hold(ctx: mesh.Context, text: str) -> int:
     return len(text)
 
 
+def send_much(client, task):
+    for _ in range(100):
+        client.send(task, "unread", "x" * 50_000)
+
+
 @contextmanager
 def filled(disk, client, accepted):
     """Fills the disk, and submits until the peer has stopped."""
@@ -39,8 +44,7 @@ def filled(disk, client, accepted):
     with pytest.raises(NoPeer, match=r"peer-1 has stopped: .*(is full|No space)"):  # noqa: PT012
         with suppress(mesh.Refused):  # The peer may notice in time, but still takes messages.
             submit(100)
-        for _ in range(100):
-            client.send(accepted[0], "unread", "x" * 50_000)
+        send_much(client, accepted[0])
     yield
     (disk / "filler").unlink()
 
@@ -59,8 +63,12 @@ def main(disk):
         with dev.client() as client, filled(disk, client, accepted):
             dev.expect("its disk is full")
             assert dev.process.wait(PATIENCE_S) != 0
-            with pytest.raises(NoPeer, match="its disk is full"):
-                mesh.embedded(agent, dir=folder).start()
+            # The peer may start, and then stops at its first write.
+            with (
+                pytest.raises(NoPeer, match="disk is full"),
+                mesh.embedded(agent, dir=folder) as late,
+            ):
+                send_much(late, accepted[0])
 
     with mesh.embedded(agent, dir=folder) as client:
         for task in accepted:
