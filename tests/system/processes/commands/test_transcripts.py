@@ -27,6 +27,7 @@ def test_a_remote_workers_transcript_is_read_and_erased_at_any_peer(tmp_path, pl
         local_mesh(tmp_path, 2) as mesh,
         offered(mesh, "fix", *WORDS, command=AGENT, token=invite(mesh), **place),
     ):
+        mesh.converge()
         for name in mesh.names():
             with mesh.client(name) as client:
                 erased, kept = (
