@@ -471,8 +471,10 @@ class World:
         if len(instants) != 1:
             fate = "doubled" if instants else "lost"
             self._notice(frame, fate)
+            strayed = FrameStrayed(target.peer, frame, fate)
             if self.tracer is not None:
-                self.note(sender.name, "network", FrameStrayed(target.peer, frame, fate))
+                self.note(sender.name, "network", strayed)
+            self.observe(sender, strayed)
         for instant in instants:
             self.at(instant, target.receive, sender.peer, frame)
 

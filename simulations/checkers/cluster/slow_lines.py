@@ -4,7 +4,8 @@ Invariants:
     lines-are-not-flooded: no frame waits long for a slow line, and no large value crosses a link
         again and again.
     data-is-no-failure: while slow lines are the only fault, nobody is suspected, no partition loses
-        its leader, and no task is run twice.
+        its leader, and no attempt is given up, unless a line has dropped both its assignment and
+        the one repeat of that. Such an attempt has not begun, so no task is run twice.
 """
 
 import re
@@ -23,13 +24,16 @@ from simulations.schedule import Conditions
 from simulations.world.modelled_agents import LARGE_MARK
 from simulations.world.observations import Sent
 from simulations.world.peer import SimulatedPeer
-from simulations.world.world import Violation, World
+from simulations.world.trace import FrameStrayed
+from simulations.world.world import NOTICED, Violation, World
 
 QUEUE_NS = SECOND_NS
 """The longest wait for a line. It is half of the least election timeout."""
 COPIES = 2
 """How often one kind of the tasks' messages may carry a value over a link, despite losses."""
 LOSS_BORNE = 0.01
+SENDS = 2
+"""How often a leader sends an assignment before it chooses another peer."""
 _VALUE = re.compile(re.escape(LARGE_MARK) + rb"\d+;")
 
 
@@ -49,12 +53,13 @@ class DataFitsTheLines:
             then, and hand over partitions until each leads equally many.
     """
 
-    hears = (Piece, MemberSuspected, MemberDown, LeadershipEnded, TasksSettled)
+    hears = (Piece, FrameStrayed, MemberSuspected, MemberDown, LeadershipEnded, TasksSettled)
 
     def __init__(self, slow_from_ns: int = 0) -> None:
         self._slow_from_ns = slow_from_ns
         self._receivers: dict[tuple[bytes, bytes], Receiver] = {}
         self._copies: Counter[tuple[bytes, bytes, bytes, bytes]] = Counter()
+        self._dropped_assignments: list[bytes] = []
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Count the copies of large values, and object to every sign of a failure."""
@@ -63,9 +68,14 @@ class DataFitsTheLines:
                 whole = self._receivers.setdefault((peer.peer, to), Receiver()).take(piece)
                 if whole is not None and whole.startswith(b"tasks.", 2):
                     self._count(world, peer, to, whole)
+            case FrameStrayed(_, frame, "lost"):
+                # A lost piece of a large message is sent again until it arrives.
+                if NOTICED["tasks.assign"] in frame and NOTICED["core.piece"] not in frame:
+                    self._dropped_assignments.append(frame)
             case TasksSettled():
                 for settled in event.settled:
-                    if settled.attempts > 1:
+                    dropped = sum(settled.task.encode() in it for it in self._dropped_assignments)
+                    if settled.attempts > 1 + dropped // SENDS:
                         raise Violation(f"data-is-no-failure: {settled.task} was run again")
             case LeadershipEnded() if world.now < self._slow_from_ns:
                 pass

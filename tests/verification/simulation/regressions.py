@@ -290,6 +290,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("slow-lines", 220105681995),
     # All members answer a new leader twice.
     ("hundred-peers", 220105681947),
+    # A line drops an assignment and its repeat, so the task's only run is its second attempt.
+    ("slow-lines", 617819928428),
 )
 """These run exactly as `mesh sim sweep` draws them. Add new seeds here."""
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
