@@ -1074,7 +1074,7 @@ class Attempts:
             if has_result(task):
                 continue
             if self._outbox.is_held(attempt.ticket):
-                # The attempt has not been sent yet, so its timeouts have not started.
+                # The assignment or its repeat has not left yet, so its timeouts have not started.
                 attempt.started = attempt.seen = now.monotonic_ns
                 continue
             if task.ending is not None and _delays_undo_steps(task, attempt):
@@ -1091,6 +1091,7 @@ class Attempts:
                 else:
                     attempt.is_resent = True
                     attempt.seen = now.monotonic_ns
+                    attempt.ticket = self._outbox.latest_ticket(task.partition)
                     is_ordered = self._store.version.allows(ONE_ORDER)
                     job = self._job(task, attempt, now.wall_ns, is_ordered)
                     again.setdefault((pool_of(task), attempt.lot), []).append(job)

@@ -230,6 +230,12 @@ class CommitOutbox(TaskOutbox, TimedPart):
         queue = self._queue(partition)
         return (queue.released + len(queue.steps) + 1) * messages.PARTITIONS_LIMIT + partition
 
+    def latest_ticket(self, partition: int) -> int:
+        """Identify the step that holds what now rests on a partition, whether or not it is this."""
+        if partition == LOCAL or partition in self._commits:
+            return self.ticket(partition)
+        return self.ticket(partition) - messages.PARTITIONS_LIMIT
+
     def is_held(self, ticket: int) -> bool:
         """Return whether a ticket's partition has yet to commit its step. That is false for 0."""
         if not ticket:

@@ -196,7 +196,7 @@ class Attempt:
         self.requests = 0
         """How often it has had new steps recorded."""
         self.ticket = 0
-        """The outbox's ticket for the step that sent it, if that waited for a commit."""
+        """The outbox's ticket for the commit that its assignment, or the repeat, waits for."""
         self.wind_down_by = 0
         """When it is cancelled for keeping the undo steps waiting, or 0."""
         self.adrift_until = 0

@@ -292,6 +292,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("hundred-peers", 220105681947),
     # A line drops an assignment and its repeat, so the task's only run is its second attempt.
     ("slow-lines", 617819928428),
+    # The repeat of a lost assignment waits behind a large commit for longer than its timeout.
+    ("slow-lines", 834109199734),
 )
 """These run exactly as `mesh sim sweep` draws them. Add new seeds here."""
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (

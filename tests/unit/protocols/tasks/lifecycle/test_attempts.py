@@ -12,6 +12,7 @@ from protocols.tasks import commands, events, messages
 from protocols.tasks.messages import NIL, Outcome, Results
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.records import AttemptsRecorded, EndsRecorded
+from tests.support.tasks.founded_mesh import founded
 from tests.support.tasks.mesh import (
     Mesh,
     Peer,
@@ -282,6 +283,20 @@ def test_an_assignment_that_was_lost_is_sent_again_as_the_same_attempt() -> None
     made.run(6 * SECOND_NS)
     assert made["a"].settled[task].attempts == 1
     assert made["a"].settled[task].state == "done"
+
+
+def test_a_repeated_assignment_is_not_given_up_while_it_waits_for_a_commit() -> None:
+    made = founded()
+    made.drop = first(1, messages.Assign)
+    (task,) = made.submit("a", spec())
+    made.run(SECOND_NS)
+    made.stall_disks()
+    made.offer("a", spec())
+    made.run(12 * SECOND_NS)
+    assert not made.starts(task)
+    made.release_disks()
+    assert made.result(task)[0] == "done"
+    assert (made.view(task).attempts, made.starts(task)) == (1, 1)
 
 
 def test_a_result_that_was_lost_is_sent_again() -> None:
