@@ -25,4 +25,4 @@ def test_timeouts_that_ignore_moving_data_are_noticed(monkeypatch):
     scenario = SCENARIOS["slow-lines"]
     slower = tuple(replace(line, bandwidth=250_000) for line in scenario.faults)
     with pytest.raises(Violation, match=r"data-is-no-failure: .* was run again"):
-        Run(draw(replace(scenario, faults=slower), 1)).execute()
+        Run(draw(replace(scenario, faults=slower), 10)).execute()
