@@ -16,7 +16,7 @@ EXCEPTIONS = {
         Erasure._remove Leaders._disks LedPartitions.check Forks.fork
     """,
     "Only a partition has commits to wait for.": """
-        CommitOutbox.ticket LedPartitions.confirm Leaders.was_confirmed
+        CommitOutbox.ticket CommitOutbox.latest_ticket LedPartitions.confirm Leaders.was_confirmed
         UncommittedSettlements.hold
     """,
     "Only rows are paged, or changed in portions.": """
