@@ -10,7 +10,7 @@ import typer.main
 from typer.core import TyperCommand, TyperGroup
 
 import mesh
-from docs.tools import python_api, reference
+from docs.tools import markup, python_api, reference
 from mesh.agent import rules
 from mesh.cli.app import app
 from mesh.local.generated.board import Board
@@ -48,6 +48,20 @@ def test_every_command_is_shown_with_its_options():
         options = {name for it in command.params if not it.hidden for name in it.opts}
         shown = re.findall(r"--[\w-]+", section("cli.md", f"mesh {verb}"))
         assert {name for name in options if name.startswith("--")} <= set(shown), verb
+
+
+def test_a_shared_option_is_described_as_each_of_its_commands_does():
+    table = section("cli.md", "Shared options")
+    meanings = dict(re.findall(r"(?m)^\| `(--[\w-]+)[^`]*` \| (.*) \|$", table))
+    named = set()
+    for verb, command in VERBS.items():
+        line = section("cli.md", f"mesh {verb}").partition("(#shared-options)")[2].split("\n")[0]
+        for name in re.findall(r"--[\w-]+", line):
+            (option,) = (it for it in command.params if name in it.opts)
+            assert meanings[name].startswith(markup.prose(option.help)), (verb, name)
+            named.add(name)
+    assert "--budget" in named
+    assert named == set(meanings)
 
 
 def test_every_exported_name_is_in_the_index():
