@@ -109,7 +109,9 @@ def _listed(bids: Sequence[ScoredBid]) -> Sequence[ScoredBid]:
 
 
 class Claim(NamedTuple):
-    """The winning bid for an attempt, with which the agent's real performance is compared.
+    """What the winning bid for an attempt promised: its confidence, duration and dollars.
+
+    The agent's real performance is later compared with these promises.
 
     Attributes:
         seller: The name of its slots at its peer, or its `bidder_id`.
@@ -147,7 +149,7 @@ def claim_of(stored: bytes, seller: str) -> Claim | None:
 
 
 def award_of_lot(lot: LotResult, winner: bytes, name_of: Callable[[bytes], str]) -> Award:
-    """Return the award for the slots that one bidder has won in a lot."""
+    """Build the `Award` that records why `winner` got slots in an auction, with all its bids."""
     bids = [
         ScoredBid(
             name_of(bid.peer), "", bid.outcome, bid.cost, bid.confidence, bid.expected_us,

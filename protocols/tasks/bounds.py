@@ -88,7 +88,10 @@ def in_words(unit: int, amount: int) -> str:
 
 
 def in_fixed_words(unit: int, amount: int) -> str:
-    """Format an amount as every release does, such as ``1.5 usd``, for a text that is a key."""
+    """Format an amount, such as ``1.5 usd``, in a wording that must never change.
+
+    The text is used in keys, so every release has to produce the same one.
+    """
     name, scale = tuple(UNITS.items())[unit]
     return f"{amount / scale:,.9f}".rstrip("0").rstrip(".") + f" {name}"
 
@@ -159,8 +162,8 @@ class Hold(msgspec.Struct, frozen=True, array_like=True):
     """A taker's lease on a queue's task: its length, and its end by the granting leader's clock.
 
     Attributes:
-        charged: By number, what each take in the task's history has been charged so far.
-        fencing_token: The token of the newest take, or 0 if the token is simply the take's number.
+        charged: What has been charged so far for each time that the task was taken, by number.
+        fencing_token: The token of the newest lease, or 0 if the token is simply the take's number.
     """
 
     lease_ms: LeaseMs
@@ -390,9 +393,9 @@ class Turn(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Draws(NamedTuple):
-    """What the voters and posted chains of an actor's turn have spent from shared budgets.
+    """What the voters and posted chains of an actor's turn have spent from its caller's budgets.
 
-    Extras (costs that no limit counts) are never drawn from those budgets' registers.
+    Extras (costs that no limit counts) are never taken from those budgets.
     """
 
     by_voters: Amounts = NOTHING
@@ -404,36 +407,49 @@ NO_DRAWS = Draws()
 
 
 class TurnState(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The progress of an actor's turn, or of the stand-in task that represents it (`actors/`).
+    """The stored progress of one call of an actor (a turn), or of the stand-in that represents it.
+
+    The turn is a task in the actor's partition. Its stand-in is a child of the calling task, and
+    reserves the caller's budget for it. See `actors/`.
 
     Attributes:
-        has_arrived: It counts among the unfinished turns of its actor.
-        ticket: Its place in the mailbox, or 0. For a stand-in, the number of its `Start`.
-        until_wall_ns: When its wait in the mailbox is taken for a deadlock, or 0. For a stand-in,
-            when it next checks that its turn still exists.
-        has_read: It has read the actor's memory since it got the key.
-        seen: The number and revision of that memory when it then ended without a result.
-        joined: The turn that has read it by steering. That turn lists it in `steered`.
-        is_forwarded: This stand-in has started its turn, and waits for it.
-        callers: The stand-ins that wait for it.
-        payer: The stand-in that started it.
-        wanted: What it has asked of the payer's budgets in all, of which `granted` is reserved.
-        ceiling: What was left for it of those budgets at the last grant.
-        denied: A total that those budgets have refused, and why, until a reservation has failed.
-        tries: How many attempts this stand-in's turn has had.
-        abandoned: Why it is to be cancelled once `steered` is empty, if its own caller has left.
-        left: The number and revision of the memory when it released the key.
-        overtaken: How often it has got the key back with a memory that others had changed.
-        partial: The name of a list, and the encoded item that it gets if this turn is cancelled.
-        owes_report: It was redriven in a posted chain, and has yet to tell its payer how it ended.
-        failed_with: In a posted chain, the other stand-ins that have failed with it, each with the
-            task that it stands for. They have joined it by its key or by steering. Only rows from
+        has_arrived: The turn is counted among its actor's unfinished turns.
+        ticket: The turn's position in the actor's mailbox, or 0. A stand-in keeps the number of its
+            `Start` message here.
+        until_wall_ns: When the turn's wait in the mailbox counts as a deadlock, or 0. A stand-in
+            keeps here when it next checks that its turn still exists.
+        has_read: The turn has read the actor's memory since it got the actor's key.
+        seen: The memory's number and revision when a turn that had read it ended without a result.
+        joined: The id of the running turn that has taken over this call by steering. That turn
+            lists this call in its `steered`.
+        is_forwarded: This stand-in has sent `Start`, and waits for its turn's outcome.
+        callers: The ids of the stand-ins that wait for this turn.
+        payer: The id of the stand-in that started this turn, and whose budgets pay for it.
+        wanted: The total that the turn has asked the payer to reserve.
+        granted: The part of `wanted` that the payer has reserved.
+        ceiling: What the payer's budgets had left for the turn at the last grant.
+        denied: A total that the payer's budgets have refused, with the reason. It is kept until a
+            reservation of the turn has failed because of it.
+        tries: In a stand-in, how many attempts its turn has had.
+        abandoned: Set if the turn's own caller has left. The turn is cancelled with this reason
+            once no call in `steered` waits for it.
+        left: The memory's number and revision when the turn released the actor's key.
+        overtaken: How often the turn has got the key back after others had changed the memory.
+        partial: The turn's partial answer: the name of a list in the memory, and the encoded item
+            that is appended to that list if the turn is cancelled.
+        owes_report: The turn was redriven in a posted chain, and has yet to tell its payer how it
+            ended.
+        failed_with: In a posted chain, the other stand-ins that failed because they had joined this
+            call by its key or by steering, each with the task that it stands for. Only rows from
             before mesh version 12 have these.
-        has_turn: A stand-in of a posted chain has failed as its turn has, so that turn exists.
-        shared: The registers of its caller's budgets, from which its voters and posted chains draw.
-            It is None until they are known, and empty if there are none.
-        settled: The tokens and dollars of `granted` that such a turn has reported as spent.
-        drawn: The totals of such a turn, or those that its stand-in has billed.
+        has_turn: This stand-in of a posted chain failed because its turn did, which shows that the
+            turn exists.
+        shared: The registers of the caller's budgets, which pay for the turn's voters and posted
+            chains. It is None until they are known, and empty if there are none.
+        settled: For a turn with such registers, the tokens and dollars of `granted` that it has
+            reported as spent.
+        drawn: What the turn's voters and posted chains have spent from those registers. A stand-in
+            keeps here how much of that it has billed.
     """
 
     has_arrived: bool = False
@@ -469,9 +485,10 @@ NO_TURN = TurnState()
 
 
 class Budget(msgspec.Struct, frozen=True, array_like=True):
-    """A spending limit, and whose account it applies to.
+    """A spending limit, and the account whose spending counts against it.
 
-    That is `principal` if set, or else the task `payer`, where "" means the task with this budget.
+    The account is that of `principal` if one is set, or else that of the task `payer`. An empty
+    `payer` means the task that has this budget.
     """
 
     limits: Amounts
@@ -543,17 +560,17 @@ class Bounds(msgspec.Struct, frozen=True, array_like=True):
     """All limits on a task: from its caller, its skill, and its ancestors.
 
     Attributes:
-        not_before_wall_ns: When it may start.
-        budgets: The budgets that it draws from, outermost first.
-        repeats: The maximum number of identical calls below the task `run` ("" for itself).
-        deepest: The maximum depth of its descendants.
-        turn: The actor whose key it needs.
-        chain: The actors whose keys are held by the tasks that wait for it, outermost first.
-        event: The event of a topic, or the change of the blackboard, that it delivers.
-        inside: The actor of the nearest turn above it. Only a principal's tasks record that.
+        not_before_wall_ns: The earliest time at which the task may start.
+        budgets: The budgets that pay for the task, outermost first.
+        repeats: The maximum number of identical calls below the task `run` ("" for this task).
+        deepest: The maximum depth of the task's descendants.
+        turn: If the task calls an actor, the actor whose key it needs.
+        chain: The actors whose keys are held by the tasks that wait for this one, outermost first.
+        event: The event of a topic, or the change of the blackboard, that the task delivers.
+        inside: The actor of the nearest turn above the task. Only a principal's tasks record that.
         chain_fault: Why this hop of a chain does not run unless it is redriven (`causes.py`).
         asker: For a voter and all that it calls, the task that holds the vote.
-        after: Its predecessors (`takers/predecessors.py`).
+        after: The tasks that must be done before this one starts (`takers/predecessors.py`).
     """
 
     skill: SkillTerms = NO_SKILL_TERMS
@@ -602,15 +619,16 @@ UNBOUND = Bounds()
 
 
 class Tab(msgspec.Struct, frozen=True, array_like=True):
-    """What one attempt has spent and reserved.
+    """What one attempt has spent and reserved of its task's budgets.
 
     Attributes:
-        floor: what its skill reserves for each attempt; it spends and reserves out of that first.
-        reported: the number of its newest `Report`.
-        holds: its reservations, by number. Those of the quotes for it have negative numbers.
-        voted: unused. It keeps its place in stored rows.
-        unbilled: the part of `spent` that only limits count.
-        missed_ms: how long it has counted as lost, as far as that is not charged yet.
+        floor: What the skill reserves for each attempt. The attempt's spending and reservations
+            come out of that first.
+        reported: The number of the attempt's newest `Report`.
+        holds: The attempt's reservations, by number. Those of quote handlers have negative numbers.
+        voted: Unused. It keeps its place in stored rows.
+        unbilled: The part of `spent` that counts against limits, but is on no bill.
+        missed_ms: For how long the attempt has counted as lost, as far as that is not charged yet.
     """
 
     attempt: CountField
@@ -633,7 +651,7 @@ class Tab(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def quote_holds(self) -> dict[int, Amounts]:
-        """The reservations of quote handlers."""
+        """The budget reservations that agents' quote handlers made while bidding for the task."""
         return {number: most for number, most in self.holds.items() if number < 0}
 
 
@@ -682,15 +700,16 @@ class Permit(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Score(msgspec.Struct, frozen=True, array_like=True):
-    """The feedback of one source on a task (`operations/feedback.py`).
+    """One person's or agent's feedback on a task's result (`operations/feedback.py`).
 
     Attributes:
-        by, principal: The source: a person or an agent, and on whose behalf it scores.
-        value: From 0 to a million.
-        changes: How often the source has given it.
-        agent: The name of the record that counts it, or "" if none does. `category` and
-            `confidence` are those of that agent's bid.
-        wall_ms, tick: When it was first counted, by the date and by its skill's clock.
+        by, principal: Who gave the score, and on whose behalf.
+        value: The score, from 0 to a million.
+        changes: How often this source has scored the task.
+        agent: The name of the agent's record that counts the score, or "" if none does. `category`
+            and `confidence` are those of that agent's bid.
+        wall_ms, tick: When the score was first counted, by the date and by its skill's logical
+            clock.
     """
 
     by: NameField
@@ -733,11 +752,13 @@ class ExtraAccount(NamedTuple):
     """A task's *extras*: costs that no limit counts, and unpriced usage (`limits/extras.py`).
 
     Attributes:
-        run: Those of it and its descendants. `Account.spent_by` includes their cost.
-        attempts: The last totals of its latest attempts that had any, by their number.
-        own: What it alone has used without a price. Its partition's totals include `booked`.
-        polled: What the voters of its own votes have used without a price.
-        reported: The part of `run` that the run which pays for it has acknowledged.
+        run: The extras of the task and its descendants. `Account.spent_by` includes their cost.
+        attempts: The last reported totals of the latest attempts that had extras, by attempt
+            number.
+        own: What the task alone has used without a price.
+        booked: The part of `own` that is already in its partition's totals.
+        polled: What the voters of the task's own votes have used without a price.
+        reported: If another run pays for the task, the part of `run` that it has acknowledged.
     """
 
     run: Extras = NO_EXTRAS
@@ -752,46 +773,53 @@ NO_EXTRA = ExtraAccount()
 
 
 class Account(msgspec.Struct, frozen=True, array_like=True):
-    """A task's accounting record: its spending, its reservations and other stored bookkeeping.
+    """A task's stored record of what it has spent and reserved, and of its other bookkeeping.
 
     Attributes:
-        spent_by: What it and its descendants have spent, by skill.
-        held: What it and its descendants have reserved.
-        raised: How many times people have raised its budget.
-        tab: The spending of the current or the next attempt.
-        is_charged: It has been counted as a call.
-        digest: See `call_digest`. It is the `nth` call with that digest in its run.
-        limited_ms: How long it waited for rate limits.
-        is_cached: Its result came from the cache.
-        fired_wall_ns: A schedule has fired everything that was due until then, `fired` tasks in
-            all.
+        spent_by: What the task and its descendants have spent, by skill.
+        held: What the task and its descendants have reserved.
+        raised: How many times people have raised the task's budget.
+        tab: The spending and reservations of the current or the next attempt.
+        is_charged: The task has been counted against its budgets' limits on calls.
+        digest: A hash that identical calls share (`call_digest`).
+        nth: How many calls with that digest the run had made, including this one.
+        limited_ms: How long the task has waited for rate limits.
+        is_cached: The task's result came from the cache.
+        fired_wall_ns: For a schedule, the time up to which it has submitted all due tasks.
+        fired: How many tasks the schedule has submitted in all.
         schedule: The rest of a schedule's state.
-        is_shared: Several runs have called it by its key, even if its askers do not show that.
-        redriven_by: Who redrove it last, in the format of `records.StepSnapshot.by`.
-        called_at: The place of its parent's step, if it is stored apart (`separate_children.py`).
-        is_orphan: Its parent was erased, and it has stayed because another run shares it.
+        is_shared: Several runs have called the task by its idempotency key, even if the list of its
+            callers does not show that.
+        redriven_by: Who redrove the task last, in the format of `records.StepSnapshot.by`.
+        called_at: The place of the parent's step that called the task, if the task is paged out
+            apart from its parent (`separate_children.py`).
+        is_orphan: The task's parent was erased, and the task stayed because another run shares it.
         subscription: The number of the subscription that waits for this delivery to end, or 0.
-        redrive_nonce: The nonce of its last redrive, by which a repetition is recognised.
-        undo_spent: The part of its spending that undo steps have caused under a budget.
-        quoted: The part of its spending that the quotes for it have caused.
-        voted: The part of its spending that voters have caused, or the chains that it has posted.
+        redrive_nonce: The nonce of the last redrive, by which a repeated request is recognised.
+        undo_spent: The part of the spending that undo steps have caused under a budget.
+        quoted: The part of the spending that agents' quotes for the task have caused.
+        voted: The part of the spending that voters, or chains that the task posted, have caused.
         posted: The part of `voted` that those chains have caused.
-        cached_from: The task that has computed its cached result.
-        lost_tab: What the last attempt whose end was not reported has been charged, in case it is
-            heard of again. `spent` includes the `holds`, which were open then.
-        by_agent: What each agent has spent on it and written for it.
-        own: What the ledger has recorded for it alone. Its partition's totals include `booked`.
-        polled: What the voters of its own votes have spent.
-        unbilled: What limits count for it and its descendants beyond `spent`, because of estimates.
-        reported: The totals that the run which pays for it has acknowledged.
-        has_register: Its budget has been shared with voters or a posted chain.
-        is_personal: Its skill is cached, and its result depends on its principal.
-        has_gap: It or one of its descendants has got an incomplete result, so it is not cached.
-        hold: The lease of its last taker (`takers/tickets.py`).
-        after_done: One bit for each of its predecessors that is done, beginning with the lowest.
-        extras: Its costs that no limit counts, and what has no price, if there are any.
-        messaged: The first tasks to which it has sent a message, which an erasure names.
-        posts: The chains that it has posted, if no step may say so (`lifecycle/own_posts.py`).
+        cached_from: The id of the task that computed the cached result.
+        lost_tab: What was charged for the last attempt whose end was never reported, kept in case
+            that attempt is heard of again. Its `spent` includes its `holds`, the reservations that
+            were open then.
+        by_agent: What each agent has spent on the task, and written for it.
+        own: What the ledger has recorded for the task alone, without its descendants.
+        booked: The part of `own` that is already in its partition's totals.
+        polled: What the voters of the task's own votes have spent.
+        unbilled: What limits count for the task and its descendants beyond `spent`. It arises when
+            a reservation stays charged, but only an estimate is billed.
+        reported: If another run pays for the task, the totals that this run has acknowledged.
+        has_register: The task's budget is in a register, shared with voters or a posted chain.
+        is_personal: The task's result depends on its principal, so it is cached for that one only.
+        has_gap: The task or a descendant got an incomplete result, so its result is not cached.
+        hold: For a queue's task, the lease of its last taker (`takers/tickets.py`).
+        after_done: One bit, from the lowest, for each task in `after=` that is done.
+        extras: The task's costs that no limit counts, and its usage that has no price, if any.
+        messaged: The first tasks to which this one has sent a message. An erasure lists them.
+        posts: The chains that the task has posted, where its steps may not record them
+            (`lifecycle/own_posts.py`).
     """
 
     spent_by: tuple[tuple[str, Amounts], ...] = ()
@@ -921,11 +949,11 @@ class LedgerLine(NamedTuple):
 
 
 class Report(msgspec.Struct, frozen=True, array_like=True):
-    """An attempt's total spending, and the reservations that it holds or waits for.
+    """A running attempt's report to its leader of its total spending and its open reservations.
 
-    If `most` is set, it asks to reserve that amount under this report's number. The number grows
-    with each report. A peer's report about a vote has only `voted`, the total of its voters.
-    With a `chain`, that is the total of this posted chain instead.
+    If `most` is set, the attempt also asks to reserve that amount under this report's number. The
+    number grows with each report. A peer's report about a vote has only `voted`, the total that its
+    voters have spent. With a `chain`, that is the total of this posted chain instead.
     """
 
     number: CountField

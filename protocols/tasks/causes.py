@@ -264,7 +264,10 @@ def owner_in(encoded: bytes) -> str:
 
 
 def is_shared(budget: Budget, encoded: bytes) -> bool:
-    """Return whether a task's budget comes from its cause, and not from its caller or skill."""
+    """Return whether a task's budget is that of its chain or its origin, and so shared with others.
+
+    The alternative is a budget that the task's own caller or skill has set.
+    """
     return budget.is_of_chain or any(
         each.principal == budget.principal for each in origin_in(encoded).budgets
     )
@@ -356,7 +359,10 @@ def of_owner(encoded: bytes) -> bytes:
 
 
 def without_payer(encoded: bytes) -> bytes:
-    """Return the cause without its origin. This is for causes whose origin has only a payer."""
+    """Return an encoded cause with its origin removed, so that it names nobody to bill.
+
+    Use this only for causes whose origin has nothing but a payer.
+    """
     cause = _whole(encoded)
     return _encoded(replace(cause, origin=None)) if cause and cause.origin else encoded
 
@@ -494,7 +500,10 @@ def own_entry_in(encoded: bytes) -> bytes:
 
 
 def awaited_by(encoded: bytes) -> tuple[bytes, ...]:
-    """Return the version vectors for which the attempts of a task with this cause wait."""
+    """Return the blackboard writes that a peer must have before it runs a task with this cause.
+
+    They are given as version vectors.
+    """
     if (cause := _whole(encoded)) is None:
         return ()
     entry = SeenEntry.read(cause.own_entry)
@@ -561,7 +570,10 @@ def stamped(
 
 
 def is_dispensable(encoded: bytes) -> bool:
-    """Return whether an oversized write may omit this cause, which has no budget and no owner."""
+    """Return whether a write that is too large may leave out this cause.
+
+    It may only if the cause names no budget and no owner, so that nobody escapes a bill or a limit.
+    """
     return (cause := _whole(encoded)) is not None and not cause.budgets and not is_owned(encoded)
 
 

@@ -49,7 +49,7 @@ def chain_id(key: bytes, drawn: bytes) -> bytes:
 
 
 def home_of(chain: bytes, count: int) -> int:
-    """Return the partition that stores a chain's head."""
+    """Return a posted chain's home partition, which stores the record of its post."""
     return int.from_bytes(chain[:4]) % count
 
 
@@ -77,8 +77,9 @@ class ChainHead(msgspec.Struct, frozen=True, array_like=True):
 class ChainFailure(msgspec.Struct, frozen=True, array_like=True):
     """A task of a chain that has ended without a result, and the key or topic that started it.
 
-    Without a task, a write was lost or the post was interrupted, and `source` says which. Among
-    notices, the reaction `skill` has missed the entry `source` because of `error_kind`.
+    If `task` is empty, a write was lost or the post was interrupted, and `source` says which. In a
+    report's notices, it means that the reaction `skill` has missed the entry `source` because of
+    `error_kind`.
     """
 
     task: NameField
@@ -135,12 +136,13 @@ class ChainMark(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ChainQuery(msgspec.Struct, frozen=True, array_like=True):
-    """A question to the partitions about the state of one chain that somebody waits for.
+    """Asks the partitions for the state of one posted chain, on behalf of whoever waits for it.
 
     Attributes:
-        vector: In a confirming wave, the writes at which the leaders must have looked.
-        holds: Digests of the keys, turns and permits that the waiter holds.
-        mark: Stored by every partition that does not have it yet.
+        vector: In a wave that confirms the chain's end, the blackboard writes that the leaders must
+            have examined for reactions.
+        holds: Digests of the keys, turns and permits that the waiting task holds.
+        mark: The chain's cancellation, which every partition stores unless it has done so.
     """
 
     chain: Digest
@@ -151,16 +153,18 @@ class ChainQuery(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ChainReading(msgspec.Struct, frozen=True, array_like=True):
-    """One partition's answer to a `ChainQuery`: its open work and totals for that chain.
+    """One partition's answer to a `ChainQuery`: its unfinished work and its totals for that chain.
 
     Attributes:
-        changes: A count that grows whenever something opens or closes, or a write becomes known.
-        work: "open" if something is left that will announce its end, "ending" if that needs another
-            look soon, "held" if it all needs what the waiter holds or waits for other tasks, and
-            "calls" if it only waits for other tasks.
-        copy: In a confirming wave, "looking" if the leader has yet to look at some changes. If it
-            has done so but misses writes, "fetching" while it asks a peer for ops, else "lacking".
-        is_cut_short: One of its tasks was cancelled with an enclosing chain.
+        changes: A count that grows whenever work of the chain begins or ends, or a write becomes
+            known.
+        work: "open" if unfinished work is left that will announce its end, "ending" if that work
+            has to be polled again soon, "held" if all of it needs something that the waiting task
+            holds or waits for other tasks, and "calls" if it only waits for other tasks.
+        copy: The state of the leader's blackboard, in a wave that confirms the chain's end. It is
+            "looking" if the leader has yet to examine some changes. If it has done so but misses
+            writes, it is "fetching" while it asks a peer for them, and else "lacking".
+        is_cut_short: One of the chain's tasks was cancelled with an enclosing chain.
     """
 
     partition: PartitionNumber

@@ -178,7 +178,10 @@ class AttachTasks(msgspec.Struct, frozen=True):
 
 
 class AwaitTasks(msgspec.Struct, frozen=True):
-    """Report the ends of a handler's children again, as `ChildrenSettled`."""
+    """Ask to be told when these children of a handler end, which `ChildrenSettled` reports.
+
+    Ends that were reported before are reported again.
+    """
 
     custodian: bytes
     tasks: tuple[str, ...]
@@ -289,7 +292,10 @@ class DebuggerPaused(msgspec.Struct, frozen=True):
 
 
 class JobsWaiting(msgspec.Struct, frozen=True):
-    """The agents have not started these attempts. Each is (leader, task, attempt)."""
+    """Reports that these attempts are queued at this peer's workers, and have not started yet.
+
+    Each is (leader, task, attempt).
+    """
 
     jobs: tuple[tuple[bytes, str, int], ...]
 
@@ -340,7 +346,10 @@ class JobProgress(msgspec.Struct, frozen=True):
 
 
 class AwaitWrites(msgspec.Struct, frozen=True):
-    """Make an attempt's request wait for blackboard writes. If they do not come, stop it."""
+    """Hold up an attempt's request until this peer's blackboard has the writes in `vector`.
+
+    If the writes do not come, the attempt is stopped.
+    """
 
     task: str
     attempt: int
@@ -359,7 +368,10 @@ class ExtendVector(msgspec.Struct, frozen=True):
 
 
 class AddPart(msgspec.Struct, frozen=True):
-    """A running attempt here has yielded a part. If `number` is 0, its stream starts again."""
+    """A streaming handler that runs here has yielded the next item (part) of its output.
+
+    If `number` is 0, the stream starts again.
+    """
 
     task: str
     attempt: int
@@ -371,7 +383,10 @@ class AddPart(msgspec.Struct, frozen=True):
 
 
 class ReadParts(msgspec.Struct, frozen=True):
-    """Read a task's next parts from the peer `source`, or from any; answered by `PartsRead`."""
+    """Read the next items that a task has streamed, from the peer `source` or from any.
+
+    `PartsRead` answers.
+    """
 
     wanted: PartsWanted
     source: bytes = b""

@@ -115,7 +115,7 @@ class ChildrenAccepted(msgspec.Struct, frozen=True, tag="tasks.children-accepted
 
 
 class ChildrenSettled(msgspec.Struct, frozen=True, tag="tasks.children-settled"):
-    """Tasks that a client or handler here follows at their leader have ended."""
+    """The outcomes of tasks that a client or handler at this peer awaits, from their leader."""
 
     settled: tuple[Settled, ...]
     custodian: bytes = b""
@@ -143,7 +143,10 @@ class StepsRecalled(msgspec.Struct, frozen=True, tag="tasks.steps-recalled"):
 
 
 class PartsRead(msgspec.Struct, frozen=True, tag="tasks.parts-read"):
-    """The answer to `ReadParts`: the parts and their source, or neither after a timeout."""
+    """The answer to `ReadParts`: the items that a task has streamed, and the peer that had them.
+
+    After a timeout it has neither.
+    """
 
     request: int
     source: bytes = b""
@@ -249,7 +252,7 @@ class AttemptsFailed(msgspec.Struct, frozen=True, tag="tasks.attempts-failed"):
 
 
 class AttemptsStarted(msgspec.Struct, frozen=True, tag="tasks.attempts-started"):
-    """Attempts sent to a peer in one batch."""
+    """Reports that this leader has sent a batch of attempts at one skill to a peer."""
 
     peer: bytes
     lot: str
@@ -483,7 +486,10 @@ class EntryMissed(msgspec.Struct, frozen=True, tag="tasks.entry-missed"):
 
 
 class EntryDropped(msgspec.Struct, frozen=True, tag="tasks.entry-dropped"):
-    """An entry has ``expired`` before its reaction began, or a write-back has ``yielded``."""
+    """Reports that a reaction has lost work for a blackboard entry, although no task has failed.
+
+    The entry has ``expired`` before the reaction began, or the run's write-back has ``yielded``.
+    """
 
     reaction: str
     key: str

@@ -234,7 +234,7 @@ class Failover(Part):
                 self._on_loaded(number, now)
 
     def load_postponed(self, now: Now) -> None:
-        """Finish taking over the partitions that were waiting for commits which are now done."""
+        """Go on loading the newly led partitions that waited for commits which are now done."""
         if not self._loading:
             return
         is_committed = self._outbox.is_committed

@@ -440,7 +440,10 @@ class Beat(Message, frozen=True, array_like=True, tag="tasks.beat"):
 
 
 class Parked(Message, frozen=True, array_like=True, tag="tasks.parked"):
-    """These attempts wait for a child (`waiting`), or want their slot again (not `waiting`)."""
+    """Tells a leader that attempts have given up their slots to wait for a child (`waiting`).
+
+    If `waiting` is False, these attempts want their slots back.
+    """
 
     jobs: Annotated[tuple[JobKey, ...], msgspec.Meta(max_length=BATCH_LIMIT)]
     waiting: bool
@@ -1373,9 +1376,10 @@ class TasksErased(Message, frozen=True, array_like=True, tag="tasks.erased-tasks
 
 
 class AnnotationDetail(msgspec.Struct, frozen=True, array_like=True):
-    """A step's annotation as clients read it (see `records.StoredAnnotation`).
+    """The details of a step for people, such as a model's prompt, as they are sent to clients.
 
-    If a single step was asked for, `messages` is complete.
+    See `records.StoredAnnotation`. If a single step was asked for, `messages` has all the prompt's
+    messages. Otherwise it has only those that this step was the first to store.
     """
 
     summary: Annotated[bytes, msgspec.Meta(max_length=SUMMARY_BYTES)]

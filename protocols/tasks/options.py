@@ -37,13 +37,13 @@ NUMBER_LIMIT = DURATION_LIMIT_MS
 
 
 class VoterTerms(msgspec.Struct, frozen=True, array_like=True):
-    """What voters inherit from the task that holds their vote.
+    """What the voters of a ballot inherit from the task that holds the vote.
 
     Attributes:
-        budgets: The accounts that they draw from.
+        budgets: The budgets that pay for the voters.
         meter: Unused. It keeps its place in signed questions and in messages.
-        asker: The task to which they report what they spend, or "".
-        marks: Those of the task, its owner and its chains, by which an erasure finds the ballot.
+        asker: The task to which the voters report what they spend, or "".
+        marks: Digests of the task, its owner and its chains, by which an erasure finds the ballot.
     """
 
     cause: CauseField = b""
@@ -275,7 +275,11 @@ def fault_of_bid_limits(spec: TaskSpec) -> tuple[str, str] | None:
 
 
 def fault_of_queue_options(spec: TaskSpec) -> tuple[str, str] | None:
-    """Return the kind and message of the refusal if a queue cannot accept a task."""
+    """Return the kind and message of the refusal if a queue's task has options for placement.
+
+    A queue's tasks go to whoever takes them, so they cannot name a peer, a strategy, an exclusive
+    key or limits on bids. Return None if the task has none of these.
+    """
     has_bid_limits = spec.terms is not None and spec.terms.bid_limits is not None
     if spec.strategy != "auction" or spec.exclusive is not None or has_bid_limits:
         return "InvalidInput", (

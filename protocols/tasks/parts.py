@@ -127,7 +127,7 @@ class Parts:
         """The work lists of all parts that override `deadline`, and that method for each list."""
 
     def register(self, *parts: Part) -> None:
-        """Add parts after those that are registered already."""
+        """Add components, whose hooks are then called after those of the earlier ones."""
         for part in parts:
             for name, overriding in self._with.items():
                 if getattr(type(part), name) is not getattr(Part, name):
@@ -173,13 +173,13 @@ class Parts:
                 assert part.deadline() >= due, f"no-wake-up-is-lost: {type(part).__name__}"
 
     def member_up(self, member: MemberUp, now: Now) -> None:
-        """Announce that a member is alive."""
+        """Tell all components that a member is alive, and that skills' hosts may have changed."""
         for part in self._with["member_up"]:
             part.member_up(member, now)
         self.hosts_changed(now)
 
     def member_down(self, member: MemberDown, now: Now) -> None:
-        """Announce that a member is gone."""
+        """Tell all components that a member is gone, and that skills' hosts may have changed."""
         for part in self._with["member_down"]:
             part.member_down(member, now)
         self.hosts_changed(now)

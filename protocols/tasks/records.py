@@ -30,14 +30,14 @@ class Accepted(msgspec.Struct, frozen=True, array_like=True):
 
 
 class TasksRecorded(msgspec.Struct, frozen=True, array_like=True, tag="tasks.accepted"):
-    """A submission was accepted."""
+    """The journal's record that the tasks of a submission were accepted into the local store."""
 
     wall_ns: int
     groups: tuple[tuple[Envelope, tuple[Accepted, ...]], ...]
 
 
 class AttemptsRecorded(msgspec.Struct, frozen=True, array_like=True, tag="tasks.attempts"):
-    """These attempts were given to a peer."""
+    """The journal's record that attempts at these local tasks were sent to a peer."""
 
     wall_ns: int
     peer: bytes
@@ -100,7 +100,7 @@ class End(msgspec.Struct, frozen=True, array_like=True):
 
 
 class EndsRecorded(msgspec.Struct, frozen=True, array_like=True, tag="tasks.settled"):
-    """These tasks are settled."""
+    """The journal's record that these local tasks have ended, with their outcomes."""
 
     wall_ns: int
     ends: tuple[End, ...]

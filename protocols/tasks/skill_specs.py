@@ -85,7 +85,10 @@ class SkillSpec(msgspec.Struct, frozen=True, array_like=True):
 
 
 class SlotGroup(msgspec.Struct, frozen=True):
-    """The slots for one skill at a peer's remote workers with these labels; 0 if all are sick."""
+    """The slots that a peer's remote workers with the same labels offer for one skill.
+
+    `slots` is 0 if all of these workers are sick. An agent that quotes is a group of its own.
+    """
 
     skill: str
     version: str

@@ -467,9 +467,10 @@ class Tasks:
         return self._worker.last_attempts()
 
     def has_stand_ins(self, own: SkillAdvert, labels: Labels, unable: tuple[bytes, ...]) -> bool:
-        """Return whether peers outside `unable` could take every call of this peer's skill `own`.
+        """Return whether other peers could take over every call of this peer's skill `own`.
 
-        A call may require all of this peer's labels. Where agents quote, all others may decline.
+        The peers in `unable` do not count. A call may require all of this peer's labels. The answer
+        is False where agents quote, because all others may decline.
         """
         quoting = self._catalogue.quoted.get(own.key, ())
         if own.quote is not None or any(peer != self._me for peer in quoting):
@@ -480,7 +481,7 @@ class Tasks:
         )
 
     def has_other_version(self, spec: SkillSpec) -> bool:
-        """Return whether a live peer hosts another version of a skill."""
+        """Return whether live peers host more than one version of this spec's skill."""
         return len(self._catalogue.versions(spec.name)) > 1
 
     def has_hosted(self, skill: str) -> bool:
@@ -601,7 +602,7 @@ class Tasks:
         return None if found is None else open_voter_above(found, self._store)
 
     def passed_over(self, voter: str) -> list[str]:
-        """Return warnings about the calls of a voter's task that ran without an auction."""
+        """Return a voter's warnings that its calls ran here despite cheaper hosts or a cache."""
         return self._leader.kept_calls.warnings_of(voter)
 
     def held_voters(self) -> dict[str, str]:

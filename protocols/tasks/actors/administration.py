@@ -56,7 +56,10 @@ class ActorPage(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ShowActor(msgspec.Struct, frozen=True, array_like=True, tag="actors.show"):
-    """Asks for an actor's details, and with `after` for the names in its memory after that one."""
+    """Asks an actor's leader for its state, its queued turns and one page of its memory.
+
+    The page lists the memory's names that follow `after`, or the first ones.
+    """
 
     address: AddressField
     after: KeyField | None = None
@@ -102,9 +105,10 @@ class ItemPage(msgspec.Struct, frozen=True, array_like=True):
 
 
 class DeleteActor(msgspec.Struct, frozen=True, array_like=True, tag="actors.delete"):
-    """Asks to delete an actor's memory, provided that it is still at this number and revision.
+    """Asks to delete an actor's memory, unless that has changed since the sender looked at it.
 
-    So a late copy of the request cannot delete anything newer.
+    `memory` and `revision` identify what the sender saw, so a late copy of the request cannot
+    delete anything newer.
     """
 
     address: AddressField

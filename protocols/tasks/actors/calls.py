@@ -146,13 +146,19 @@ class Awaited(_About, frozen=True, tag="awaited"):
 
 
 class Reserve(_About, frozen=True, tag="reserve"):
-    """A turn asks its caller's stand-in to reserve `total` in all from the caller's budgets."""
+    """An actor's turn asks its caller's stand-in for a reservation in the caller's budgets.
+
+    `total` is the whole reservation that the turn needs, including what it was granted before.
+    """
 
     total: Amounts
 
 
 class Granted(_About, frozen=True, tag="granted"):
-    """The answer to `Reserve`: `total` is reserved. Unreserved spending stops at `ceiling`."""
+    """Tells an actor's turn that `total` is reserved for it in its caller's budgets.
+
+    This answers `Reserve`. `ceiling` is the most that the turn may spend without a reservation.
+    """
 
     total: Amounts
     ceiling: Amounts
@@ -166,13 +172,20 @@ class Denied(_About, frozen=True, tag="denied"):
 
 
 class Charge(_About, frozen=True, tag="charge"):
-    """A turn asks its ended stand-in, which cannot hold reservations, to count `total` as spent."""
+    """An actor's turn asks to charge `total` to its caller's budgets at once, as if it were spent.
+
+    It is sent in place of `Reserve` once the caller's stand-in has ended and can hold no
+    reservation.
+    """
 
     total: Amounts
 
 
 class Charged(_About, frozen=True, tag="charged"):
-    """The answer to `Charge`: the turn may use `total`, unless `refusal` is set."""
+    """Tells an actor's turn that its caller's budgets were charged with `total`, which it may use.
+
+    This answers `Charge`. If `refusal` is set, the turn may not use the amount.
+    """
 
     total: Amounts
     refusal: TextField
@@ -189,7 +202,10 @@ class Shared(_About, frozen=True, tag="shared"):
 
 
 class Release(_About, frozen=True, tag="release"):
-    """A turn lowers its reservation to `total`, and reports how much of that it has spent."""
+    """An actor's turn gives back to its caller's budgets what it has reserved beyond `total`.
+
+    It also reports how much it has `spent` so far.
+    """
 
     total: Amounts
     spent: Amounts
@@ -334,7 +350,10 @@ class ActorCalls:
         )
 
     def report_wait(self, stand_in: Task, chain: tuple[Address, ...]) -> None:
-        """Tell a turn that its caller waits for it, and may be deadlocked."""
+        """Send `Awaited` to the actor's turn behind a stand-in, so that it checks for a deadlock.
+
+        `chain` has the actors whose keys the waiting caller holds.
+        """
         if stand_in.turn.is_forwarded:
             self._post(
                 stand_in.partition, Awaited(stand_in.envelope.stands_for, stand_in.id, chain)
@@ -357,7 +376,7 @@ class ActorCalls:
         return True
 
     def reserve(self, turn: Task, total: Amounts) -> None:
-        """Ask the caller that pays for a turn to reserve this much in all."""
+        """Ask the caller that pays for an actor's turn to reserve `total` for it in all."""
         wanted = tuple(map(max, total, turn.turn.wanted))
         if wanted != turn.turn.wanted:
             self._gate.note_turn(turn, wanted=wanted)
@@ -369,7 +388,10 @@ class ActorCalls:
         self._post(turn.partition, Share(turn.turn.payer, turn.id))
 
     def give_back(self, turn: Task) -> None:
-        """Tell a turn's payer which granted tokens and dollars are spent, or no longer needed."""
+        """Send `Release` to the caller that pays for an actor's turn, to free unused reservations.
+
+        The message also reports the tokens and dollars that the turn has spent.
+        """
         state, has = turn.turn, turn.account
         total = tuple(map(min, state.granted, self.budgets.used_by(turn)))
         is_answered = state.wanted == state.granted and state.payer in state.callers

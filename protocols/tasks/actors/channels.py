@@ -97,7 +97,10 @@ class Channels(Part):
         return number < _pair_at(rows, _key(self._leaders.partition_of(about)))[0]
 
     def has_left(self, source: int, about: str, number: int) -> bool:
-        """Return whether the message with this number was applied, or was never posted."""
+        """Return whether a message is out of the outbox of the partition `source`.
+
+        That is so if its target has acknowledged it, or if `post` never gave out this number.
+        """
         rows = self._partitions.by_number[source].rows
         first, end = _pair_at(rows, _key(self._leaders.partition_of(about)))
         return not first <= number < end

@@ -117,7 +117,10 @@ class Mailboxes(Part):
     # Arriving.
 
     def admits(self, task: Task, now: Now) -> bool:
-        """Return whether a turn may start now. If not, it is left to wait, or has been failed."""
+        """Return whether an actor's turn may start: it has the actor's key, or is only a query.
+
+        A turn that may not start is left to wait, or has been failed.
+        """
         turn = turn_in(task)
         if task.turn.joined:
             if task.redriven_wall:
@@ -523,9 +526,10 @@ def turn_in(task: Task) -> Turn:
 
 
 def acquired(task: Task) -> msgspec.Raw:
-    """Return the value of an `acquire` step: how often others have changed the memory meanwhile.
+    """Return the result of an `acquire` step, in which a turn takes its actor's key back.
 
-    The undo steps that are registered after that step send this count back.
+    The result is how often the turn has found the actor's memory changed by others on getting the
+    key back. The undo steps that are registered after that step send this count back.
     """
     return msgspec.Raw(encode(task.turn.overtaken))
 

@@ -56,7 +56,7 @@ class ChainCancels(TimedPart):
 
     @property
     def is_searching(self) -> bool:
-        """Whether tasks in memory may still have to be stopped for a cancelled, unposted chain."""
+        """Whether memory still has to be searched for the tasks of cancelled, unposted chains."""
         return self._must_search or bool(self._unsearched or self._listed)
 
     def leadership_started(self, partition: int, now: Now) -> None:

@@ -33,7 +33,10 @@ class BlobAccess(msgspec.Struct, frozen=True, array_like=True, tag="blobs.access
 
 
 class Unreadable(msgspec.Struct, frozen=True, array_like=True):
-    """The answer to `BlobAccess`: the blobs that the principal could not read before it."""
+    """The answer to `BlobAccess`: the named blobs that the principal was not allowed to read.
+
+    This is the state before the request granted or revoked anything.
+    """
 
     blobs: tuple[BlobName, ...]
 

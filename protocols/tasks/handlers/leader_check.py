@@ -4,7 +4,7 @@ import msgspec
 
 
 class ConfirmLeader(msgspec.Struct, frozen=True, array_like=True, tag="leader.confirm"):
-    """Asks who leads a partition."""
+    """Asks a partition's leader to have a majority confirm that it still leads."""
 
 
 class ConfirmedLeader(msgspec.Struct, frozen=True, array_like=True):

@@ -36,10 +36,9 @@ class SurveyHandlers:
         self._outbox = context.outbox
 
     def about_all(self, link: bytes, message: AboutAll, now: Now) -> None:
-        """Answer a request sent to all members, and name the partitions that the answer covers.
+        """Answer a request that goes to all members: to list tasks or questions, or to redrive.
 
-        The answer covers the local store and the partitions that are led here.
-
+        The answer covers the local store and the partitions that are led here, and names these.
         Frozen tasks are in neither, so the answer also names the partitions that they are going to.
         """
         answer: Survey | None

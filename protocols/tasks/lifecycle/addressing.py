@@ -102,7 +102,10 @@ def is_turn(task: str, envelope: Envelope) -> bool:
 
 
 def disagreement(spec: TaskSpec) -> Refused:
-    """Return the refusal of a call whose id was made for another declaration of its skill."""
+    """Return the retryable refusal for a call whose peers disagree on its skill's actor.
+
+    The call's id was made for another declaration of the skill than the leader has.
+    """
     text = f"the peers do not yet agree on which actor {spec.skill} belongs to; try again"
     return Refused("UnknownSkill", text)
 

@@ -139,7 +139,10 @@ GIVEN_UP = (*TOLD_TO_STOP, LOST)
 
 
 class ActorMemory(Protocol):
-    """What the attempts of turns need from `actors/turn_steps.py`."""
+    """The interface through which attempts at actors' turns read and change the actor's memory.
+
+    `actors/turn_steps.py` implements it.
+    """
 
     def snapshot(self, task: Task) -> bytes:
         """Return a copy of the actor's memory, with which an attempt may defer steps, or b""."""
@@ -152,7 +155,10 @@ class ActorMemory(Protocol):
 
 
 class Entries(Protocol):
-    """What the attempts of reactions need from `reactions/late_reads.py`."""
+    """The interface through which reactions' attempts record what they saw and wrote for a key.
+
+    `reactions/late_reads.py` implements it.
+    """
 
     def warn_of_race(self, key: str, now: Now) -> tuple[str, ...]:
         """Return a warning that several children of one run have put `key` concurrently.
@@ -164,7 +170,10 @@ class Entries(Protocol):
         """Record how much a reaction's successful run has subtracted from its counter."""
 
     def seen_before(self, task: Task) -> bytes:
-        """Return a version vector with what earlier tasks and attempts for a key have written."""
+        """Return the blackboard writes that earlier runs for a reaction's entry have made.
+
+        They are given as a version vector, which covers earlier tasks and earlier attempts.
+        """
 
     def note_seen(self, task: Task, seen: bytes) -> None:
         """Store the blackboard version vector that a reaction's attempt had seen at its end."""
@@ -363,10 +372,11 @@ class Attempts:
                 self._adopt_given_up(peer)
 
     def adopt_superfluous(self, copies: Iterable[TaskSnapshot], partition: int) -> None:
-        """Adopt the attempts of imported copies of tasks that have ended here, to stop them.
+        """Have duplicate attempts stopped, after an import has brought copies of ended tasks.
 
-        Their workers answer with a heartbeat, and `beat` cancels the attempts. A task that has
-        failed is left out, because its redrive would take their outcomes for its own.
+        This leader adopts the copies' attempts. Their workers answer with a heartbeat, and `beat`
+        cancels the attempts. A task that has failed is left out, because its redrive would take
+        their outcomes for its own.
         """
         by_peer: dict[bytes, list[JobKey]] = {}
         for copy in copies:
@@ -408,7 +418,11 @@ class Attempts:
         self._dirty[pool_of(task)] = None
 
     def await_claims(self, task: Task, now: Now) -> None:
-        """Start the timer that stops earlier attempts' children unless the new one calls them."""
+        """Start the timer after which a retried task's leftover children are cancelled.
+
+        These are the children of earlier attempts that the new attempt has not called again by
+        then.
+        """
         self._timers.claim(now.monotonic_ns + self._parameters.claim_ns, task)
 
     def _begin_again(self, task: Task, now: Now) -> int:
@@ -893,7 +907,10 @@ class Attempts:
                 self._outbox.send_for(partition, link, cancel)
 
     def tell_if_replaced(self, task: Task, number: int, peer: bytes) -> None:
-        """Tell a peer that its attempt is replaced, if it was given up and a later one began."""
+        """Send `AttemptsReplaced` to a peer whose attempt was given up and has a successor.
+
+        That peer then refuses the old attempt's further puts to the blackboard.
+        """
         attempt = task.attempt(number, peer)
         if attempt is not None and attempt.status in GIVEN_UP and _has_successor(task, attempt):
             self._tell_replaced(task, attempt)
@@ -1228,5 +1245,5 @@ def job_of(task: Task, attempt: Attempt, wall: int, term: int, memory: bytes = b
 
 
 def has_result(task: Task) -> bool:
-    """Return whether a task has a result that only awaits the log's confirmation of its lease."""
+    """Return whether an exclusive task has a result that counts once its lease is confirmed."""
     return task.lease is not None and task.lease.pending is not None

@@ -41,9 +41,9 @@ class DirectTasks(Part):
         """For each pool whose backlog is being given up, how many queued tasks go on waiting."""
 
     def tend(self, pool: Pool, now: int) -> bool:
-        """Open slots for the tasks that name one peer, or start their timeout if that is away.
+        """Prepare a pool of tasks that name their peer, and return whether it can run them now.
 
-        Return whether that peer can run the pool's tasks now.
+        If that peer is present, the pool gets slots there. Otherwise the tasks' timeout starts.
         """
         if self._catalogue.is_here(pool.to):
             self._due.pop(pool, None)

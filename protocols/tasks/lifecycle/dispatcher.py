@@ -115,5 +115,5 @@ class Dispatcher(Part):
                     self._pools.touch(pool)
 
     def check(self) -> None:
-        """Check the counters of the pools against the tasks."""
+        """Assert that each pool's counts of running and waiting tasks match the tasks in memory."""
         self._pools.check_counters(self._store.tasks.values())

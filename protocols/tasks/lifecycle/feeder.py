@@ -47,10 +47,10 @@ class Counts(Protocol):
 
 
 class Source(Protocol):
-    """A subscription, or a reaction in one partition.
+    """A subscription, or a reaction in one partition, whose backlog `Feeder` turns into tasks.
 
     Attributes:
-        recent: How many of its unfinished deliveries count against its window.
+        recent: How many of its unfinished tasks count against its limit on tasks in flight.
         refusal: Why its skill, although hosted, cannot be given a task, or "".
     """
 
@@ -116,12 +116,15 @@ class Feeder(TimedPart, ABC, Generic[S]):
         """Do one portion for a source, which may have been removed since it was touched."""
 
     def hosts_changed(self, now: Now) -> None:
-        """Have the declarations read again, because skills, pauses or leaderships have changed."""
+        """Schedule a new reading of the subscriptions or reactions that hosted skills declare.
+
+        Call this when skills, pauses or leaderships have changed.
+        """
         if self._catalogue.subscribers:
             self._must_declare, self.due = True, 0
 
     def leadership_started(self, partition: int, now: Now) -> None:
-        """Have the declarations read again, so that a newly led partition's sources are served."""
+        """Schedule a new reading of the declared subscriptions or reactions for a new partition."""
         self.hosts_changed(now)
 
     def touch(self, sources: Iterable[S]) -> None:
@@ -230,7 +233,10 @@ class Feeder(TimedPart, ABC, Generic[S]):
         return stranded.get((source.partition, source.progress.number), "")
 
     def stranded(self) -> Stranded:
-        """Describe, for each source, a delivery that is stuck on a version which nobody hosts."""
+        """Return a warning for each subscription whose delivery is stuck on an unhosted version.
+
+        The keys are (partition, the number of the subscription or reaction).
+        """
         found: Stranded = {}
         for pool in self._pools.all():
             is_subscriber = pool.skill in self._catalogue.subscribers

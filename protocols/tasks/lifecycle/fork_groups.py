@@ -91,7 +91,9 @@ class ForkGroups(Part):
     def plan(
         self, original: Task, fork: str, inherited: list[StepSnapshot], now: Now
     ) -> Group | None:
-        """Return the original's group with a fork as its last member, or None if it needs none.
+        """Return the record of a run and its forks with a new fork added, without storing it.
+
+        The record (group) decides which run may undo shared steps. Return None if none is needed.
 
         Raises:
             Refused: NotForkable, or TooLarge.
@@ -127,7 +129,7 @@ class ForkGroups(Part):
         )
 
     def add(self, group: Group | None, original: Task, fork: Task, now: Now) -> None:
-        """Store the group that `plan` has returned, now that the fork has its history."""
+        """Store the record of a run and its forks from `plan`, once the fork has its history."""
         steps, announced = steps_of(fork), steps_of(original).by_place.get(UNDO)
         if steps.by_place:
             self._outcomes.warn(fork, self._undoers_above(original), now)

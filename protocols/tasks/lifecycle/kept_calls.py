@@ -149,7 +149,7 @@ class KeptCalls(Part):
         return True
 
     def prices_listed(self) -> None:
-        """Send the calls that wait for standing prices through the gate again."""
+        """Place again the voters' calls that were waiting for hosts' standing prices to arrive."""
         self._gate.recheck(self._unpriced)
         self._unpriced.clear()
         self._priced_by = NEVER
@@ -188,7 +188,10 @@ class KeptCalls(Part):
     # Waiting and leaving.
 
     def waiting(self, started: set[str]) -> Iterable[tuple[Task, Task]]:
-        """Yield (voter, call) for each call of an independent vote that has no slot yet."""
+        """Yield (voter, call) for each call that still waits for this peer's own agents.
+
+        Only calls of a vote that must be independent count, and not those in `started`.
+        """
         for due, _, task in self._timers:
             is_kept = task.kept_until == due and task.is_kept and task.is_independent
             is_queued = task.state in (ACCEPTED, RUNNING) and task.id not in started
@@ -236,7 +239,7 @@ class KeptCalls(Part):
         return self._priced_by
 
     def check(self) -> None:
-        """Check the invariant in the module docstring."""
+        """Assert that each unstarted call kept for this peer's agents has a timer or is leaving."""
         timed = {task for due, _, task in self._timers if task.kept_until == due}
         for task in self._store.tasks.values():
             if task.state == ACCEPTED and task.is_kept and task not in self._gate.touched:

@@ -60,7 +60,10 @@ class LastAttempts:
         self._outcomes = outcomes
 
     def divert(self, pool: Pool, now: Now) -> None:
-        """Send a pool's newly queued last attempts to other agents, or delay them for one."""
+        """Send each queued last retry away from the agent that failed all the earlier attempts.
+
+        It goes to the least loaded host of another agent, or is delayed if one is about to return.
+        """
         retried, pool.retried = pool.retried, {}
         for task in [task for task in retried if task in pool.queue]:
             task.waits_for = ""
@@ -102,9 +105,10 @@ class LastAttempts:
         return pause_ns if since <= now.wall_ns <= since + patience_ns - pause_ns else 0
 
     def should_move(self, task: Task, attempt: Attempt) -> bool:
-        """Return whether to take back a last attempt that waits in a worker's queue.
+        """Return whether to take back a task's last retry from the worker in whose queue it waits.
 
-        That is so if it need not avoid an agent any more, or another suitable host is idle.
+        That is so if it need not avoid the agent that failed it any more, or if another suitable
+        host is idle.
         """
         if not (agent := self._failed_agent(task)):
             return True

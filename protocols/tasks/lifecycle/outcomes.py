@@ -328,7 +328,10 @@ class Outcomes:
             self.settle(task, end, now, attempt)
 
     def no_bidder(self, task: Task, text: str, now: Now) -> None:
-        """End a queued task that has no acceptable bid. If it is paused, it is held instead."""
+        """End a queued task without an acceptable bid as a `NoBidder` dead letter.
+
+        A task that an operator has paused goes back to the gate instead.
+        """
         if self._gate.pauses.of(task) is None:
             self.end(task, DEAD, NO_BIDDER, text, now, None)
         else:
@@ -353,9 +356,10 @@ class Outcomes:
         self.changed.append(Change(task, UNDO_DUE, task.steps))
 
     def compensated(self, task: Task, trouble: str, now: Now, attempt: Attempt | None) -> None:
-        """End a workflow with its stored outcome after its undo steps, or let it fall back.
+        """End a workflow whose undo steps are over, with the failure or cancellation it had stored.
 
-        `trouble` says what was not undone.
+        A run that was undone in order to fall back goes to the next bidder instead. `trouble` says
+        what was not undone.
         """
         end = task.ending
         assert end is not None, "only a workflow that is ending is compensated"
@@ -475,12 +479,15 @@ class Outcomes:
         self._close(task, end, now)
 
     def put_to_people(self, task: Task) -> None:
-        """Let a new task wait for people (`state/people.py`) instead of joining a queue."""
+        """Make a new task that people answer wait for their answer, and have its question asked.
+
+        Such a task (`state/people.py`) joins no queue.
+        """
         transitions.delay(task)
         self.changed.append(Change(task, PUT, None))
 
     def wait_for_shared(self, task: Task) -> None:
-        """Let a stand-in wait for its shared task instead of joining a queue."""
+        """Make a stand-in wait, outside any queue, for the task that it represents to end."""
         if task.bounds.turn is not None:
             self._gate.enter(task)  # The gatekeeper has it sent to its actor.
             return
@@ -488,7 +495,7 @@ class Outcomes:
         self.stand_ins.append(task)
 
     def end_like(self, task: Task, end: Settled, now: Now) -> None:
-        """End a stand-in with the outcome of its shared task."""
+        """End a stand-in with the result or the error of the task that it represents."""
         self.depend(task, end.vector, now)
         if task.envelope.sources:
             self.rely(task, end.sources or _untraced(end.producer), now)
@@ -637,7 +644,7 @@ class Outcomes:
         self.end(task, state, kind, message, now, attempt)
 
     def would_fall_back(self, task: Task, attempt: Attempt, failure: Failure) -> bool:
-        """Return whether `failed` would leave a task to another agent."""
+        """Return whether this failure of an attempt would send its task to the next bidder."""
         fallback = fallback_for(self._store, task, attempt, failure, self.states_retries(task))
         return fallback is not None and not fallback.obstacle
 
@@ -684,7 +691,10 @@ class Outcomes:
         self.update(task, now, ending=end, falls_back=False)
 
     def lost(self, task: Task, why: str, now: Now) -> None:
-        """Give up the current attempt as lost."""
+        """Give up a task's current attempt as lost, and queue the task again, using no retry.
+
+        After too many losses the task ends as a poison dead letter instead.
+        """
         attempt = self._ended(task, LOST, why, now)
         self._lose(task, attempt, why, now)
 
@@ -757,7 +767,10 @@ class Outcomes:
         self._shorten(task, attempt)
 
     def put_off(self, task: Task, reason: str, pause: int, now: Now) -> None:
-        """Suspend a workflow for some time. `reason` continues the words "waits for"."""
+        """End a workflow's attempt as suspended, and queue it again after `pause` nanoseconds.
+
+        This uses no retry. `reason` continues the words "waits for".
+        """
         attempt = self._ended(task, AWAY, reason, now)
         attempt.is_over = True
         self._breakers.inconclusive(pool_of(task).breaker_of(attempt.peer))
@@ -809,7 +822,7 @@ class Outcomes:
         self._shorten(task, attempt)
 
     def hold_back(self, task: Task, pause: int, now: Now) -> None:
-        """Take a task out of its queue, and let it wait as it does for a retry."""
+        """Take a task out of its queue for `pause` nanoseconds, as in a retry's backoff."""
         self.leave(task)
         self._delay(task, pause, now)
         self._outbox.touch(task)

@@ -95,7 +95,10 @@ FAILURES_LIMIT = 5
 
 
 class QuoteBudgets(Protocol):
-    """What quotes need from `limits/budgets.py`."""
+    """The interface through which quote handlers' costs are reserved and charged to a task.
+
+    `limits/budgets.py` implements it.
+    """
 
     def reserve_for_quote(self, hold: QuoteHold, now: Now) -> None:
         """Change the reservation of a quote handler."""
@@ -216,7 +219,7 @@ class QuotedTasks(TimedPart):
     # Opening lots.
 
     def serves(self, pool: Pool) -> bool:
-        """Return whether a pool's tasks are placed by quotes."""
+        """Return whether agents bid for each task of this pool, instead of for slots."""
         hosts = self.skills.get((pool.skill, pool.version), ())
         is_quoted = pool.queue.had_bound_runs or (pool.to in hosts if pool.to else bool(hosts))
         if is_quoted and pool.to and not self._hosts(pool):
@@ -224,7 +227,7 @@ class QuotedTasks(TimedPart):
         return is_quoted
 
     def fill(self, pool: Pool, now: Now) -> None:
-        """Start the tasks whose winners have room, and open lots for the head of a pool's queue."""
+        """Start the tasks whose winning bidders have room, and ask for quotes on the next ones."""
         self._pools.stop_buying(pool)
         if (window := self._windows.get(pool)) is None:
             hosts = self._hosts(pool)
@@ -283,7 +286,11 @@ class QuotedTasks(TimedPart):
         return True
 
     def awaited_turn(self, task: Task) -> str:
-        """Return why a queued task is not quoted for although an agent has a free slot, or ""."""
+        """Return the `waits_for` text of a queued task for which no quotes are being asked yet.
+
+        There is one only if an agent has a free slot, but the leader already holds as many quoted
+        tasks as it may. Otherwise return "".
+        """
         pool = self._pools.find(task.envelope)
         window = None if pool is None else self._windows.get(pool)
         if window is None or window.count < window.most:
@@ -342,7 +349,10 @@ class QuotedTasks(TimedPart):
             self._pools.touch(bidding.window.pool)
 
     def reserve(self, link: bytes, message: ReserveForQuote, task: Task | None, now: Now) -> None:
-        """Pass a quote handler's budget reservation on. Ignore it unless its lot is still open."""
+        """Reserve part of a task's budget for a bidder's quote handler, while bids are still open.
+
+        A request that comes later, or from a peer that was not invited, is ignored.
+        """
         bidding = None if task is None else self._waiting.get(task)
         if bidding is None or not bidding.is_asking or link not in bidding.invited:
             return
@@ -589,7 +599,7 @@ class QuotedTasks(TimedPart):
         self._had_skills = bool(self.skills)
 
     def forget_peer(self, peer: bytes) -> None:
-        """Forget the agents of a peer."""
+        """Drop what is tracked of the bidders at a peer that gossip has forgotten."""
         known = self._bidders.known
         self._bidders.known = {key: each for key, each in known.items() if each.peer != peer}
         self._held_back.clear()
@@ -662,7 +672,7 @@ class QuotedTasks(TimedPart):
                 self._ask_again(bidding)
 
     def check(self) -> None:
-        """Check the invariant in the module docstring."""
+        """Assert that each task being bid for is in no queue, and awaits one bidder at most."""
         lined: dict[Bidder, int] = {}
         for task, bidding in self._waiting.items():
             is_aside = task.state == ACCEPTED and task.is_aside and task not in self._gate.held

@@ -64,7 +64,10 @@ def lost_attempt(task: Task, catalogue: Catalogue) -> Attempt | None:
 
 
 def is_expected_back(task: Task, catalogue: Catalogue, now: Now) -> bool:
-    """Return whether a task must not end yet for lack of a host, because it may be running."""
+    """Return whether a task's lost attempt may still be running at a worker that is cut off.
+
+    That holds for `OUTAGE_S` after the loss. Meanwhile the task must not end for lack of a host.
+    """
     attempt = lost_attempt(task, catalogue)
     if attempt is None or now.wall_ns - attempt.ended_wall >= OUTAGE_S * SECOND_NS:
         return False
@@ -86,7 +89,7 @@ class Readoption:
         self._outcomes = outcomes
 
     def candidate(self, task: Task, number: int) -> Attempt | None:
-        """Return the attempt with this number if it is lost, and could be adopted again."""
+        """Return a task's attempt `number` if it was given up as lost and may still be resumed."""
         attempt = lost_attempt(task, self._catalogue)
         return attempt if attempt is not None and attempt.number == number else None
 
@@ -130,7 +133,7 @@ class Readoption:
         return True
 
     def confirm(self, task: Task, attempt: Attempt) -> None:
-        """Stop counting the losses of an attempt for which its peer or its worker has answered."""
+        """Take an attempt's losses off its task's count, as the attempt is running after all."""
         if attempt.losses:
             task.losses, attempt.losses = max(0, task.losses - attempt.losses), 0
             self._outbox.touch(task)

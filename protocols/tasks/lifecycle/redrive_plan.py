@@ -151,7 +151,9 @@ class Plan:
         return known is not None and fault_of(known.check_input, task.input) is None
 
     def add_shared(self, child: Task) -> bool:
-        """Add a child whose caller is in another partition. Return False if it needs a new call.
+        """Plan the redrive of a keyed child for a caller in another partition.
+
+        Return False if the child cannot go on, so that the caller has to call it anew.
 
         Raises:
             Objection: nothing was added.
@@ -165,7 +167,7 @@ class Plan:
         return goes_on
 
     def add_open(self, task: Task) -> None:
-        """Add a workflow whose attempt has just failed, and which retries steps without ending.
+        """Plan to repeat the failed steps of a workflow that has not ended, but whose attempt has.
 
         Raises:
             Objection: nothing was added.

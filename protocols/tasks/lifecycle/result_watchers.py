@@ -56,11 +56,11 @@ class ResultWatchers(Part):
 
     @property
     def followed(self) -> Iterable[str]:
-        """The ids of the tasks that have followers."""
+        """The ids of the tasks whose ends some peer has asked to be told of."""
         return self._peers.keys()
 
     def has(self, peer: bytes, task: str) -> bool:
-        """Return whether a peer follows a task."""
+        """Return whether a peer has asked to be told when a task ends."""
         return peer in self._peers.get(task, ())
 
     def asked(self, peer: bytes, message: FollowTasks) -> None:
@@ -116,7 +116,7 @@ class ResultWatchers(Part):
         return PENDING if peeked is None else peeked.task
 
     def ended(self, settled: Sequence[Settled]) -> None:
-        """Tell the followers of tasks that have ended."""
+        """Send the outcomes of these ended tasks to the peers that have asked for them."""
         if not self._peers:
             return
         ends: dict[bytes, list[TaskEnd]] = {}

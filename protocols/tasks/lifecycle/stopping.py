@@ -104,7 +104,7 @@ class Stopping(Part):
         self._attempts.stop(child, CANCELLED, "Cancelled", why, now, is_unasked=True)
 
     def claimed(self, task: Task, now: Now) -> None:
-        """Stop the children of earlier attempts that the current one has not asked for in time.
+        """Cancel the children of a task's earlier attempts that its retry has not called in time.
 
         The children of a workflow belong to its history, not to an attempt, unless they are fresh.
         A keyed child with undo steps goes on too, because it could not run again once undone.
@@ -185,7 +185,7 @@ class Stopping(Part):
         return places
 
     def check(self) -> None:
-        """Check the invariant in the module docstring."""
+        """Assert that no unwanted descendant of a cancelled, expired or failed task runs on."""
         if self.queue:
             return
         for task in self._store.tasks.values():

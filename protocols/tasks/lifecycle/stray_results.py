@@ -18,7 +18,10 @@ STRAYS_LIMIT = 4 * BATCH_LIMIT
 
 
 class StrayResults(Part):
-    """The batches of results that wait for their tasks to end at other leaders."""
+    """Delays the acknowledgement of results for tasks that another peer now leads.
+
+    The worker then keeps those results until the tasks have ended there.
+    """
 
     def __init__(
         self, context: LeaderContext, watches: ResultWatches, adoptions: AdoptionWindow
@@ -30,7 +33,7 @@ class StrayResults(Part):
         """The tasks that each batch waits for, and the partitions of all its ids."""
 
     def hold(self, worker: bytes, results: Results, tasks: Sequence[str], now: int) -> None:
-        """Acknowledge a worker's batch once these tasks have ended."""
+        """Delay acknowledging a worker's results until these tasks have ended at another leader."""
         if (worker, results.batch) in self._batches:
             return
         if sum([len(each) for each, _ in self._batches.values()]) + len(tasks) <= STRAYS_LIMIT:

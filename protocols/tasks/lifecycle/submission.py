@@ -266,9 +266,10 @@ class Submissions:
         return self._store.tasks[spec.id]
 
     def id_below(self, parent: Task, space: str, key: str) -> str:
-        """Return the id for a key in `parent`'s partition, as a schedule's runs have it.
+        """Return the task id for an idempotency key, chosen to lie in `parent`'s partition.
 
-        Such a key is unique only within that partition.
+        A schedule's runs get their ids in this way. Such a key is unique only within that
+        partition.
         """
         return with_hint(keyed_id(space, key), self._local.hint_below(parent))
 

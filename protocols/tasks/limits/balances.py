@@ -174,7 +174,10 @@ def _claimed(asking: Asking | None, claim: Asking) -> Asking:
 
 
 def stamped(times_ms: Amounts, moved: Amounts, time_ms: int) -> Amounts:
-    """Return `times_ms`, advanced to `time_ms` for each unit in which `moved` is not zero."""
+    """Return a budget's time of last change for each unit, after the amounts `moved` have changed.
+
+    The time becomes `time_ms` for each unit in which `moved` is not zero, and never goes back.
+    """
     return tuple(
         [max(then, time_ms) if much else then for then, much in zip(times_ms, moved, strict=True)]
     )

@@ -1120,7 +1120,10 @@ class Budgets:
                 self._tick_at = min(self._tick_at, now + TICK_LEAST_NS)
 
     def settle_outage(self, task: Task, attempt: Attempt, elapsed_us: int, now: Now) -> None:
-        """Charge the time that an ended attempt has run while it counted as lost."""
+        """Charge a task's budget of seconds for the time that an attempt ran while it seemed lost.
+
+        `elapsed_us` is the whole running time, which the attempt has reported at its end.
+        """
         if attempt is task.current:
             missed_ms, ended_wall = _missed_ms(task, attempt), now.wall_ns
         elif attempt.status == LOST and may_outlast(task):

@@ -147,7 +147,10 @@ class Cache(TimedPart):
         return next(iter(flight.tasks)) if flight.state == LEADING else None
 
     def is_asking_for(self, key: bytes, task: Task) -> bool:
-        """Return whether `task` is first in line to compute a key, while members are asked."""
+        """Return whether `task` will compute a cache key's result unless another member has it.
+
+        That is so while the members are still being asked, and `task` is the first that waits here.
+        """
         flight = self._flights[key]
         return flight.state == ASKING and next(iter(flight.tasks)) is task
 
@@ -288,6 +291,6 @@ class Cache(TimedPart):
         self.due = min((flight.due for flight in self._flights.values()), default=NEVER)
 
     def check(self) -> None:
-        """Check the invariant bounded-cache."""
+        """Assert that the cached results take at most `CACHE_BYTES`."""
         size = sum([len(each.value) + ENTRY_BYTES for each in self._results.values()])
         assert size == self._bytes <= CACHE_BYTES, "bounded-cache"

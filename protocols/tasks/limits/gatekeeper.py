@@ -134,7 +134,7 @@ class Gatekeeper(TimedPart):
         self._registers.swap(command, now.monotonic_ns)
 
     def swapped(self, answer: SwapAnswer, now: Now) -> None:
-        """Handle the answer to a swap from the leader of the register's partition."""
+        """Pass a leader's answer to a compare-and-swap on to the limit or client that asked."""
         self.due = 0
         self._registers.answered(answer, now.monotonic_ns)
 
@@ -196,7 +196,7 @@ class Gatekeeper(TimedPart):
             self._gate.open(task)
 
     def finish_input(self, now: Now) -> None:
-        """Write the changed accounts, and send the swaps that are due."""
+        """Store tasks' changed accounts, send due updates of registers, and set the timer."""
         mono = now.monotonic_ns
         self._gate.write()
         self._registers.follow(mono)

@@ -38,7 +38,10 @@ class KeyLines:
         return False
 
     def leave(self, task: Task) -> None:
-        """Take a task out of its line, if it is in one."""
+        """Remove a task from those with its exclusive key that queue to ask for a permit.
+
+        The task that is then first in that line is checked again.
+        """
         if (name := self._line_of.pop(task, None)) is None:
             return
         del self._lines[name][task]

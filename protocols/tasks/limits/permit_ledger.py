@@ -39,9 +39,10 @@ class Waiter(NamedTuple):
 
 
 class Entry(msgspec.Struct, array_like=True):
-    """One partition's permits and waiting tasks, as written by its leader in `term`.
+    """One partition's part of a concurrency limit's register: its permits and its waiting tasks.
 
     Attributes:
+        term: The term of the leader that wrote this entry.
         held: At least as many permits as the partition's tasks hold.
         called_ms: When another leader first left a permit for one of the `waiters`, or 0.
     """
@@ -53,12 +54,12 @@ class Entry(msgspec.Struct, array_like=True):
 
 
 class Ledger(msgspec.Struct, array_like=True):
-    """The shared state of a concurrency limit: the permits and waiters of each partition.
+    """The value of a concurrency limit's register: the permits and waiters of each partition.
 
     Attributes:
         limit: The limit, as the last leader with waiting tasks knew it.
         entries: By partition.
-        served: The shares that got the latest permits, the last one last.
+        served: The submitters that got the latest permits, the last one last.
         passed: How many permits have been granted in a row while lower priorities were waiting.
     """
 

@@ -279,7 +279,7 @@ class Permits(Part):
         return False
 
     def look(self, task: Task) -> None:
-        """Release the permit of a task that has ended or is in a backoff."""
+        """Release a task's permit under a concurrency limit, if it has ended or is in a backoff."""
         if task.state != ACCEPTED:
             self.withdraw(task)
 
@@ -515,7 +515,7 @@ class Permits(Part):
             self._uncommitted.pop((partition, scope), None)
 
     def check(self) -> None:
-        """Check that permits have rows, and that no waiter is forgotten."""
+        """Assert that each granted permit is stored, and no awaited limit has been forgotten."""
         for task in self._store.tasks.values():
             if (permit := task.account.permit) is not None and not permit.lender:
                 rows = self._partitions.by_number[task.partition].rows

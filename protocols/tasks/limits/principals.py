@@ -42,7 +42,10 @@ RECENT_NS = 100 * MILLISECOND_NS
 
 
 class Draw(msgspec.Struct, eq=False):
-    """A task's request to reserve an amount. If it is refused, `shortage` says why."""
+    """A task's request to reserve an amount of a principal's budget.
+
+    If it is refused, `shortage` says why.
+    """
 
     task: Task
     budget: Budget
@@ -91,7 +94,10 @@ class Principal(Register):
         return balance_in(self.value)
 
     def change(self) -> bytes:
-        """Encode the pending draws and settlements as a `Change` for the register's leader."""
+        """Encode this leader's waiting budget requests and spending, to send to the register.
+
+        The result is a `Change`, which the leader that stores the budget's balance applies.
+        """
         equal: dict[Demand, list[Draw]] = {}
         for draw in self.draws:
             if draw.task.state not in UNFINISHED:
@@ -116,7 +122,11 @@ class Principal(Register):
         return encode(change)
 
     def agreed(self, now: int) -> None:
-        """Handle a successful swap: drop its settlements, and grant or refuse its draws."""
+        """Handle the answer that the budget's register has applied this leader's last `Change`.
+
+        The spending that it reported is dropped here, and each requested reservation is granted, is
+        refused or goes on waiting.
+        """
         del self.settlements[: self._settled]
         self._settled, self.renews = 0, False
         if self.balance.raised >= self.raised:
@@ -167,9 +177,10 @@ class Principal(Register):
         return draw.shortage is None
 
     def doubted(self) -> None:
-        """Handle a swap whose outcome is unknown, so that no reservation is released twice.
+        """Handle an update of the budget's register whose outcome is unknown.
 
-        Of the settlements in that swap, only the unreserved spending is sent again.
+        So that no reservation is released twice, only the spending that had no reservation is sent
+        again.
         """
         self.settlements[: self._settled] = [
             each._replace(spent=minus(each.spent, each.released), released=NOTHING)
@@ -177,7 +188,7 @@ class Principal(Register):
         ]
 
     def stalled(self, why: str) -> None:
-        """Merge each task's settlements, so that their number stays bounded during an outage."""
+        """Merge each task's unsent spending updates, so that an outage does not pile them up."""
         merged: dict[Settlement, Settlement] = {}
         for each in self.settlements[self._settled :]:
             empty = each._replace(spent=NOTHING, released=NOTHING)

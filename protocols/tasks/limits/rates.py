@@ -1,4 +1,4 @@
-"""Rate limits across the mesh: a sliding window of turns, which are booked in a register.
+"""Rate limits across the mesh: a sliding window of bookings (*turns*), kept in a register.
 
 A turn is the permission to use an amount at a certain time. It is booked at the earliest time at
 which it fits, after all turns that were booked before it. A leader books only a small share of a
@@ -81,7 +81,10 @@ class _Claimed(msgspec.Struct):
 
 
 def span_of(rate: Rate) -> int:
-    """Return for how many ms a turn counts against a rate: the window, plus a margin for delay."""
+    """Return for how many ms a booking counts against a rate limit: its window, plus a margin.
+
+    The margin allows for the delay between the booked time and the start of the work.
+    """
     return rate.window_ms + min(FRESH_MS, rate.window_ms // 20)
 
 
@@ -91,7 +94,10 @@ def _decode(value: bytes | None) -> tuple[Entries, Claim | None]:
 
 
 def has_passed(key: str, value: bytes, time_ms: int) -> bool:
-    """Return whether all turns in a register have expired. The key ends with the window in ms."""
+    """Return whether all bookings in a rate limit's register have expired, so that it can go.
+
+    The register's key ends with the limit's window in ms.
+    """
     window = key.rpartition("/")[2]
     span_ms = FRESH_MS + (int(window) if window.isascii() and window.isdigit() else 0)
     return all(at_ms + span_ms <= time_ms for at_ms, _ in _decode(value)[0])
@@ -132,10 +138,11 @@ def book(entries: Entries, rate: Rate, amount: int, time_ms: int) -> int:
 
 
 def rebook(entries: Entries, rate: Rate, amount: int, at_ms: int, time_ms: int) -> int:
-    """Replace an unused turn that has not expired yet, and return its new time.
+    """Move an unused booking under a rate limit from `at_ms` to a later time, and return that.
 
-    Postponing it adds only to the windows that begin after `at_ms`. So it fits anywhere among the
-    later turns if all of those together leave room for it.
+    The booking has not expired yet. Postponing it adds only to the windows that begin after
+    `at_ms`. So it fits anywhere among the later bookings if all of those together leave room for
+    it.
     """
     unbook(entries, at_ms, amount)
     room = rate.most - sum([taken for then, taken in entries if then > at_ms])
@@ -364,7 +371,10 @@ class Rates:
         self._order = 0
 
     def admits(self, task: Task, rate: Rate, now: int) -> bool:
-        """Return whether a rate limit lets a task start now. If not, recheck it at its turn."""
+        """Return whether a rate limit lets a task start now.
+
+        If not, a start time is booked for the task, and it is checked again at that time.
+        """
         turn = self._turns.get(task)
         if turn is None or turn.queued_with != turn.priority:
             self.withdraw(task)
@@ -458,7 +468,7 @@ class Rates:
             self.withdraw(task)
 
     def withdraw(self, task: Task, used_at: int | None = None) -> None:
-        """Stop a task from waiting for its rate limit, and give back its turn if unused."""
+        """Stop a task from waiting for its rate limit, and free its booked time if unused."""
         if (turn := self._turns.pop(task, None)) is not None:
             self._gate.turn_ends.pop(task, None)
             self._pass(turn, used_at)

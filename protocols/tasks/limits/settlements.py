@@ -36,7 +36,10 @@ class UncommittedSettlements(Part):
         """By partition, how many of each task's settlements cost more than they release."""
 
     def hold(self, settlement: Settlement) -> bool:
-        """Hold a settlement until this step commits. Return False for a task in the local store."""
+        """Keep back an update to a principal's budget until the task's account is committed.
+
+        Return False, and keep nothing back, for a task in the local store.
+        """
         if settlement.task.partition == LOCAL:
             return False
         self._new.append((settlement.task.partition, settlement))
@@ -53,7 +56,7 @@ class UncommittedSettlements(Part):
         return (self._new,)
 
     def written(self) -> None:
-        """Attach this step's settlements to the commits that the step has just made."""
+        """Tie the budget updates of this step to the commits for which they have to wait."""
         for partition, settlement in self._new:
             waiting = self._waiting.setdefault(partition, deque())
             waiting.append((self._outbox.last(partition), settlement))
@@ -61,7 +64,7 @@ class UncommittedSettlements(Part):
         self._new.clear()
 
     def committed(self, partition: int) -> None:
-        """Release the settlements whose commits a partition has reported."""
+        """Add to `ready` the budget updates whose commits in this partition are now done."""
         waiting = self._waiting.get(partition)
         while waiting and self._outbox.is_committed(partition, waiting[0][0]):
             self.ready.append(settlement := waiting.popleft()[1])
@@ -72,7 +75,10 @@ class UncommittedSettlements(Part):
                     del counts[settlement.task]
 
     def leadership_ended(self, partition: int) -> None:
-        """Forget the settlements whose commits may be lost. Their amounts may stay reserved."""
+        """Drop a lost partition's unsent budget updates. Their amounts may stay reserved.
+
+        The commits for which they waited may be lost.
+        """
         self._new[:] = [each for each in self._new if each[0] != partition]
         self._waiting.pop(partition, None)
         self._unreserved.pop(partition, None)

@@ -93,7 +93,10 @@ class SpendingReports(Part):
         self._resender.leaders_changed(now.monotonic_ns, partition)
 
     def send(self, now: int) -> None:
-        """Send the reports that are due. Each leaves once its totals are stored."""
+        """Send the due reports of what voters and chains have spent to the runs that pay.
+
+        Each report leaves once its totals are stored.
+        """
         for task in self._ledger.owing:
             if _is_due(task):
                 owed = self._owed.setdefault(_name_of(task), _Owed(task))
@@ -151,7 +154,10 @@ class SpendingReports(Part):
         self._held[number] = due if will_commit and len(held) < REQUESTS_LIMIT else 0, held
 
     def enter(self, now: Now) -> None:
-        """Charge the received reports that are due, or whose partitions commit in this step."""
+        """Charge the paying runs with the spending that voters and chains have reported.
+
+        A report is charged once it is due, or when its partition commits in this step anyway.
+        """
         changed = {*self._outbox.changed.values(), *self._outbox.stepped.values()}
         for number, (due, held) in tuple(self._held.items()):
             if number in changed or due <= now.monotonic_ns:

@@ -29,9 +29,10 @@ from protocols.tasks.state.task import Task
 
 
 def suits_fast_path(groups: Iterable[Group]) -> bool:
-    """Return whether a client could make up for the loss of these tasks by repeating them.
+    """Return whether these tasks may run unreplicated, as a client could repeat them if lost.
 
-    Tasks that need a permit or a taker, or may wait on disk for their input's value, do not.
+    Workflows may not. Nor may tasks that need a permit or a taker, or that may wait on disk under a
+    limit for their input's value.
     """
     return not any(
         group.envelope.is_workflow
@@ -193,7 +194,10 @@ class LocalAdmission:
         return PENDING if self._promotion.is_held_back(task) else None
 
     def place(self, message: SubmitBatch, groups: list[Group]) -> tuple[int, bool]:
-        """Return where a forwarded submission is accepted, and whether that is the fast path."""
+        """Return the partition or `LOCAL` in which a leader accepts a forwarded submission.
+
+        The second value says whether the submission takes the fast path.
+        """
         is_fast = (
             message.is_awaited
             and self._may_submit("")  # A peer that is draining keeps nothing to itself.
@@ -210,6 +214,9 @@ class LocalAdmission:
         return min([self._leaders.copies(partition if p == LOCAL else p) for p in held], default=1)
 
     def needs_no_commit(self, message: SubmitBatch, tasks: Sequence[Task | None]) -> bool:
-        """Return whether all tasks of a submission are local, and its sender has allowed that."""
+        """Return whether a submission can be acknowledged without a commit in a partition.
+
+        That is so if all its tasks are in the local store, and its sender has allowed that.
+        """
         is_allowed = message.is_awaited or message.partition == ANY_PARTITION
         return is_allowed and all(task is not None and task.partition == LOCAL for task in tasks)

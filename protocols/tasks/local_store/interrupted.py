@@ -96,14 +96,17 @@ class InterruptedCalls(TimedPart):
                 self._waiting.setdefault(task.id[-HINT_LENGTH:], []).append(task)
 
     def holds_back(self, task: Task) -> str:
-        """Return what a task waits for if a restart has interrupted it, or ""."""
+        """Return the `waits_for` text of a task that is held after a restart, or else ""."""
         voter = open_voter_above(task, self._store) if self._voters else None
         if voter is not None and voter in self._voters and voter.ending is None:
             return WAITS_FOR_VOTE
         return WAITS_FOR if task in self._promotion.interrupted else ""
 
     def held_voters(self) -> list[Task]:
-        """Return the voters that wait for their ballots, and forget those that have ended."""
+        """Return the voters' tasks that wait after a restart for their ballots to resume them.
+
+        Those that have ended are forgotten.
+        """
         self._voters = {it: None for it in self._voters if open_voter_above(it, self._store)}
         return list(self._voters)
 
@@ -133,9 +136,10 @@ class InterruptedCalls(TimedPart):
         return now < own.due
 
     def staying_local(self, partition: int, tasks: list[Frozen]) -> list[Frozen]:
-        """Return the runs of this peer's own import that have to return to the local store.
+        """Return the frozen tasks that this peer takes back into its local store, not importing.
 
-        A learner's copy (twin) of the same call may yet replace each of them.
+        These are open calls with their descendants, in a partition whose only voter is this peer. A
+        learner's copy (twin) of the same call may yet replace each of them.
         """
         if not (self._may_have_learner(partition) and self._leaders.has_one_voter(partition)):
             return []
@@ -163,11 +167,13 @@ class InterruptedCalls(TimedPart):
         return not leaders.known_peers() <= {self._me}
 
     def is_own(self, sender: bytes) -> bool:
-        """Return whether an import comes from this peer."""
         return sender == self._me
 
     def may_have_unseen_twin(self, task: Task, now: int) -> bool:
-        """Return whether a call may also run elsewhere, and no other leader can be asked."""
+        """Return whether a client may have resubmitted a local call where this peer cannot see.
+
+        That second copy (twin) may be running, and no other leader of the partition can be asked.
+        """
         leader = self._leaders.of(self._leaders.partition_of(task.id), now)
         if task in self._promotion.interrupted:
             return leader in (b"", self._me)

@@ -123,7 +123,10 @@ class LocalTasks(Part):
             self._promotion.want(entries)
 
     def erased(self, tasks: Sequence[Task]) -> None:
-        """Record an erasure, so that not even a power cut undoes it."""
+        """Write and sync to the journal that these local tasks are erased.
+
+        Not even a power cut then undoes the erasure. Replicated tasks need no such record.
+        """
         if tasks[0].partition == LOCAL:
             self._outbox.persist(TasksErasedRecorded(tuple([t.id for t in tasks])), sync=True)
 
@@ -154,7 +157,7 @@ class LocalTasks(Part):
         return open_voter_above(task, self._store)
 
     def destination(self, task: Task) -> int:
-        """Return a task's partition. That of a local task follows from its id."""
+        """Return the partition that a task is in or, for a local task, will move to."""
         return self._leaders.partition_of(task.id) if task.partition == LOCAL else task.partition
 
     def hint_below(self, parent: Task) -> str:
@@ -164,7 +167,7 @@ class LocalTasks(Part):
         return hint_beside(parent.id, self._me)
 
     def holds_back(self, task: Task) -> str:
-        """Return what a call waits for if a restart has interrupted it."""
+        """Return the `waits_for` text of a task that is held after a restart, or else ""."""
         return self._interrupted.holds_back(task)
 
     def give_way(
@@ -186,7 +189,11 @@ class LocalTasks(Part):
         return calls
 
     def may_be_outdated(self, task: Task, now: int) -> bool:
-        """Return whether another leader may have recorded an ended or interrupted call since."""
+        """Return whether the local copy of an awaited call may be outdated by its partition's.
+
+        That is so if the call has ended or was interrupted by a restart, and another peer now leads
+        its partition. The client may have submitted the call again there.
+        """
         if task.partition != LOCAL or not task.is_awaited:
             return False
         if task.state in UNFINISHED and task not in self._promotion.interrupted:

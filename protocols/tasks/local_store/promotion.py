@@ -221,7 +221,10 @@ class Promotion(TimedPart):
 
     @property
     def waiting(self) -> int:
-        """How many tasks wait for their turn to move, or for a probe of their partition."""
+        """How many local tasks are queued to be moved into their partitions.
+
+        They wait for a later batch, or for their partition to prove reachable.
+        """
         waiting = [task for backlog in self._backlog.values() for task in backlog]
         here = self._store.tasks
         return sum([task.partition == LOCAL and here.get(task.id) is task for task in waiting])
@@ -438,7 +441,7 @@ class Promotion(TimedPart):
         return min(due, self._slow[0][0]) if self._slow else due
 
     def check(self) -> None:
-        """Assert the invariant in the module's docstring."""
+        """Assert that each caller and its children are in the same partition, or all local."""
         for task in self._store.tasks.values():
             for step in () if task.steps is None else task.steps.by_place.values():
                 child = self._store.tasks.get(step.child)

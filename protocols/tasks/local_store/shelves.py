@@ -47,7 +47,7 @@ class Shelf:
         self.bytes += task.size + below[1]
 
     def take(self, task: Task) -> None:
-        """Remove a task from the shelf."""
+        """Take an ended task off this list of retained tasks, without deleting the task."""
         del self.since[task]
         self._taken(task)
 
@@ -75,7 +75,7 @@ class Shelf:
         return next(iter(self.since.values()), now) < now - self._age_ns
 
     def check(self) -> None:
-        """Check the shelf's totals."""
+        """Assert that the counts of retained tasks and bytes match the tasks that are retained."""
         below = self._below.values()
         tasks = len(self.since) + sum(tasks for tasks, _ in below)
         assert self.tasks == tasks, "tasks-add-up: tasks on a shelf"
@@ -152,7 +152,10 @@ class Shelves:
                 yield shelf.pop()
 
     def check(self, store: ResidentTasks) -> None:
-        """Check the totals, and that each task is on a shelf if and only if it should be."""
+        """Assert that exactly the ended local tasks that no step refers to are retained.
+
+        The counts of retained tasks and bytes are checked too.
+        """
         shelves = (self._ended, self._dead, self._runs, self._voters)
         for shelf in shelves:
             shelf.check()

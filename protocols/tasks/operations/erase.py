@@ -107,7 +107,7 @@ class Erasure:
         """By run: the step that erased its last portion, if that may be uncommitted."""
 
     def answer(self, link: bytes, wanted: EraseWanted, top: Task, now: Now) -> None:
-        """Answer a member's request to erase a task."""
+        """Erase an ended run, or the next portion of a large one, and answer the asking member."""
         self._tickets = {run: at for run, at in self._tickets.items() if self._outbox.is_held(at)}
         if top.id in self._tickets:
             return  # Repeated requests must not pile portions up. An unanswered one comes again.

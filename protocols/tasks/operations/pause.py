@@ -49,7 +49,7 @@ PACE = Pace(250 * MILLISECOND_NS, 4 * SECOND_NS)
 
 
 class ReadPauses(msgspec.Struct, frozen=True, array_like=True, tag="pauses.read"):
-    """Asks for a partition's `PauseTable`."""
+    """Asks a partition's leader for its table of operators' pauses and current versions."""
 
 
 class ChangePause(msgspec.Struct, frozen=True, array_like=True, tag="pauses.change"):
@@ -68,7 +68,10 @@ class SetVersion(msgspec.Struct, frozen=True, array_like=True, tag="pauses.set-v
 
 
 class AwaitPauses(msgspec.Struct, frozen=True, array_like=True, tag="pauses.await"):
-    """Is answered with `PausesSpread` once the partition has committed this revision."""
+    """Asks to be answered once a partition has committed this revision of the table of pauses.
+
+    The answer is `PausesSpread`.
+    """
 
     revision: CountField
 
@@ -141,7 +144,7 @@ class PauseReplication(Part):
             member.revision = max(member.revision, message.revision)
 
     def leadership_started(self, partition: int, now: Now) -> None:
-        """Take the partition's table if it is newer, and otherwise give it this peer's."""
+        """Adopt a newly led partition's table of pauses if it is newer, or else store this one."""
         self._adopt(_table_of(self._partitions.by_number[partition]), now)
         self._spread()
 
@@ -152,7 +155,7 @@ class PauseReplication(Part):
             self._send_soon(member.peer)
 
     def member_down(self, member: MemberDown, now: Now) -> None:
-        """Stop sending to a member."""
+        """Stop sending the table of pauses to a member that is gone."""
         self._drop(member.peer)
 
     def _drop(self, peer: bytes) -> None:
@@ -222,7 +225,7 @@ class PauseReplication(Part):
             yield PausesRecorded(self._pauses.table)
 
     def check(self) -> None:
-        """Check the invariant in the module docstring."""
+        """Assert that no partition led here has an older table of pauses than this peer."""
         for led in self._partitions.by_number.values():
             is_current = _table_of(led).revision >= self._pauses.table.revision
             assert is_current, f"partitions-have-pauses: partition {led.number} is behind"

@@ -56,7 +56,7 @@ TOLD_BYTES = 8 * 1024 * 1024
 
 
 class Queries:
-    """Answers queries about the tasks of one leader."""
+    """Answers lookups and listings of one leader's tasks, without changing or loading them."""
 
     def __init__(
         self,
@@ -95,7 +95,7 @@ class Queries:
         return TasksTold(message.request, tuple(views), message.skip, left, searched_to=searched_to)
 
     def read(self, task_id: str, with_steps: bool = True) -> Task | None:
-        """Return a task that is in memory, or what `peek` reads of one that is paged out."""
+        """Return a task from memory, or a read-only copy if it is paged out, or else None."""
         task = self._store.tasks.get(task_id)
         peeked = None if task else peek_anywhere(self._partitions, task_id, with_steps)
         return task if peeked is None else peeked.task

@@ -155,7 +155,7 @@ class Preparation:
         return not child.envelope.stands_for and child.bounds.turn is None
 
     def close(self) -> list[Task]:
-        """Stop the children of the runs that were not redriven after all.
+        """Finish preparing a redrive, and stop the children of runs that were not redriven.
 
         Return the children that were reopened, and have yet to be resumed.
         """

@@ -91,7 +91,7 @@ class DormantTasks:
 
     @property
     def is_connected(self) -> bool:
-        """Whether `connect` has linked all histories to their children."""
+        """Whether `connect` has copied the children's results into all their callers' steps."""
         return not self._histories
 
     def connect(self, most: int) -> None:
@@ -122,7 +122,7 @@ class DormantTasks:
                 steps.change(replace(step, value=child.value), is_stored=True)
 
     def twins(self) -> list[str]:
-        """Return the ids of the dormant tasks that the leader also has in its own store."""
+        """Return the ids of the newly loaded children that the leader has in memory already."""
         return sorted(self.store.tasks.keys() & self._resident.tasks.keys())
 
     def join(self) -> None:

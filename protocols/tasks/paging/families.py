@@ -122,7 +122,10 @@ def queue_entries(family: list[Task]) -> list[bytes]:
 
 
 def due_wall(family: list[Task]) -> int:
-    """Return the earliest wall-clock time at which a member's timer ends, or `NEVER`."""
+    """Return when the first timer of these related tasks ends, by the wall clock, or `NEVER`.
+
+    If the tasks are paged out, they have to be loaded again by then.
+    """
     times = [NEVER]
     for task in family:
         if task.state not in FINISHED:
@@ -136,9 +139,9 @@ def due_wall(family: list[Task]) -> int:
 
 
 def backoff_wall(family: list[Task], wall: int) -> int:
-    """Return the later of `wall` and the start of a family's latest retry backoff.
+    """Return `wall`, or the start of these tasks' latest retry backoff if that is later.
 
-    Return 0 if no member waits for a retry.
+    Return 0 if none of them waits for a retry.
     """
     waiting = [task for task in family if task.due_wall]
     begun = [task.history[-1].ended_wall for task in waiting if task.history]
@@ -146,7 +149,10 @@ def backoff_wall(family: list[Task], wall: int) -> int:
 
 
 def given_up_wall(family: list[Task]) -> int:
-    """Return when a family's latest abandoned attempt, which may still run, was given up, or 0."""
+    """Return when a leader last gave up an attempt at any of these tasks, or 0 if never.
+
+    Such an attempt may still be running.
+    """
     latest = 0
     for task in family:
         for attempt in task.history:
@@ -156,7 +162,10 @@ def given_up_wall(family: list[Task]) -> int:
 
 
 def cached_until_wall(family: list[Task]) -> int:
-    """Return until when the cache may hand out a result that a member has computed, or 0."""
+    """Return until when the result cache may serve a result that one of these tasks computed.
+
+    Return 0 if none of them has a cached result.
+    """
     latest = 0
     for task in family:
         if task.state == DONE and task.bounds.skill.cache_ms and not task.account.is_cached:

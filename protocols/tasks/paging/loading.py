@@ -82,9 +82,10 @@ class Loader(Part):
         """The commits that each paged-out family waits for, because others have some of its ids."""
 
     def confirm_rivals(self, ids: Iterable[str], confirmed: Iterable[int]) -> dict[int, int]:
-        """Test the leadership of the other led partitions that hold some of these ids.
+        """Confirm this peer's leadership of other partitions that have tasks with these ids.
 
-        Make an empty commit in each that is not in `confirmed`, and return the commits' numbers by
+        If two led partitions have one id, one of the leaderships has usually ended unnoticed. So
+        make an empty commit in each that is not in `confirmed`, and return the commits' numbers by
         partition.
         """
         outbox = self._outbox

@@ -101,12 +101,15 @@ class RecordView(NamedTuple):
 class Record:
     """One agent's track record at one skill: its successes, scores, durations and spending.
 
+    Each leader writes what it has seen, its *share*, to the blackboard. The record sums them.
+
     Attributes:
         unread: The keys, or prefixes of keys, of the shares that have changed on the blackboard.
         loads: The count of times that all shares were to be read again, as of its last reading.
         sums: By category, what the other leaders' shares add up to.
-        quote_failures: Those that this leader has seen.
-        has_own_failures: Whether it has counted any since, so that its stored share is outdated.
+        quote_failures: The agent's failed quotes that this leader has seen.
+        has_own_failures: Whether this leader has counted any since, so that its stored share is
+            outdated.
     """
 
     def __init__(self, key: Key, clocks: Clocks) -> None:
@@ -122,7 +125,7 @@ class Record:
         self.hosts: dict[tuple[Host, str], Track] = {}
 
     def encoded(self) -> bytes:
-        """Return this leader's share as it is written to the blackboard."""
+        """Encode this leader's own observations of the agent, to be written to the blackboard."""
         if self.quote_failures is None:
             return encode(self.own)
         fields = msgspec.structs.asdict(self.own)
@@ -213,7 +216,7 @@ class AgentRecords(TimedPart):
         self.due = NEVER
 
     def of(self, skill: str, version: str, agent: str) -> Record:
-        """Return an agent's record, with the shares that have reached this peer."""
+        """Return an agent's track record, including what other leaders have published so far."""
         if (record := self._records.get((skill, version, agent))) is None:
             record = self._add((skill, version, agent))
         if record.loads != self._loads:
@@ -261,7 +264,10 @@ class AgentRecords(TimedPart):
         return found
 
     def shares_changed(self, keys: tuple[str, ...] | None) -> None:
-        """Mark the record shares with these blackboard keys for rereading. None means all."""
+        """Mark other leaders' statistics on agents to be read again from these blackboard keys.
+
+        None means all keys.
+        """
         if keys is None:
             self._loads += 1
         for key in keys or ():
@@ -282,7 +288,7 @@ class AgentRecords(TimedPart):
         return record
 
     def spent(self, record: Record, claim: Claim, principal: str, usd: int, now: Now) -> None:
-        """Count the dollars that an attempt has reported."""
+        """Add an attempt's real cost in dollars, and its quoted cost, to its agent's record."""
         record.track(claim.category).spent(_hash(principal), claim.usd, usd, record.moment(now))
         self.revision += usd > claim.usd
         self._write_soon(record, WRITE_NS, now)
@@ -316,7 +322,7 @@ class AgentRecords(TimedPart):
             self._changed(record, now)
 
     def refused(self, record: Record, peer: bytes, claim: Claim, principal: str, now: Now) -> None:
-        """Count a refusal by the agent's provider."""
+        """Record in an agent's track record that its model provider has refused a request."""
         for track in _tracks(record, peer, claim):
             track.refused(_hash(principal), record.moment(now))
         self._changed(record, now)
@@ -374,13 +380,13 @@ class AgentRecords(TimedPart):
             self.due = min(self.due, max(now.monotonic_ns, since + pause_ns))
 
     def rewrite(self, keys: tuple[str, ...], now: Now) -> None:
-        """Schedule another write of the shares that the blackboard has refused."""
+        """Schedule another write of the agents' statistics that the blackboard has refused."""
         for key in keys:
             if (record := self._by_prefix.get(key.removesuffix(self._me))) is not None:
                 self._write_soon(record, WRITE_NS, now)
 
     def wake(self, now: Now) -> None:
-        """Write a batch of the shares that have changed."""
+        """Write a batch of this leader's changed statistics on agents to the blackboard."""
         if now.monotonic_ns < self.due:
             return
         shares: list[tuple[str, bytes]] = []
@@ -416,7 +422,10 @@ class AgentRecords(TimedPart):
 
 
 def reading_for(principal: str, reading: Reading) -> Reading:
-    """Return a reading without the failures that another principal's inputs may have caused."""
+    """Return the estimates of an agent's performance that apply to one principal's task.
+
+    They leave out the failures that another principal's inputs may have caused.
+    """
     if (excuse := reading.excuse) is None or excuse.principal == _hash(principal):
         return reading
     return reading._replace(correction=excuse.correction, availability=excuse.availability)

@@ -16,7 +16,11 @@ from protocols.tasks.placement.scheduler import DIRECT_SLOTS
 
 
 def adjust_assumed_slots(pools: Pools, peer: bytes, beat: Beat) -> None:
-    """Change the slots that are assumed at a peer to fit its heartbeat."""
+    """Correct from a peer's heartbeat how many slots it is assumed to have without an auction.
+
+    The number grows while all attempts there start and more are queued, and shrinks when some wait
+    there.
+    """
     assumed = [slots for pool in pools.all() if (slots := pool.slots.get(("", peer)))]
     if not assumed:
         return

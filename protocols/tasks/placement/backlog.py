@@ -96,7 +96,6 @@ class Overflow:
 
     @property
     def tasks(self) -> int:
-        """The number of tasks in this overflow."""
         return len(self.keys)
 
     def key_of(self, task: Task) -> bytes:
@@ -326,7 +325,7 @@ class Backlog(Part):
             self._long.pop(lane, None)
 
     def check(self) -> None:
-        """Assert the invariant in the module's docstring, and that no lane is forgotten."""
+        """Assert that each sub-queue (lane) counts exactly its own tasks, and none is forgotten."""
         counted = [task for task in self._store.tasks.values() if task.window is not None]
         assert all(task.state == ACCEPTED for task in counted), "windows-add-up: one has started"
         is_held = all(task.is_aside for task in counted if isinstance(task.window, Overflow))

@@ -34,7 +34,7 @@ def awaited_agent(task: Task) -> str:
 
 
 def had_unnamed_rival(task: Task) -> bool:
-    """Return whether an agent without a quote handler took part in the lot of the last attempt."""
+    """Return whether an agent without a quote handler answered the last attempt's auction."""
     return any(not (it.agent or it.outcome.startswith("no answer")) for it in _last_bids(task))
 
 

@@ -92,7 +92,7 @@ class Breaker:
         return good, failed, ended
 
     def forget(self) -> None:
-        """Reset the counts."""
+        """Reset this circuit breaker's counts of successes, failures and crashes."""
         self._recent, self._older = [0, 0, 0], [0, 0, 0]
 
 
@@ -262,7 +262,7 @@ class Breakers(Part):
         return min(breaker.until for breaker in self._timed)
 
     def check(self) -> None:
-        """Check the invariant in the module docstring."""
+        """Assert that each barred peer will be tried again, and that the breakers are bounded."""
         assert len(self._breakers) <= BREAKERS_LIMIT, "breakers-end: too many"
         grouped = sum(map(len, self._of_skill.values()))
         assert grouped == len(self._breakers), "breakers-end: compared and forgotten"

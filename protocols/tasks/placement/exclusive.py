@@ -227,7 +227,10 @@ class Exclusion(TimedPart):
         return was_aside
 
     def take_back(self, task: Task) -> None:
-        """Release the lease of a task that leaves its queue, unless its steps rely on the key."""
+        """Release the exclusive lease of a task that is taken out of its queue.
+
+        A workflow that has recorded steps under the key keeps the lease, as a suspended one does.
+        """
         if task.lease is not None and task.lease.state == HELD and relies_on_key(task):
             task.lease.is_suspended = True
             self._suspended += 1
@@ -236,7 +239,10 @@ class Exclusion(TimedPart):
             self.leave(task)
 
     def may_run(self, task: Task, now: Now) -> bool:
-        """Return whether a task may take a slot now. If its lease has expired, it waits again."""
+        """Return whether an exclusive task still has its key's lease, and so may take a slot.
+
+        If the lease has expired, the task waits for a new one.
+        """
         lease = task.lease
         if lease is not None and lease.state == HELD and now.monotonic_ns < lease.until:
             return True
@@ -282,7 +288,10 @@ class Exclusion(TimedPart):
                 self._stopping.popitem(last=False)
 
     def still_held(self, peer: bytes, beat: Beat) -> None:
-        """Renew the leases of the attempts in a heartbeat that should have stopped."""
+        """Renew the exclusive leases of attempts that were told to stop, but are still running.
+
+        A worker's heartbeat shows that they run. Their keys must not pass to another task yet.
+        """
         for key in (*beat.running, *beat.parked) if self._stopping else ():
             held = self._stopping.get((key.task, key.attempt))
             if held is not None and held.peer == peer:
@@ -632,7 +641,7 @@ class Exclusion(TimedPart):
         self.due = least
 
     def check(self) -> None:
-        """Check the invariants listed in the module docstring."""
+        """Assert that at most one task has or requests each key's lease, and leases are bounded."""
         assert len(self._active) <= LEASES_LIMIT + RESERVE + SUSPENDED_LIMIT, "bounded-leases"
         assert max(len(self._lapsing), len(self._stopping)) <= LAPSING_LIMIT, "bounded-leases"
         for name, lease in self._active.items():

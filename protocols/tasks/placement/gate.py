@@ -188,7 +188,7 @@ class Gate:
         self._dirty[pool_of(task)] = None
 
     def put_off(self, task: Task) -> None:
-        """Make a task wait for a later time, as a task does between retries."""
+        """Let a task leave the gate to wait for a later time, as a task does between retries."""
         self._let_go(task)
         transitions.delay(task)
 
@@ -313,7 +313,7 @@ class Gate:
         self._unwritten.clear()
 
     def check(self) -> None:
-        """Check the invariant in the module docstring."""
+        """Assert that each task held at the gate is in the state accepted, and is in no queue."""
         for task in self.held:
             if task not in self.touched:
                 assert task.state == ACCEPTED, f"held-aside: it is {task.state}"
@@ -321,7 +321,7 @@ class Gate:
 
 
 class Request:
-    """A running attempt's request for a budget reservation or for a turn under a rate limit.
+    """A running attempt's request to reserve budget, or to book time under a rate limit.
 
     The worker repeats it until it is answered. It is not recorded as a step.
     """

@@ -51,6 +51,9 @@ class Invitees:
         return [*chosen, *rng.sample(others, max(0, FILLED_LIMIT - len(chosen)))]
 
     def lacks_agent(self, invited: Collection[bytes], answered: Collection[bytes]) -> bool:
-        """Return whether no host has answered for some agent, and another could be invited."""
+        """Return whether some agent has not answered a request for quotes, but has another host.
+
+        That host has not been `invited` yet, and so could still be asked.
+        """
         heard, tried = frozenset(answered), frozenset(invited)
         return any(heard.isdisjoint(each) and not tried.issuperset(each) for each in self._sets)

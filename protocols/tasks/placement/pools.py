@@ -211,7 +211,10 @@ class Pools(Part):
         return found
 
     def gone(self, command: SlotsLost) -> None:
-        """Drop lost slots. Their attempts keep running unless the peer is gone."""
+        """Remove from their pool the slots that the auction reports as lost.
+
+        The attempts in them keep running unless the peer is gone.
+        """
         for pool in self._pools.values():
             slots = pool.slots.get((command.lot, command.bidder))
             if slots is not None and command.slots > 0 and not pool.has_no_lots:
@@ -372,7 +375,7 @@ class Pools(Part):
         self._outbox.emit(SlotsReturned(slots.lot, slots.peer, count))
 
     def vacate(self, slots: Slots, count: int, now: int) -> None:
-        """Give back up to `count` slots, as far as they are idle."""
+        """Give up to `count` of a pool's idle slots back to the auction."""
         pool = slots.pool
         idle = slots.count - len(slots.running)
         count = min(count, idle)
@@ -383,7 +386,7 @@ class Pools(Part):
         self._give_back(pool, slots, count)
 
     def wake(self, now: Now) -> None:
-        """Handle the pools whose timers are due."""
+        """Recheck the pools whose timers are due, and give back slots that have stayed idle."""
         mono = now.monotonic_ns
         for pool in tuple(self._timed):
             if pool.again_at <= mono:
@@ -480,7 +483,10 @@ class LeastLoadedPool(Pool):
         self._rng = rng
 
     def fill(self, now: int) -> Iterator[tuple[Slots, list[Task]]]:
-        """Yield tasks for peers by load. The caller must bind each batch before taking the next."""
+        """Take tasks off the queue, and yield them in batches for the less loaded hosts' slots.
+
+        The caller must start each batch's attempts before it takes the next.
+        """
         self.again_at = NEVER
         if not len(self.queue):
             return
@@ -658,7 +664,10 @@ class BoardPool(Pool):
     # Binding.
 
     def fill(self, now: int) -> Iterator[tuple[Slots, list[Task]]]:
-        """Yield tasks for claimers. The caller must bind each batch before taking the next."""
+        """Take tasks off the queue, and yield them in batches for the peers that claimed them.
+
+        The caller must start each batch's attempts before it takes the next.
+        """
         self.again_at = NEVER
         self.avoiding = 0
         self.spend()
@@ -734,7 +743,10 @@ class BoardPool(Pool):
 
 
 def winners(offer: str, claims: Iterable[Claim], units: int) -> dict[bytes, int]:
-    """Return how many tasks each claimer gets, in order of rank. Losers are left out."""
+    """Share out `units` offered tasks among the peers that have claimed them on the blackboard.
+
+    Return how many each gets, the least loaded first. Peers that get none are left out.
+    """
     ranked = sorted(claims, key=lambda claim: (claim.load_ms, _drawn(offer, claim.peer)))
     given: dict[bytes, int] = {}
     left = units
@@ -755,7 +767,7 @@ def _drawn(offer: str, peer: bytes) -> bytes:
 
 
 def tag_of(key: Key) -> str:
-    """Return the name of a pool's offer, which stays the same after a restart."""
+    """Return the name of a pool's offer of work on the blackboard, the same after a restart."""
     state = hashlib.blake2b(digest_size=8, person=b"mesh offer")
     for text in (key[0], key[1], *key[3]):
         state.update(len(text.encode()).to_bytes(4, "big") + text.encode())

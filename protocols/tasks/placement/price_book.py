@@ -85,7 +85,7 @@ class PriceBook(Part):
         self.markets: dict[Skill, Market] = {}
 
     def market(self, skill: Skill) -> Market:
-        """Return or create the market of a skill."""
+        """Return the hosts' price lists for a skill, as a `Market` that is created if needed."""
         if skill not in self.markets:
             if len(self.markets) >= MARKETS_LIMIT:
                 del self.markets[next(iter(self.markets))]

@@ -51,20 +51,29 @@ def has_failed(quote: Quote) -> bool:
 def after_failure(
     series: QuoteFailures | None, task: str, quote: Quote, wall_ms: int
 ) -> QuoteFailures:
-    """Return a series with one more failure."""
+    """Return the record of an agent's failed quotes with this failure added.
+
+    The count starts again if the earlier failures are not recent.
+    """
     earlier = series.count if series is not None and series.is_recent(wall_ms) else 0
     error = _WITHOUT_MESSAGE.match(quote.reason)
     return QuoteFailures(earlier + 1, wall_ms, task, error[0] if error else "")
 
 
 def after_answer(series: QuoteFailures) -> QuoteFailures | None:
-    """Count a bid or an abstention in a series of failures. Return None if that ends the series."""
+    """Update the record of an agent's failed quotes, after it has bid or abstained normally.
+
+    Return None if it has now answered often enough for the failures to be forgotten.
+    """
     answers = series.answers + 1
     return None if answers >= ANSWERS_TO_END else msgspec.structs.replace(series, answers=answers)
 
 
 def summed(shares: Iterable[QuoteFailures | None], wall_ms: int) -> QuoteFailures | None:
-    """Return the latest of several leaders' series, with the count of all that are recent."""
+    """Merge several leaders' records of one agent's failed quotes, if any of them is recent.
+
+    The result has the latest failure, and the total count of the recent records.
+    """
     recent = [each for each in shares if each is not None and each.is_recent(wall_ms)]
     if not recent:
         return None

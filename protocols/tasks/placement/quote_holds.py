@@ -39,11 +39,11 @@ class QuoteHold:
 
     @property
     def is_live(self) -> bool:
-        """Whether the lot is still open and its task has yet to start."""
+        """Whether the reservation is still wanted: bids are open, and the task has not started."""
         return self.is_lot_open and self.task.state == ACCEPTED
 
     def answer(self) -> None:
-        """Grant the request, once the hold is stored."""
+        """Tell the quote handler that its reservation is granted, once that is stored."""
         self.refuse("", "")
 
     def refuse(self, kind: str, message: str) -> None:

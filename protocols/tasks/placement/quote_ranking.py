@@ -127,7 +127,7 @@ class Bidders:
         return bidder
 
     def of(self, task: Task, peer: bytes, quote: Quote) -> Bidder | None:
-        """Return the agent that has made a quote, unless it is forgotten."""
+        """Return what this leader tracks of the agent that made a quote, or None if forgotten."""
         return self.known.get((task.pool.skill, task.pool.version, peer, quote.bidder))
 
     def slots_for(self, skill: tuple[str, str]) -> int:

@@ -70,13 +70,16 @@ class Pace:
         self._weighed_us = 0.0
 
     def observe(self, count: int, elapsed_us: int) -> None:
-        """Record the total duration of `count` tasks."""
+        """Update the mean duration with `count` tasks that have taken `elapsed_us` in all."""
         self.samples = min(self.samples + count, 1 << 30)
         share = min(1.0, count / min(self.samples, MEMORY))
         self.mean_us += (elapsed_us / count - self.mean_us) * share
 
     def observe_weight(self, weight_us: int, elapsed_us: int) -> None:
-        """Record a caller's estimate together with the measured duration."""
+        """Record a caller's estimate of a task's duration, and the time that it really took.
+
+        The ratio of the two corrects later estimates.
+        """
         if self._weighed > weight_us * 4 * MEMORY:
             self._weighed /= 2
             self._weighed_us /= 2
@@ -127,10 +130,10 @@ class Pace:
 
 
 class Recording:
-    """What the recent attempts at a skill have spent on having steps recorded, as moving averages.
+    """Moving averages of how long a skill's attempts wait for their steps to be recorded.
 
     Attributes:
-        requests: How often an attempt had new steps recorded.
+        requests: How often an attempt has asked its leader to record new steps.
     """
 
     __slots__ = ("_elapsed_us", "_own_us", "requests")
@@ -152,7 +155,10 @@ class Recording:
         return round(max(share, OWN_SHARE_LEAST) * 1_000_000)
 
     def own_part(self, duration_us: float) -> float:
-        """Return how much of a duration counts when peers are compared, as in the auction."""
+        """Return a duration without the usual share that is spent waiting for steps' commits.
+
+        Only that part counts when peers are compared, as in the auction.
+        """
         return duration_us * self.own_share / 1_000_000
 
 
@@ -512,10 +518,10 @@ class Pool:
     # Reclaiming tasks that were sent ahead.
 
     def behind(self, now: int) -> Iterator[tuple[Slots, list[Task]]]:
-        """Yield slow slots where tasks are waiting, with the tasks to reclaim for idle slots.
+        """Yield slow slots with tasks queued in them, which idle slots could finish sooner.
 
-        Only the worker knows which of them wait: an assignment that is held for its commit is
-        overtaken by those of the fast path.
+        Each comes with the tasks to ask back. Only the worker knows which of them have not started:
+        an assignment that is held for its commit is overtaken by those of the fast path.
         """
         if self.running < 2 or self.queue.size or self.to:
             return
@@ -540,7 +546,10 @@ class Pool:
                 yield slots, tasks
 
     def in_the_way(self) -> Iterator[tuple[Slots, list[Task]]]:
-        """Yield the slots that the auction wants back urgently, with their queued long tasks."""
+        """Yield the slots that the auction wants back urgently, with the tasks to take from them.
+
+        These are long tasks that were sent ahead to wait in those slots.
+        """
         for slots, is_urgent in self.owing.items():
             if is_urgent and not slots.has_let_go and slots.expected_us(0) >= self.target_us:
                 ahead = islice(slots.running, slots.count, None)
@@ -692,7 +701,7 @@ class Pool:
         return ready
 
     def check(self) -> None:
-        """Check the invariant in the module docstring, and the counts of slots."""
+        """Assert that each attempt in a slot is counted there only, and the counts of slots."""
         total = 0
         for (lot, peer), slots in self.slots.items():
             total += slots.count

@@ -70,7 +70,10 @@ class SpaceHold(TimedPart):
         self.due = NEVER
 
     def cause(self, task: Task) -> SpaceReported | None:
-        """Return the full disk's report for which a task has to wait, or None if it need not."""
+        """Return the report of a full disk that keeps a task from starting, or else None.
+
+        Only top-level tasks that have never run wait, and only for their partition's replicas.
+        """
         envelope = task.envelope
         if envelope.parent or task.attempts or task.is_resuming:
             return None
@@ -95,7 +98,11 @@ class SpaceHold(TimedPart):
         self.due = min(self.due, now.monotonic_ns + LOOK_NS)
 
     def may_start(self, task: Task, now: Now) -> bool:
-        """Return whether disk space lets a task start now, and record it if it is a probe."""
+        """Return whether disk space lets a task start now.
+
+        While a replica's disk is full, only one chosen task of each skill (a *probe*) may start at
+        a time. It is recorded as that probe here.
+        """
         if self.cause(task) is None:
             return True
         if not self.is_invited(task):

@@ -95,13 +95,13 @@ class Clocks(msgspec.Struct, array_like=True):
     used_ms: tuple[CountField, CountField, CountField] = (0, 0, 0)
 
     def attempted(self, count: int, wall_ms: int) -> None:
-        """Count attempts that have ended."""
+        """Count ended attempts on the logical clocks by which agents' statistics age."""
         attempts, paced, scored = self.ticks
         self.ticks = (attempts + count, paced, scored)
         self.tick(PACED, wall_ms)
 
     def tick(self, clock: int, wall_ms: int) -> None:
-        """Advance a clock if its rate allows that."""
+        """Advance one of the logical clocks that age agents' statistics, if its rate allows."""
         pause, used = TICK_MS[clock], self.used_ms[clock]
         if used - pause <= wall_ms < used + pause:
             return
@@ -136,7 +136,11 @@ class Moment(NamedTuple):
 
 
 class Tally(msgspec.Struct, array_like=True, gc=False):
-    """Exponentially decaying sums of samples: their weight, observed values and claimed values."""
+    """A decaying sum of samples of one measure in an agent's record, such as its successes.
+
+    `weight` counts the samples, `observed` sums what was measured, and `claimed` sums what the
+    agent had bid. Older samples count exponentially less.
+    """
 
     weight: _Sum = 0.0
     observed: _Sum = 0.0
@@ -147,7 +151,7 @@ class Tally(msgspec.Struct, array_like=True, gc=False):
     def add(
         self, fade: Fade, at: Moment, observed: float, claimed: float = 0.0, count: int = 1
     ) -> None:
-        """Add one sample, or several equal ones."""
+        """Decay the sums to the moment `at`, and add `count` equal samples to them."""
         own = fade.own**count
         kept = at.kept(fade, self.wall_ms, self.tick) * own
         weight = 1 if count == 1 else (1 - own) / (1 - fade.own)
@@ -157,7 +161,7 @@ class Tally(msgspec.Struct, array_like=True, gc=False):
         self.wall_ms, self.tick = at.wall_ms, at.ticks[fade.clock]
 
     def absorb(self, other: "Tally", fade: Fade, at: Moment) -> None:
-        """Add the samples of another tally."""
+        """Add another tally's sums to this one's, after decaying both to the moment `at`."""
         if not (other.weight or other.observed):
             return
         kept = at.kept(fade, self.wall_ms, self.tick) if self.wall_ms else 0.0
@@ -257,14 +261,20 @@ class Track(msgspec.Struct, array_like=True):
         count: int,
         at: Moment,
     ) -> None:
-        """Count results, which took `real_us` on average."""
+        """Add `count` successes, which took `real_us` on average, to the agent's statistics.
+
+        Its provider's earlier refusals then stop counting.
+        """
         self.totals.successes += count
         self.succeeded_ms, self.refusals.weight = at.wall_ms, 0.0
         _of(self.outcomes, principal, OUTCOMES, at).add(OUTCOMES, at, 1, confidence, count)
         self.took(principal, claimed_us, real_us, count, at)
 
     def took(self, principal: int, claimed_us: int, real_us: int, count: int, at: Moment) -> None:
-        """Count the duration of attempts."""
+        """Add `count` attempts that took `real_us` each to the agent's statistics on durations.
+
+        If it bid a duration (`claimed_us`), the ratio of the two is recorded too.
+        """
         if claimed_us:
             pace = min(max(real_us / claimed_us, RATIO_LEAST), RATIO_MOST)
             _of(self.paces, principal, DURATIONS, at).add(DURATIONS, at, pace, count=count)
@@ -305,7 +315,7 @@ class Track(msgspec.Struct, array_like=True):
         return 0.0 if sum([_faded(it, OUTCOMES, at) for it in others]) >= 1 else weight
 
     def spent(self, principal: int, quoted: int, real: int, at: Moment) -> None:
-        """Count the dollars of one task."""
+        """Add what one task has really cost, and what the agent quoted, to its statistics."""
         self.totals.quoted_usd += quoted
         self.totals.spent_usd += real
         lasting = self.quoted if quoted else self.unquoted
@@ -314,7 +324,7 @@ class Track(msgspec.Struct, array_like=True):
             _of(tallies, principal, fade, at).add(fade, at, real, quoted)
 
     def scored(self, principal: int, confidence: float, score: float, at: Moment) -> None:
-        """Count a new score."""
+        """Add a feedback score, and the confidence that the agent bid, to its statistics."""
         self.totals.scores += 1
         self.totals.score_sum += score
         for tallies, fade in ((self.scores, SCORES), (self.recent_scores, RECENT)):

@@ -113,7 +113,7 @@ class Tiers:
 
     @property
     def is_widened(self) -> bool:
-        """Whether the shortlist has more than the best tier."""
+        """Whether the queue has waited so long that sellers beyond the best may get tasks too."""
         return bool(self.admitted) and self._waits[len(self.admitted) - 1] > 0
 
     @property

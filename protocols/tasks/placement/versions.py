@@ -151,7 +151,10 @@ class Versions(Part):
         self.review(self._pools.all(), now)
 
     def review(self, pools: Iterable[Pool], now: Now) -> None:
-        """Move the queued calls in these pools to the latest version, if theirs is replaced."""
+        """Move the queued calls in these pools to their skill's latest version, where needed.
+
+        That is if their own version is no longer hosted, or an operator has made another current.
+        """
         for pool in pools:
             if len(pool.queue) and self._is_replaced(pool):
                 self._move_queued(pool, pool.queue.upcoming(), now)
@@ -234,7 +237,10 @@ def may_leave_version(envelope: Envelope, catalogue: Catalogue) -> bool:
 
 
 def follows_deployments(task: Task) -> bool:
-    """Return whether a task is an actor's turn or a delivery that is not tied to a version yet."""
+    """Return whether a task takes its skill's newest version when it starts.
+
+    That holds for an actor's turn or a delivery that is not tied to a version yet.
+    """
     return task.envelope.is_version_open and _is_turn_or_delivery(task) and _is_untied(task)
 
 
@@ -249,7 +255,10 @@ def _is_untied(task: Task) -> bool:
 
 
 def renamed_skill(task: Task, catalogue: Catalogue) -> str:
-    """Return the skill in which a begun run of a renamed reaction has to go on, or ""."""
+    """Return the new skill in which a begun run of a renamed reaction has to go on, or "".
+
+    There is one only if nobody hosts the old skill, and the new one has the run's version.
+    """
     old, event = task.envelope, task.bounds.event
     if event is None or event.change is None or follows_deployments(task):
         return ""

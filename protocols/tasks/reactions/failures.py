@@ -28,9 +28,9 @@ STRANDED = (
 
 
 def is_failed(share: Share, key: str, state: KeyState, version: KeyVersion) -> bool:
-    """Return whether a key's last task has failed, for a state that the key still has.
+    """Return whether a reaction's last task for an entry has failed, and the entry is unchanged.
 
-    That is the state which the task was given, or one that it has written itself.
+    Unchanged means that it has the state which the task was given, or one that it has written.
     """
     if state.run is not Run.FAILED or state.needs_task:
         return False
@@ -42,7 +42,11 @@ def is_failed(share: Share, key: str, state: KeyState, version: KeyVersion) -> b
 
 
 def why_not_retried(state: KeyState, has_task: bool) -> str | None:
-    """Return why a key that is listed as failed can get neither a redrive nor a new task."""
+    """Return why a reaction's failed entry cannot be retried, or None if it can.
+
+    Either the failed task has rewritten the entry and is gone, or an edit has left the entry in one
+    of that task's interim states.
+    """
     if state.maker is Maker.LAST_TASK:
         return None if has_task else REWRITTEN
     return STRANDED if state.own_states and not state.handled else None

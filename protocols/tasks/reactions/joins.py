@@ -65,9 +65,10 @@ class FindJoins(msgspec.Struct, frozen=True, array_like=True, tag="joins.find"):
 
 
 class JoinList(msgspec.Struct, frozen=True, array_like=True):
-    """The answer to `FindJoins`: the origin of each join, and the partition that has its key.
+    """The answer to `FindJoins`: the joins that accept the part, each as (name, partition).
 
-    `agent` is the one that runs the specialist's attempt, if it has bid for that.
+    The name is the join's first one (its *origin*), and the partition is the one that handles the
+    key for it. `agent` is the one that runs the specialist's attempt, if it has bid for that.
     """
 
     joins: tuple[tuple[Name, CountField], ...]

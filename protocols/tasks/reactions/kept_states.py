@@ -60,18 +60,21 @@ def keep(
 
 
 def size_of(kept: tuple[KeptState, ...]) -> int:
-    """Return about how many bytes some states take in a row."""
+    """Return about how many bytes an entry's saved values take in a reaction's row for its key."""
     return sum([len(it.value) + len(it.cause) + len(it.clock) + len(it.needs) for it in kept])
 
 
 def earlier_state(state: KeyState, version: KeyVersion) -> KeptState | None:
-    """Return the oldest kept state without a task, or None if that is the present version."""
+    """Return the oldest saved value of an entry that still needs its task (``keep_state=True``).
+
+    Return None if there is none, or if it is the entry's present version.
+    """
     first = next((each for each in state.kept if not each.has_task), None)
     return None if first is None or first.digest == version.digest else first
 
 
 def version_of(kept: KeptState) -> KeyVersion:
-    """Rebuild the `KeyVersion` of a kept state."""
+    """Rebuild an entry's version from the value that a reaction has saved for its task."""
     return KeyVersion(
         extent=Extent(clock=kept.clock), live_ops=1, is_new=False, is_included=True,
         is_explained=True, digest=kept.digest, value=kept.value, stamp_ms=kept.stamp_ms,

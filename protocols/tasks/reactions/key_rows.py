@@ -1,4 +1,7 @@
-"""How a `KeyState` is stored. The row has flags in place of its states."""
+"""Encodes and decodes the row in which a reaction stores what it knows of one key.
+
+The row has Boolean flags in place of the enumerated states of `KeyState`.
+"""
 
 import msgspec
 from msgspec.structs import astuple
@@ -19,7 +22,10 @@ from protocols.wire import encode
 
 
 class KeyRow(msgspec.Struct, array_like=True):
-    """The fields of a `KeyState`, with flags in place of its states."""
+    """The stored form of what a reaction knows of one key: a `KeyState`, with Boolean flags.
+
+    The flags take the place of its enumerated states.
+    """
 
     extent: Extent = Extent()
     handled: bytes = b""

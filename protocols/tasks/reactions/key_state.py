@@ -123,12 +123,14 @@ class KeptState(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Overflow(msgspec.Struct, frozen=True, array_like=True):
-    """The progress of the waiting chains that do not fit into a key's row (`overflow.py`).
+    """Tracks the posted chains that wait for a key's task, beyond those that fit into its row.
+
+    They have rows of their own, in numbered batches (`overflow.py`).
 
     Attributes:
-        batch: The batch that new changes join.
+        batch: The batch that the chains of new changes join.
         ended: The task for the batches before this one has ended.
-        failure: Its id and its failure, unless it has succeeded.
+        failure: That task's id and its failure, unless it has succeeded.
     """
 
     batch: int = 1
@@ -137,13 +139,13 @@ class Overflow(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Part(msgspec.Struct, frozen=True, array_like=True):
-    """A part of a join, the task that has contributed it, and the bytes of its value.
+    """Describes one result that a reaction has contributed to a join: its name, task and size.
 
     Attributes:
         author: As in `Parts.authors`.
-        attempt: The attempt that has made it.
+        attempt: The attempt that has made the part.
         agent: The name under which the agent of that attempt has bid, or "".
-        has_displaced: A restricted worker has made it, and another author's part has lost to it.
+        has_displaced: A restricted worker has made the part, and another author's has lost to it.
     """
 
     name: str
@@ -171,7 +173,11 @@ class Writers(msgspec.Struct, frozen=True, array_like=True):
     given: "Writers | None" = None
 
     def followed_by(self, later: "Writers") -> "Writers":
-        """Return these writers combined with those of items that were added later."""
+        """Return the record of who has written a batch's items, with later writers added.
+
+        The record keeps the newest write, whether there are several parties, and if any has a
+        budget.
+        """
         if not (self.parties and later.parties):
             return replace(later if later.parties else self, given=self.given)
         party = party_in(self.newest)
@@ -181,12 +187,15 @@ class Writers(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Wait(msgspec.Struct, frozen=True, array_like=True):
-    """A key's wait for the parts of a join, or for the time of a batch (`waits.py`).
+    """A reaction's wait at one key: for the parts of a join, or for more items of a batch.
+
+    See `waits.py`.
 
     Attributes:
-        since_ms: When it began.
-        is_over: Whether its time is up.
-        version: The digest of the version that a join's parts were made for. A batch has none.
+        since_ms: When the wait began.
+        is_over: Whether its time (`within=`) is up.
+        version: The digest of the entry's version that a join's parts were made for. A batch has
+            none.
     """
 
     since_ms: int
@@ -196,28 +205,33 @@ class Wait(msgspec.Struct, frozen=True, array_like=True):
 
 
 class KeyState(msgspec.Struct):
-    """What one reaction knows of one key. `key_rows` stores it.
+    """What one reaction knows of one blackboard key, which decides whether the key needs a task.
+
+    `key_rows` stores it.
 
     Attributes:
-        extent: What the leader's copy had of the key when it last looked.
+        extent: Which writes to the key the leader's blackboard had when it last examined the key.
         handled: The digest of the version that needs no further task, if the key still has it.
         recent: The digests of the versions that got the last tasks, oldest first.
         task: The id of the last of these tasks.
-        ticket: Its place in the queue, or 0.
+        ticket: The key's place in the queue of keys that wait for a task, or 0.
         below_ms: When a level that has had its task will have decayed to the threshold, unless it
             is raised. It is 0 once the level has been there.
-        cause: The cause of the change that is due. A delete may be collected before its task.
-        written_turn: The turn of its last task, if that has written the key. A concurrent edit can
-            still win over that write.
-        seen: A version vector that includes what its tasks have written. Each attempt waits for it.
-        own_states: The states that its last task has written, oldest first (`interim_states`).
-        merged: The causes of other posted chains' changes that wait with it (`merged_changes`).
-        carried: The same for the changes that its running or failed task has, its own first.
-        counted: The posted chains that count this key as open.
-        yields: How many of its runs in a row have ended with a write-back that yielded.
+        cause: The cause of the change that needs a task. It is kept here because a delete may be
+            garbage-collected before its task starts.
+        written_turn: The sequence number of the last task, if that has written the key. A
+            concurrent edit can still win over that write.
+        seen: A version vector with what the key's tasks have written. Each attempt waits for it.
+        own_states: The interim states that the last task has written, oldest first
+            (`interim_states`).
+        merged: The causes of other posted chains' changes that the next task will handle too
+            (`merged_changes`).
+        carried: The causes of the changes that the running or failed task handles, its own first.
+        counted: The posted chains that count this key as unfinished work.
+        yields: How many of the key's runs in a row have had their write-backs dropped.
         lost_to: What has moved the entry out of the selection while its task was open.
-        level: The level that its last task was given, less what that task has subtracted.
-        judged: The digest of the version that was seen last, while states are kept.
+        level: The level that the last task was given, less what that task has subtracted.
+        judged: The digest of the version that was seen last, under ``keep_state=True``.
     """
 
     extent: Extent = Extent()
@@ -248,7 +262,7 @@ class KeyState(msgspec.Struct):
 
     @property
     def is_running(self) -> bool:
-        """Whether a task holds the key."""
+        """Whether the reaction's last task for this key is still unfinished."""
         return self.run is Run.RUNNING
 
     @property
@@ -263,7 +277,7 @@ class KeyState(msgspec.Struct):
 
     @property
     def is_task_kept(self) -> bool:
-        """Whether the value that the key's last task was given is among the kept states."""
+        """Whether the last task's input is among the values saved under ``keep_state=True``."""
         return bool(self.kept) and self.kept[0].has_task
 
     def set_due(self, is_due: bool) -> None:
@@ -295,14 +309,22 @@ def note_removal(state: KeyState, version: KeyVersion) -> None:
 
 
 def needs_fresh_copy(state: KeyState, version: KeyVersion) -> bool:
-    """Return whether a counter's or pheromone's level may look low only because writes are late."""
+    """Return whether a level should be judged only on an up-to-date copy of the blackboard.
+
+    A counter or pheromone may look low only because writes are late. That is so if this copy lacks
+    writes that were seen before, or a part has expired, or it seems to have decayed to the
+    threshold.
+    """
     has_expired = version.extent.expired_ms > state.extent.expired_ms
     has_decayed = 0 < state.below_ms <= version.read_ms
     return has_expired or has_decayed or not (version.is_included and version.is_explained)
 
 
 def goes_back(state: KeyState, version: KeyVersion, terms: ReactionTerms, where: Where) -> bool:
-    """Return whether a version that is older than the handled one would get a task."""
+    """Return whether an entry has reverted to an older version that would start a new task.
+
+    `state` is not changed.
+    """
     if version.is_new or not state.handled:
         return False
     trial = copy(state)
@@ -373,7 +395,10 @@ def note_yield(state: KeyState, version: KeyVersion) -> None:
 
 
 def is_rewritten(state: KeyState, version: KeyVersion) -> bool:
-    """Return whether a key's last task has written its present state. Call before `observe`."""
+    """Return whether an entry's present value was written by the reaction's own last task.
+
+    Call this before `observe`.
+    """
     if not version.digest and version.extent.expired_ms > state.extent.expired_ms:
         return False
     was_own = state.maker is Maker.LAST_TASK
@@ -387,9 +412,9 @@ def is_rewritten(state: KeyState, version: KeyVersion) -> bool:
 
 
 def take_back(state: KeyState) -> None:
-    """Mark a key's version as unhandled again, because its task's handler has not begun.
+    """Mark an entry's version as needing a task again, as its task's handler has not begun.
 
-    This undoes `start`, but the task still holds the key.
+    This undoes `start`, but the task still counts as the key's running one.
     """
     state.handled, state.recent, state.below_ms = b"", state.recent[:-1], 0
     state.kept = tuple([replace(each, has_task=False) for each in state.kept])
@@ -480,7 +505,7 @@ def _is_selected(version: KeyVersion, above: float | None, where: Where) -> bool
 
 
 def passes(version: KeyVersion, where: Where) -> bool:
-    """Return whether a value passes a filter."""
+    """Return whether an entry's value passes a reaction's `where=` filter, if it has one."""
     try:
         return not where or matches(where, msgspec.msgpack.decode(version.value))
     except UNDECODABLE:

@@ -80,7 +80,10 @@ _fields = msgspec.msgpack.Decoder(dict[str, msgspec.Raw])
 
 
 class Keys(Protocol):
-    """The methods of `reactions.Reactions` that `LateReads` calls."""
+    """The interface through which `LateReads` judges entries and rebuilds reactions' tasks.
+
+    `reactions.Reactions` implements it.
+    """
 
     def share_of(self, task: Task, event: TopicEvent) -> Share | None:
         """Return this partition's part of the reaction that has created a task, or None."""
@@ -259,7 +262,10 @@ class LateReads:
             self.note_seen(task, seen)
 
     def warn_of_race(self, key: str, now: Now) -> tuple[str, ...]:
-        """Return a warning that children have put `key` concurrently, or none if it merges."""
+        """Return the warning that several children of one run have put `key` concurrently.
+
+        There is none if the entry's value merges concurrent writes, or is too large to check.
+        """
         board, wall_ms = self._board, now.own_wall_ns // MILLISECOND_NS
         if board is None or board.outline(key).is_large:
             return ()
@@ -330,7 +336,10 @@ def basis_of(
 
 
 def is_as_if_unbegun(task: Task) -> bool:
-    """Return whether a task has not begun, or was rewound before any effect and has not gone on."""
+    """Return whether a reaction's task can be treated as if its handler had never begun.
+
+    It can if it has not begun, or if it was rewound before any effect and has not run since.
+    """
     if not task.may_have_begun:
         return True
     if task.steps is None or (wait := task.steps.status.outage) is None:

@@ -52,7 +52,7 @@ def hand_on(state: KeyState, is_superseded: bool, is_cancelled: Callable[[bytes]
 
 
 def waiting_chains(state: KeyState) -> tuple[bytes, ...]:
-    """Return the posted chains that have a change at a key which still needs its task."""
+    """Return the posted chains that have changed a key, and still wait for its reaction's task."""
     if not (state.cause or state.merged or state.carried or state.kept):
         return ()
     carried = state.carried[1:] if state.is_running else ()

@@ -21,7 +21,10 @@ CLOSED_AT_ONCE = 128
 
 
 class OverflowRows:
-    """One share's table of the waiting chains that do not fit into the rows of their keys."""
+    """Stores, for one reaction and partition, the waiting chains that overflow their keys' rows.
+
+    These are posted chains that have changed a key, and wait for the task that handles the change.
+    """
 
     def __init__(
         self, rows: PartitionRows, chains: ChainRows, table: bytes, number: int, origin: str
@@ -50,7 +53,11 @@ class OverflowRows:
                 self._chains.open(chain, KEY, self._number + name, self._origin)
 
     def close_some(self, key: str, state: KeyState, is_waiting: bool) -> int:
-        """Release a portion of the chains that no longer wait for a key, and return how many."""
+        """Tell a batch of posted chains that their wait for a key's task is over.
+
+        Their rows are deleted, and they share the task's failure if it has failed. Return how many
+        rows that were.
+        """
         if (overflow := state.overflow) is None:
             return 0
         start = self._table + _start_of(key)

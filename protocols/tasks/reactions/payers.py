@@ -46,7 +46,11 @@ def choose_payer(state: KeyState, version: KeyVersion, link: Link, *, is_timed: 
 
 
 def lacks_payer(terms: ReactionTerms, state: KeyState) -> bool:
-    """Return whether a batch must wait, because it would escape the budgets of its writers."""
+    """Return whether a batch must wait, because nobody could be charged for its task.
+
+    That is so if several parties have written its items, one of them has a budget, and the reaction
+    declares neither a principal nor a budget of its own.
+    """
     if (writers := state.writers) is None or writers.parties < 2 or not writers.has_budget:
         return False
     has_own_budget = terms.terms is not None and terms.terms.budget is not None

@@ -190,7 +190,7 @@ class Reactions(Feeder[Share]):
     # Which reactions there are.
 
     def leadership_started(self, partition: int, now: Now) -> None:
-        """Read the reactions of a partition. Each begins with a scan."""
+        """Load a newly led partition's stored reactions. Each then rescans all its keys."""
         led = self._partitions.by_number[partition]
         for _, value in led.rows.all_before_step(REACTIONS):
             progress = msgspec.msgpack.decode(value, type=ReactionProgress)
@@ -200,7 +200,7 @@ class Reactions(Feeder[Share]):
         self.hosts_changed(now)
 
     def leadership_ended(self, partition: int) -> None:
-        """Forget the reactions of a partition."""
+        """Drop from memory the reactions' state for a partition that is no longer led here."""
         if shares := self.of_partition(partition):
             self.forget(shares)
 
@@ -1002,7 +1002,7 @@ class Reactions(Feeder[Share]):
         return change.present is not None or outline.mark != change.basis.mark
 
     def check(self) -> None:
-        """Check the invariant in the module docstring, for the tasks in memory."""
+        """Assert that no reaction has two running tasks for one key, among the tasks in memory."""
         for task in self._store.tasks.values():
             event = task.bounds.event if task.account.subscription else None
             if event is not None and (share := self.share_of(task, event)) is not None:

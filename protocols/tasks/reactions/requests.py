@@ -75,7 +75,10 @@ class LookAtEntry(msgspec.Struct, frozen=True, array_like=True, tag="reactions.l
 
 
 class Observers(msgspec.Struct, frozen=True, array_like=True):
-    """The answer to `LookAtEntry`: all the partitions that have to be asked."""
+    """The answer to `LookAtEntry`: the partitions whose reactions must see the entry first.
+
+    The writer asks each of them before it overwrites the entry.
+    """
 
     partitions: Partitions
 

@@ -211,7 +211,10 @@ class Share:
     # Which keys it handles.
 
     def covers(self, board: BoardView, key: str, state: KeyState, version: KeyVersion) -> bool:
-        """Return whether a key is under the reaction's prefix, and its start does not skip it."""
+        """Return whether a key is under the reaction's prefix, and is not skipped as too old.
+
+        A reaction with ``start="now"`` skips the entries that were last written before it started.
+        """
         start = None if state.recent else self.history.start
         is_skipped = start is not None and start.skips(board, key, version)
         is_skipped = is_skipped or self._is_selected_by_upgrade(board, key, version)
@@ -235,7 +238,10 @@ class Share:
         return rule.selects(key, not version.digest, version.value)
 
     def excludes(self, key: str, version: KeyVersion) -> bool:
-        """Return whether the reaction, or one of its hosts, no longer selects this version."""
+        """Return whether this version of an entry fails the reaction's prefix or filter.
+
+        That includes the filter of any host that declares the reaction differently.
+        """
         return not self.selects(key, version) or self.withholds(key, version)
 
     def set_clash(self, clash: Clash) -> None:
@@ -290,7 +296,7 @@ class Share:
         self._save_history()
 
     def set_replaced(self, origin: str) -> None:
-        """Store the origin of the reaction that this one seems to replace, or "" for none."""
+        """Store the first name of the reaction that this one seems to replace, or "" for none."""
         if origin != self.history.replaces:
             self.history.replaces = origin
             self._save_history()
@@ -327,13 +333,19 @@ class Share:
         self._save_history()
 
     def tell_chains_of_miss(self, key: str, mover: str, causes: Iterable[bytes]) -> None:
-        """List an entry as missed in the posted chains that had waited for it."""
+        """List an entry as missed by this reaction in the reports of the chains that wrote it.
+
+        `mover` says what changed the entry before the reaction could run.
+        """
         if not self.terms.principal:
             for cause in causes:
                 self._chains.note_missed(cause, ChainFailure("", self.terms.name, key, mover))
 
     def failed_after(self, key: str, most: int) -> list[str]:
-        """Return the next keys that are listed as failed, and none only at the end."""
+        """Return up to `most` keys after `key` whose last task has failed.
+
+        The list is empty only at the end.
+        """
         table = self.prefix + b"f"
         rows = self._rows.scan(table + key.encode() + b"\0", end_of(table), most)
         return [row.removeprefix(table).decode() for row, _ in rows]
@@ -352,7 +364,10 @@ class Share:
         return None if value is None else decode_state(value)
 
     def put(self, key: str, state: KeyState | None) -> None:
-        """Store or delete the row of a key, and count it as open in the chains that wait for it."""
+        """Store what the reaction knows of a key, or delete that row if `state` is None.
+
+        The key counts as unfinished work of the posted chains that wait for it, and of no others.
+        """
         if state and (len(state.merged) > MERGED_LIMIT or len(state.carried) > MERGED_LIMIT):
             if self._holds_chains(state):
                 self.overflow.add(key, state)
@@ -374,7 +389,7 @@ class Share:
         self._rows.changes[self._row(key)] = row
 
     def waiting_chains(self, state: KeyState) -> tuple[bytes, ...]:
-        """Return the posted chains that wait for a key."""
+        """Return the posted chains that have changed a key, and stay open until it is handled."""
         return waiting_chains(state) if self._holds_chains(state) else ()
 
     def _holds_chains(self, state: KeyState) -> bool:
@@ -411,7 +426,10 @@ class Share:
             self._chains.share_failure(cause, task.id, failure)
 
     def set_queued(self, key: str, state: KeyState, is_queued: bool) -> None:
-        """Add a key to the end of the queue unless it is there, or remove it."""
+        """Put a key at the end of the queue of those that await a task, or take it out.
+
+        A key that is already queued keeps its place.
+        """
         progress, queue = self.progress, self.prefix + b"q"
         if is_queued and not state.ticket:
             state.ticket = progress.ticket = progress.ticket + 1
@@ -423,7 +441,7 @@ class Share:
             progress.queued -= 1
 
     def first_queued(self, most: int) -> list[str]:
-        """Return the keys that have waited longest."""
+        """Return up to `most` of the keys that have waited longest for a task to be created."""
         most = min(most, self.progress.queued)
         found = self._rows.first(self.prefix + b"q", most) if most else ()
         return [key.decode() for _, key in found]
@@ -435,12 +453,12 @@ class Share:
 
     @property
     def is_scanning(self) -> bool:
-        """Whether a comparison of all rows and keys has yet to finish."""
+        """Whether a full scan, which compares all entries with the reaction's rows, is pending."""
         return self._must_scan or self._scan_after is not None or bool(self._scanned)
 
     @property
     def has_work(self) -> bool:
-        """Whether the reaction has keys to check for changes, or keys queued for a task."""
+        """Whether the reaction has changed keys to check, a scan to do, or tasks to create."""
         return bool(self.changed or self.progress.queued) or self.is_scanning
 
     def rescan(self) -> None:

@@ -75,7 +75,10 @@ def follow_join(state: KeyState, version: KeyVersion) -> None:
 
 
 def is_unsent(state: KeyState, version: KeyVersion, where: Where) -> bool:
-    """Return whether a batch has items, passes the filter, and has had no task for this version."""
+    """Return whether a counter has items for a batch that no task has been given yet.
+
+    That needs a level above 0, a value that passes the filter, and no task for this version.
+    """
     has_items = version.level is not None and version.level > 0
     return has_items and state.recent[-1:] != (version.digest,) and passes(version, where)
 

@@ -107,7 +107,7 @@ class LeaderRequests(Part):
         return self._resender.due
 
     def check(self) -> None:
-        """Check the invariant in the module docstring."""
+        """Assert that no copy and no counted bytes are left of requests that were answered."""
         self._resender.check()
         size = sum(len(request.command.body) for request in self._resender)
         assert size == self._bytes, "request-ends-once: bytes"

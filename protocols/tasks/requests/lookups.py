@@ -287,7 +287,7 @@ class Lookups(Part):
         return self._resender.due
 
     def check(self) -> None:
-        """Assert that nothing is left of requests that have ended."""
+        """Assert that no copy of a request is remembered after that request has ended."""
         self._resender.check()
 
 

@@ -66,7 +66,11 @@ class RedriveRounds:
         return replace(asked, tasks=tasks, shared=shared) if tasks or shared else None
 
     def next_round(self, asked: RedriveWanted) -> RedriveWanted | None:
-        """Return what to ask next, if anything. All partitions must have answered this round."""
+        """Return the next request of a redrive that spans partitions, or None if it is over.
+
+        It asks for the shared children that have to go on first, and for the callers whose children
+        are now dealt with. All partitions must have answered this round.
+        """
         self._answered.clear()
         self._resumed |= self.redriven
         answered = {*self._resumed, *self._objections}

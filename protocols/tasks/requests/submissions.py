@@ -562,7 +562,7 @@ class ClientSubmissions(Part):
         return min(self._orders.due, self._resender.due)
 
     def check(self) -> None:
-        """Assert the invariant in the module's docstring."""
+        """Assert that nothing is left of the submissions that have been answered."""
         self._resender.check()
         waiting = {part for order in self._orders for part in order.parts if not part.copies}
         assert waiting == set(self._resender), "answered-once: the wrong parts are repeated"

@@ -148,7 +148,10 @@ class Leaders(Part):
             self.exhausted.pop(report.peer, None)
 
     def note_withdrawn(self, peers: tuple[bytes, ...]) -> None:
-        """Replace the list of the peers whose lack of space holds no partition back."""
+        """Replace the list of peers that have withdrawn with a full disk.
+
+        Their lack of space no longer makes the partitions that they replicate refuse work.
+        """
         self._withdrawn = peers
 
     # What is known.
@@ -174,7 +177,10 @@ class Leaders(Part):
         return f"{which} that answers this peer (`mesh partitions` shows the replicas)"
 
     def may_keep_here(self, tasks: Iterable[str]) -> bool:
-        """Return whether these tasks' ids allow this peer to keep them all in its local store."""
+        """Return whether all these tasks may be stored in this peer's local store.
+
+        Each id has to be one for which a lookup would ask this peer.
+        """
         endings = {task[-2 * TAG_LENGTH - HINT_LENGTH :] for task in tasks}
         return all(self._is_named(self._me, each) or self._may_roam(each) for each in endings)
 
@@ -291,7 +297,10 @@ class Leaders(Part):
         return bool(self._scarce) and any(peer in self._scarce for peer in self._disks(partition))
 
     def shortage(self, partition: int) -> Shortage | None:
-        """Return how much room a partition should make by deleting history, if any."""
+        """Return how many bytes a partition should free by deleting ended runs early, or None.
+
+        That is its equal share of the excess at a replica's peer which is short of disk space.
+        """
         route = self._routes.get(partition) if self._scarce else None
         if route is None or (report := in_need_of_room(route, self._scarce)) is None:
             return None
@@ -324,7 +333,7 @@ class Leaders(Part):
         return tuple([peer for peer in self.replicas(partition) if peer not in self._withdrawn])
 
     def was_heard(self, peer: bytes, now: int) -> bool:
-        """Return whether a leader has answered so recently that it needs no probe."""
+        """Return whether a leader has answered so recently that it can be assumed to be working."""
         return peer == self._me or now < self._heard_at.get(peer, -HEARD_NS) + HEARD_NS
 
     def was_confirmed(self, partition: int, now: int) -> bool:
@@ -388,9 +397,10 @@ class Leaders(Part):
         return not self.count
 
     def hint(self, number: int, now: int) -> str:
-        """Return the suffix for a client's keys that routes its tasks to a preferred partition.
+        """Return a hint for a client's generated keys: a partition led here, or else reachable.
 
-        Its calls run at the leader, or here if the leader is lost before the client sends them.
+        `number` picks among those. The client's calls run at the leader, or here if the leader is
+        lost before the client sends them.
         """
         return self._hint_for(self.preferred(number, now))
 

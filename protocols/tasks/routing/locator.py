@@ -134,7 +134,10 @@ class Locator(Generic[S]):
         return self._leaders.partition_of(search.task) if claimed_by is None else claimed_by
 
     def ask(self, search: S, number: int, now: int) -> dict[bytes, int]:
-        """Begin a search's next try. Return the peers to ask, each with a partition to name."""
+        """Begin the next try of a search for a task, and return the peers to ask.
+
+        Each comes with the partition that the request to it has to name.
+        """
         stores = search.stores
         if stores is not None and stores.ends <= now:
             self._end_wait(search, stores, now)

@@ -102,7 +102,10 @@ class Register(ABC):
         return b""
 
     def propose(self, time_ms: int) -> bytes | None:
-        """Return the value that should replace `value`, if there is no `change`."""
+        """Return the new value for the register's next compare-and-swap, given its cached `value`.
+
+        This is used only if `change` returns nothing.
+        """
         return self.value
 
     @abstractmethod
@@ -118,7 +121,10 @@ class Register(ABC):
 
     @abstractmethod
     def stalled(self, why: str) -> None:
-        """Record why the waiting tasks are delayed. The last proposal may still be pending."""
+        """Note why the register's leader does not answer, so that waiting tasks can show that.
+
+        The last proposal may still be pending.
+        """
 
 
 class _Swap(Request):
@@ -153,7 +159,7 @@ class Registers:
         self._agenda: Agenda[Register] = Agenda()
 
     def find(self, key: str, kind: type[R]) -> R | None:
-        """Return a register that is in use."""
+        """Return this peer's view of the register `key`, or None if none of this type is in use."""
         found = self._all.get(key)
         return found if isinstance(found, kind) else None
 
@@ -284,7 +290,7 @@ class Registers:
         return max(register.due, register.rests_until)
 
     def check(self) -> None:
-        """Check the invariant in the module docstring."""
+        """Assert that this peer has at most one compare-and-swap pending for each register."""
         for swap in self._swaps.values():
             if isinstance(swap.asker, Register):
                 assert self._all[swap.asker.key] is swap.asker, "one-swap: there are two"

@@ -336,11 +336,14 @@ class Resender(Generic[R]):
             del self._copies[unanswered.popitem()[0]]
 
     def check(self) -> None:
-        """Check the invariant in the module docstring."""
+        """Assert that no copy of a request is remembered after that request has finished."""
         copies = {key for request in self._agenda for key in request.outcome.unanswered}
         assert copies == self._copies.keys(), "copies-end-with-request: a copy of no request"
 
 
 def why_in_doubt(refusal: str) -> str:
-    """Return why a refusal with this text does not show that nothing has happened."""
+    """Return the text that a request's outcome is unknown, although one try was refused.
+
+    The reason is that another try has got no answer, and may have taken effect.
+    """
     return f"one try got no answer, and another was refused: {refusal}"

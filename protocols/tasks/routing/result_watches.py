@@ -170,7 +170,9 @@ class ResultWatches(Part):
             self._specs_bytes += len(spec.input)
 
     def attach(self, command: AttachTasks, now: int) -> None:
-        """Find the tasks of a command, and follow those that exist.
+        """Subscribe clients to the outcomes of the tasks in an `AttachTasks` command.
+
+        The tasks are searched for, and the answer names those that do not exist.
 
         Raises:
             Refused: Too many tasks are followed already.
@@ -198,19 +200,22 @@ class ResultWatches(Part):
         return [(task, self._tasks[task].serial) for task in tasks]
 
     def trace(self, tasks: Iterable[str], rely: Callable[[Sources], None]) -> None:
-        """Call `rely` with the sources of these tasks' results and parts, until `untrace`."""
+        """Register `rely` to be told which parties have produced these tasks' results or streams.
+
+        That holds until `untrace`. A vote needs it to tell whether its answers are independent.
+        """
         for task in tasks:
             self._readers.setdefault(task, []).append(rely)
 
     def untrace(self, tasks: Iterable[str], rely: Callable[[Sources], None]) -> None:
-        """Stop passing the sources of these tasks to a callback that `trace` has registered."""
+        """Unregister a callback that `trace` has set to learn who produced these tasks' results."""
         for task in tasks:
             self._readers[task].remove(rely)
             if not self._readers[task]:
                 del self._readers[task]
 
     def heard(self, task: str, link: bytes, reported: Sources) -> None:
-        """Pass the sources of a task's result or parts to the callbacks that `trace` registered."""
+        """Tell the callbacks of `trace` which parties have produced a task's result or stream."""
         for rely in self._readers.get(task, ()):
             rely(handed_by(link, reported))
 
@@ -334,7 +339,10 @@ class ResultWatches(Part):
         self._send_due(now.monotonic_ns)
 
     def moved(self, tasks: Iterable[str], peer: bytes) -> None:
-        """Ask a peer for tasks that it has, such as the children of a job that it has adopted."""
+        """Ask `peer` from now on for the ends of these followed tasks, because it now has them.
+
+        An example is the children of a job that this peer has adopted.
+        """
         for task in tasks:
             followed = self._tasks.get(task)
             if followed is not None:

@@ -161,7 +161,7 @@ class ChainRows:
             self._recent.popitem(last=False)
 
     def tallies(self, after: bytes | None, most: int) -> list[tuple[bytes, Tally]]:
-        """Return the next chains with their tallies, in the order of their ids."""
+        """Return up to `most` chains after the id `after`, each with its counters here."""
         start = TALLIES if after is None else _key(TALLIES, after) + b"\0"
         return [
             (bytes.fromhex(key.removeprefix(TALLIES).decode()), _tally.decode(value))
@@ -196,7 +196,7 @@ class ChainRows:
 
     @property
     def has_changes(self) -> bool:
-        """Whether `finish_input` has anything to do."""
+        """Whether this step has changed any chain's counters, which `finish_input` then stores."""
         return bool(self._changed)
 
     def watch(self, chain: bytes, peer: bytes) -> None:
@@ -219,7 +219,7 @@ class ChainRows:
     # Posts and marks.
 
     def chain_of(self, key: bytes) -> bytes | None:
-        """Return the chain that was posted with a key."""
+        """Return the id of the chain that was posted with an idempotency key's digest, or None."""
         return self._rows.get(_key(KEYS, key))
 
     def set_head(self, chain: bytes, head: ChainHead) -> None:
@@ -389,7 +389,10 @@ class ChainRows:
             self.set_failure(chain, task, None if self.cancelled(cause) else failure)
 
     def note_missed(self, cause: bytes, miss: ChainFailure) -> None:
-        """List an entry that a reaction has missed, in the chains of its write."""
+        """List in the reports of a write's posted chains that a reaction has missed its entry.
+
+        The entry was overwritten or expired before the reaction ran. That fails no chain.
+        """
         name = NOTICES + MISSED + f"{miss.skill} {miss.source}".encode()
         for chain in chains_in(cause):
             self._rows.changes[_key(DETAILS, chain) + name] = encode(miss)
@@ -406,7 +409,10 @@ class ChainRows:
                 self._rows.changes[row] = encode(failure_of(child)) if has_failed else None
 
     def note_incomplete(self, task: Task) -> None:
-        """List a task that has an incomplete result, unless it is another task's call."""
+        """List a task in its posted chains' reports as done with an incomplete result.
+
+        An example is a join that ran without all its parts. Child calls and voters are not listed.
+        """
         is_listed = task.state == DONE and is_first_of_run(task)
         for chain in chains_in(task.envelope.cause) if is_listed else ():
             if self.get(chain) is not None:
@@ -444,7 +450,10 @@ def parts_in(value: bytes) -> tuple[int, ...]:
 
 
 def is_first_of_run(task: Task) -> bool:
-    """Return whether a task is a hop or a fork, and no child, voter or actor's turn."""
+    """Return whether a task is at the top of a run that its chain counts as a hop or a fork.
+
+    Children, voters and actors' turns are not.
+    """
     envelope = task.envelope
     if is_voting(envelope):
         return False

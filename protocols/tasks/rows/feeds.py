@@ -132,7 +132,10 @@ class Feeds:
         return number
 
     def check(self) -> None:
-        """Assert the invariant in the module's docstring. This reads the whole partition."""
+        """Assert that the lists of ended tasks match the numbers that the tasks' rows name.
+
+        This reads the whole partition.
+        """
         values = tables.joined(dict(self._rows.all_before_step(tables.TASKS)))[0]
         named = {
             key: encode(prefix[len(tables.TASKS) : -1].decode())

@@ -40,7 +40,7 @@ class HistoryReader:
 
     @property
     def is_done(self) -> bool:
-        """Whether `read_on` has nothing left to do."""
+        """Whether the whole history is read and in order, or a damaged row has stopped that."""
         return self.is_damaged or (self._start >= self._end and not self._unplaced)
 
     def read_on(self) -> None:

@@ -101,7 +101,10 @@ def entry_key(range_: bytes, name: str, *order: int) -> bytes:
 
 
 def parsed(key: bytes, numbers: int = 1) -> tuple[int, str]:
-    """Return the first number of an entry's key, and its name. A malformed key has no name."""
+    """Split an index key into its first sort number, such as a time, and its name, such as an id.
+
+    `numbers` is how many sort numbers the key has. A malformed key gives an empty name.
+    """
     rest = key.rpartition(b"\0")[2]
     try:
         return int(rest[:NUMBER_LENGTH], 16), rest[numbers * NUMBER_LENGTH :].decode()
@@ -138,7 +141,7 @@ class Index:
         self._recounted: dict[bytes, None] = {}
 
     def load(self) -> list[bytes]:
-        """Read the counts, and return the keys of those that cannot be read."""
+        """Load the index's counts of entries, and return the keys of rows that are unreadable."""
         self.exists = self._rows.get(RESIDENT) is not None
         unreadable = []
         for key, value in self._rows.all_before_step(COUNTS) if self.exists else ():
@@ -269,14 +272,17 @@ class Index:
                 del self.counts[range_]
 
     def finish_input(self) -> None:
-        """Write the counts that have changed."""
+        """Store the index's counts of entries that have changed in this step."""
         for range_ in self._recounted:
             count = self.counts.get(range_)
             self._rows.changes[COUNTS + range_] = encode(count) if count else None
         self._recounted.clear()
 
     def check(self, resident: Iterable[str]) -> None:
-        """Assert the invariant in the module's docstring. This reads the whole partition."""
+        """Assert that the index's entries and counts match the paged-out tasks.
+
+        This reads the whole partition.
+        """
         if not self.exists:
             return
         rows = dict(self._rows.all_before_step(b""))

@@ -106,7 +106,10 @@ class Partition:
         return unreadable
 
     def following(self, prefix: bytes, most: int) -> tuple[list[bytes], list[bytes]]:
-        """Return the row prefixes of the next tasks to load after `prefix`, and any stray keys."""
+        """Return the key prefixes of up to `most` further tasks that a new leader has to load.
+
+        They follow `prefix`. The second value has the keys found on the way that belong to no task.
+        """
         if self.index.exists:
             return self.index.resident_after(prefix, most), []
         start, end = tables.end_of(prefix), tables.end_of(tables.TASKS)
@@ -300,7 +303,11 @@ class Partition:
         self._write_steps(prefix, None, written)
 
     def let_go(self, task: str) -> bytes:
-        """Stop tracking a task that is being paged out, and return its `PagedOut.rows`."""
+        """Mark a task as no longer in memory, because it is being paged out.
+
+        Return the suffixes of its rows' keys, or nothing if they have to be scanned
+        (`PagedOut.rows`).
+        """
         if not self.index.exists:
             self.index.create(self._written)
         self.index.set_resident(task, False)

@@ -32,7 +32,7 @@ Changes = dict[bytes, bytes | None]
 
 
 class RowRead(Protocol):
-    """A row that was read."""
+    """A key and its value, as they were read from a partition."""
 
     @property
     def key(self) -> bytes:
@@ -156,7 +156,11 @@ class PartitionRows:
         self._under_way.append((self._outbox.last(self._number), dict(changes)))
 
     def commit(self, must_confirm: bool) -> None:
-        """Commit what this step has changed, or confirm its reads if it has changed nothing."""
+        """Commit the rows that this step has changed, in several commits if they are many.
+
+        Without changes, `must_confirm` makes an empty commit, which proves that this peer still
+        leads.
+        """
         if not (self.changes or must_confirm):
             return
         outbox, number, parts = self._outbox, self._number, _parts_of(self.changes)
@@ -172,7 +176,7 @@ class PartitionRows:
         self.changes = {}
 
     def release(self) -> None:
-        """Drop the buffered changes of earlier steps that the stored rows now include."""
+        """Free the in-memory copies of committed changes, as the stored rows now include them."""
         while self._under_way and self._under_way[0][0] <= self._stored.last_commit:
             self._under_way.popleft()
 
@@ -198,7 +202,7 @@ class LeftStaged:
 
     @property
     def is_done(self) -> bool:
-        """Whether `go_on` has nothing left to do."""
+        """Whether the earlier leader's change is wholly applied or discarded, or is unreadable."""
         return bool(self.unreadable) or not (self._start or self._parts)
 
     def go_on(self, most: int) -> None:

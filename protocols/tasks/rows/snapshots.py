@@ -90,7 +90,7 @@ def task_of(kept: TaskSnapshot, pool: PoolOfTask) -> Task:
 
 
 def kept_steps(steps: Steps) -> Iterator[StepSnapshot]:
-    """Yield the steps in the order of the history, and then the messages."""
+    """Yield a task's steps in the history's order, then its messages, as they are stored."""
     yield from map(kept_step, steps.history(0))
     yield from steps.taken.values()
     yield from steps.mail.values()
@@ -122,7 +122,7 @@ def stored_steps(kept: TaskSnapshot, steps: Steps | None = None) -> Steps | None
 
 
 def put_stored(steps: Steps, step: StepSnapshot) -> None:
-    """Add the next step or message that was read from a record or a row."""
+    """Add to a task's `Steps` the next step or message that was read from a record or a row."""
     (steps.post if step.kind == MAIL else steps.put)(own(step))
 
 

@@ -139,7 +139,7 @@ def head_value(
 
 
 def rows_of(kept: TaskSnapshot, told: tuple[str, ...] = (), rank: int = 0) -> list[Row]:
-    """Return all rows of a task."""
+    """Encode a task's snapshot as the (key, value) rows that store it in a partition."""
     prefix = prefix_of(kept.accepted.task)
     rows = [(prefix + HEAD, head_value(kept, rank, told))]
     if len(kept.accepted.input) > INLINE_BYTES:
@@ -157,7 +157,7 @@ def forwarding_row(task: str, partition: int, nonce: int = 0) -> Row:
 
 
 def register_row(key: str, value: bytes) -> Row:
-    """Return the row of a register."""
+    """Return the (key, value) row that stores a register's value in a partition."""
     return REGISTERS + key.encode(), value
 
 
@@ -178,10 +178,10 @@ def pieces_of(key: bytes, value: bytes) -> list[Row]:
 
 
 def joined(rows: Mapping[bytes, bytes]) -> tuple[dict[bytes, bytes], dict[bytes, int]]:
-    """Join the pieces of long values.
+    """Reassemble the values that were split over several rows because of their length.
 
     Returns:
-        The whole values in the order of their keys, and the number of pieces of each long one.
+        All whole values by key, in the order of the keys, and the number of rows of each split one.
     """
     values: dict[bytes, bytes] = {}
     pieces: dict[bytes, int] = {}

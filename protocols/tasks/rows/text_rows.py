@@ -124,7 +124,7 @@ def decoded(value: bytes | None, kind: type[Value]) -> Value:
 
 @lru_cache(1024)
 def range_of(skill: str, table: bytes = b"") -> bytes:
-    """Return the range of one table of a skill's index, or the prefix of all of them."""
+    """Return the key prefix of one table of a skill's text index, or of all its tables."""
     digest = blake2b(skill.encode(), digest_size=8, person=b"mesh text").hexdigest()
     return TEXT + digest.encode() + table
 
@@ -147,7 +147,7 @@ class TextRows:
         self.taken: dict[Position, None] = {}
 
     def load(self) -> None:
-        """Read which skills have an index."""
+        """Load which skills have a text index in this partition, and the state of each index."""
         for key, value in self._rows.all_before_step(TEXT + b"\0"):
             skill = key.removeprefix(TEXT + b"\0").decode(errors="replace")
             try:
@@ -268,13 +268,19 @@ class TextRows:
             self._rows.changes[_slices_key(skill, number, row)] = value
 
     def delete_segment(self, skill: str, number: int, newest: int) -> None:
-        """Delete a batch (segment) of a text index that has no tasks any more."""
+        """Delete the rows of a batch (segment) of a text index that has no tasks any more.
+
+        `newest` is when the segment's newest task was accepted, which is part of its header's key.
+        """
         self.set_summary(skill, newest, number, None)
         self._rows.changes[entry_key(range_of(skill, ROSTERS), "", number)] = None
         self._rows.changes |= dict.fromkeys(_slices_key(skill, number, row) for row in range(ROWS))
 
     def check(self) -> None:
-        """Assert the invariant in the module's docstring. This reads the whole index."""
+        """Assert that exactly the ended, paged-out tasks are indexed or waiting to be indexed.
+
+        This holds for each skill that has an index, and reads the whole index.
+        """
         for skill in filter(self.has, self.skills):
             ended = set()
             for key, _ in self._rows.all_before_step(index.BY_STATE):

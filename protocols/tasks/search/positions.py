@@ -13,7 +13,10 @@ FIRST_PAGE, LONGEST_PAGE = 16, 1024
 
 
 def rows_in(partition: Partition, range_: bytes, start: bytes = b"") -> Iterator[Row]:
-    """Yield the rows of a range, from its beginning or from a key on, in pages that grow."""
+    """Yield the index rows under the key prefix `range_`, from the first or from `start` on.
+
+    They are read in pages that grow.
+    """
     start, most = start or range_ + b"\0", FIRST_PAGE
     while page := partition.rows.scan(start, range_ + b"\1", most):
         yield from page

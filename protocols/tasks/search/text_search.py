@@ -39,7 +39,7 @@ class TextSearch:
         return self._left <= 0
 
     def finds(self, task: Task) -> bool:
-        """Return whether a task contains the text."""
+        """Return whether a task contains the search text, not counting sensitive values."""
         self._left -= TASK_BYTES + len(task.progress) + len(task.error_message)
         if self.forms[0] in _words_of(task):
             return True

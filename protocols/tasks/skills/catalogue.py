@@ -197,7 +197,7 @@ class Catalogue(Part):
         return self.is_here(peer) and allows_skill(self.limits.get(peer, ()), skill)
 
     def down(self, peer: bytes) -> None:
-        """Remove a member."""
+        """Remove a member that is down, with its load and the skills that it hosted."""
         self._loads.pop(peer, None)
         self.limits.pop(peer, None)
         self.troubled.pop(peer, None)
@@ -352,7 +352,7 @@ class Catalogue(Part):
         return peer == self._me or peer in self.members
 
     def is_gone(self, peer: bytes) -> bool:
-        """Return whether a peer is away or has been revoked."""
+        """Return whether a peer was a member or has been revoked, and is not live now."""
         return (peer in self._names or self.is_revoked(peer)) and not self.is_here(peer)
 
     def has_departed(self, peer: bytes) -> bool:
@@ -377,7 +377,10 @@ class Catalogue(Part):
         return tuple(self._names | self._remembered)
 
     def is_cut_off(self) -> bool:
-        """Return whether more peers are away without notice than are here."""
+        """Return whether this peer seems to be on the minority side of a network split.
+
+        That is so if more peers have vanished without saying goodbye than are reachable.
+        """
         away = [it for it in self.acquaintances() if not self.is_here(it)]
         silent = [it for it in away if not (self.has_departed(it) or self.is_revoked(it))]
         return len(silent) > len(self.everybody())
@@ -451,7 +454,11 @@ class Catalogue(Part):
         return hosts is not None and (not peer or peer in hosts)
 
     def is_replaced(self, skill: str, version: str, peer: bytes = b"") -> bool:
-        """Return whether a version is not hosted or not current, and another can take its calls."""
+        """Return whether the calls of a skill's version should move to another version.
+
+        That is so if nobody hosts it or an operator has made another current, and another is
+        hosted.
+        """
         if self.is_hosted(skill, version, peer) and self.current.get(skill, version) == version:
             return False
         return self.newest(skill, peer) is not None
@@ -715,11 +722,11 @@ class Catalogue(Part):
             del self._latest[spec.name, spec.version]
 
     def kept(self) -> list[SkillSpec]:
-        """Return the specs that belong in a snapshot."""
+        """Return the stored skill specs, which a snapshot of the journal has to include."""
         return [self._specs[digest] for digest in self._kept if digest in self._specs]
 
     def wake(self, now: Now) -> None:
-        """Repeat the requests that have not been answered."""
+        """Repeat the requests for skills' specs that other peers have not answered."""
         mono = now.monotonic_ns
         due = [digest for digest, wanted in self._wanted.items() if wanted.again_at <= mono]
         for digest in due[:ASKED_AT_ONCE]:

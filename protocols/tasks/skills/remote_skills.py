@@ -40,15 +40,16 @@ class RemoteSkills:
             del self._withdrawn[next(iter(self._withdrawn))]
 
     def forget(self, peer: bytes) -> None:
-        """Drop what is known about a peer."""
+        """Forget a peer's own skills, and stop expecting its remote workers to return."""
         self._hosted.pop(peer, None)
         self._withdrawn = {key: end for key, end in self._withdrawn.items() if key[0] != peer}
 
     def may_run(self, peer: bytes, skill: str) -> bool:
-        """Return whether workers run a skill at a peer, or may be draining there.
+        """Return whether a skill's attempts at `peer` may be running in remote workers.
 
-        A draining worker has no advert, and this peer may have started too late to see it. So
-        workers elsewhere count too, unless that peer's own agents have the skill.
+        They may if remote workers offer the skill there, or did so lately. A draining worker has no
+        advert, and this peer may have started too late to see it. So remote workers at other peers
+        count too, unless that peer's own agents have the skill.
         """
         peers = {at for at, offers in self._offered.items() for it in offers if it[0] == skill}
         peers.update([at for at, offer in self._withdrawn if offer[0] == skill])

@@ -82,7 +82,7 @@ class AdoptionWindow(TimedPart):
         return {partition_of(task, self._count) for task in tasks}
 
     def is_open(self, partitions: Container[int]) -> bool:
-        """Return whether an attempt with an id of these partitions may still be adopted."""
+        """Return whether a new leader may still take over running attempts of these partitions."""
         return self._any_counts((*self._leaderless, *self._closes_at), partitions)
 
     def _any_counts(self, windows: Iterable[int], partitions: Container[int]) -> bool:

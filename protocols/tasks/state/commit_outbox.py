@@ -201,7 +201,11 @@ class CommitOutbox(TaskOutbox, TimedPart):
             self.changed[task.id] = task.partition
 
     def record_batch(self, partition: int, record: msgspec.Struct) -> None:
-        """Journal a record about several local tasks. Replicated ones must have been touched."""
+        """Journal a record about several tasks if `partition` is the local store.
+
+        For any other partition this does nothing. The caller must have marked those tasks with
+        `touch`, so that their rows are written.
+        """
         if partition == LOCAL:
             self._effects.append(Persist(record, False))
 
@@ -237,9 +241,10 @@ class CommitOutbox(TaskOutbox, TimedPart):
         return (queue.released + len(queue.steps) + 1) * messages.PARTITIONS_LIMIT + partition
 
     def latest_ticket(self, partition: int) -> int:
-        """Return the ticket of the last step, current or earlier, to commit in a partition.
+        """Return a token with which `is_held` tells when a partition's changes are all committed.
 
-        That step holds any effect that rests on the partition now.
+        It stands for the last step, current or earlier, that commits in that partition. That step
+        holds any effect that rests on the partition now.
         """
         if partition == LOCAL or partition in self._commits:
             return self.ticket(partition)
@@ -292,7 +297,7 @@ class CommitOutbox(TaskOutbox, TimedPart):
     # The end of a step.
 
     def finish_input(self, now: int) -> tuple[Effect, ...]:
-        """Close the step, and return what may leave now."""
+        """End the step, and return the messages, events and records that await no commit."""
         if self._postponed:
             self._propose_unless_postponed(now)
         if self._held_steps or self._leaving or self._commits:
@@ -450,7 +455,7 @@ class CommitOutbox(TaskOutbox, TimedPart):
         )
 
     def check(self) -> None:
-        """Check the invariant in the module docstring, and the counters."""
+        """Assert that effects are held only for uncommitted steps, and the counters are right."""
         queues = self._queues.values()
         for queue in queues:
             steps = queue.steps

@@ -27,7 +27,10 @@ Contributions = tuple[Contribution, ...]
 
 
 def cost_in(spent: Amounts) -> Amounts:
-    """Return only the tokens and the dollars. The other units are counted only under a budget."""
+    """Return the amounts with only their tokens and dollars, and 0 in the other units.
+
+    The other units are counted only under a budget.
+    """
     return spent[:CALLS] + NOTHING[CALLS:]
 
 
@@ -50,9 +53,10 @@ def with_renamed(parts: Contributions, before: str, agent: str, spent: Amounts) 
 def with_quotes(
     parts: Contributions, charged: Amounts, reported: Iterable[tuple[str, Amounts]]
 ) -> Contributions:
-    """Return the contributions with a charge for quotes divided by what each bidder reported.
+    """Return each agent's spending on a task, with the cost of its quotes added.
 
-    The rest is the reservation of a bidder that was not heard of again.
+    `charged` is divided by what each bidder has reported. The rest is the reservation of a bidder
+    that was not heard of again, and goes to no named agent.
     """
     totals, left = dict[str, Amounts](), cost_in(charged)
     for agent, spent in reported:
@@ -66,7 +70,10 @@ def with_quotes(
 
 
 def with_written(account: Account, written: Written, agent: str, more: Written) -> Contributions:
-    """Return the agents' contributions for a new list of writes, of which `agent` made `more`."""
+    """Return each agent's share of a task's writes, after the list has become `written`.
+
+    `more` has the new writes, which are credited to `agent`.
+    """
     parts = account.by_agent
     if written[: len(account.written)] != account.written:
         parts = tuple(

@@ -1,4 +1,8 @@
-"""What a task may still do when the budget of its principal is spent."""
+"""The exceptions that let a task go on although its principal's budget is used up.
+
+A run that has begun may finish as long as it spends nothing in the exhausted unit, and a reaction
+to a delete may clean up.
+"""
 
 from msgspec.structs import replace
 

@@ -97,4 +97,7 @@ class Retention(Protocol):
         """Keep an ended task that no step refers to, and return the tasks evicted to make room."""
 
     def release(self, task: Task) -> None:
-        """Stop retaining a task, because it is in use again or has gone."""
+        """Take a task off the list of ended tasks that are kept, without deleting the task.
+
+        It is in use again, has been replicated or has gone.
+        """

@@ -125,9 +125,10 @@ def check_new(
 
 
 def closing_portion(steps: Steps) -> list[StepSnapshot]:
-    """Return the oldest unread messages, which one `CLOSE` step hands to the handler.
+    """Return the oldest unread messages, as many as one step may take on closing a mailbox.
 
-    If further messages are left, these have at least `CLOSING_BYTES`.
+    A `CLOSE` step hands them to the handler. If further messages are left, these have at least
+    `CLOSING_BYTES`.
     """
     letters: list[StepSnapshot] = []
     size = 0

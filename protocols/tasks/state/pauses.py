@@ -84,9 +84,10 @@ class Pauses:
         return pause if pause and task.accepted_wall >= pause.wall_ms * MILLISECOND_NS else None
 
     def may_delay(self, top: Task) -> bool:
-        """Return whether a task may be waiting for paused work.
+        """Return whether a task may be waiting for work that an operator has paused.
 
-        It can reach any skill or actor through calls in other partitions, which are not seen here.
+        The pause of any skill or actor counts, because the task may reach it through calls in other
+        partitions, which are not seen here.
         """
         store = self._store
         for kind, name, _ in self.by_target:

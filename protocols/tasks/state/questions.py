@@ -201,7 +201,7 @@ class Questions(Part):
         return tuple(self._told.get(task.id, ()))
 
     def told_before(self, task: Task) -> tuple[str, ...]:
-        """Return the notified questions as `told_at` does, for a task that is being restored."""
+        """Return the ids of a restored task's questions of which people were notified earlier."""
         steps = () if task.steps is None else task.steps.by_place.values()
         asked = [question_id(task, step) for step in steps if step.kind == ASK]
         return tuple([question for question in asked if question in self._told_before])
@@ -232,7 +232,10 @@ class Questions(Part):
         return list(islice(self._open, most))
 
     def open_for(self, audience: tuple[str, str], most: int) -> list[str]:
-        """Return the ids of the first open questions in one of the lists of `audiences_of`."""
+        """Return the ids of the first `most` open questions of one principal, or for one role.
+
+        `audience` is one of the names that `audiences_of` returns.
+        """
         return list(islice(self._by_audience.get(audience, ()), most))
 
     def keeper(self, message: KeeperWanted) -> KeeperFound:
@@ -283,7 +286,7 @@ class Questions(Part):
         )  # fmt: skip
 
     def check(self) -> None:
-        """Check the invariant in the module docstring."""
+        """Assert that exactly the open questions of the unfinished tasks here are indexed."""
         for question, (task_id, place) in self._open.items():
             task = self._store.tasks.get(task_id)
             assert task is not None and task.steps is not None, "open-questions: its task is gone"

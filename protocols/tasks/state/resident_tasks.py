@@ -87,7 +87,10 @@ class ResidentTasks(Part):
         self.retention = retention
 
     def may_lack(self, task: str, now: int) -> bool:
-        """Return whether a task that is not here may be moving, so its attempts can be adopted."""
+        """Return whether a task that is not here may be on its way to a new leader.
+
+        That leader may yet adopt the task's attempts, so their messages must not be refused.
+        """
         return self.adoptions.holds_back(task, now) or task in self.frozen
 
     def touch(self, task: Task | None) -> None:
@@ -96,7 +99,7 @@ class ResidentTasks(Part):
             self._changed[task.id] = task.partition
 
     def replicate(self, task: Task, partition: int) -> None:
-        """Move a task from the local store to a partition."""
+        """Assign a local task to a partition, so that its rows are written there in this step."""
         self.retention.release(task)
         task.partition = self._changed[task.id] = partition
 
@@ -198,7 +201,7 @@ class ResidentTasks(Part):
         return asker[1] != "" and not self.is_named(task)
 
     def is_named(self, task: str) -> bool:
-        """Return whether a step refers to a task."""
+        """Return whether a step of some calling task refers to this task as its child."""
         askers = self.askers.get(task)
         return askers is not None and any(place for _, place in askers)
 
@@ -226,9 +229,10 @@ class ResidentTasks(Part):
     # Ends.
 
     def settle(self, task: Task, monotonic_ns: int) -> None:
-        """Retain the result of a task that has just settled, and the input of a dead letter.
+        """Move a task that has just ended from the open tasks to the retained ones.
 
-        For a restored task, the retention time starts again when it is restored.
+        Its result is kept, and so is the input of a dead letter. For a restored task, the retention
+        time starts again when it is restored.
         """
         self.open_tasks -= 1
         self.open_bytes -= task.size
@@ -382,7 +386,10 @@ class ResidentTasks(Part):
         self.steps_bytes += steps.size
 
     def rewind(self, task: Task, redriven: Redriven, now: Now) -> None:
-        """Drop and resume the steps of a workflow that has not ended."""
+        """Reset an unfinished workflow's steps as `redriven` says, so that they run again.
+
+        Some steps are dropped, and others are opened again.
+        """
         steps = task.steps = steps_of(task)
         self.touch(task)
         self.steps_bytes -= steps.size
@@ -572,7 +579,7 @@ class ResidentTasks(Part):
             del self.flights[peer]
 
     def check(self) -> None:
-        """Check the invariants listed in the module docstring."""
+        """Assert that each task is in one state with one attempt at most, and the totals add up."""
         undecided = [task for task in self.tasks.values() if task.state in UNFINISHED]
         settled = [task for task in self.tasks.values() if task.state in FINISHED]
         assert self.open_tasks == len(undecided), "tasks-add-up: undecided tasks"
@@ -615,7 +622,10 @@ class ResidentTasks(Part):
 
 
 def keeps_child(task: Task, step: StepSnapshot) -> bool:
-    """Return whether a step refers to a child, which then has to be kept with its task."""
+    """Return whether a step still needs its child task, which must then stay with the caller.
+
+    It does not once it has its own copy of the outcome, or if it is open and its task has ended.
+    """
     is_released = step.child_version is not None or (task.state == DONE and step.is_own)
     return bool(step.child) and not (is_released or (step.state == OPEN and task.state in FINISHED))
 

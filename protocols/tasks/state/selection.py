@@ -33,7 +33,10 @@ def listed_chain(task: Task) -> str:
 
 
 def listed_after(task: Task) -> str:
-    """Return the id of the task that led to this one, for `Selection.after`, or ""."""
+    """Return the id of the task whose write, event or vote has started this task, or "".
+
+    Listings filter by it (`Selection.after`). Only a chain's first hop and a voter have one.
+    """
     if task.bounds.asker:
         return "" if task.envelope.parent else task.bounds.asker
     cause = decode_cause(task.envelope.cause)
@@ -41,7 +44,11 @@ def listed_after(task: Task) -> str:
 
 
 def listed_owner(task: Task) -> str:
-    """Return the owner under which listings find a task (`Selection.owner`), or ""."""
+    """Return the owner by which a listing's filter finds a task (`Selection.owner`), or "".
+
+    That is the principal whose token or post has caused it. Child tasks have none, and nor have
+    tasks whose own principal is the owner.
+    """
     owner = "" if task.envelope.parent else owner_in(task.envelope.cause)
     return "" if owner == task.envelope.principal else owner
 

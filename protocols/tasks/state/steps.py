@@ -206,7 +206,7 @@ class Steps:
             self._moved((oldest.place,), is_letter=True)
 
     def put_parts(self, first: int, parts: Iterable[msgspec.Raw]) -> None:
-        """Replace the parts of the stream, starting at the number `first`."""
+        """Replace the items that the workflow has streamed, from the number `first` on."""
         before = sum(map(len, self.parts))
         self.parts = (*self.parts[:first], *(msgspec.Raw(each).copy() for each in parts))
         self.size += sum(map(len, self.parts)) - before
@@ -291,7 +291,7 @@ class Steps:
         return size + (len(self.state) if self.state != NIL else 0)
 
     def check(self) -> None:
-        """Check the invariants listed in the module docstring."""
+        """Assert that each step is either open or ended, and that the count of bytes is right."""
         for place in self.open:
             assert self.by_place[place].state == OPEN, "steps-add-up: it has ended"
         for place in self.ended:

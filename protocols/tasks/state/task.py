@@ -119,7 +119,7 @@ ACQUIRE, RENEW, RELEASE = "acquire", "renew", "release"
 
 
 class UsedTurn(NamedTuple):
-    """The turn under a rate limit with which an attempt was sent.
+    """The booking under a rate limit (a *turn*) with which an attempt was sent.
 
     It has the key of the limit's register, the booked time, and its expiry by this peer's clock.
     """
@@ -464,7 +464,10 @@ class Task:
         return self.envelope.queue_age_ms and self.start_by_wall_without(None)
 
     def start_by_wall_without(self, queued: Attempt | None) -> int:
-        """Return what `start_by_wall` would be if a host gave back an attempt unstarted."""
+        """Return when the task would expire for queueing too long, if `queued` were given back.
+
+        `queued` is an attempt that its host has not started. The result is 0 for never.
+        """
         envelope = self.envelope
         if not envelope.queue_age_ms or envelope.stands_for or self.redriven_wall:
             return 0
@@ -484,7 +487,10 @@ class Task:
 
     @property
     def first_behind(self) -> Attempt | None:
-        """The first attempt of the task's present wait for missing blackboard writes, or None."""
+        """The attempt with which the task began its present wait for blackboard writes, or None.
+
+        Its peer gave that attempt back because the writes were missing there.
+        """
         first = None
         for each in reversed(self.history):
             if each.started_wall < self.redriven_wall:
@@ -552,7 +558,10 @@ class Task:
 
     @property
     def ends_as(self) -> str:
-        """The state in which a workflow will be after the undo steps that it runs, or ""."""
+        """The state that an unfinished workflow will have once its undo steps are done.
+
+        It is "" if they are not due, and `ACCEPTED` if the run then falls back to another agent.
+        """
         if self.ending is None or self.state not in UNFINISHED:
             return ""
         return ACCEPTED if self.falls_back else self.ending.state

@@ -47,7 +47,7 @@ class Timers:
         self._put(at, DEADLINE, task)
 
     def queue_age(self, task: Task, now: Now) -> None:
-        """Schedule the expiry of a task that has to start by some time, if it has to."""
+        """Schedule the expiry of a task that has a limit on how long it may wait in a queue."""
         if task.envelope.queue_age_ms and (wall := task.start_by_wall):
             self._put(now.monotonic_ns + max(0, wall - now.wall_ns), QUEUE_AGE, task)
 

@@ -32,7 +32,10 @@ def unrepeatable(
 
 
 def is_repeatable(step: StepSnapshot) -> bool:
-    """Return whether a step may run a second time."""
+    """Return whether a step is safe to run a second time, as in a fork.
+
+    A step that does not state this is safe unless its start was recorded before it ran.
+    """
     if step.kind == NOTE and step.is_repeatable is None:
         # Earlier releases recorded the beginning only of a function that is not repeatable.
         return step.begun_wall_ns == step.ended_wall_ns

@@ -67,7 +67,11 @@ class StoredMailbox(NamedTuple):
 
 
 def stored_mailbox(partitions: LedPartitions, message: MessageGiven) -> StoredMailbox | None:
-    """Return a paged-out task's mailbox for a message, or None if the task has to be in memory."""
+    """Return a paged-out task's mailbox, to which a message can be added on disk.
+
+    Return None if the task has to be in memory instead, for example because it waits for this
+    message or has no unread ones yet.
+    """
     found = partitions.paged_out(message.task, message.partition)
     if found is None or (summary := found[1].mailbox) is None:
         return None

@@ -118,7 +118,7 @@ class WorkItem(msgspec.Struct, frozen=True, array_like=True):
 
 
 class WorkTaken(msgspec.Struct, frozen=True, array_like=True):
-    """The task that was taken, or None if others have been faster."""
+    """The answer to `TakeWork`: the task that was leased, or None if others were faster."""
 
     item: WorkItem | None = None
 

@@ -64,7 +64,7 @@ class Description(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class Claims(msgspec.Struct, frozen=True):
-    """The fields of a grant that leaders need."""
+    """The part of an access token's grant that leaders check, such as its principal and roles."""
 
     name: NameField
     principal: NameField
@@ -100,7 +100,7 @@ def unauthorized(reason: str) -> Refused:
 
 
 def sign_proof(description: Description, issuer: Keyring) -> bytes:
-    """Return the proof of a new token."""
+    """Return a new token's proof: its encoded description, followed by the issuer's signature."""
     body = encode(description)
     return body + issuer.sign(DOMAIN, body)
 

@@ -300,7 +300,10 @@ class Deliveries(Feeder[Subscription]):
         self._ended(subscription)
 
     def check(self) -> None:
-        """Check the invariant in the module docstring, for the tasks in memory."""
+        """Assert that a subscription has at most one unfinished delivery for each key.
+
+        Only the tasks in memory are checked, and redriven ones do not count.
+        """
         keys = [
             (task.partition, task.account.subscription, event.key)
             for task in self._store.tasks.values()

@@ -33,7 +33,7 @@ TOPICS_LIMIT = SUBSCRIPTIONS_LIMIT = 1024
 
 
 class Topic(NamedTuple):
-    """A log with its subscriptions, by name."""
+    """A topic at its leader: its log of events, and its subscriptions by name."""
 
     log: Log
     subscriptions: dict[str, Subscription]

@@ -66,7 +66,7 @@ class Retention(TimedPart):
         self.watch(partition, expiry_of(topic, now.certain_wall_ns), now)
 
     def remembered(self, partition: int, name: str) -> bytes | None:
-        """Return what `remember` has stored under a name."""
+        """Return the expiring value that `remember` has stored under a name, or None."""
         return self._partitions.by_number[partition].rows.get(IDS + hash_of(f"\0{name}"))
 
     def remember(

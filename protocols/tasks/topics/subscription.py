@@ -89,16 +89,16 @@ class Subscription:
 
     @property
     def has_work(self) -> bool:
-        """Whether some event is unread or ready."""
+        """Whether an event is unread, or has waited behind its key and can now be delivered."""
         return bool(self.progress.ready) or self.progress.cursor < self.log.head.end
 
     def has_yet_to_start(self, offset: int) -> bool:
-        """Return whether an event is unread, held or ready."""
+        """Return whether the delivery of the event at `offset` has yet to be created."""
         rows = (self._rows.get(self._row(table, offset)) for table in (b"h", b"r"))
         return offset >= self.progress.cursor or any(row is not None for row in rows)
 
     def ready_offsets(self, most: int) -> list[int]:
-        """Return the offsets of the oldest ready events."""
+        """Return the offsets of the oldest events that no longer wait behind their keys."""
         prefix, most = self.prefix + b"r", min(most, self.progress.ready)
         found = self._rows.first(prefix, most) if most else ()
         return [int(key.removeprefix(prefix), 16) for key, _ in found]
@@ -188,7 +188,7 @@ class Subscription:
 
 
 def joined(one: Missed | None, other: Missed) -> Missed:
-    """Return two sets of missed events as one."""
+    """Merge two summaries of missed events into one, with their total count and their range."""
     if one is None:
         return other
     return Missed(

@@ -220,14 +220,17 @@ class AgentBreakers(TimedPart):
         return replace(agent, slots=slots, state=state, until_ms=until_ms)
 
     def check(self) -> None:
-        """Check the invariant in the module docstring."""
+        """Assert that each paused or avoided agent has a time at which it is tried again."""
         for breaker in self.by_agent.values():
             is_timed = max(breaker.until, self.due) < NEVER
             assert breaker.most_slots or is_timed, "agents-return: its pause has no end"
 
 
 def only_avoided(agents: list[PlainAgent]) -> tuple[tuple[str, str], ...]:
-    """Return the skills whose last usable agents are avoided. They still take tasks by ``to``."""
+    """Return the skills whose only working agents here are avoided because they keep failing.
+
+    Those agents still take the tasks that name this peer with ``to``.
+    """
     served = {(it.skill, it.version) for it in agents if it.slots}
     avoided = [(it.skill, it.version) for it in agents if it.state == AVOIDED and not it.is_sick]
     return tuple(dict.fromkeys([skill for skill in avoided if skill not in served]))

@@ -78,7 +78,10 @@ def allowed(hosted: Hosted, job: HeldJob) -> list[PlainAgent]:
 
 
 def next_shared_job(hosted: Hosted) -> HeldJob | None:
-    """Return the first job of a shared group that can start, and choose its agent."""
+    """Return the first job that can start in slots that several agents share, or None.
+
+    The agent that is to run the job is chosen too, and is stored in it.
+    """
     if not hosted.queue.size or hosted.is_changing:
         return None
     first = hosted.next_job()
@@ -106,7 +109,11 @@ def _preference(hosted: Hosted, agent: PlainAgent) -> tuple[bool, bool, float]:
 
 
 def has_waited_enough(job: HeldJob, now: int) -> bool:
-    """Return whether a last attempt should stop waiting for an agent that has not had its task."""
+    """Return whether a task's last retry should stop avoiding the agent that has failed it.
+
+    It should once the other agents have finished nothing for as long as its timeout, or once half
+    of the time until its deadline has passed.
+    """
     assert job.job is not None, "held-once: a job that has ended waits"
     hosted = job.hosted
     finished = [hosted.succeeded_at.get(agent.id, 0) for agent in allowed(hosted, job)]

@@ -44,7 +44,10 @@ class AwaitedWrites:
         return self._readers.pop(vector, {})
 
     def note_overdue(self, vector: bytes, wall_ms: int) -> None:
-        """Remember writes that have not come in time."""
+        """Remember that the blackboard writes in `vector` have not come in time.
+
+        Further attempts that need them are then given back at once.
+        """
         self._overdue = extended(dated(self._lacking(), wall_ms), dated(vector, wall_ms))
 
     def is_overdue(self, vector: bytes) -> bool:

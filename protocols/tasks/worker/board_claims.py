@@ -53,7 +53,6 @@ class _Offer:
 
 
 def key_of(seen: OfferSeen) -> tuple[str, str]:
-    """Return the skill and version of an offer."""
     return seen.skill, seen.version
 
 
@@ -108,7 +107,10 @@ class BoardClaims(Part):
         self._offers.pop((command.custodian, command.tag), None)
 
     def claimed(self, command: ClaimSeen) -> None:
-        """Record a claim. After a restart, it may be one of this peer's own."""
+        """Record that a peer has claimed tasks of an offer on the blackboard, so fewer are left.
+
+        After a restart, the claim may be one of this peer's own.
+        """
         offer = self._offers.get((command.custodian, command.tag))
         if offer is None or offer.seen.number != command.number:
             return
@@ -125,7 +127,7 @@ class BoardClaims(Part):
             del self._offers[key]
 
     def assigned(self, link: bytes, message: Assign) -> None:
-        """Reduce the reserved places by the number of jobs that have arrived."""
+        """Count the jobs that a leader has sent against the room reserved for this peer's claim."""
         for (custodian, _), offer in self._offers.items():
             seen = offer.seen
             if custodian == link and key_of(seen) == (message.skill, message.version):
@@ -154,7 +156,10 @@ class BoardClaims(Part):
                 offer.due = now + self._rng.randrange(spread_ns * (1 + self._busyness(offer)))
 
     def wake(self, now: Now) -> None:
-        """Make the claims that are due."""
+        """Claim tasks of the offers on the blackboard for which the random delay has passed.
+
+        This peer claims no more than it has room for, and than the offer has left.
+        """
         mono = now.monotonic_ns
         for (custodian, tag), offer in self._offers.items():
             if offer.due > mono:

@@ -175,12 +175,15 @@ class Delivery:
         return done
 
     def forget_acknowledged(self, custodian: bytes) -> None:
-        """Drop the outcomes that a leader has acknowledged."""
+        """Drop the remembered copies of all results that this leader has already acknowledged.
+
+        They were kept to answer repeated assignments.
+        """
         for key in [key for key in self._recent if key[0] == custodian]:
             del self._recent[key]
 
     def forget_tasks(self, custodian: bytes, tasks: Container[str]) -> None:
-        """Drop the outcomes of these tasks that a leader has acknowledged."""
+        """Drop the remembered copies of these tasks' results that the leader has acknowledged."""
         for key in [key for key in self._recent if key[0] == custodian and key[1] in tasks]:
             del self._recent[key]
 
@@ -227,7 +230,7 @@ class Delivery:
                 self._again_at = min(self._again_at, now)
 
     def wake(self, now: int) -> None:
-        """Retransmit the batches that are due."""
+        """Retransmit the unacknowledged results that are due, and lengthen their next pause."""
         if self._again_at > now:
             return
         least = NEVER

@@ -322,7 +322,7 @@ class Hosted:
 
     @property
     def limit(self) -> int:
-        """How many jobs the agents may hold at once."""
+        """How many jobs the agents may be handed at once: the slots, or more for short jobs."""
         if self.samples and self.mean_us < SHORT_US and self.slots:
             return max(self.slots, CHUNK_LIMIT)
         if self.samples and self.mean_us < SPARE_US and self.slots:
@@ -340,7 +340,10 @@ class Hosted:
 
     @property
     def slots_taken(self) -> int:
-        """The slots that a bid must not offer. Jobs under a millisecond end too soon to count."""
+        """How many slots a bid must leave out, because jobs without a leased slot use them.
+
+        It is 0 if this skill's jobs take under a millisecond, as those end too soon to count.
+        """
         if self.samples and self.mean_us < SHORT_US:
             return 0
         # A last attempt that waits for one agent must not keep work from the others.
@@ -348,7 +351,10 @@ class Hosted:
 
     @property
     def queued(self) -> int:
-        """The number of jobs that are assigned and have not ended, except parked ones."""
+        """The number of this group's jobs that are running or waiting to run.
+
+        Parked jobs, which have given up their slots to wait for a child, are not counted.
+        """
         return self.queue.size + len(self.behind) + self.running
 
     @property
@@ -368,7 +374,7 @@ class Hosted:
             self.queue.add(job, job.job.priority, job.job.share)
 
     def take(self, job: HeldJob, awaited: bytes = b"") -> None:
-        """Queue a new job."""
+        """Accept a new job from a leader, and queue it once the writes in `awaited` are here."""
         self.line_up(job, awaited)
         self.held += 1
         if job.shuns:
@@ -394,14 +400,14 @@ class Hosted:
         self.slotless -= not job.lot
 
     def come_back(self, job: HeldJob) -> None:
-        """Queue a parked job to get its place back."""
+        """Queue a parked job, whose wait for a child is over, for a slot in which to go on."""
         job.state = RETURNING
         assert job.job is not None, "within-capacity: a job that has ended waits"
         self.queue.add(job, job.job.priority, job.job.share, RESUMING)
         self.slotless += not job.lot
 
     def hand(self, job: HeldJob, now: int) -> None:
-        """Hand a job to the agents."""
+        """Count a queued job as handed over to the agents, which run it when a slot is free."""
         assert self.running < self.limit, "within-capacity: no place is free"
         job.state = HANDED
         job.handed_at = self.handed_at = now
@@ -451,7 +457,10 @@ class Hosted:
             self.time(job)
 
     def time(self, job: HeldJob) -> None:
-        """Set the timer of a job that has started, or whose lease has been extended."""
+        """Set when a job has to be stopped: at its timeout, or at its lease's end if earlier.
+
+        Call this when the job has started, or its lease has been extended.
+        """
         if not job.is_begun and job.due == NEVER:
             return
         job.due = min(job.time_up, job.lease_until)
@@ -460,7 +469,7 @@ class Hosted:
             self.due = min(self.due, job.due)
 
     def pause(self, job: HeldJob) -> None:
-        """Free the place of a running job. Its timer keeps running."""
+        """Stop counting a job as running, which frees its slot. Its timeout keeps running."""
         self.running -= 1
         if count := self.running_at.pop(job.agent) - 1:
             self.running_at[job.agent] = count
@@ -495,7 +504,7 @@ class Hosted:
         return found[::-1]
 
     def resume(self, job: HeldJob) -> None:
-        """Give a returning job its place back."""
+        """Give a slot back to a job that was parked, and count it as running again."""
         assert self._begun < self.slots or not self.slots, "within-capacity: no place is free"
         job.state = HANDED
         job.is_begun = True
@@ -504,7 +513,7 @@ class Hosted:
         self._count_at(job.agent, 1)
 
     def leave(self, job: HeldJob) -> None:
-        """End a job, whatever its state."""
+        """Mark a job as ended, and remove it from its slot or the queue, and from all counts."""
         if job.state != PARKED:
             self.slotless -= not job.lot
         if job.state == HANDED:
@@ -525,7 +534,7 @@ class Hosted:
                 self.due = NEVER
 
     def observe(self, count: int, elapsed_us: int) -> None:
-        """Record the total duration of `count` jobs that have ended."""
+        """Update the mean duration with `count` ended jobs that took `elapsed_us` in all."""
         self.samples = min(self.samples + count, 1 << 30)
         share = min(1.0, count / min(self.samples, MEMORY))
         self.mean_us += (elapsed_us / count - self.mean_us) * share
@@ -540,7 +549,7 @@ class Hosted:
         return due
 
     def check(self) -> None:
-        """Check the invariant in the module docstring."""
+        """Assert that the counts of running, started and waiting jobs are consistent."""
         assert self.running >= 0, "within-capacity: fewer than none run"
         assert self._begun <= self.running, "within-capacity: more have begun than run"
         assert self.running == sum(self.running_at.values()), "within-capacity: jobs by agent"

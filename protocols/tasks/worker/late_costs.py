@@ -46,12 +46,15 @@ class LateCosts(TimedPart):
             self.due = min(self.due, now + FIRST_NS)
 
     def acknowledged(self, link: bytes, key: JobKey) -> None:
-        """Stop reporting, unless the answer is from a peer that can lead nothing."""
+        """Stop repeating the report of an attempt's spending, as a leader has stored it.
+
+        An answer from a peer with a hosting limit is ignored, because such a peer leads nothing.
+        """
         if link not in self._catalogue.limits:
             self._owed.pop(key, None)
 
     def wake(self, now: Now) -> None:
-        """Repeat the reports that are due."""
+        """Repeat the unacknowledged spending reports that are due, and drop the very old ones."""
         mono = now.monotonic_ns
         if self.due > mono:
             return

@@ -122,7 +122,10 @@ class Quoting(TimedPart):
         self._gone = dict(gone[-GONE_LIMIT:])
 
     def asked(self, asked: QuotesAsked, now: Now) -> None:
-        """Collect an answer from each group that would be allowed to run a task."""
+        """Get the quotes for a leader's task from each agent here that would be allowed to run it.
+
+        An earlier answer for the same task is used again.
+        """
         request, mono = asked.request, now.monotonic_ns
         skill, wanted = (request.skill, request.version), frozenset(request.requires)
         gone = {key[2]: None for key, end in self._gone.items() if key[:2] == skill and mono < end}
@@ -195,7 +198,9 @@ class Quoting(TimedPart):
         self._outbox.perform(RunQuote(self._number, group, request, timeout_ms))
 
     def reserve(self, command: KeepStep) -> None:
-        """Ask the leader to reserve for a handler. Its timeout also covers a lost request.
+        """Ask a task's leader to reserve part of the task's budget for a quote handler.
+
+        The handler's own timeout also covers a lost request.
 
         Raises:
             Refused: The handler is not running, or the request is invalid.

@@ -20,7 +20,10 @@ def change_to_check(job: Job | None) -> BoardChange | None:
 
 
 def is_read_late(job: Job) -> bool:
-    """Return whether a job is a reaction's, and the attempts for its key pass their writes on."""
+    """Return whether a job is a reaction's whose entry is read again just before it begins.
+
+    The attempts for such an entry also pass their blackboard writes on to the next one.
+    """
     return bool(job.event and job.event.change and job.event.change.basis)
 
 

@@ -520,7 +520,7 @@ class StepClient(Part):
         self._due = min(self._due, attempt.look_at)
 
     def wake(self, now: Now) -> None:
-        """Repeat the requests that are due."""
+        """Resend the attempts' unanswered requests to their leaders, as far as they are due."""
         mono = now.monotonic_ns
         if self._due > mono:
             return
@@ -556,7 +556,7 @@ class StepClient(Part):
         return self._due if self._attempts else NEVER
 
     def check_running(self, running: set[tuple[bytes, str, int]]) -> None:
-        """Check the module's invariant, given the running attempts that are not being stopped."""
+        """Assert that only the `running` attempts, which are not being stopped, have requests."""
         for key, attempt in self._attempts.items():
             assert key in running or not (attempt.asked or attempt.waiting), (
                 "requests-end-with-their-attempt: one is left"
@@ -669,7 +669,7 @@ def _count(attempt: _Attempt, stem: str) -> int:
 
 
 def child_of(step: StepTold) -> Settled:
-    """Return a child's end, given the step that represents it in its parent."""
+    """Convert the ended step of a call to the `Settled` outcome of its child task."""
     return Settled(
         step.task, step.state, step.value, step.error_kind, step.error_message, step.attempts,
         False, b"", step.confidence, 0,

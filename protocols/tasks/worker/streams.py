@@ -67,7 +67,10 @@ class _Read(msgspec.Struct):
 
 
 class Streams(TimedPart):
-    """The parts that one peer's handlers have yielded, and the requests that wait for parts."""
+    """Buffers the items that streaming handlers at this peer yield, and serves their readers.
+
+    An item is called a *part*. A reader's request waits here until further parts come.
+    """
 
     def __init__(
         self,
@@ -230,7 +233,7 @@ class Streams(TimedPart):
         self.due = mono + LOOK_NS if self._sources or self._reading or self._waiting else NEVER
 
     def check(self) -> None:
-        """Check the invariant in the module docstring."""
+        """Assert that the buffered stream items and the waiting requests are within limits."""
         size = sum([source.size for source in self._sources.values()])
         assert size == self._bytes <= STREAMS_BYTES, "bounded-streams: parts"
         assert sum(map(len, self._waiting.values())) <= READERS_LIMIT, "bounded-streams: readers"

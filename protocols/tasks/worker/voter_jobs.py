@@ -18,7 +18,11 @@ from protocols.tasks.worker.jobs import Hosted, busyness
 def shuns_restricted(
     job: Job, skill: str, fitting: Sequence[Hosted], all_: Iterable[Hosted]
 ) -> bool:
-    """Return whether restricted workers must not get a job, given the groups that could run it."""
+    """Return whether a voter's job must be kept from restricted workers.
+
+    It must if this peer's own agents could run it or, for the voter's own task, if they have its
+    skill in any version.
+    """
     groups = fitting if job.parent else [it for it in all_ if it.spec.name == skill and it.slots]
     return any(is_own(each.group) for each in groups)
 

@@ -347,7 +347,10 @@ class Worker(Part):
                 self._outbox.send(custodian, Rejected("", part, reason))
 
     def lent(self, command: SlotsGranted) -> None:
-        """Record how many slots a lot's issuer may use. Jobs that it has assigned continue."""
+        """Record how many of this peer's slots the auction has leased to a leader.
+
+        If none are left, the jobs that the leader has already assigned go on all the same.
+        """
         key = (command.lot, command.issuer)
         if command.slots <= 0:
             self._grants.pop(key, None)
@@ -841,7 +844,10 @@ class Worker(Part):
         self._touched[job.hosted] = None
 
     def waiting(self, command: commands.JobsWaiting) -> None:
-        """Let heartbeats list jobs that have slots but do not start, so that they are reclaimed."""
+        """Mark jobs that have slots here but do not start, so that leaders can take them back.
+
+        The next heartbeats list these jobs as waiting.
+        """
         for key in command.jobs:
             if (job := self._named(*key)) is not None:
                 job.is_stalled = job.is_begun

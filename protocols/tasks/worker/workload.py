@@ -125,7 +125,10 @@ class OwnLoad:
 
     @property
     def load_ms(self) -> int:
-        """The current load in milliseconds. It is at least 1 if there is any job."""
+        """The estimated milliseconds that this peer needs to finish the jobs that it has.
+
+        It is at least 1 if there is any job.
+        """
         load_us = 0
         for hosted in self._hosted.values():
             queued = hosted.queued

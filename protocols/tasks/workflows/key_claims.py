@@ -302,11 +302,11 @@ class KeyClaims(TimedPart):
                 self.used(claim)
 
     def leaders_changed(self, peer: bytes, partition: int, now: Now) -> None:
-        """Send the undecided claims again at once."""
+        """Resend at once the unanswered requests to store keyed children, as leaders changed."""
         self._resender.repeat_all()
 
     def finish_input(self, now: int) -> None:
-        """Send the claims and verifications that are due."""
+        """Send the due requests to store keyed children, and checks of whether claims are used."""
         if self.due <= now:
             self._choose_verifications(now)
         if self._to_verify:

@@ -363,7 +363,11 @@ class OpenSteps(Part):
             self._outcomes.warn(task, (text,), now)
 
     def end_rest(self, task: Task, place: str, is_over: bool, writes: bytes, now: Now) -> None:
-        """End a task's wait for a chain (`REST`). Its later calls then see the chain's writes."""
+        """End the step in which a task waits for a posted chain, with the result `is_over`.
+
+        `writes` is the version vector of the chain's blackboard writes, which the task's later
+        calls then have to see.
+        """
         self._set_cause(task, after_rest(task.envelope.cause, writes), now)
         self.end_step(task.id, place, DONE, msgspec.Raw(encode(is_over)), now=now)
 
@@ -375,7 +379,9 @@ class OpenSteps(Part):
     # Time.
 
     def wake(self, now: Now) -> None:
-        """End a portion of the steps that are due by either clock.
+        """End a batch of the sleeps, questions and other waits whose time is up.
+
+        A step is due by the monotonic clock or by the wall clock, whichever is first.
 
         Only the wall clock counts the time during which this host or this peer was stopped.
         """
@@ -448,7 +454,7 @@ class OpenSteps(Part):
                     self._time(task, task.steps.by_place[place], now)
 
     def check(self) -> None:
-        """Check the invariants listed in the docstrings of this module and of `state/steps.py`."""
+        """Assert that tasks wait only for open steps, and that each history is consistent."""
         for task in self._store.tasks.values():
             steps = task.steps
             if steps is None:

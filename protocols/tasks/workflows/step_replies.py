@@ -20,7 +20,7 @@ from protocols.tasks.state.task import Task
 
 
 class StepReplies(Part):
-    """Sends one leader's replies about steps."""
+    """Tells running attempts the state of their steps, on request and when those steps end."""
 
     def __init__(self, context: LeaderContext, watchers: ResultWatchers, pauses: Pauses) -> None:
         self._watchers = watchers
@@ -100,5 +100,5 @@ class StepReplies(Part):
                 self._send(task, attempt.peer, attempt.number, 0, told)
 
     def check(self) -> None:
-        """Check the invariant in the module docstring."""
+        """Assert that each step's end has been reported to the attempt that asked for it."""
         assert not self._news, "ends-are-told: some wait"

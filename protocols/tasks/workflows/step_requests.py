@@ -311,7 +311,11 @@ class StepRequests(Part):
             self.wanted(link, message, now)
 
     def keys_changed(self, children: Container[str], now: Now) -> None:
-        """Retry the calls that waited for these claims, or for their tasks to be replicated."""
+        """Retry the calls of these keyed children, which may now be able to go ahead.
+
+        They have waited for the key's partition to let the caller's partition store the child, or
+        for their tasks to be replicated.
+        """
         for key in [key for key, (_, child) in self._claiming.items() if child in children]:
             self.wanted(key[0], self._claiming.pop(key)[0], now)
 
@@ -652,7 +656,7 @@ class StepRequests(Part):
         self._store.reshelve(self._store.release(task, dropped), now.monotonic_ns)
 
     def check(self) -> None:
-        """Check the invariant in the module docstring."""
+        """Assert that at most `WANTED_LIMIT` requests wait for the spec of a skill."""
         assert len(self._parked) <= WANTED_LIMIT, "few-wait: too many do"
 
 

@@ -31,7 +31,7 @@ GIVEN_UP = "its parent stopped waiting for it"
 
 
 class Withdrawals:
-    """Withdraws steps of one leader's workflows."""
+    """Withdraws the steps that workflows no longer wait for, and stops the work behind them."""
 
     def __init__(
         self,
