@@ -152,9 +152,10 @@ class BlobCopies:
         return errors
 
     async def hand_over(self, is_last: Callable[[], bool]) -> bool:
-        """Copy all kept blobs to lasting peers. Return False if this becomes the last peer.
+        """Copy this peer's blobs to peers with lasting disks, because it is being drained.
 
-        It waits for peers that are busy or silent, but not for one that has no room.
+        Return False if it becomes the last peer meanwhile. It waits for peers that are busy or
+        silent, but not for one that has no room.
         """
         self._driver.submit(StopTakingCopies())
         blobs = self._core.blobs

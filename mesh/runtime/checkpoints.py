@@ -28,7 +28,7 @@ LENGTH_BYTES = 8
 
 
 class Checkpoints:
-    """Keeps the journal of a running peer short."""
+    """Keeps a running peer's journal short, by replacing its records with snapshots of the core."""
 
     def __init__(self, core: PeerCore, journal: Journal, driver: CommandSink) -> None:
         self._core = core

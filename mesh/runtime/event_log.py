@@ -106,7 +106,10 @@ _SCALARS = frozenset((str, int, bool))
 
 
 def public(event: msgspec.Struct) -> Event:
-    """Converts an event to plain values, with ids as text and payloads as sizes."""
+    """Convert an event of the core to the dict that is logged, with payloads replaced by sizes.
+
+    Ids become text.
+    """
     tag = event.__struct_config__.tag
     assert isinstance(tag, str), f"{type(event).__name__} has no tag"
     shape = _SHAPES.get(type(event))

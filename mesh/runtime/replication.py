@@ -16,12 +16,13 @@ VERB = "replication"
 
 
 class Replication(msgspec.Struct, frozen=True):
-    """One peer's replicas, and the routes that it has heard.
+    """A peer's report of its own replicas, and of each partition's leader and replicas (routes).
 
     Attributes:
-        partitions: How many the mesh has, or 0 if the peer has not heard of them yet.
+        partitions: How many partitions the mesh has, or 0 if the peer has not heard of them yet.
         replication: How many voters each has if there are enough peers, or 0 likewise.
-        may_hold_replicas: Whether its credential has that right, and it does not decline them.
+        may_hold_replicas: Whether the peer's credential has that right, and it does not decline
+            them.
         preferred: The replicas that should lead their partitions.
     """
 

@@ -36,7 +36,8 @@ ENTRIES = {
 def absent(folder: MeshFolder) -> dict[str, str]:
     """Return ``down`` or ``paused``, by id, for each peer of a folder that is not running.
 
-    It looks at their processes, and so knows long before gossip does.
+    ``down`` means that it has no process, and ``paused`` that a signal has stopped its process.
+    This looks at the processes, and so knows long before gossip does.
     """
     pids = {entry.id: folder.peer_folder(entry.name).running_pid() for entry in folder.peers()}
     return {

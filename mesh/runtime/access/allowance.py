@@ -67,9 +67,10 @@ class Allowance:
         return self._report
 
     def learn(self, reported: Usage | None, refilled_ns: int) -> None:
-        """Apply the leader's answer to a usage report.
+        """Update a token's rate limit with its usage at all peers, from its leader's answer.
 
-        `refilled_ns` is the monotonic time at which the token's allowance is full again.
+        The `reported` usage is then acknowledged. `refilled_ns` is the monotonic time at which the
+        token's allowance is full again.
         """
         if reported is self._report:
             self._report = None

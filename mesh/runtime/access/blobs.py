@@ -143,7 +143,10 @@ async def read(request: Request) -> Any:
 
 
 async def put(request: Request) -> Any:
-    """Pass on a piece of an upload within the principal's quota, and let it read the blob."""
+    """Pass on a piece of an upload if it is within the principal's quota.
+
+    Once the blob is stored, the principal is recorded as allowed to read it.
+    """
     upload = await _upload_of(request)
     upload.until = float("inf")
     try:

@@ -83,7 +83,7 @@ def _limit(request: Request) -> int:
 
 
 async def status(request: Request) -> msgspec.Raw:
-    """Tell anybody who may read some entries whether this peer's copy is up to date."""
+    """Answer whether this peer's blackboard is up to date, if the token may read any of it."""
     if not request.grant.all_runs:
         _allowed(request, "read")
     return await request.ask_raw(request.verb, {})

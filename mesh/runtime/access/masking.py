@@ -14,9 +14,9 @@ from protocols.voting.certificate import request_in
 
 
 def marks_of(access: Access, skill: str) -> bytes:
-    """Return the result schema of ``name@version``, or b"" if it marks nothing or there is none.
+    """Return the schema that marks the sensitive parts of a skill's results, or b"" for none.
 
-    All of a result counts as marked if this peer does not know the skill.
+    `skill` is ``name@version``. All of a result counts as sensitive if this peer does not know it.
     """
     name, _, version = skill.rpartition("@")
     if name in ("", PEOPLE, SCHEDULE):

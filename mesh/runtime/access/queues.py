@@ -43,7 +43,10 @@ async def take(request: Request) -> Any:
 
 
 async def report(request: Request) -> Any:
-    """Renew or end an attempt. The task's leader checks that the ticket is this principal's."""
+    """Pass on a taker's report that renews or ends its lease, adding the token's principal.
+
+    The task's leader checks that the ticket is this principal's.
+    """
     return await request.pass_on(principal=request.grant.principal)
 
 

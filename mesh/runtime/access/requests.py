@@ -47,7 +47,7 @@ def forbidden(what: str, advice: str = "use a token that allows it") -> Refused:
 
 
 def ungranted(what: str, option: str) -> Refused:
-    """Return the refusal of something that a worker's token would allow with this option."""
+    """Return the refusal of `what`, which advises creating a worker token with `option`."""
     return forbidden(what, f"create a worker token with `{option}`")
 
 
@@ -76,7 +76,10 @@ class Services(Protocol):
 
 
 class KnownTask(NamedTuple):
-    """The facts about a visible task that decide whether a token may also control it."""
+    """What a peer caches of a task that a token may see, to judge later requests about it.
+
+    It decides whether the token may also control the task, and whether its result is masked.
+    """
 
     skill: str
     is_child: bool = False
@@ -132,12 +135,12 @@ class Access:
 
 
 class Caller:
-    """A connection whose token was accepted.
+    """A client's connection whose access token was accepted, with its requests under way.
 
     Attributes:
-        room_queue: Orders the reads that wait until the client has caught up.
-        replies: Who takes the reply to each request that was passed to the services.
-        readable: Blobs that it is known to be allowed to read, the newest last.
+        room_queue: Orders the reads that wait until the client has read its earlier replies.
+        replies: The callback for the reply to each request that was passed to the services.
+        readable: Blobs that the token is known to be allowed to read, the newest last.
     """
 
     def __init__(self, access: Access, services: Services, use: TokenUse, link: TokenLink) -> None:

@@ -123,7 +123,11 @@ def require_few(count: int) -> None:
 
 
 def discreet(grant: Grant, refusal: RefusedMessage) -> RefusedMessage:
-    """Return a refusal without the names of other skills, or the amount of other work."""
+    """Return a refusal without what a token's holder must not learn from it.
+
+    That is the names of other skills and the amount of other work. The principal's prefix is also
+    taken off keys.
+    """
     text = refusal.message.replace(prefix_of(grant.principal), "")
     if refusal.kind == "UnknownSkill":
         text = text.partition("; known: ")[0].partition("; did you mean ")[0]

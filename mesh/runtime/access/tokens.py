@@ -218,7 +218,7 @@ class TokenService:
 
 
 def unconfirmed() -> Refused:
-    """Return the refusal of a token whose partition does not answer."""
+    """Return the retryable refusal for a token that its partition cannot confirm just now."""
     text = (
         "the token cannot be confirmed without a majority of its partition's replicas, and this "
         "peer gets no confirmation from them: try again, or have the missing peers started"

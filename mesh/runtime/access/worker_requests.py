@@ -69,7 +69,7 @@ class WorkerServices(Services, Protocol):
 
 
 class WorkerRequest(Request):
-    """A request that a handler has made."""
+    """A request of a restricted worker's handler, which is checked against the worker's token."""
 
     def __init__(self, caller: Caller, attempts: Attempts, job: local.LocalJob | None) -> None:
         super().__init__(caller)
@@ -216,7 +216,7 @@ class WorkerGate(Gate):
         self._caller.use = use
 
     def close(self) -> None:
-        """Stop working for the worker."""
+        """Close the worker's link to the services, which then drop its requests under way."""
         self.link.closed = True
         self._services.forget(self.link)
 
@@ -306,7 +306,10 @@ class WorkerGate(Gate):
         self._server.tell_more(self.link)
 
     def sending(self, message: local.LocalMessage) -> None:
-        """Let the worker read the blobs to which a message refers. This delays nothing."""
+        """Grant the worker access to the blobs that a message on its way to it refers to.
+
+        The grant is recorded in the background, so the message is not delayed.
+        """
         values = _values_in(message)
         found = blobs.references_given(values)
         if isinstance(message, local.Run | local.Brought):

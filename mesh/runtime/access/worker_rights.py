@@ -57,7 +57,10 @@ class _Named(msgspec.Struct):
 
 
 def check_declaration(grant: Grant, spec: SkillSpec) -> None:
-    """Refuse a skill whose reactions or subscriptions need more than a hosting limit allows."""
+    """Refuse a worker's skill if its reactions or subscriptions exceed the worker's token.
+
+    They may name another principal, raise a priority, or watch keys that the token may not read.
+    """
     reactions = reactions_in(spec)
     declared: list[ReactionTerms | SubscriptionTerms] = [*reactions, *subscriptions_in(spec)]
     for each in declared:

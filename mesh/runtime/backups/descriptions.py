@@ -63,9 +63,10 @@ class Cut(msgspec.Struct, frozen=True):
 
 
 class Tail(msgspec.Struct, frozen=True):
-    """Says which followers' copies a backup can complete with the leader's last log entries.
+    """Says which followers can stand in for a partition's leader whose rows cannot be read.
 
-    Those are any of `replicas` whose applied index is between `first` and `last`.
+    A backup completes such a follower's copy with the leader's last log entries. That works for any
+    of `replicas` whose applied index is between `first` and `last`.
     """
 
     first: int

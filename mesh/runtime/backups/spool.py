@@ -119,7 +119,10 @@ class Spool:
         return SpoolStatus(self._size, sections, self._tails, self._copies)
 
     def read(self, offset: int, blob: bytes) -> bytes:
-        """Return a piece of the rows or of a blob, or no bytes if there is none. It blocks."""
+        """Read a piece of the snapshot at `offset`: of `blob`, or of the rows if that is empty.
+
+        Return no bytes if there is none. This blocks.
+        """
         path = self._folder / (blob.hex() or "rows")
         with contextlib.suppress(FileNotFoundError), path.open("rb") as file:
             file.seek(offset)

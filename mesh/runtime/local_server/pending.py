@@ -12,12 +12,12 @@ Answer = TypeVar("Answer")
 
 
 class PendingRequests(Generic[Answer]):
-    """The requests of one service that the core has not answered yet.
+    """Gives the core a service's numbered commands, and waits for the events that answer them.
 
     Args:
-        driver: the way to the core.
-        waits: how to wait; None for trio.
-        after: requests are numbered from the next number on.
+        driver: Takes the commands for the core.
+        waits: Provides the events to wait for. None means trio's.
+        after: Requests are numbered from the next number on.
     """
 
     def __init__(self, driver: CommandSink, waits: Waits | None, after: int = 0) -> None:

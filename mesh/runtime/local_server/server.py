@@ -91,7 +91,10 @@ class Workers(Protocol):
     """The interface through which the server reports workers' connections and messages."""
 
     def connect_inside(self, send: Callable[[InsideLink, LocalMessage], None]) -> None:
-        """Accept the function with which handlers in the peer's own process send requests."""
+        """Store `send`, by which handlers in the peer's own process reach the local server.
+
+        They use it for their requests in place of a socket.
+        """
 
     def joined(self, link: LocalConnection) -> None:
         """Register a worker that has sent its `Hello`. `link.pid` identifies its process."""

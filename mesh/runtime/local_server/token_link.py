@@ -22,15 +22,16 @@ class ClientConnection(Link, Protocol):
 
 
 class TokenLink:
-    """Stands in for a token's connection, so that the services' replies go through its guard.
+    """The stand-in for a client with an access token that the peer's services reply to.
 
-    It carries only the requests that `mesh.runtime.access` has allowed.
+    The services never see the real connection, so their replies pass through the token's checks. It
+    carries only the requests that `mesh.runtime.access` has allowed.
 
     Attributes:
         user: The person and the token, as histories record them.
-        budget: The principal's budget, from which its tasks draw.
-        actors: The actors that it may call.
-        is_worker: Its requests are those of a restricted worker's handlers.
+        budget: The principal's budget, which pays for the client's tasks.
+        actors: The actors that the client may call.
+        is_worker: The requests are those of a restricted worker's handlers.
         withheld: The bytes of replies that have not been passed on yet.
     """
 
@@ -60,7 +61,6 @@ class TokenLink:
         self._receive(message)
 
     def close(self) -> None:
-        """Close the client's connection."""
         self.closed = True
         self._outer.hang_up()
 

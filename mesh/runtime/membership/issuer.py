@@ -41,7 +41,10 @@ class Issuer:
         self._me = me
 
     def may_issue(self) -> bool:
-        """Whether this peer acts as an issuer for others. One with a hosting limit never does."""
+        """Whether this peer may sign other peers' credentials.
+
+        It needs an issuer's key, and a peer with a hosting limit never may.
+        """
         return self.may_sign_own() and not self._core.gossip.hosting_limit(self._core.peer)
 
     def is_appointed(self, peer: bytes) -> bool:

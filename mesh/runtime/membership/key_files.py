@@ -16,13 +16,17 @@ REGISTER_FILE = "key-register.json"
 
 
 class Holder(msgspec.Struct):
-    """Which keys one peer's folder is known to hold, as text ids. The peer may have long left.
+    """What is known of the private keys in one peer's folder. The peer may have long left.
+
+    Keys are named by their ids as text.
 
     Attributes:
-        signer: The issuer that signed the last credential which it showed.
-        has_reported: It has said what its folder holds.
-        peer_keys, issuer_keys: The keys of other peers, and of issuers, that it has ever proved.
-        has_root, had_root: Its last report named a root key, or any report did.
+        signer: The issuer that signed the last credential which the peer showed.
+        has_reported: The peer has said which keys its folder holds.
+        peer_keys, issuer_keys: The keys of other peers, and of issuers, that it has ever proved to
+            hold.
+        has_root: The peer's last report named a root key.
+        had_root: Any of its reports did.
     """
 
     name: str = ""

@@ -75,7 +75,10 @@ class KeyRegister:
         self._note(event.peer)
 
     def report(self) -> None:
-        """Show the keys in this folder to the other members, if they have changed."""
+        """Tell the members which keys this peer's folder holds, if that has changed.
+
+        They get proofs of possession, and never the keys.
+        """
         folder = self._folder
         try:
             # Creating, moving or replacing a file there changes the folder's time.

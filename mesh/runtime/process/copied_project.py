@@ -14,7 +14,10 @@ from mesh.storage.folder import RUNTIME, MeshFolder
 
 
 def use_own_files(folder: MeshFolder) -> None:
-    """Replaces the original project's files by the copy's, for the peers that do not run."""
+    """Point a copied or moved project's stopped peers at the copy's files, in ``mesh.json``.
+
+    That covers their agent files, secrets and sockets, whose paths still name the original.
+    """
     here, said = Path(os.path.abspath(folder.path)), dict[str, None]()
 
     def own(target: str, sockets: Path) -> str:

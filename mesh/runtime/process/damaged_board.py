@@ -15,7 +15,10 @@ from mesh.storage.known_peers_file import read_known
 
 
 def is_replaceable(folder: MeshFolder, name: str, error: str) -> bool:
-    """Return whether an error is about damage to the blackboard that the next start repairs."""
+    """Return whether an error reports a damaged blackboard that can be fetched from other peers.
+
+    That needs another known peer, and no damaged file that was set aside before.
+    """
     place = folder.peer_folder(name)
     if BOARD_STORE.damage_advice not in error or (place.path / SET_ASIDE).exists():
         return False

@@ -6,7 +6,10 @@ from protocols.errors import ConfigurationError, ResourceUnavailable, StorageCor
 
 
 def needs_repair(error: BaseException) -> bool:
-    """Return whether every start of the peer would end with this error again."""
+    """Return whether an error needs a person, because every start would end with it again.
+
+    That holds for a wrong configuration, and for storage that is corrupt or forbidden.
+    """
     if isinstance(error, ResourceUnavailable):
         return False
     if isinstance(error, NotAdmitted) and error.kind == "not-yet-valid":

@@ -46,10 +46,10 @@ class Supervisor:
         fcntl.flock(self._alive, fcntl.LOCK_SH)
 
     def start(self) -> None:
-        """Found the mesh if it is new, and return when its peers serve.
+        """Start the folder's peers, founding the mesh if it is new, and wait until they serve.
 
         Raises:
-            MeshError: They do not.
+            MeshError: The peers have not come up.
         """
         folder = self._folder
         is_new = not (folder.exists() and folder.peers())

@@ -103,7 +103,7 @@ class WorkerGuard:
 
     @property
     def is_idle(self) -> bool:
-        """Whether the worker has nothing to do."""
+        """Whether the remote worker runs no attempt and no replay."""
         return not (self._jobs or self._replays)
 
     @property
@@ -112,7 +112,7 @@ class WorkerGuard:
         return list(self._attempts)
 
     def job(self, number: int) -> local.LocalJob | None:
-        """Return a running attempt, without its input."""
+        """Return the worker's running job with this number, without its input, or else None."""
         return self._jobs.get(number)
 
     def is_own(self, task: str) -> bool:

@@ -123,10 +123,11 @@ class HandlerProcess:
         self._held[:0] = self.session.take_back_ends()
 
     def offer(self, *, is_returning: bool = False) -> bytes:
-        """Return the messages that tell a new peer of the agents.
+        """Return the encoded messages that register the handlers' agents at a new peer.
 
-        If it `is_returning`, its agents count as sick until `release`. Otherwise a leader that has
-        given its attempts up would start them again in its free slots, before it hears of them.
+        If the worker `is_returning` from an outage, its agents count as sick until `release`.
+        Otherwise a leader that has given its attempts up would start them again in its free slots,
+        before it hears of them.
         """
         self._is_returning = is_returning
         offer = [it for key, it in self._offer.items() if not (is_returning and key[0] == "health")]
@@ -236,7 +237,10 @@ class HandlerProcess:
         return b"".join(frames)
 
     def last_words(self, kind: str, why: str) -> bytes:
-        """Return the messages that tell the peer of this process's end, and crash its attempts."""
+        """Return the messages that tell the peer that the handlers' process has ended.
+
+        They report each of its attempts as crashed, with this error kind and reason.
+        """
         # A crash uses up a retry, unlike a lost link, or one bad task would go round for ever.
         crash = partial(JobEnd, status="crashed", error_kind=kind, error_message=why)
         ends = [crash(job=job) for job in sorted(self.session.attempts)]

@@ -143,7 +143,7 @@ class Handover:
                 self._end(handlers, "was replaced")
 
     def beat(self) -> None:
-        """Send heartbeats, and check the processes."""
+        """Send heartbeats for the replacement and the retiring processes, and end failed ones."""
         for link in self.links:
             link.beat()
         for handlers in list(self.processes):
@@ -167,6 +167,6 @@ def dial_in_thread(dial: Callable[[], Link], wake: socket.socket) -> Future[Link
 
 
 def close_dialled(dialled: Future[Link]) -> None:
-    """Close a link that is no longer wanted."""
+    """Close the link that a finished dial has opened, if any, as it is no longer wanted."""
     with contextlib.suppress(LinkLost):
         dialled.result().close()

@@ -49,7 +49,10 @@ class LimitedQuotes:
             )
 
     def left_for(self, principal: str, job: LocalJob) -> Amounts | None:
-        """Return what a quote may spend, or None if its task has no budget."""
+        """Return what a limited worker's quote may still spend, or None without a budget.
+
+        That is its share of the task's budget, less what the principal's other quotes have cost.
+        """
         if job.budget is None:
             return None
         costs = self._costs.get((principal, job.task, job.agent), {})

@@ -261,7 +261,6 @@ class Link:
             self.socket.send(wire.encode(message), _NOBLOCK)
 
     def close(self) -> None:
-        """Close the connection."""
         self.socket.disable_monitor()
         self.monitor.close(0)
         self.socket.close()

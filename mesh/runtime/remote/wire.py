@@ -77,7 +77,7 @@ class Statements(Message, frozen=True, tag="statements"):
 
 
 class Data(Message, frozen=True, tag="data"):
-    """The next bytes of the local protocol."""
+    """Carries the next bytes of the local protocol between a remote worker and its peer."""
 
     data: bytes
 
@@ -173,7 +173,7 @@ class Window:
         return chunks
 
     def widen(self, taken: Taken) -> None:
-        """Apply the other side's acknowledgement, which lets more bytes be sent."""
+        """Record that the other side has consumed more bytes, so that more may be sent."""
         line, self._is_paced = self._line, True
         line.confirm(min(line.sent, line.confirmed + taken.count), int(now() * SECOND_NS))
 

@@ -393,7 +393,10 @@ class HandshakeServer:
         self._port.let_go(route, caller.stay, at_once)
 
     def admits(self, curve: bytes, encoded: bytes) -> bool:
-        """Admit the peer at the other end of a two-way link, as if it had said hello here."""
+        """Verify the credential at the other end of a two-way link, and admit that peer's key.
+
+        Return whether it is admitted, as if it had said hello here.
+        """
         try:
             return self._let_in(self._checked(curve.hex(), encoded), encoded, introduced=False)
         except CredentialRefused:

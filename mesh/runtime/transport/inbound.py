@@ -98,7 +98,7 @@ class Inbound:
         return self._counters
 
     async def run(self) -> None:
-        """Receives until cancelled."""
+        """Receive other peers' frames, and enforce their connections' limits, until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._limits.run, self._port)
             await self._receive_all()

@@ -122,7 +122,7 @@ class LinkQueue:
         return dropped
 
     def take(self) -> list[bytes]:
-        """The oldest messages, about as many as fit a frame."""
+        """Remove and return the oldest queued messages, about as many as fit into one frame."""
         taken: list[bytes] = []
         size = 0
         while self._waiting and size < BYTES_PER_TURN:
@@ -261,7 +261,7 @@ class Links:
         return tuple(peer for peer, link in self._links.items() if link.connection is not None)
 
     def last_failure(self, peer: bytes) -> str:
-        """Why the last attempt to reach a peer failed; empty when it did not."""
+        """Return why the link to a peer last failed to connect, or "" if no failure is noted."""
         link = self._links.get(peer)
         return "" if link is None else link.last_failure
 

@@ -74,7 +74,7 @@ class Monitor:
                 return meaning
 
     def close(self) -> None:
-        """Stops watching."""
+        """Stop monitoring the socket, and close the monitor's own socket and descriptor."""
         if self.tcp is not None:
             self.tcp.close()
         self._watched.disable_monitor()

@@ -68,7 +68,6 @@ class TcpConnection:
             return ""
 
     def fileno(self) -> int:
-        """Returns the number of the duplicate."""
         return self._socket.fileno()
 
     def received(self) -> int:
@@ -114,10 +113,10 @@ class TcpConnection:
 
 
 class TcpConnections:
-    """All connections to one bound socket.
+    """Tracks the TCP connections that one bound ZeroMQ socket has accepted.
 
     Attributes:
-        open: by the number of ZeroMQ's descriptor, oldest first.
+        open: The connections by the number of ZeroMQ's descriptor, oldest first.
     """
 
     def __init__(self, sockets: Sockets, watched: Socket) -> None:
@@ -130,11 +129,11 @@ class TcpConnections:
         """Wait until the socket accepts or loses a TCP connection, and update `open`.
 
         Args:
-            port: what the socket is bound to; others are passed over.
+            port: The port that the socket is bound to. Connections to other ports are ignored.
 
         Returns:
-            Its descriptor, the bytes that came by the one that was watched under that number
-            until now, and whether there is a new one.
+            The connection's descriptor, the bytes received by the connection that was tracked under
+                that descriptor until now, and whether a new one has been accepted.
         """
         if not (self._left_in_turn and events(self._events) & zmq.POLLIN):
             await until_readable(self._events)
@@ -148,12 +147,12 @@ class TcpConnections:
         return number, said, has_come
 
     def end(self, number: int) -> None:
-        """Ends a connection, and forgets it."""
+        """Shut down the TCP connection with this descriptor of ZeroMQ's, and stop tracking it."""
         self.open[number].end()
         self.forget(number)
 
     def forget(self, number: int) -> None:
-        """Does not watch a connection any more."""
+        """Stop tracking the TCP connection with this descriptor, without shutting it down."""
         connection = self.open.pop(number, None)
         if connection is not None:
             connection.close()

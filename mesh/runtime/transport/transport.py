@@ -181,12 +181,15 @@ class Transport:
         self.links.revoke(peer)
 
     def forget(self, peer: bytes) -> None:
-        """Drop what admits a peer that gossip has forgotten. If it returns, it shakes hands."""
+        """Drop the admission and the cached credentials of a peer that gossip has forgotten.
+
+        If the peer returns, it needs a new handshake.
+        """
         self._admitted.dismiss(peer)
         self._dialler.forget(peer)
 
     def renewed(self, peer: bytes, credential: bytes) -> None:
-        """Extends a peer's links to the end of its newer credential, if that is valid."""
+        """Keep admitting a peer until its renewed credential expires, if that is valid."""
         try:
             shown = self._verify(credential)
         except CredentialRefused:

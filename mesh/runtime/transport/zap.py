@@ -34,7 +34,7 @@ _REQUEST_PARTS = 9
 
 
 class AdmittedPeer(msgspec.Struct, frozen=True):
-    """A peer that showed a good credential."""
+    """A peer that has shown a valid credential, and whose CURVE key may send messages here."""
 
     peer: bytes
     key: str
@@ -119,7 +119,6 @@ class AdmittedPeers:
         self._dismiss(peer)
 
     def is_revoked(self, peer: bytes) -> bool:
-        """Return whether a peer was revoked."""
         return peer in self._revoked
 
     def must_handshake(self, user_id: str) -> bool:
@@ -148,7 +147,10 @@ class AdmittedPeers:
                 self._by_key[known.key] = known
 
     def turn_away(self, key: str) -> None:
-        """Stops listening to a key for a while; the oldest entry makes room."""
+        """Ignore a CURVE key for a while, because its handshake was refused.
+
+        If too many keys are ignored, the oldest is forgotten.
+        """
         self._turned_away.pop(key, None)
         if len(self._turned_away) >= TURNED_AWAY_LIMIT:
             self._turned_away.pop(next(iter(self._turned_away)))

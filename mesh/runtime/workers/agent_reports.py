@@ -43,13 +43,13 @@ class _Priced:
 
 
 class AgentReports:
-    """The prices and the health of one peer's agents.
+    """Tracks the prices and the health that this peer's agents report, and tells the core.
 
     Args:
-        driver: takes `SetPrice`.
-        skills: is told which agents cannot work.
-        show: takes events.
-        declare: tells the core what there is to run, where that has changed.
+        driver: Takes the command `SetPrice`.
+        skills: Is told which agents cannot work.
+        show: Logs an event.
+        declare: Tells the core which skills this peer can run, if that has changed.
     """
 
     def __init__(

@@ -105,7 +105,7 @@ PROGRESS_INTERVAL_S = 0.05
 
 
 class WorkerLink:
-    """A connected worker."""
+    """A peer's record of one connected worker: its connection, its process and what it declared."""
 
     def __init__(self, connection: LocalConnection, process: WorkerProcess | None) -> None:
         self.connection = connection
@@ -356,15 +356,15 @@ def send_jobs(connection: LocalConnection, jobs: list[LocalJob]) -> None:
 
 
 class Attempts:
-    """The table of running attempts.
+    """The table of the attempts that this peer's workers run, by job number.
 
     Args:
-        driver: takes `JobsEnded`, `JobsWaiting`, `JobsDelayed`, `JobParked` and `JobProgress`.
-        show: takes log lines of handlers, as events.
-        forget: is told the number of each that ended or was abandoned.
+        driver: Takes `JobsEnded`, `JobsWaiting`, `JobsDelayed`, `JobParked` and `JobProgress`.
+        show: Logs a handler's log line as an event.
+        forget: Is called with the number of each job that has ended or was abandoned.
 
     Attributes:
-        running: those that have not ended, by number.
+        running: The jobs that have not ended, by number.
     """
 
     def __init__(
@@ -462,7 +462,7 @@ class Attempts:
             self._driver.submit(JobsDelayed(ids, round(seconds * SECOND_NS)))
 
     def end(self, ends: Iterable[JobEnd]) -> None:
-        """Tells the core how jobs ended."""
+        """Remove ended jobs from the table, and report their outcomes to the core."""
         outcomes = []
         for end in ends:
             job = self.running.pop(end.job)

@@ -384,7 +384,10 @@ class Fleet(Generic[L]):
         return own.has_event(job.event, job.input, must_prove=must_prove)
 
     def group_for(self, link: L, skill: Key, agent: str) -> Labels | None:
-        """Return a worker's group for a skill, if it has one. `agent` is "" unless that quotes."""
+        """Return the group of slots in which a remote worker serves a skill, or None.
+
+        `agent` is "" unless that agent quotes.
+        """
         worker = self._workers[link]
         if agent:
             group = remote_group(agent, worker.code, worker.labels)

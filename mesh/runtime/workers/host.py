@@ -89,21 +89,22 @@ STOP_GRACE_S = 2.0
 
 
 class WorkerHost:
-    """Runs the jobs of one peer.
+    """Runs one peer's jobs in its worker processes, in remote workers, or in the peer itself.
 
     Args:
-        driver: takes `HostSkills`, `JobsEnded`, `JobsWaiting`, `JobParked` and `JobProgress`.
-        socket: the peer's local socket, where workers connect.
-        logs: the folder for the output of worker processes.
-        show: takes log lines of handlers, as events.
-        memory: how many bytes a worker may hold whose agents do not say; 0 for no limit.
-        python: the interpreter of agent files that do not say; "" for the peer's own.
-        labels: what the peer is fit for without any agent.
-        secrets: the file that says where workers find secrets; "" for the environment alone.
-        name: the peer's, for inline handlers.
-        lease_left_ns: how long an exclusive attempt, given by task and number, may still run.
-        board: how far the peer's copy of the blackboard is.
-        mesh_excess: which limit of the whole mesh some skills would exceed.
+        driver: Takes `HostSkills`, `JobsEnded`, `JobsWaiting`, `JobParked` and `JobProgress`.
+        socket: The peer's local socket, to which workers connect.
+        logs: The folder for the output of worker processes.
+        show: Logs a handler's log line as an event.
+        memory: The memory limit in bytes of a worker whose agents state none, or 0 for no limit.
+        python: The interpreter for agent files that name none, or "" for the peer's own.
+        labels: The labels that the peer has without any agent.
+        secrets: The file that says where workers find secrets, or "" for the environment alone.
+        name: The peer's name, for inline handlers.
+        lease_left_ns: Returns how long an exclusive attempt, given by task and number, may still
+            run.
+        board: Tells which writes the peer's copy of the blackboard has.
+        mesh_excess: Returns which limit of the whole mesh some skills would exceed.
     """
 
     def __init__(
@@ -186,10 +187,10 @@ class WorkerHost:
         self._declare()
 
     async def reload(self, file: str = "") -> list[dict[str, Any]]:
-        """Replaces the workers of agent files by new ones of the same files.
+        """Replace the worker processes of agent files by new ones, which load the files afresh.
 
         Args:
-            file: the one whose worker is replaced; "" for all.
+            file: The agent file whose worker is replaced, or "" for all.
 
         Returns:
             For each file `{"target", "replaced", "error", "kept"}`; see `replacing`.
@@ -289,7 +290,7 @@ class WorkerHost:
 
     @property
     def inline(self) -> set[tuple[str, str]]:
-        """The skills that the peer itself runs."""
+        """Return the names and versions of the skills that run in the peer's own process."""
         return self._inline.hosted
 
     def skills_changed(self) -> None:

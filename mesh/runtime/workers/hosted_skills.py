@@ -86,7 +86,10 @@ class HostedSkills(Generic[L]):
         """The latest link of each process, and its agents that quote. Each is a group by itself."""
 
     def try_inline(self, skills: list[SkillDeclaration], agent: str = "") -> bool:
-        """Add skills that the peer itself runs. The result is False if one conflicts."""
+        """Add skills that run in the peer's own process, or add none and return False.
+
+        They are refused if one of them conflicts with another declaration here.
+        """
         try:
             for skill in skills:
                 self._check(skill, agent)
@@ -246,9 +249,10 @@ class HostedSkills(Generic[L]):
         return well or links
 
     def sellers(self, key: Key) -> list[tuple[str, str, L | None, int]]:
-        """Return the workers that sell a skill's slots, each as seller, agent, link and slots.
+        """Return the local workers that offer a skill without quotes, one tuple for each.
 
-        One that is away or sick has no link and no slots. A seller's name outlasts restarts.
+        A tuple is the worker's name in price lists (seller), its agent, its link and its slots. One
+        that is away or sick has no link and no slots. A seller's name outlasts restarts.
         """
         links = {process or link: link for link, (process, _) in self._by_link.items()}
         found = []
@@ -301,7 +305,10 @@ class HostedSkills(Generic[L]):
         return tuple(found[key] for key in sorted(found) if key[:2] in specs)
 
     def is_promised(self, skill: str, version: str) -> bool:
-        """Return whether a worker process that is not connected yet has a skill, and start it."""
+        """Return whether a worker process that is not connected yet will have a skill.
+
+        If that process starts only at the skill's first use, it is started now.
+        """
         key = (skill, version)
         promised = [it for it, has in self._promised.items() if key in has and not has[key].quote]
         for process in promised:

@@ -143,7 +143,7 @@ class InlinePort:
         )
 
     def wait_on_loop(self, job: int) -> AbstractAsyncContextManager[None]:
-        """Gives a job's slot back while its coroutine waits."""
+        """Return a context manager that gives a job's slot back while its coroutine waits."""
         return self.parking(job).waiting()
 
     def _receive(self, message: LocalMessage) -> None:
@@ -198,7 +198,7 @@ class InlineHost:
         return skills
 
     def hosts(self, skill: str, version: str) -> bool:
-        """Whether this skill runs here."""
+        """Return whether this version of a skill runs in the peer's own process."""
         return (skill, version) in self._skills
 
     @property
@@ -224,7 +224,7 @@ class InlineHost:
         self._stops[job] = reason
 
     async def run(self) -> None:
-        """Runs jobs for ever."""
+        """Run the queued inline jobs in the peer's event loop, until cancelled."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             nursery.start_soon(self._work)

@@ -46,7 +46,7 @@ class Host(Protocol):
 
     @property
     def inline(self) -> set[tuple[str, str]]:
-        """The skills that the peer itself runs."""
+        """Return the names and versions of the skills that run in the peer's own process."""
 
     def skills_changed(self) -> None:
         """Declare the changed skills to the core, and place the jobs that were waiting."""
@@ -104,10 +104,11 @@ class Replacements:
         self._under_way: dict[WorkerProcess, _Replacement] = {}
 
     async def replace(self, old: WorkerProcess) -> dict[str, Any]:
-        """Replaces a worker, and says how it went when the new one is there or given up.
+        """Start a new worker for `old`'s file, and wait until it has taken over or has failed.
 
         Returns:
-            `{"target", "replaced", "error", "kept"}`; `kept` are inline skills, which stay.
+            `{"target", "replaced", "error", "kept"}`. `kept` names the inline skills, which stay as
+                they are.
         """
         while old.successor is not None:  # It was retired while other files were reloaded.
             old = old.successor

@@ -652,7 +652,11 @@ class BallotService:
         )
 
     async def watch_tasks(self) -> None:
-        """Report this voter's tasks that wait for a slot, and cancel those whose time is up."""
+        """Watch the tasks that compute this peer's votes, until cancelled.
+
+        Their ballots are told of those that wait for a slot, and those whose time is up are
+        cancelled.
+        """
         while True:
             if not (self._tasks or self._away or self._core.tasks.held_voters()):
                 self._has_tasks = self._waits.event()

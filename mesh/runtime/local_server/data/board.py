@@ -100,13 +100,13 @@ class Board(Protocol):
         """Whether writes have been accepted that readers do not see yet."""
 
     def rehearse(self, command: WriteBoard, wall_ms: int) -> None:
-        """Raises `Refused` if a write could not be made now."""
+        """Check a write without making it, and raise `Refused` if it could not be made now."""
 
     def read(self, key: str, wall_ms: int) -> Entry | None:
         """Returns the entry at a key, or None if there is none."""
 
     def readings(self, prefix: str, wall_ms: int, after: str) -> Iterator[tuple[str, Entry | None]]:
-        """Returns the keys under a prefix, each with its entry."""
+        """Iterate over the keys under `prefix` that follow `after`, each with its entry."""
 
     @property
     def position(self) -> int:
@@ -754,10 +754,12 @@ def narrowed(prefix: str, within: Sequence[str] | None) -> tuple[str, ...]:
 
 
 def check_write(requests: list[list[dict[str, Any]]], wall_ms: int) -> None:
-    """Tries the edits of consecutive requests on an empty blackboard without policies.
+    """Validate the edits of consecutive writes without a peer, on a scratch blackboard.
+
+    That blackboard is empty and has no policies.
 
     Raises:
-        Refused: a peer would refuse them too.
+        Refused: A peer would refuse the edits too.
     """
     replica, sequence = Replica(), 1
     for request in requests:

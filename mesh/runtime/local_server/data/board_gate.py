@@ -65,7 +65,7 @@ class BoardGate:
         return {**verbs, **gated}
 
     def status(self) -> BoardStatus:
-        """Return whether this copy is current."""
+        """Return whether this peer's blackboard is current, is catching up or is stale."""
         return BoardStatus(**msgspec.structs.asdict(self._freshness.standing(self._now())))
 
     def why_not_ready(self) -> str:

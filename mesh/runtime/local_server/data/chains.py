@@ -277,7 +277,10 @@ class ChainService:
             raise Refused("OutcomeUnknown", text, RETRY_NS) from None
 
     async def add_writes(self, cause: bytes, keys: Iterable[str]) -> None:
-        """Make the chains that `cause` names wait for this peer's latest writes to `keys`."""
+        """Record this peer's latest writes to `keys` with the posted chains that `cause` names.
+
+        Those chains then do not count as finished until the reactions have seen these writes.
+        """
         vector, named = self._core.board.key_versions.own_writes(), tuple(map(full_key, keys))
         for chain in chains_in(cause):
             home = home_of(chain, await self._leaders.count())

@@ -66,7 +66,11 @@ class Claims:
             self._lookups.answer(event.request, event)
 
     def claimant(self, key: str, cause: bytes) -> Claimant | None:
-        """Return the run that must claim `key` for a write-back, or None if it has no rivals."""
+        """Return the reaction's run and attempt that must claim `key` before writing it back.
+
+        Return None if no claim is needed, because at most one reaction watches the key, or `cause`
+        names no run.
+        """
         if not self._core.tasks.has_several_reactions(key):
             return None
         hop = decode_cause(cause)

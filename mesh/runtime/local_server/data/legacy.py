@@ -15,7 +15,7 @@ MARK = "before_ledger"
 
 
 async def bill(registers: RegisterService, view: ChainView) -> Amounts:
-    """Return what a chain has spent.
+    """Return what a chain from before mesh version 11 has spent.
 
     The sum over its runs lacks the voters of an attempt that was stopped or lost during its
     vote. The chain's account has those, but it lags and can be reset, so the larger one counts.

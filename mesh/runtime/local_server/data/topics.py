@@ -129,7 +129,10 @@ class TopicService:
         )
 
     async def ready(self, arguments: Any) -> dict[str, Any]:
-        """Answer once the subscriptions that this peer knows are stored, or say why not."""
+        """Wait until the leaders have stored the subscriptions that hosted skills declare.
+
+        Reactions with ``start="now"`` are awaited too. The answer names a `problem`, or None.
+        """
         pending = []
         for topic, name in self._core.tasks.declared_subscriptions:
             request = requests.AwaitSubscription(topic, name)

@@ -12,7 +12,10 @@ from protocols.blackboard.keys import DEFAULT_SPACE
 
 
 def why_unselected(entries: Mapping[str, Any], rules: Sequence[EntryRule]) -> str:
-    """Return a warning about a post's values by their full keys, or "" if one is selected."""
+    """Return a warning that no reaction selects any of a post's entries, or "" if one does.
+
+    `entries` has the values by their full keys. The warning names the likely mistake.
+    """
 
     def selects(key: str, value: Any) -> bool:
         return any(

@@ -33,7 +33,7 @@ def unpacked(packed: bytes) -> Any:
 
 
 def row_of(id: int, entry: Entry, value: Any) -> tuple[Any, ...]:
-    """Returns the row in ``contents`` for an entry and its decoded value."""
+    """Convert an entry and its decoded value to a row of the search index's ``contents``."""
     try:
         shown, json = (value / MICRO, None) if entry.type == PHEROMONE else sql_value(value)
         is_exact = isinstance(shown, str) and _packed(json, shown) == entry.value
@@ -53,10 +53,10 @@ def level_at(shared_ms: int, traces: str) -> float:
 
 
 def restored(digest: int, json: str | None, shown: str | None, packed: str) -> bytes:
-    """Returns the MessagePack of a stored value.
+    """Rebuild an entry's MessagePack value from its columns in the search index.
 
     Raises:
-        Damaged: It is not what was stored.
+        Damaged: The value cannot be decoded, or does not match its checksum `digest`.
     """
     try:
         value = bytes.fromhex(packed) if shown is None else _packed(json, shown)

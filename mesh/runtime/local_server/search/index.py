@@ -171,7 +171,10 @@ class SearchIndex:
             self._publish(parts, (*self._state.languages, *languages))
 
     def snapshot(self) -> Snapshot:
-        """Returns the index as it is now, while it is not being changed. This does no I/O."""
+        """Return a read-only view of the index as it is now. This does no I/O.
+
+        It must not be called while the index is being changed.
+        """
         return Snapshot(self._snapshots, self._state)
 
     def ranked(self, query: Query) -> Ranking:

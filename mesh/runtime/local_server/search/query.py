@@ -45,7 +45,10 @@ class SearchAsked(msgspec.Struct, frozen=True):
 
 
 def hidden_from(prefixes: Sequence[str]) -> str | None:
-    """Returns the prefix that a search leaves out. The mesh's own entries must be asked for."""
+    """Return the prefix of the mesh's internal entries that a search leaves out, or None.
+
+    They are searched only if all of `prefixes` ask for them.
+    """
     for hidden in (MESH_PREFIX, STORES_PREFIX):
         if not all(each.startswith(hidden) for each in prefixes):
             return hidden

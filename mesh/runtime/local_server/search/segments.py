@@ -87,7 +87,7 @@ class Segment:
         return self._keys[self._key_starts[row] : self._key_starts[row + 1]].tobytes()
 
     def under(self, prefix: bytes) -> range:
-        """Returns the rows whose keys begin with a prefix."""
+        """Return the range of the row numbers whose entries' keys begin with a prefix."""
         rows, end = range(self.rows), prefix + b"\xff"
         first, last = self.key(0), self.key(self.rows - 1)
         if last < prefix or end <= first:

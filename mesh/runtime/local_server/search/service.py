@@ -81,7 +81,7 @@ class InlineSearch:
         return {"board.search": self.search}
 
     async def search(self, arguments: Any) -> list[dict[str, Any]]:
-        """Returns the entries that match best.
+        """Answer ``board.search`` with the best matching blackboard entries and their scores.
 
         Raises:
             Refused: InvalidInput, BadVector, TimedOut, Busy or DiskFault.
@@ -207,7 +207,7 @@ class InlineSearch:
 
 
 class SearchService(InlineSearch):
-    """Searches in threads, and updates the index meanwhile."""
+    """Answers searches of the blackboard in threads, and updates the index in the background."""
 
     hears = (EntriesChanged,)
 

@@ -26,7 +26,7 @@ class Submission(NamedTuple):
 
 
 class Merger:
-    """Collects the submissions that can share a command."""
+    """Buffers a client's small submissions, so that the core gets several in one command."""
 
     def __init__(self, partition_of: Callable[[str], int]) -> None:
         self._partition_of = partition_of

@@ -344,7 +344,7 @@ class TaskService:
         self._command(connection, request, number, ReadParts(wanted, bytes.fromhex(at.source)))
 
     def cancel(self, connection: Link, message: Cancel) -> None:
-        """Cancels a task."""
+        """Pass a client's request to cancel a task to the core, and reply with the task's state."""
 
         def answered(event: events.CancelAnswered) -> None:
             if event.unavailable:
@@ -391,9 +391,9 @@ class TaskService:
         show: Callable[[events.TaskView], Any],
         tell: Callable[[events.TaskView], Any] | None = None,
     ) -> None:
-        """Answers ``tasks`` with what `show` makes of each task of the mesh, newest first.
+        """Answer ``tasks`` with the mesh's tasks, newest first, each formatted by `show`.
 
-        The tasks of one run are shown by `tell`, with their attempts and steps.
+        The tasks of a single run are formatted by `tell` instead, with their attempts and steps.
         """
         try:
             wanted = checked(arguments or {}, _TasksWanted)
@@ -790,7 +790,10 @@ class TaskService:
 
 
 def page_of(event: events.TasksListed) -> tuple[list[events.TaskView], dict[str, Any]]:
-    """Return the tasks of a page, and the fields of the answer that say where the next begins."""
+    """Return the tasks of one page of a listing, and the answer's fields for the next page.
+
+    Tasks older than the point that all leaders have searched to are left for a later page.
+    """
     frontier = event.unsearched_before
     # Beyond the frontier only some partitions were searched, so those tasks are for the next page.
     views = [v for v in event.views if not frontier or (v.accepted_wall_ns, v.task) >= frontier]

@@ -89,7 +89,7 @@ class StepMasks:
                 return
 
     def value(self, encoded: msgspec.Raw) -> Any:
-        """Returns a decoded value without its secrets."""
+        """Decode a step's value, and mask the task's sensitive values wherever they appear."""
         raw = bytes(encoded)
         if self.hides_all:
             return MASK
@@ -132,7 +132,10 @@ class StepMasks:
         return shown
 
     def arguments(self, recorded: str) -> str:
-        """Returns the recorded JSON of a step's arguments, or the mask if it has a secret."""
+        """Return the recorded JSON of a step's arguments, or a mask if a secret appears in it.
+
+        If the JSON was truncated, its end is cut further, because a secret may begin there.
+        """
         spelt = (json_bytes(secret).decode() for secret in self._secrets)
         prefixes = (it if len(it) < SHORTEST_PART + 2 else it.strip('"') for it in spelt)
         if self.hides_all or any(

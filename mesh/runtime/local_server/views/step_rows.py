@@ -26,7 +26,10 @@ NEEDS_GRANT = (
 def step_rows(
     page: DetailsPage, name_of: Callable[[bytes], str], *, prompts: bool = True
 ) -> dict[str, Any]:
-    """Returns the answer to the verb ``steps``, for a caller who may see `prompts` or not."""
+    """Format a page of a task's steps as the answer to ``steps``, with secrets masked.
+
+    Models' prompts are included only with `prompts`.
+    """
     masks = StepMasks(page.marked)
     rows = [_row(detail, masks, name_of, prompts) for detail in page.steps]
     last = page.steps[-1] if page.steps and page.left else None
@@ -38,7 +41,10 @@ def step_rows(
 
 
 def message_rows(page: DetailsPage, name_of: Callable[[bytes], str]) -> dict[str, Any]:
-    """Returns the answer to ``steps`` with ``unread``. The values are encoded, and not masked."""
+    """Format a page of a task's unread messages as the answer to ``steps`` with ``unread``.
+
+    The values stay encoded, and are not masked.
+    """
     rows = [
         {
             "key": each.step.place,
