@@ -64,7 +64,6 @@ from mesh.core.routing import (
     RECORD_KINDS,
     ROUTED,
     TASKS,
-    VOTING,
     Routed,
     route,
     shares_refused,
@@ -627,7 +626,7 @@ class PeerCore:
                 if effect.to == self.peer:
                     message = effect.message
                     self._queue.append((MACHINE_OF[type(message)], True, message))
-                elif name == VOTING and self._is_withheld(effect):
+                elif type(effect.message) in WITH_INPUT and self._is_withheld(effect):
                     continue
                 elif effect.ahead:
                     self._gate.add_ahead(name, effect)

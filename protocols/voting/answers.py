@@ -94,6 +94,8 @@ class SignedAnswer(msgspec.Struct, frozen=True, array_like=True, order=True, gc=
     @property
     def vote(self) -> bytes:
         """The choice that this answer supports; `NO_CHOICE` if it abstains or has failed."""
+        if len(self.choice) in (CHOICE_BYTES, PLAIN_BYTES):
+            return self.choice[:CHOICE_BYTES]
         plain = self.plain
         is_none = plain[:-CHOICE_BYTES] == INVALID or plain in (UNANSWERED, UNAVAILABLE)
         return NO_CHOICE if is_none else plain[:CHOICE_BYTES]
@@ -238,13 +240,18 @@ def set_fault(
 
 def tally_of(rule: str, voters: int, liars: int, answers: AnswerSet) -> Tally:
     """Count a set of answers by the rule of its request."""
-    has_invalid = any(answered.is_invalid for answered in answers)
-    return tally(parse_rule(rule), voters, liars, choices_in(answers), has_invalid)
+    said = choices_in(answers)
+    has_invalid = len(said) < len(answers) and any(answered.is_invalid for answered in answers)
+    return tally(parse_rule(rule), voters, liars, said, has_invalid)
 
 
 def choices_in(answers: AnswerSet) -> list[bytes]:
     """Return the votes and abstentions in a set. All other voters count as left out."""
-    return [each.counted for each in answers if not (each.is_invalid or each.is_unanswered)]
+    return [
+        choice
+        for each in answers
+        if (choice := each.counted) != NO_CHOICE or not (each.is_invalid or each.is_unanswered)
+    ]
 
 
 def hashes_in(answers: AnswerSet) -> set[bytes]:

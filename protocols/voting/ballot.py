@@ -176,6 +176,11 @@ class Ballot:
         self._out = out
         self._rule: Rule = parse_rule(request.rule)
         self.voters = () if request.panel else tuple(range(len(electors)))
+        count = request.panel or len(electors)
+        self._fewest_answers = (
+            quorum(count) if isinstance(request, Request2) else count - tolerated(count)
+        )
+        """The fewest answers that a valid set has."""
         self.lot = b""
         self.closes: Instant = now.monotonic_ns + request.close_ms * MILLISECOND_NS
         self.ends: Instant = now.monotonic_ns + request.deadline_ms * MILLISECOND_NS
@@ -200,6 +205,8 @@ class Ballot:
         self._is_grace_over = False
         self._certain: Finding = None, False
         self._lost: Finding = None, False
+        self._decoded: tuple[bytes, AnswerSet | None] = b"", None
+        """The last set that was decoded. It comes again in each phase of Simplex."""
         self.callers: list[int] = []
         self._resend: Instant = now.monotonic_ns + RETRY_NS
         self._pause = RETRY_NS
@@ -207,8 +214,6 @@ class Ballot:
         """Whether the ballot has been ready, so that the timers of its Simplex instance run."""
         self._is_past_last_call = False
         """Whether `last_call` has passed, so that silent panel members are no longer awaited."""
-        self._is_given_up = False
-        """Whether the callers were told that the ballot cannot be decided."""
         self._calls: dict[bytes, int] = {}
         """After a change of electors, how many `Want`s in a row each elector has ignored."""
         self.is_silent = False
@@ -318,18 +323,15 @@ class Ballot:
     def due(self) -> Instant:
         """Return when `wake` must next be called for this ballot."""
         instants = [self.ends, self._resend]
-        # The close matters only to an elector, and only once the voters are known.
-        if (
-            self.is_drawn
-            and self.seat is not None
-            and (not self._has_begun or (self.may_vote and self.own is None))
-        ):
+        if self._passing_on is None:  # The other timers are an elector's.
+            return min(instants)
+        if self.voters and (not self._has_begun or (self.own is None and self.may_vote)):
             instants.append(self.closes)
         if self.request.panel and self._has_begun and not self._is_past_last_call:
             instants.append(self.last_call)
         if self._grace_ends is not None and not self._is_grace_over:
             instants.append(self._grace_ends)
-        if self._passing_on is not None and self._passing_on.due is not None:
+        if self._passing_on.due is not None:
             instants.append(self._passing_on.due)
         return min(instants)
 
@@ -342,7 +344,7 @@ class Ballot:
             return KNOWN
         if voter not in self.voters or not is_choice(self.request, answer):
             return WRONG
-        if any(not answer.contradicts(other) for other in known) or len(known) == 2:
+        if known and (len(known) == 2 or not answer.contradicts(known[0])):
             return KNOWN
         epoch = self.request.epoch
         if not is_signed(self._keyring, self._electors[voter], epoch, self.id, answer):
@@ -367,13 +369,18 @@ class Ballot:
         """Record all answers of a set. Return whether any was new or contradicted a known one."""
         news = [
             (answered.elector, answer, what)
-            for answered in answers
+            for answered in self._unchecked(answers)
             for answer in answered.answers
             if (what := self.hear(answered.elector, answer, now)) in (NEW, CONTRADICTED)
         ]
         for voter, answer, what in news:
             self._on_new_answer(voter, answer, what, b"", now)
         return bool(news)
+
+    def _unchecked(self, answers: AnswerSet) -> AnswerSet:
+        """Return the entries of a set that differ from what `hear` has verified and recorded."""
+        known = {it: self.answered.get(it) for it in self.voters}
+        return tuple([it for it in answers if it.answers != known.get(it.elector)])
 
     def _on_new_answer(
         self, voter: int, answer: SignedAnswer, what: str, link: bytes, now: Now
@@ -394,8 +401,11 @@ class Ballot:
 
     def _keep_texts(self, answer: SignedAnswer, text: bytes, given: bytes) -> None:
         """Keep an answer's normalised and original text, if they match its hashes and fit."""
-        for kind, (name, each) in enumerate(((answer.vote, text), (answer.given, given))):
-            is_new = each and name not in self.texts and normalising.choice_of(each) == name
+        for kind, each in enumerate((text, given)):
+            if not each:
+                continue
+            name = answer.given if kind else answer.vote
+            is_new = name not in self.texts and normalising.choice_of(each) == name
             if is_new and self._text_bytes[kind] + len(each) <= TEXTS_BYTES:
                 self._text_bytes[kind] += len(each)
                 self.texts[name] = each
@@ -411,10 +421,9 @@ class Ballot:
     def answers(self) -> AnswerSet:
         """Return all known answers as a set, in the order of their voters."""
         if self._answers is None:
+            known = self.answered
             self._answers = tuple(
-                Answered(voter, tuple(sorted(self.answered[voter])))
-                for voter in self.voters
-                if voter in self.answered
+                [Answered(it, tuple(sorted(known[it]))) for it in self.voters if it in known]
             )
         return self._answers
 
@@ -567,19 +576,16 @@ class Ballot:
     # Progress and ending.
 
     def go_on(self, now: Now) -> None:
-        """Advance the ballot after any change: start Simplex if it is ready, or give up.
-
-        The callers are told that it has ended if too many electors or voters are dead.
-        """
+        """Advance the ballot after any change, and start Simplex if it is ready."""
         if self.instance is not None:
             self._has_begun = self._has_begun or self.is_ready(now)
             self._is_past_last_call = now.monotonic_ns >= self.last_call
             self._watch_grace(now)
             self.instance.simplex.reconsider(self.is_settling, now)
-        if self._is_given_up:
-            return
-        if self.roll.alive(self._counts_as_dead) < self.roll.quorum or not self.can_settle():
-            self._is_given_up = True
+
+    def give_up_without_quorum(self) -> None:
+        """Tell the callers that the ballot has ended, if too few of its electors are alive."""
+        if self.roll.alive(self._counts_as_dead) < self.roll.quorum:
             self.tell_end("too many electors are dead to reach a decision")
 
     def _watch_grace(self, now: Now) -> None:
@@ -587,7 +593,7 @@ class Ballot:
 
         An outcome stops being certain if a voter contradicts itself.
         """
-        if not self._is_certain(self.answers()):
+        if len(self.answered) < self._fewest_answers or not self._is_certain(self.answers()):
             self._grace_ends = None
         elif self._grace_ends is None:
             self._grace_ends = now.monotonic_ns + self._grace_ns
@@ -623,13 +629,9 @@ class Ballot:
             return False
         if now.monotonic_ns >= self.closes:
             return True
-        missing = self.missing()
-        return all(map(self._is_down, missing)) or self._is_lost(self.answers())
-
-    def can_settle(self) -> bool:
-        """Return whether enough voters have answered or are alive to make a valid set."""
-        silent = sum(map(self._is_down, self.missing()))
-        return bool(self.request.panel) or len(self.voters) - silent >= self._fewest_answers()
+        if all(map(self._is_down, self.missing())):
+            return True
+        return not self._is_unopposed() and self._is_lost(self.answers())
 
     @property
     def last_call(self) -> Instant:
@@ -652,7 +654,7 @@ class Ballot:
         if not self.voters:
             return None
         answers = self.answers_in(payload)
-        if answers is None or self._fault(answers) is not None:
+        if answers is None or self._fault(self._unchecked(answers)) is not None:
             return False
         there = {answered.elector for answered in answers}
         is_enough = self._is_enough(there, now)
@@ -663,12 +665,10 @@ class Ballot:
             return True
         if self._leaves_out(answers, min(self.closes, now.monotonic_ns)):
             return False
-        if self._is_lost(answers) or (self._is_grace_over and self._is_certain(answers)):
-            return True
         open_still = [v for v in self.voters if v not in there and not self._is_down(v)]
-        if open_still and now.monotonic_ns < self.closes:
-            return None
-        return True
+        if not open_still or now.monotonic_ns >= self.closes or self._is_lost(answers):
+            return True
+        return (self._is_grace_over and self._is_certain(answers)) or None
 
     def finalised(self, payload: bytes, proof: Proof) -> None:
         """Hand the finalised set of answers and its proof to the `Ballots` machine."""
@@ -685,21 +685,20 @@ class Ballot:
     def answers_in(self, payload: bytes) -> AnswerSet | None:
         """Decode a payload's set of answers; None if it is malformed or has another panel's lot."""
         place = len(self.lot)
-        return decode_set(payload[place:]) if payload[:place] == self.lot else None
+        if payload[:place] != self.lot:
+            return None
+        if (encoded := payload[place:]) != self._decoded[0]:
+            self._decoded = encoded, decode_set(encoded)
+        return self._decoded[1]
 
     # Helpers.
 
     def _is_down(self, voter: int) -> bool:
         return self._counts_as_dead(self._electors[voter])
 
-    def _fewest_answers(self) -> int:
-        """Return the fewest answers that a valid set has."""
-        count = len(self.voters)
-        return quorum(count) if isinstance(self.request, Request2) else count - self.liars
-
     def _is_enough(self, there: Collection[int], now: Now) -> bool | None:
         """Return whether the voters in `there` suffice for a set, or None if it is too early."""
-        if len(there) >= self._fewest_answers():
+        if len(there) >= self._fewest_answers:
             return True
         left_out = [voter for voter in self.voters if voter not in there]
         if not self.request.panel or any(voter in self.answered for voter in left_out):
@@ -713,7 +712,7 @@ class Ballot:
 
     def _is_certain(self, answers: AnswerSet) -> bool:
         """Return whether these answers fix a certified outcome, so the ballot may close early."""
-        if not (self._grace_ns and self.is_drawn) or len(answers) < self._fewest_answers():
+        if not (self._grace_ns and self.is_drawn) or len(answers) < self._fewest_answers:
             return False
         count = len(self.voters)
         if self._certain[0] != (count, answers):
@@ -721,6 +720,17 @@ class Ballot:
             found = is_certain(self._rule, count, self.liars, said, count - len(answers))
             self._certain = (count, answers), found
         return self._certain[1]
+
+    def _is_unopposed(self) -> bool:
+        """Return whether all known answers are the same vote, and rely on no other party.
+
+        That vote would win if the missing voters joined it, so nothing needs to be counted.
+        """
+        said = [answer for known in self.answered.values() for answer in known]
+        if not said:
+            return True
+        is_same = len(said) == len(self.answered) and len({it.choice for it in said}) == 1
+        return is_same and said[0].vote != NO_CHOICE and not said[0].sources
 
     def _is_lost(self, answers: AnswerSet) -> bool:
         """Return whether no choice can win with these answers, whatever the others answer."""
@@ -736,8 +746,8 @@ class Ballot:
         there = {answered.elector: answered.answers for answered in answers}
         for voter, known in self.answered.items():
             held = there.get(voter, ())
-            if len(held) == 2:
-                continue  # The set proves that the voter equivocated, whatever else it signed.
+            if held == known or len(held) == 2:
+                continue  # Two answers prove that the voter equivocated, whatever else it signed.
             for answer, seen in zip(known, self._seen[voter], strict=True):
                 is_old = seen < until - SLACK_NS
                 if is_old and not any(not answer.contradicts(other) for other in held):

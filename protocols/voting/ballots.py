@@ -121,6 +121,8 @@ class Ballots:
         self._replies = Replies(self._me, self._out)
         self._early: OrderedDict[tuple[bytes, int, bytes], messages.AnswerShown] = OrderedDict()
         self._leaders = Leaders()
+        self._is_slowed = False
+        """Whether `_pace_instances` has stretched some timers."""
         self._readmission = BallotReadmission(self._me, self._out)
         self._evidence = Evidence(keyring)
 
@@ -230,12 +232,12 @@ class Ballots:
     ) -> tuple[Effect, ...]:
         """Handle a message from `link`, and return its effects. An invalid one may be blamed."""
         match message:
-            case messages.Question():
-                self._on_question(link, message, now)
             case messages.AnswerShown():
                 self._on_answer(link, message, now)
             case messages.VoteShown() | messages.Proposal() | messages.ProofShown():
                 self._on_simplex(link, message, now)
+            case messages.Question():
+                self._on_question(link, message, now)
             case messages.Queued():
                 if message.ballot in self._open:
                     self._open[message.ballot].hear_queued(link, now)
@@ -291,10 +293,10 @@ class Ballots:
         due = [untold.at for untold in self._roll_resends.values()]
         for ballot in self._open.values():
             due.append(ballot.due())
-            instant = None if ballot.instance is None else ballot.instance.deadline()
+            instant = None if ballot.instance is None else ballot.instance.simplex.deadline()
             if instant is not None:
                 due.append(instant)
-        if self._own_roll is not None and (instant := self._readmission.deadline()) is not None:
+        if (instant := self._readmission.deadline()) is not None and self._own_roll is not None:
             due.append(instant)
         return min(due, default=None)
 
@@ -349,9 +351,11 @@ class Ballots:
             part.check()
 
     def _end_step(self, now: Now) -> tuple[Effect, ...]:
-        self._settle(now)
-        self._advance_readmission(now)
-        self._settle(now)
+        if self._finalised:
+            self._settle(now)
+        if self._readmission.has_changed or self._readmission.is_asking:
+            self._advance_readmission(now)
+            self._settle(now)
         return self._out.take()
 
     # Opening ballots, and this voter's own answers.
@@ -401,7 +405,7 @@ class Ballots:
     # Ballots begin and end.
 
     def _has_room(self, opener: bytes) -> bool:
-        own = sum(ballot.request.opener == opener for ballot in self._open.values())
+        own = [ballot.request.opener for ballot in self._open.values()].count(opener)
         has_room = len(self._open) < OPEN_LIMIT and own < PER_OPENER_LIMIT
         return has_room and self._history.has_room_for(opener)
 
@@ -471,7 +475,7 @@ class Ballots:
     def _decide(self, ballot: Ballot, file: bytes, status: str, margin: int, now: Now) -> None:
         self._out.persist(DecidedRecord(ballot.id, file))
         self._out.emit(events.BallotDecided(tuple(ballot.callers), ballot.id, status, margin, file))
-        self._replies.settled(ballot, now)
+        self._replies.settled(ballot.id, now)
         opener = ballot.request.opener
         if ballot.seat is not None and opener not in ballot.roll.electors:
             self._replies.show_certificate(opener, ballot.id, file, now)
@@ -483,8 +487,11 @@ class Ballots:
     def _pace_instances(self, now: Now) -> None:
         """Fit the timers of the Simplex instances to how many of them are running."""
         settling = [ballot for ballot in self._open.values() if ballot.is_settling]
-        for ballot in settling:
-            ballot.slow_down(len(settling) // FULL_RATE_BALLOTS, now)
+        slowdown = len(settling) // FULL_RATE_BALLOTS
+        if slowdown > 1 or self._is_slowed:
+            for ballot in settling:
+                ballot.slow_down(slowdown, now)
+        self._is_slowed = slowdown > 1
 
     def _forget(self, ballot: Ballot, certificate: bytes) -> None:
         del self._open[ballot.id]
@@ -602,8 +609,9 @@ class Ballots:
 
     def _send_certificate(self, link: bytes, ballot: bytes, now: Now) -> None:
         """Send a finished ballot's certificate to a peer that is behind."""
-        certificate = self.erasure.certificate(ballot, now.monotonic_ns)
-        self._replies.show_certificate(link, ballot, certificate, now)
+        if not self._replies.is_just_settled(ballot, now):
+            certificate = self.erasure.certificate(ballot, now.monotonic_ns)
+            self._replies.show_certificate(link, ballot, certificate, now)
 
     # Peers that come and go.
 
@@ -637,6 +645,8 @@ class Ballots:
             for other in self._up:  # The elector that is gone may not have told them.
                 self._send_roll(other, now)
         self._go_on_all(now)
+        for ballot in self._open.values():
+            ballot.give_up_without_quorum()
 
     def _go_on_all(self, now: Now) -> None:
         for ballot in list(self._open.values()):
@@ -769,7 +779,8 @@ class Ballots:
 
     def _advance_readmission(self, now: Now) -> None:
         """Ask the other electors what this one has signed, and sign again once a quorum replied."""
-        if self._readmission.take_change():
+        if self._readmission.has_changed:
+            self._readmission.has_changed = False
             self._sign_again(0, now)
         roll = self._own_roll
         if roll is None or not self._readmission.is_asking:
@@ -905,10 +916,13 @@ class Replies:
         if certificate and to != self._me and self._may_reply(to, ballot, what, now):
             self._out.send(to, messages.Decided(ballot, certificate))
 
-    def settled(self, ballot: Ballot, now: Now) -> None:
-        """Briefly hold back a just-settled ballot's certificate, as no elector is behind yet."""
-        for elector in ballot.roll.electors:
-            self._note((elector, ballot.id, "decided"), SETTLING_NS, now)
+    def settled(self, ballot: bytes, now: Now) -> None:
+        """Record that a ballot has been settled here, for `is_just_settled`."""
+        self._note((self._me, ballot, "settled"), SETTLING_NS, now)
+
+    def is_just_settled(self, ballot: bytes, now: Now) -> bool:
+        """Return whether a ballot was settled so recently that no elector counts as behind yet."""
+        return now.monotonic_ns < self._replied.get((self._me, ballot, "settled"), 0)
 
     def forget(self, peer: bytes) -> None:
         """Drop the rate limiter's entries for a peer."""

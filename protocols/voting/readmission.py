@@ -180,14 +180,14 @@ class BallotReadmission(Readmission):
     """Decides in which ballots a restarted elector may sign.
 
     Attributes:
-        _has_changed: whether the ballots in which it may sign have changed; see `take_change`.
+        has_changed: whether the ballots in which it may sign have changed. `Ballots` resets it.
     """
 
     def __init__(self, me: bytes, out: Outbox) -> None:
         super().__init__(me, "ballots", out)
         self._bars: dict[bytes, int] = {}
         self._newest: dict[bytes, int] = {}
-        self._has_changed = False
+        self.has_changed = False
 
     def is_silent(self, request: Request) -> bool:
         """Return whether this elector must not sign in a ballot: it is asking, or is barred."""
@@ -201,17 +201,12 @@ class BallotReadmission(Readmission):
         """Mark the disk as restored, as it lacks a signature that this elector has made."""
         if not self.is_restored:
             self._mark_restored()
-            self._has_changed = True
+            self.has_changed = True
 
     def electorate_changed(self) -> bool:
-        """Repeat the enquiry under a new roll, and return whether `take_change` has a change."""
-        self._has_changed = super().electorate_changed() or self._has_changed
-        return self._has_changed
-
-    def take_change(self) -> bool:
-        """Return whether the ballots in which this elector may sign changed since the last call."""
-        has_changed, self._has_changed = self._has_changed, False
-        return has_changed
+        """Repeat the enquiry under a new roll, and return `has_changed`."""
+        self.has_changed = super().electorate_changed() or self.has_changed
+        return self.has_changed
 
     def note(self, newest: SeenRequest, epoch: int, keyring: Keyring) -> None:
         """Verify and remember an opener's newest request, which another elector has reported."""

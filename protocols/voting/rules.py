@@ -252,8 +252,8 @@ def is_lost(rule: Rule, voters: int, liars: int, answers: Sequence[bytes]) -> bo
 def is_certain(rule: Rule, voters: int, liars: int, answers: Sequence[bytes], missing: int) -> bool:
     """Return whether a choice is certified, and stays so whatever `missing` more voters answer."""
     known = tally(rule, voters, liars, answers)
-    if known.status != CERTIFIED:
-        return False
+    if known.status != CERTIFIED or not missing:
+        return known.status == CERTIFIED
     if rule.name == MEDIAN:
         rivals = [number_choice(-math.inf), number_choice(math.inf)]
     else:

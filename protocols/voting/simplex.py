@@ -40,7 +40,7 @@ from typing import Protocol
 import msgspec
 
 from protocols.identity import Keyring
-from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
+from protocols.machine import MILLISECOND_NS, NEVER, SECOND_NS, Instant, Now
 from protocols.quorum import quorum, tolerated
 from protocols.voting.votes import (
     FINALISE,
@@ -324,7 +324,13 @@ class Simplex:
         """Return when `wake` must next be called, or None if no timer runs."""
         if self.is_settled:
             return None
-        return self._clock.due(self._has_begun, self._may_end_view(self.view))
+        clock = self._clock
+        due = clock.patient_until or None
+        if self._has_begun:
+            due = min(clock.resend, due or NEVER)
+            if clock.ends < due and self._may_end_view(self.view):
+                due = clock.ends
+        return due
 
     def slow_down(self, slowdown: int) -> None:
         """Multiply the running timers, because other instances keep the electors busy too."""
@@ -380,10 +386,12 @@ class Simplex:
         seats = range(len(self._electors))
         return sum(not self._is_down(seat) for seat in seats) >= self._needed
 
+    def _has_voted(self, view: int) -> bool:
+        return (view, NOTARISE) in self._mine or (view, NULLIFY) in self._mine
+
     def _propose(self, now: Now) -> None:
         view = self.view
-        has_voted = any((view, phase) in self._mine for phase in (NOTARISE, NULLIFY))
-        if view in self._proposed or has_voted or not self._application.may_sign():
+        if view in self._proposed or self._has_voted(view) or not self._application.may_sign():
             return
         parent = self._proofs.parent(view)
         if not self._proofs.are_nullified(parent, view) or (parent and self._clock.patient_until):
@@ -401,8 +409,7 @@ class Simplex:
 
     def _notarise(self, now: Now) -> None:
         view = self.view
-        has_voted = any((view, phase) in self._mine for phase in (NOTARISE, NULLIFY))
-        if view not in self._proposed or has_voted or not self._application.may_sign():
+        if view not in self._proposed or self._has_voted(view) or not self._application.may_sign():
             return
         digest, payload = self._proposed[view]
         judgement: bool | None = None
@@ -451,6 +458,8 @@ class Simplex:
         assert (view, opposite_of(phase)) not in self._mine, "one-vote-a-view"  # S3
 
     def _count(self, vote: SignedVote, now: Now) -> None:
+        if self._heard.count(vote.view, vote.phase) < self._needed:
+            return
         same = self._heard.same(vote)
         if len(same) >= self._needed:
             self._take_proof(
@@ -492,10 +501,10 @@ class Simplex:
     def _enter_view(self, view: int, now: Now) -> None:
         self.view = view
         self._clock.start(len(self._proofs.nullified), now)
-        oldest = view - VIEWS_BEHIND
-        # An elector keeps its own votes for ever, so that it never contradicts one.
-        self._heard.forget_before(oldest, but=self._seat)
-        self._proposed = {v: it for v, it in self._proposed.items() if v >= oldest}
+        if (oldest := view - VIEWS_BEHIND) > 0:
+            # An elector keeps its own votes for ever, so that it never contradicts one.
+            self._heard.forget_before(oldest, but=self._seat)
+            self._proposed = {v: it for v, it in self._proposed.items() if v >= oldest}
 
     # Resending.
 
@@ -585,19 +594,6 @@ class ViewClock:
         self.patient_until = 0
         return True
 
-    def due(self, has_begun: bool, can_end: bool) -> Instant | None:
-        """Return when the next resend, timeout or wait for a finalisation is due, or None.
-
-        Resends count only if `has_begun`, and the timeout only if the elector also `can_end` the
-        view.
-        """
-        dues = [self.resend] if has_begun else []
-        if has_begun and can_end:
-            dues.append(self.ends)
-        if self.patient_until:
-            dues.append(self.patient_until)
-        return min(dues, default=None)
-
     def is_late(self, now: Now) -> bool:
         """Return whether the view has timed out."""
         return now.monotonic_ns >= self.ends
@@ -630,6 +626,10 @@ class Votes:
         """Return the same elector's known vote in this view and phase, or in the opposite phase."""
         known = self.get(vote.view, vote.phase, vote.elector)
         return known or self.get(vote.view, opposite_of(vote.phase), vote.elector)
+
+    def count(self, view: int, phase: str) -> int:
+        """Return how many electors have voted in a phase of a view, for whatever payload."""
+        return len(self._votes.get((view, phase), ()))
 
     def same(self, vote: SignedVote) -> dict[int, bytes]:
         """Return the signatures, by elector, of all votes with this view, phase and digest."""

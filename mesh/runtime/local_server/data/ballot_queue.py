@@ -112,4 +112,5 @@ class Line:
                 self._cleared.append(now)
         while self._cleared and self._cleared[0] < now - PACE_S:
             self._cleared.popleft()
-        return len(self._pending) < max(1, self._slots()) + len(self._cleared)
+        beyond = len(self._pending) - len(self._cleared)
+        return beyond < 1 or beyond < self._slots()

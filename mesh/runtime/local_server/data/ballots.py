@@ -66,6 +66,7 @@ from protocols.voting.counting.parties import behind
 from protocols.voting.electorate import BUNDLE_LIMIT
 from protocols.voting.events import AnswerCast, BallotDecided, BallotEnded
 from protocols.voting.requests import ORIGIN_LIMIT
+from protocols.voting.rules import CERTIFIED
 from protocols.wire import encode
 
 PEER = "peer"
@@ -300,9 +301,10 @@ class BallotService:
         told = described(decision, self._views.name_of, wanted.options)
         if "why" in told and (own := self._reasons.get(decision.ballot)):
             told["why"] += f" (at {self._views.name_of(self._me)}: {own})"
-        if lacks := lack_in(decision):
+        is_certified = decision.tally.status == CERTIFIED
+        if not is_certified and (lacks := lack_in(decision)):
             told["lacks"] = lacks
-        elif shared := shared_in(decision, self._views.name_of):
+        elif not is_certified and (shared := shared_in(decision, self._views.name_of)):
             told[SHARED_SOURCES] = shared
             if wanted.independent is None:
                 raise Refused(SHARED_SOURCE, shared_text(told))
@@ -369,8 +371,9 @@ class BallotService:
         def slots() -> int:
             return sum(each.slots for each in self._core.tasks.occupancy if each.skill == skill)
 
-        new = Line(self._waits, slots, self._core.voting.queue_reports)
-        return self._lines.setdefault(skill, new)
+        if skill not in self._lines:
+            self._lines[skill] = Line(self._waits, slots, self._core.voting.queue_reports)
+        return self._lines[skill]
 
     async def _queue(self, request: int, wanted: Wanted, line: Line) -> None:
         """Open a ballot in its turn, or when only the time for voting and settling is left."""
@@ -496,8 +499,8 @@ class BallotService:
         self._hostless_at.pop(name, None)
 
     def _command(self, request: int, wanted: Wanted) -> OpenBallot:
-        shared = shared_by(wanted.distinct, self._views.labels_of_electors())
-        if shared:
+        has_labels = any(kind != PEER for kind in wanted.distinct)
+        if has_labels and (shared := shared_by(wanted.distinct, self._views.labels_of_electors())):
             raise Refused("InvalidBallot", shared)
         name, _, version = wanted.skill.partition("@")
         version = wanted.version or version or self._views.newest_version(name)

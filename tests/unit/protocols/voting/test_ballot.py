@@ -1,9 +1,12 @@
 """One elector's judgement: what it proposes, and which sets it would settle."""
 
+import itertools
+
 import pytest
 
 from protocols.identity import Ed25519Keyring
 from protocols.outbox import Outbox
+from protocols.quorum import tolerated
 from protocols.voting.answers import Answered, SignedAnswer, decode_set, encode_set, sign_answer
 from protocols.voting.ballot import CONTRADICTED, KNOWN, NEW, WRONG, Ballot
 from protocols.voting.electorate import Roll
@@ -11,6 +14,7 @@ from protocols.voting.messages import Question
 from protocols.voting.normalising import NUMBER, TEXT
 from protocols.voting.readmission import BallotReadmission
 from protocols.voting.requests import Request, ballot_id, question_hash
+from protocols.voting.rules import is_lost, parse_rule
 from protocols.voting.simplex import Leaders
 from protocols.wire import encode
 from tests.support.protocols.voting_machines import at, choice
@@ -164,12 +168,27 @@ def test_a_ballot_that_nothing_can_win_any_more_is_not_waited_for() -> None:
     assert booth.ballot.propose(1, b"", at(2)) is not None
 
 
-def test_a_ballot_cannot_settle_once_too_many_are_dead() -> None:
+def test_a_ballot_gives_up_once_too_many_are_dead() -> None:
     booth = heard(voters=1)
+    booth.ballot.callers.append(7)
     booth.down |= {2}
-    assert booth.ballot.can_settle()
+    booth.ballot.give_up_without_quorum()
+    assert booth.ballot.callers == [7]
     booth.down |= {3}
-    assert not booth.ballot.can_settle()
+    booth.ballot.give_up_without_quorum()
+    assert booth.ballot.callers == []
+
+
+@pytest.mark.parametrize("rule", ["majority", "unanimous", "supermajority:2/3:vetoes"])
+@pytest.mark.parametrize("n", [1, 2, 4, 5])
+def test_a_ballot_is_ready_early_exactly_if_its_rule_says_that_it_is_lost(n, rule) -> None:
+    for count in range(n):
+        for said in itertools.combinations_with_replacement(("yes", "no"), count):
+            booth = Booth(n, rule)
+            for voter, each in enumerate(said):
+                booth.hear(voter, each)
+            expected = is_lost(parse_rule(rule), n, tolerated(n), [*map(choice, said)])
+            assert booth.ballot.is_ready(at(1)) == expected, said
 
 
 # Accepting.
