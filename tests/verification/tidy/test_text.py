@@ -1,9 +1,11 @@
 """What no tracked file may hold. The patterns are written so as not to match themselves."""
 
 import re
+from collections import Counter
 
 import pytest
 
+from tests.support.paths import ROOT
 from tests.support.tree import texts
 
 ADDRESSES = [
@@ -67,6 +69,12 @@ def test_only_the_upgrade_page_tells_users_of_older_releases() -> None:
     assert "docs/guarantees.md" in pages
     lines = found([f"(?i){pattern}" for pattern in OLDER_RELEASES], only=".md")
     assert [line for line in lines if line.partition(":")[0] in pages] == []
+
+
+def test_the_changelog_names_each_break_once() -> None:
+    breaks = Counter(re.findall(r"^- \*\*(.+?)\*\*", (ROOT / "CHANGELOG.md").read_text(), re.M))
+    assert breaks
+    assert [text for text, times in breaks.items() if times > 1] == []
 
 
 def test_no_file_carries_a_conflict_or_stray_carriage_returns() -> None:
