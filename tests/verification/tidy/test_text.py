@@ -5,7 +5,6 @@ from collections import Counter
 
 import pytest
 
-from tests.support.paths import ROOT
 from tests.support.tree import texts
 
 ADDRESSES = [
@@ -72,7 +71,8 @@ def test_only_the_upgrade_page_tells_users_of_older_releases() -> None:
 
 
 def test_the_changelog_names_each_break_once() -> None:
-    breaks = Counter(re.findall(r"^- \*\*(.+?)\*\*", (ROOT / "CHANGELOG.md").read_text(), re.M))
+    newest = dict(texts())["CHANGELOG.md"].split("\n## ")[1]
+    breaks = Counter(re.findall(r"^- \*\*(.+?)\*\*", newest, re.MULTILINE))
     assert breaks
     assert [text for text, times in breaks.items() if times > 1] == []
 
