@@ -154,8 +154,9 @@ class BlobCopies:
     async def hand_over(self, is_last: Callable[[], bool]) -> bool:
         """Copy this peer's blobs to peers with lasting disks, because it is being drained.
 
-        Return False if it becomes the last peer meanwhile. It waits for peers that are busy or
-        silent, but not for one that has no room.
+        It waits for peers that are busy or silent, but not for one that has no room. Return False
+        if this peer becomes the last one meanwhile, and otherwise True, even if no peer has taken
+        some blobs. `left_behind` counts those.
         """
         self._driver.submit(StopTakingCopies())
         blobs = self._core.blobs

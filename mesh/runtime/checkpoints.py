@@ -64,7 +64,10 @@ class Checkpoints:
                 overwritten, old_at = replaced, trio.current_time() + AGE_S
 
     async def before_stop(self) -> None:
-        """Rewrite the journal without erased tasks and ballots, as `mesh compact` cannot."""
+        """Overwrite the journal with a checkpoint, if this peer was asked to erase something.
+
+        That removes erased tasks and ballots from the file, which `mesh compact` cannot do.
+        """
         if self._core.voting.erasure.has_been_asked:
             async with self._writing:
                 self._driver.flush()

@@ -52,7 +52,7 @@ class DiskHealth:
             self._damaged_at = time.time()
 
     async def run(self) -> None:
-        """Start the comparison of each partition's replicas in turn, until cancelled.
+        """Start a daily comparison of each partition that this peer leads, until cancelled.
 
         The wall clock sets the turns, so restarts do not reset them.
         """

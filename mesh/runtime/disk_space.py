@@ -91,7 +91,10 @@ class DiskSpace:
                 self._driver.flush()
 
     def measure(self) -> bool:
-        """Measure the disk space unless that was just done. Return whether the core was told."""
+        """Measure the disk space unless that was just done, and return whether the core was told.
+
+        The core is told only if the use and the limit have moved by over 1/`STEPS` of the limit.
+        """
         if trio.current_time() < self._due:
             return False
         self._due = trio.current_time() + BUSY_S

@@ -214,7 +214,10 @@ async def _require_room(caller: Caller, size: int) -> None:
 
 
 async def listed(request: Request) -> Any:
-    """Answer ``blob.ls`` with the principal's uploads at this peer."""
+    """Answer ``blob.ls`` with the principal's uploads at this peer.
+
+    A token for all runs gets all of this peer's blobs instead.
+    """
     if request.grant.all_runs:
         return await request.pass_on()
     own, _ = await _uploaded(request.caller)

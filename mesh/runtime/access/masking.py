@@ -43,7 +43,7 @@ def is_unmarked(access: Access, name: str, version: str) -> bool:
 
 
 async def certificates(request: Request) -> Any:
-    """Return votes' certificates, except for skills with sensitive inputs or results.
+    """Return votes' certificates, except for skills that are unknown or have sensitive values.
 
     Masking those would void their signatures.
     """

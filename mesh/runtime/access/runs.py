@@ -35,10 +35,11 @@ LISTED_LIMIT = 1000
 
 
 def sees(grant: Grant, row: Row) -> bool:
-    """Return whether a token may see a task or a question.
+    """Return whether a token may see a task or a question, as its principal's or with all runs.
 
-    A run can call an actor that its caller may not address. That turn has the run's principal, but
-    its steps and its descendants show the actor's memory.
+    Inside an actor's turn, the token must also be allowed to address that actor. A run can call an
+    actor that its caller may not address. That turn has the run's principal, but its steps and its
+    descendants show the actor's memory.
     """
     actor = row["actor"] or row.get("inside")  # A question's `actor` covers both.
     is_own = row["principal"] == grant.principal

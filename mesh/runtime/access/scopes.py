@@ -19,7 +19,7 @@ def prefix_of(principal: str) -> str:
 def scoped(principal: str, key: str, limit: int) -> str:
     """Prefix a key with its principal, and hash it if it then exceeds `limit` bytes.
 
-    An empty key stays empty.
+    An empty key stays empty. A key of over `limit` characters by itself raises `Refused`.
     """
     if len(key) > limit:
         raise Refused(

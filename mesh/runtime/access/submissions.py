@@ -44,7 +44,7 @@ def require_writer(grant: Grant) -> None:
 
 
 def require_skill(grant: Grant, skill: str) -> None:
-    """Refuse a skill that is not one of the token's."""
+    """Refuse a skill that the token may not call, and the built-in ones for schedules or people."""
     if skill == SCHEDULE:
         raise forbidden("set up schedules, because they would outlive it", "ask an operator")
     if skill == PEOPLE or not grant.may_call(skill):

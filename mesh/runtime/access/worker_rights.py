@@ -59,7 +59,8 @@ class _Named(msgspec.Struct):
 def check_declaration(grant: Grant, spec: SkillSpec) -> None:
     """Refuse a worker's skill if its reactions or subscriptions exceed the worker's token.
 
-    They may name another principal, raise a priority, or watch keys that the token may not read.
+    A token with a hosting limit cannot name another principal. A restricted one also cannot raise a
+    priority, or react to keys that it may not read.
     """
     reactions = reactions_in(spec)
     declared: list[ReactionTerms | SubscriptionTerms] = [*reactions, *subscriptions_in(spec)]

@@ -201,7 +201,8 @@ class LocalConnection:
     def send(self, message: LocalMessage, *, may_linger: bool = False) -> None:
         """Buffer a message for sending, or drop it if the connection is closed.
 
-        With `may_linger`, the message may wait up to `LINGER_S` to be sent with the next one.
+        With `may_linger`, the message may wait up to `LINGER_S` to be sent with the next one. The
+        connection is closed if its unsent bytes exceed the limit.
         """
         if self.closed:
             return

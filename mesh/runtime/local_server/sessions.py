@@ -255,7 +255,12 @@ def _dependency_on(written: BoardWritten, core: PeerCore) -> Dependency:
 
 
 class Sessions:
-    """Wraps the handlers of requests, so that each runs with its sender's `Session`."""
+    """Makes requests wait for the blackboard writes that led to them, and pass those on.
+
+    It wraps a request's handler to set `SESSION` to the sender's `Session`. Each attempt has its
+    own, whose reads and writes wait. All clients of this peer share one, which only passes on their
+    writes.
+    """
 
     def __init__(
         self, core: PeerCore, driver: CommandSink, waits: VectorWaits, attempt_of: AttemptOf

@@ -46,7 +46,10 @@ class VoterCommands:
         self._driver = driver
 
     def kept(self, link: Link, command: SubmitTasks) -> SubmitTasks:
-        """Return the submission, changed to stay at this elector if a voter's command awaits it."""
+        """Return the submission, changed to stay at this elector if a voter's command awaits it.
+
+        It is unchanged if any of its tasks has a caller's key, a principal, a parent or a set peer.
+        """
         attempt = attempt_behind(link)
         if attempt is None or not command.is_awaited or not all(map(_may_stay, command.tasks)):
             return command

@@ -527,10 +527,10 @@ def is_removed(core: PeerCore, blob: bytes, was_upload: bool) -> bool:
 
 
 def may_come(kind: str, asked: Collection[bytes], members: Iterable[MemberView]) -> bool:
-    """Whether a fetch that failed with this kind is worth another try.
+    """Return whether a fetch that failed with this kind is worth another try.
 
-    It is while a member may have the blob: one that is away, or one that was not asked because it
-    came back during the fetch.
+    ``HolderAway`` always is. ``NoHolder`` is while a member may have the blob: one that is away, or
+    one that was not asked because it came back during the fetch. No other kind is.
     """
     if kind != "NoHolder":
         return kind == "HolderAway"

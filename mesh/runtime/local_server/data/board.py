@@ -389,7 +389,11 @@ class BoardService:
                 found = [entry for key in sorted(merged) if (entry := merged[key]) is not None]
 
     async def write(self, arguments: Any) -> dict[str, Any]:
-        """Apply a request's edits, and return whether they are replicated once they are stored."""
+        """Apply a request's edits, and once they are stored, return whether they are replicated.
+
+        A reaction's write-back first claims its entry if other reactions watch that key. If it
+        yields to a rival or to a newer edit, it is dropped, and ``replicated`` is None.
+        """
         wanted = checked(arguments, _Write)
         write = self._write_selected if any(it.if_selected for it in wanted.edits) else self._write
         seen, claims = wanted.replaces, self._claims

@@ -37,7 +37,7 @@ def answer_of(request: int, value: Any, warnings: tuple[str, ...] = ()) -> Answe
 
 
 class BoardGate:
-    """Delays requests that use the blackboard until this peer's copy has caught up."""
+    """Delays blackboard requests until this peer's copy has caught up or is declared stale."""
 
     hears = (CaughtUp, CopyStale)
 

@@ -34,7 +34,7 @@ class JoinedCalls:
     async def clear(self, chain: bytes) -> bool:
         """Take calls off a chain's failures if the task that they shared has since succeeded.
 
-        Return whether there were any.
+        Return whether any call was taken off.
         """
         found, _ = await self._leaders.ask_each(FollowCalls(chain), FailedCalls)
         views: dict[str, TaskView | None] = {}

@@ -89,7 +89,10 @@ class ReactionService:
         return _row(shares.values())
 
     async def retry(self, arguments: Any) -> dict[str, Any]:
-        """Return a page of a reaction's failed entries, and requeue those without a dead letter."""
+        """Return a page of a reaction's failed entries, and requeue those without a dead letter.
+
+        An entry that cannot be retried is listed with the reason. A dry run requeues nothing.
+        """
         asked = checked(arguments, _Retry)
         if asked.after is None:
             share, *_ = (await self._find(asked.reaction)).values()

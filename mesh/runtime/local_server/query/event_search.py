@@ -73,7 +73,7 @@ class EventSearchService:
         ](WAITING_LIMIT)
 
     async def search(self, arguments: Any) -> dict[str, Any]:
-        """Return one page of a member's events.
+        """Return one page of a member's events that match a query, of those about tasks only.
 
         Raises:
             Refused: InvalidInput, or Unavailable.

@@ -74,7 +74,10 @@ class Follower:
         return self._board.replica.position - self._position
 
     def has_all_under(self, prefixes: tuple[str, ...]) -> bool:
-        """Return whether the index, which must be idle, has all changes under these prefixes."""
+        """Return whether the index, which must be idle, has all changes under these prefixes.
+
+        The answer is also False if that cannot be told cheaply, as when many changes are unread.
+        """
         expired = self._index.expired(self._wall_ms())
         if expired is None or self._uncompared or self._could_miss() or not self._index.is_intact():
             return False

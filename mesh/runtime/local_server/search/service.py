@@ -250,7 +250,10 @@ class SearchService(InlineSearch):
         return answer
 
     async def keep_current(self) -> None:
-        """Updates the index in the background until it is cancelled. An idle peer sets no timer."""
+        """Update the index in the background until cancelled. An idle peer sets no timer.
+
+        A blackboard below `LARGE_BYTES` is not indexed until a query has created its index.
+        """
         async with trio.open_nursery() as nursery:
             if await self.run(self._index.path.exists):
                 await self._catch_up()

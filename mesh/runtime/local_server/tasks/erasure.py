@@ -98,7 +98,10 @@ class ErasureService:
             self._lookups.answer(event.request, event)
 
     async def erase(self, arguments: Any) -> dict[str, Any]:
-        """Erases the selected runs, and returns once that is on disk."""
+        """Erase the selected runs, and once that is on disk, report what is gone and what remains.
+
+        A dry run only reports.
+        """
         asked = checked(arguments, _Erase)
         related = RelatedRuns(self._list, self._name_of)
         chains = await self._chains_selected(asked)

@@ -28,7 +28,10 @@ PAGE = 1000
 
 
 class RelatedRuns:
-    """Finds the runs that one erasure concerns. It raises `Refused` if it might miss some."""
+    """Finds the runs that one erasure concerns.
+
+    A search for owned or caused runs raises `Refused` if it might miss some.
+    """
 
     def __init__(
         self,

@@ -178,7 +178,7 @@ class Views:
         return {"epoch": roll.epoch, "electors": [text_id(each) for each in roll.electors]}
 
     def alive_peers(self) -> set[bytes]:
-        """Return this peer, and the members that it believes to be alive."""
+        """Return this peer, and the members that it takes to be alive or only suspects."""
         members = self._core.gossip.members()
         return {self._core.peer, *(it.peer for it in members if it.state in ("alive", "suspect"))}
 
@@ -258,7 +258,10 @@ class Views:
         return [{"skill": name, "peers": peers} for name, peers in sorted(hosts.items())]
 
     def skill(self, arguments: Any) -> dict[str, Any]:
-        """Describe a skill's inputs, for one version or the highest. An unknown schema is null."""
+        """Describe a skill in the given version, or else in that of `newest_version`.
+
+        A schema that this peer does not know is null.
+        """
         wanted = msgspec.convert(arguments, _SkillWanted)
         version = wanted.version or self.newest_version(wanted.skill)
         schema = self._core.tasks.input_schema(wanted.skill, version)

@@ -160,7 +160,10 @@ class StepMasks:
 
 
 def without_inputs(value: Any, view: TaskView, schema: bytes | None = None) -> Any:
-    """Mask, within `value`, the secrets that a task inherited or that its input `schema` marks."""
+    """Mask, within `value`, the secrets that a task inherited or that its input `schema` marks.
+
+    If `schema` marks more than `SECRETS_LIMIT`, those are not searched for and stay as they are.
+    """
     if value is None:
         return None
     given = msgspec.Raw(view.input)

@@ -28,7 +28,8 @@ def step_rows(
 ) -> dict[str, Any]:
     """Format a page of a task's steps as the answer to ``steps``, with secrets masked.
 
-    Models' prompts are included only with `prompts`.
+    Without `prompts`, models' messages are withheld, and so are the arguments of recorded
+    functions, which may hold prompts.
     """
     masks = StepMasks(page.marked)
     rows = [_row(detail, masks, name_of, prompts) for detail in page.steps]
