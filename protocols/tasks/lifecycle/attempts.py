@@ -1,8 +1,9 @@
 """Sends attempts to workers, and handles their heartbeats, results and loss.
 
 An attempt is recorded before it is sent, and is current until it is released. A valid result is
-accepted even after that, but only from the peer that the attempt was sent to, and not if the
-attempt ran under a lease or the task's undo steps are due.
+usually accepted even after that, but only from the peer that the attempt was sent to. It is dropped
+if the attempt ran under a lease, the task's undo steps are due or have undone its work, it comes
+with deferred changes to an actor's memory, or it wrote to the blackboard and has a successor.
 
 An attempt that a remote worker may be running is not lost with its peer, but *adrift* for a few
 seconds. It stays current, and moves to the peer at which a fitting worker turns up with it.
@@ -14,8 +15,8 @@ Only exclusive tasks get a fencing token, and `ctx.fencing_token` is 0 for all o
 The worker enforces an attempt's timeout. The leader has a slightly longer one, for workers that
 send heartbeats but never finish.
 
-A result that does not match the skill's schema, or is nested too deeply, counts as `rejected`, and
-its task fails without a retry.
+A result that does not match the skill's schema, or is nested too deeply, counts as `rejected`. Its
+task then falls back to another bidder if it can, and otherwise fails without a retry.
 """
 
 from collections.abc import Callable, Collection, Iterable
@@ -161,9 +162,9 @@ class Entries(Protocol):
     """
 
     def warn_of_race(self, key: str, now: Now) -> tuple[str, ...]:
-        """Return a warning that several children of one run have put `key` concurrently.
+        """Return the warning for a race that the caller has found among a run's puts of `key`.
 
-        There is no warning if the entry's value merges concurrent writes.
+        There is none if the entry's value merges concurrent writes, or is too large to check.
         """
 
     def note_subtraction(self, task: Task, amount: int) -> None:
@@ -450,8 +451,9 @@ class Attempts:
     ) -> None:
         """End an undecided task, and cancel its current attempt.
 
-        `by` and `signature` say who cancelled it, as in `records.End`. The attempt at a workflow
-        that has undo steps is not cancelled: it learns that they are due, and winds down.
+        `by` and `signature` say who cancelled it, as in `records.End`. A workflow that has undo
+        steps ends only after them, and its attempt is not cancelled, but winds down. If they are
+        due already, it keeps its earlier outcome, unless it was about to fall back.
         """
         if task.ending is not None:
             if task.falls_back:
@@ -1047,7 +1049,7 @@ class Attempts:
     # Losses.
 
     def suspect(self, peer: bytes, now: Now) -> None:
-        """Stop resending unacknowledged attempts to a peer that gossip suspects."""
+        """Mark a peer that gossip suspects, so its silent attempts are given up, not resent."""
         flights = self._store.flights.get(peer)
         if flights:
             self._suspected[peer] = None
@@ -1063,7 +1065,10 @@ class Attempts:
         self.adopt(peer, self._store.flights.get(peer, ()))
 
     def peer_lost(self, peer: bytes, why: str, has_ended: bool, now: Now) -> None:
-        """Give up all attempts at a lost peer. `has_ended` means that its process has exited."""
+        """Give up the attempts at a lost peer. `has_ended` means that its process has exited.
+
+        An attempt stays if its result has arrived, or if its remote worker may yet reconnect.
+        """
         self._suspected.pop(peer, None)
         self.lost(self._store.flights.get(peer, ()), peer, why, has_ended, now)
 

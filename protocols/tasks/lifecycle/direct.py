@@ -41,9 +41,10 @@ class DirectTasks(Part):
         """For each pool whose backlog is being given up, how many queued tasks go on waiting."""
 
     def tend(self, pool: Pool, now: int) -> bool:
-        """Prepare a pool of tasks that name their peer, and return whether it can run them now.
+        """Prepare a pool of tasks that name their peer, and return whether that peer can run them.
 
-        If that peer is present, the pool gets slots there. Otherwise the tasks' timeout starts.
+        It can if it hosts their skill with the required labels. If the peer is present, the pool
+        gets slots there. Otherwise the tasks' timeout starts.
         """
         if self._catalogue.is_here(pool.to):
             self._due.pop(pool, None)
@@ -57,7 +58,10 @@ class DirectTasks(Part):
         return is_hosted and not self._catalogue.lacks(pool.to, pool.key[:2], pool.requires)
 
     def wake(self, now: Now) -> None:
-        """End the tasks whose peer has been away for too long."""
+        """End as `PeerGone` dead letters the queued tasks whose peer has been away for too long.
+
+        Calls of strict workflows go on waiting, as do tasks that may still be running there.
+        """
         for pool in [pool for pool, due in self._due.items() if due <= now.monotonic_ns]:
             del self._due[pool]
             self._spared.pop(pool, None)

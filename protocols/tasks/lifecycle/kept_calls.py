@@ -215,7 +215,10 @@ class KeptCalls(Part):
                 self._gate.take_back(task)
 
     def wake(self, now: Now) -> None:
-        """Open to other hosts the calls that have waited too long for this peer's own agents."""
+        """Open to other hosts the calls that have waited too long for this peer's own agents.
+
+        A call of an independent vote goes on waiting for as long as those agents host its skill.
+        """
         if self._priced_by <= now.monotonic_ns:
             self.prices_listed()
         while self.deadline() <= now.monotonic_ns:

@@ -358,8 +358,8 @@ class Outcomes:
     def compensated(self, task: Task, trouble: str, now: Now, attempt: Attempt | None) -> None:
         """End a workflow whose undo steps are over, with the failure or cancellation it had stored.
 
-        A run that was undone in order to fall back goes to the next bidder instead. `trouble` says
-        what was not undone.
+        `trouble` says what was not undone. A run that was undone in order to fall back goes to the
+        next bidder instead, unless there is `trouble`.
         """
         end = task.ending
         assert end is not None, "only a workflow that is ending is compensated"
@@ -582,7 +582,7 @@ class Outcomes:
     def failed(
         self, task: Task, status: str, kind: str, message: str, now: Now, after_ms: int = 0
     ) -> None:
-        """Handle a current attempt that ended with a `status` other than ``ok``.
+        """Retry a task whose current attempt has failed, pass it to another bidder, or end it.
 
         `after_ms` is the retry delay that its handler asked for, or 0 if it asked for none.
         """
@@ -954,7 +954,10 @@ class Outcomes:
     def peer_lost(
         self, tasks: tuple[Task, ...], peer: bytes, why: str, has_ended: bool, now: Now
     ) -> None:
-        """Handle the loss of a peer with these tasks. `has_ended`: its process certainly exited."""
+        """Give up these tasks' attempts at a lost peer, and requeue the tasks that are not poison.
+
+        `has_ended` says that the peer's process has certainly exited, which a task may have caused.
+        """
         poison = self._suspicions.peer_ended(tasks, peer, now) if has_ended else None
         for task in tasks:
             if task is poison:

@@ -123,7 +123,10 @@ class Readoption:
         return True
 
     def take_back(self, task: Task, attempt: Attempt, now: Now) -> bool:
-        """Take a task out of its queue and resume its lost attempt. Return False if too early."""
+        """Take a task out of its queue and resume its lost attempt.
+
+        Return False, and do nothing, if the task is dormant after a failover (`paging/dormant.py`).
+        """
         if task in self._store.dormant:
             return False
         if task.state == WAITING:

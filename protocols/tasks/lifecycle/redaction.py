@@ -27,7 +27,10 @@ READ_BYTES = 64 * 1024
 
 
 def redacted(message: str, task: Task, tasks: Mapping[str, Task], catalogue: Catalogue) -> str:
-    """Return an error message without the texts and numbers of the task's sensitive results."""
+    """Mask in an error message the texts and numbers from the task's sensitive step results.
+
+    Those shorter than `SHORTEST` stay, and only `READ_BYTES` of the results are read.
+    """
     texts: dict[str, None] = {}
     left = READ_BYTES
     for value in _sensitive_results(task, tasks, catalogue):

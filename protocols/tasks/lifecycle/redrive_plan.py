@@ -342,7 +342,10 @@ def _check_whole(task: Task) -> None:
 
 
 def has_undo_left(task: Task) -> bool:
-    """Return whether a workflow has ended without finishing the undo steps that it began."""
+    """Return whether a workflow has ended with undo steps that were due and did not all succeed.
+
+    A failed run counts only if one of them may have begun. Otherwise a redrive can resume the run.
+    """
     steps, ending = task.steps, None if task.state in UNFINISHED else task.ending
     if steps is None or ending is None or steps.status.undo_failures == ():
         return False

@@ -252,6 +252,9 @@ class Budgets:
     def reported(self, request: Request, report: Report, now: Now) -> None:
         """Record what a running attempt has spent, and reserve more if it asks for that.
 
+        An attempt that keeps overspending is stopped. A report for a vote or a post is answered
+        with the budgets that the voters or the chain are to draw from.
+
         Raises:
             Refused: Too many reservations are open or waiting. The spending is still recorded.
         """
@@ -302,6 +305,7 @@ class Budgets:
         """Return the most tokens and dollars that an attempt may spend, or None for no limit.
 
         The amounts are totals for the attempt, and rely on the balances that are known here.
+        Budgets that ask people for more do not count, and none does once undo steps are due.
         """
         own, least = _tab_of(task).spent, list(UNLIMITED)
         for budget in self._budgets_of(task) if task.ending is None else ():

@@ -242,7 +242,11 @@ class Permits(Part):
     # Tasks.
 
     def admits(self, task: Task) -> bool:
-        """Return whether a task has a permit. If not, queue it, and recheck it when it gets one."""
+        """Return whether a task may start under its concurrency limit, which takes a permit.
+
+        It may borrow an ancestor's. Without a permit, or while its last attempt is still stopping,
+        the task waits and is checked again later.
+        """
         if task.account.permit is not None:
             if self._gate.lingering.runs(task):
                 task.waits_for = "its last attempt to stop, because of its concurrency limit"
@@ -279,7 +283,11 @@ class Permits(Part):
         return False
 
     def look(self, task: Task) -> None:
-        """Release a task's permit under a concurrency limit, if it has ended or is in a backoff."""
+        """Release a task's permit under a concurrency limit, if it has ended or is in a backoff.
+
+        A workflow that has begun keeps its permit until it ends. No task gives up its permit while
+        a stopped attempt may still be running.
+        """
         if task.state != ACCEPTED:
             self.withdraw(task)
 

@@ -153,7 +153,8 @@ class Principal(Register):
     def add(self, draw: Draw, now: int) -> None:
         """Queue a task's request to reserve budget for the next update of the stored balance.
 
-        A request that a recently read balance can answer is granted at once instead.
+        A request that only asks whether a posted chain has anything left is granted at once
+        instead, if a recently read balance says so.
         """
         if not (self.time_ms and now - self.told_at < RECENT_NS and self._has_some_left(draw)):
             self.draws[draw] = None
@@ -161,7 +162,7 @@ class Principal(Register):
             self._answered.append(draw)
 
     def read(self) -> None:
-        """Grant the waiting requests that reserve nothing, if the balance just read allows them."""
+        """Grant the requests that only ask whether a posted chain has budget left, if it has."""
         for draw in list(islice(self.draws, DRAWS_LIMIT)):
             if self._has_some_left(draw):
                 del self.draws[draw]

@@ -90,9 +90,8 @@ class LocalAdmission:
     ) -> bool:
         """Accept locally the repeated fast-path calls whose partition's only voter is away.
 
-        Return False, and accept nothing, if that voter may have recorded them.
-
-        `parts` has their ids, by partition.
+        Return False, and accept nothing, if a partition has several voters, its voter may have
+        recorded the calls, or they cannot take the fast path. `parts` has their ids, by partition.
 
         Raises:
             Refused: Nothing has changed.

@@ -109,7 +109,10 @@ class Promotion(TimedPart):
     # What is to move.
 
     def awaited(self, tasks: Iterable[str], now: int) -> None:
-        """Let awaited calls stay local for now, and move those still open after `OPEN_NS`."""
+        """Let awaited calls stay local for now, and move those still open after `OPEN_NS`.
+
+        They stay longer while their partition has a single voter, which is no safer.
+        """
         if not self._awaited or self._awaited[-1][0] < now + OPEN_NS:
             self._awaited.append((now + OPEN_NS + SLOW_NS, []))
         self._awaited[-1][1].extend(tasks)
@@ -123,7 +126,10 @@ class Promotion(TimedPart):
             out.append((now + LONG_NS + LOOK_NS, list(tasks)))
 
     def want(self, tasks: Iterable[Task]) -> None:
-        """Move local tasks into their partitions with this input, or as soon as possible."""
+        """Move local tasks into their partitions with this input, or as soon as possible.
+
+        A task that works for a voter stays until that voter has answered.
+        """
         for task in tasks:
             if task.partition == LOCAL:
                 self._wanted[task] = None
