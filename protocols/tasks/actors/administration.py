@@ -58,7 +58,8 @@ class ActorPage(msgspec.Struct, frozen=True, array_like=True):
 class ShowActor(msgspec.Struct, frozen=True, array_like=True, tag="actors.show"):
     """Asks an actor's leader for its state, its queued turns and one page of its memory.
 
-    The page lists the memory's names that follow `after`, or the first ones.
+    The page lists the memory's names that follow `after`, so "" gives the first ones. With None,
+    the memory is left out.
     """
 
     address: AddressField

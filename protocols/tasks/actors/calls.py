@@ -341,7 +341,10 @@ class ActorCalls:
         self._gate.put_off(task)
 
     def has_arrived(self, stand_in: Task) -> bool:
-        """Return whether the task that a stand-in stands for is known to have been accepted."""
+        """Return whether the turn that a stand-in stands for is known to have reached its actor.
+
+        For a stand-in that does not call an actor, this is always True.
+        """
         if stand_in.bounds.turn is None:
             return True
         is_sent = stand_in.turn.is_forwarded or stand_in.state in FINISHED
@@ -360,10 +363,11 @@ class ActorCalls:
             )
 
     def wind_down(self, caller: Task, child: Task, why: str) -> bool:
-        """Cancel the actor's turn behind the stand-in `child`, because its caller is stopping.
+        """Ask to cancel the actor's turn behind the stand-in `child`, as its caller is stopping.
 
-        Return whether `child` has to wait for the turn's end. The turn may have succeeded already,
-        and then its caller has to know in order to undo it.
+        Return True if `child` now has to wait for the turn's end. The turn may have succeeded
+        already, and then its caller has to know in order to undo it. Return False, and send
+        nothing, if no turn was started, or it belongs to the caller's own actor.
         """
         own, called = caller.bounds.turn, child.bounds.turn
         if called is None or not child.turn.is_forwarded:

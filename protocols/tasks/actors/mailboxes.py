@@ -117,9 +117,10 @@ class Mailboxes(Part):
     # Arriving.
 
     def admits(self, task: Task, now: Now) -> bool:
-        """Return whether an actor's turn may start: it has the actor's key, or is only a query.
+        """Take or queue for the actor's key, and return whether a turn may start.
 
-        A turn that may not start is left to wait, or has been failed.
+        A query needs no key, nor does a turn that goes on where it had released the key. A turn
+        that may not start is left to wait, or has been failed.
         """
         turn = turn_in(task)
         if task.turn.joined:
@@ -258,9 +259,10 @@ class Mailboxes(Part):
         self.look_again(task, min(until - now.wall_ns, CLOCK_LOOK_NS), now)
 
     def end_if_stuck(self, task: Task, chain: tuple[Address, ...], now: Now) -> None:
-        """Fail a turn as `ActorDeadlock` if it has long been queued for its actor's key.
+        """End a turn as `ActorDeadlock` if it has long been queued for its actor's key.
 
-        The turns that wait for it hold the keys of the actors in `chain`.
+        The turns that wait for it hold the keys of the actors in `chain`. It goes on waiting if it
+        has a deadline or undo steps to run, or if a pause may be the cause.
         """
         is_old = now.wall_ns - task.accepted_wall >= DEADLOCK_NS
         if task.turn.ticket and is_old and task.ending is None and not task.expires_wall:
@@ -397,7 +399,10 @@ class Mailboxes(Part):
     # Steering.
 
     def steer(self, task: Task, now: Now) -> list[Task]:
-        """Merge the `steer` calls at the mailbox's front into the running turn, and return them."""
+        """Merge the `steer` calls at the mailbox's front into the running turn, and return them.
+
+        This stops at the first call with another skill, version, principal or chain, or at a limit.
+        """
         actor, room = self.actor_of(task), JOINED_LIMIT - len(task.turn.steered)
         if not (task.turn.holds_key and actor.queued and room):
             return []

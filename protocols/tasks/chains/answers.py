@@ -74,7 +74,10 @@ _gap = msgspec.msgpack.Decoder(ChainGap)
 
 
 class ChainAnswers:
-    """Answers requests about posted chains for the partitions that this peer leads."""
+    """Reports, cancels and erases the part of any chain that lies in the partitions led here.
+
+    It also registers a post, if the chain's home partition is among those.
+    """
 
     def __init__(
         self,
@@ -101,7 +104,10 @@ class ChainAnswers:
     # Waves.
 
     def wanted(self, link: bytes, message: ChainsWanted, now: Now) -> None:
-        """Answer a `ChainsWanted` with what each partition led here knows of the named chains."""
+        """Answer a `ChainsWanted` with what each partition led here knows of the named chains.
+
+        A query that carries a cancellation also has it stored, and the chain's tasks stopped.
+        """
         by_number, outbox = self._partitions.by_number, self._outbox
         numbers = [each for each in dict.fromkeys(message.partitions) if each in by_number]
         numbers = [each for each in numbers if not outbox.is_full_for(each)]
@@ -212,6 +218,9 @@ class ChainAnswers:
         """Register a post, or mark its entries as written, and return its chain.
 
         Return None while another peer may be writing the entries of the same post.
+
+        Raises:
+            Refused: The key belongs to a different post or an erased chain, or space is short.
         """
         count, wall_ms = self._leaders.count, now.wall_ns // MILLISECOND_NS
         if not home_of(request.chain, count) == home_of(request.key, count) == led.number:

@@ -119,10 +119,10 @@ class Snapshot:
         return not self._work or self.is_held
 
     def confirms(self, before: "Snapshot | None", is_anyone_away: bool, lacked_ns: int) -> bool:
-        """Return whether this wave and the one `before` agree that the chain has come to rest.
+        """Return whether this wave and the one `before` agree that the wait for a chain is over.
 
-        A known write that no leader has is given up once it has been missing for long enough
-        (`lacked_ns`).
+        It is if the chain has come to rest, or is blocked by its own waiter. A known write that no
+        leader has is given up once it has been missing for long enough (`lacked_ns`).
         """
         if not (self.is_confirmed and self.is_quiet and before and before.counts == self.counts):
             return False

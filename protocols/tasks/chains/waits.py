@@ -161,7 +161,9 @@ class ChainWaits(TimedPart):
     # Who waits.
 
     def want(self, command: AwaitChain, now: Now) -> None:
-        """Start waiting for a chain on a client's behalf. `ChainReported` answers the client.
+        """Start a client's wait for a chain, and cancel the chain if `cancel_by` is set.
+
+        `ChainReported` answers the client.
 
         Raises:
             Refused: InvalidInput or Busy.

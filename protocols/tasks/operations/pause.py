@@ -220,7 +220,7 @@ class PauseReplication(Part):
                 self._resender.finish(member)
 
     def snapshot(self) -> Iterator[PausesRecorded]:
-        """Yield the journal's record of the table, if anything has ever been paused."""
+        """Yield the journal's record of the table, if a pause or a version has ever been set."""
         if self._pauses.table.revision:
             yield PausesRecorded(self._pauses.table)
 

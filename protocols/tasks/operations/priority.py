@@ -39,7 +39,10 @@ class Priorities:
         """For each unfinished change, the tasks that are left and those that were visited."""
 
     def answer(self, link: bytes, wanted: PriorityWanted, task: Task, now: Now) -> bool:
-        """Set the priority of the next batch of a run's tasks, and return whether none are left."""
+        """Set the priority of the next batch of a run's tasks, and answer the asking member.
+
+        Return False if tasks are left and the member has to ask again. A refusal returns True.
+        """
         try:
             is_done = self._carry_out(wanted, task, now)
         except Refused as error:

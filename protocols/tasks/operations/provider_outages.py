@@ -58,7 +58,8 @@ class ProviderOutages:
     def take(self, task: Task, attempt: Attempt, outcome: Outcome, now: Now) -> bool:
         """Suspend a workflow during its provider's outage, or fail it if it has waited enough.
 
-        Return False if the outcome is to be handled as an ordinary failure instead.
+        Return False, for the outcome to be handled as an ordinary failure, if it reports no outage,
+        the run may not wait at all, or the failed steps cannot safely be repeated.
         """
         outage = None if outcome.workflow is None else outcome.workflow.outage
         if outage is None or outcome.status == "rejected":

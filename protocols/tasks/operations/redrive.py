@@ -101,7 +101,11 @@ class Redrives(Part):
         """Until when a completed request may arrive again, by peer, boot, number and page."""
 
     def redrive(self, link: bytes, message: RedriveWanted, now: Now) -> RedriveTold | None:
-        """Redrive tasks for a peer. A duplicate of a request that redrove some is ignored."""
+        """Redrive tasks for a peer, and return which were redriven and which were refused.
+
+        A large run takes several requests, each answered with `is_preparing` until the last.
+        Return None for a duplicate of a request that redrove some tasks.
+        """
         member, mono = self._catalogue.members.get(link), now.monotonic_ns
         asked = (link, 0 if member is None else member.boot, message.request, message.after)
         if mono < self._done.pop(asked, 0):
