@@ -52,7 +52,10 @@ class ForwardedSubmissions:
         self._outbox = context.outbox
 
     def submit(self, link: bytes, message: SubmitBatch, now: Now) -> None:
-        """Accept the tasks of a message, all or none, and answer once that is committed."""
+        """Accept the tasks of a message, all or none, or else refuse or redirect it.
+
+        The answer waits for the commit, except for calls on the fast path. A dry run only checks.
+        """
         try:
             specs = _decoder.decode(message.specs)
         except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError) as error:

@@ -78,7 +78,11 @@ class RegisterRows(TimedPart):
         self.due = NEVER
 
     def wanted(self, link: bytes, message: SwapWanted, now: Now) -> None:
-        """Apply a swap if the register holds the expected value. The answer awaits the commit."""
+        """Apply a swap if the register holds the expected value. The answer awaits the commit.
+
+        A *blind* change to a budget is applied whatever the register holds. A peer that does not
+        lead the register's partition sends no answer.
+        """
         partition = partition_of_register(message.key, self._leaders)
         rows = self._rows(partition)
         if rows is None or not message.key.startswith((*REGISTER_PREFIXES, PERMITS_PREFIX)):

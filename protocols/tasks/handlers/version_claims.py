@@ -44,7 +44,8 @@ class ClaimVersion(msgspec.Struct, frozen=True, array_like=True, tag="claims.cla
 def claim(retention: Retention, partition: int, request: ClaimVersion, now: Now) -> Claimant:
     """Claim the right to write an entry's version back, and return who has that right now.
 
-    That is the requester, unless another run has claimed the version first.
+    The requester gets it unless another run holds it, and `request.replaces` does not name that
+    holder. If a later attempt at the requester's own task holds it, that attempt keeps it.
     """
     name, by = f"claims/{request.name}", request.by
     holder: Claimant | None = decoded(retention.remembered(partition, name), Claimant, None)

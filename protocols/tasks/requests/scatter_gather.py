@@ -146,7 +146,7 @@ class Surveys(Part):
         """Start asking all members for a client's list, redrive or question.
 
         Raises:
-            Refused: Busy, or TooLarge.
+            Refused: Busy, InvalidInput, or TooLarge.
         """
         if len(self._surveys) >= LOOKUPS_LIMIT:
             raise Refused(

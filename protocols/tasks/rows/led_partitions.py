@@ -235,7 +235,10 @@ class LedPartitions(Part):
                 rows.note_writes(chain, vector, written, LISTED_WRITES_LIMIT, parts)
 
     def write(self) -> list[Task]:
-        """Write the rows of the tasks that have changed. Return those that may be idle now."""
+        """Write or delete the rows of the tasks that have changed in this step.
+
+        Return the tasks that were written, except those of which only steps have changed.
+        """
         written: list[Task] = []
         changed, stepped, store = self._outbox.changed, self._outbox.stepped, self._store
         for task_id, number in changed.items():

@@ -359,7 +359,10 @@ class Partition:
             changes.update(pieces)
 
     def commit(self, must_confirm: bool) -> None:
-        """Commit what this step has changed, or confirm its reads if it has changed nothing."""
+        """Commit what this step has changed.
+
+        Without changes, `must_confirm` makes an empty commit to prove that this peer still leads.
+        """
         self.index.finish_input()
         self.rows.commit(must_confirm)
 

@@ -277,9 +277,10 @@ class TextRows:
         self._rows.changes |= dict.fromkeys(_slices_key(skill, number, row) for row in range(ROWS))
 
     def check(self) -> None:
-        """Assert that exactly the ended, paged-out tasks are indexed or waiting to be indexed.
+        """Assert that the ended, paged-out tasks, and no others, are indexed or queued for that.
 
-        This holds for each skill that has an index, and reads the whole index.
+        Those that a backfill has yet to reach may be missing. This holds for each skill that has an
+        index, and reads the whole index.
         """
         for skill in filter(self.has, self.skills):
             ended = set()

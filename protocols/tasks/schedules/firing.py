@@ -97,7 +97,11 @@ class ScheduleFiring:
         self._outcomes = outcomes
 
     def fire(self, task: Task, now: Now) -> int:
-        """Submit the due runs. Return the wall time of the next check, or 0 if the task failed."""
+        """Submit or queue a schedule's due runs, and return the wall time of its next check.
+
+        Return 0 if the schedule itself has failed, because it is invalid or could not get its name.
+        A run that is refused is tried again.
+        """
         try:
             schedule = current_schedule(task)
             if not task.account.fired_wall_ns and not self._has_name(task, schedule, now):

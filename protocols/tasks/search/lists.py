@@ -47,7 +47,10 @@ class Lists:
         return self._listing.count(lambda kind: kind.state in UNFINISHED)
 
     def queued(self) -> int:
-        """Return how many tasks, in memory or paged out, are due and wait to be sent to a peer."""
+        """Return how many tasks, in memory or paged out, are due and wait to be sent to a peer.
+
+        That includes those which a pause or a limit holds back.
+        """
         accepted = [task for task in self._store.tasks.values() if task.state == ACCEPTED]
         in_memory = sum([not (task.envelope.stands_for or is_schedule(task)) for task in accepted])
         return in_memory + self._listing.count(lambda kind: kind.state == ACCEPTED)

@@ -39,7 +39,10 @@ class TextSearch:
         return self._left <= 0
 
     def finds(self, task: Task) -> bool:
-        """Return whether a task contains the search text, not counting sensitive values."""
+        """Return whether a task's id, key, skill, progress, error, input or result has the text.
+
+        An input or a result is not searched if it may be sensitive, or is over `VALUE_BYTES`.
+        """
         self._left -= TASK_BYTES + len(task.progress) + len(task.error_message)
         if self.forms[0] in _words_of(task):
             return True
