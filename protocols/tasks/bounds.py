@@ -522,7 +522,8 @@ class Budget(msgspec.Struct, frozen=True, array_like=True):
     def limit(self, unit: int, raised: int) -> int:
         """Return the limit in one unit, after answers or redrives have raised it `raised` times.
 
-        Each raise adds the original amount again.
+        Each raise adds the original amount again, but a principal's or a chain's budget is raised
+        only in the units for which it asks people. For undo steps, their `allowance` is included.
         """
         amount = self.limits[unit] + (self.allowance(unit) if self.is_undoing else 0)
         is_raised = self.asks_for(unit) or not self.principal or self.run
@@ -642,7 +643,10 @@ class Tab(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def held(self) -> Amounts:
-        """The amounts that the attempt has reserved and not spent yet."""
+        """The amounts that the attempt and its task's quote handlers have reserved, and not spent.
+
+        The attempt holds at least what is left of its `floor`.
+        """
         if not self.holds:
             return minus(self.floor, self.spent)
         own = total([most for number, most in self.holds.items() if number >= 0])
@@ -880,9 +884,9 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def used(self) -> Amounts:
-        """The spending that counts against the task's budget.
+        """The spending that counts against the task's budget, including amounts on no bill.
 
-        Voters' tasks do not count towards its limit on calls.
+        Extras (costs that no limit counts) are left out, and voters' tasks do not count as calls.
         """
         voters = only(CALLS, max(0, self.voted[CALLS] - self.posted[CALLS]))
         used = minus(plus(self.spent, self.unbilled), voters)
@@ -993,9 +997,9 @@ class Shortage(NamedTuple):
 def shortage_of(
     budget: Budget, raised: int, spent: Amounts, held: Amounts, need: Amounts, is_new: bool
 ) -> Shortage | None:
-    """Return why `need` does not fit into a budget, or None if it fits.
+    """Return why `need` does not fit into a budget beside `spent` and `held`, or None if it fits.
 
-    A new task (`is_new`) cannot start on a used-up budget.
+    A new task (`is_new`) cannot start on a used-up budget, even if it needs nothing.
     """
     found = None
     for unit in range(len(UNITS)):

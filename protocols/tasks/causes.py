@@ -279,6 +279,8 @@ def passed_on(
 ) -> bytes:  # fmt: skip
     """Return the cause that new work carries. Only peers call this, for every way of starting it.
 
+    A message carries only its sender's encoded `Place` in the chain, or no bytes before any hop.
+
     Args:
         way: How the work is started.
         encoded: The cause of the task that starts it, or no bytes for a client.
@@ -529,7 +531,10 @@ def without_seen(encoded: bytes) -> bytes:
 
 
 def with_seen(encoded: bytes, seen: bytes) -> bytes:
-    """Return the cause with `seen` as its version vector, shortening its path to fit if needed."""
+    """Return the cause with `seen` as its version vector, and without its `own_entry`.
+
+    The path is shortened to fit if needed. An empty or unreadable cause is returned unchanged.
+    """
     cause = _whole(encoded)
     return encoded if cause is None else _fitted(replace(cause, seen=seen, own_entry=b""))
 
@@ -553,6 +558,8 @@ def stamped(
 ) -> bytes:
     """Return the cause for a task's write or event, with the writer's version vectors added.
 
+    What the writer's peer has seen is added only after a hop, or inside a posted chain.
+
     Args:
         encoded: The cause of its task.
         seen: `BoardCopy.seen` of its peer.
@@ -572,7 +579,8 @@ def stamped(
 def is_dispensable(encoded: bytes) -> bool:
     """Return whether a write that is too large may leave out this cause.
 
-    It may only if the cause names no budget and no owner, so that nobody escapes a bill or a limit.
+    It may only if the cause is readable and names no budget, no owner and no posted chain, so that
+    nobody escapes a limit.
     """
     return (cause := _whole(encoded)) is not None and not cause.budgets and not is_owned(encoded)
 

@@ -24,7 +24,10 @@ def canonical_input(task_input: msgspec.Raw) -> bytes:
 
 
 def digest_of_value(value: object) -> bytes:
-    """Return a digest that equal JSON values share. A whole number is equal to its float."""
+    """Return a digest that equal JSON values share, whatever the order of their fields.
+
+    A whole number is equal to its float, but not inside a list or an object.
+    """
     if isinstance(value, float) and value.is_integer():
         value = int(value)
     try:

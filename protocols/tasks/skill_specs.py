@@ -512,7 +512,10 @@ def _compiled(schema: bytes, compile_schema: Compile) -> Check | None:
 
 
 def fault_of(check: Check | None, value: msgspec.Raw) -> str | None:
-    """Return what is wrong with an encoded value, or None. This never raises."""
+    """Return why an encoded value is not JSON or fails `check`, or else None. This never raises.
+
+    A value that would take too much work to validate also gives None.
+    """
     try:
         check_value(value)
         return None if check is None else check(msgspec.msgpack.decode(value))

@@ -445,7 +445,10 @@ class Tasks:
         return self._catalogue.spec(skill, version)
 
     def hosts_of_known(self, skill: str, version: str) -> list[bytes] | None:
-        """Return the live hosts of a skill, or None if it is unknown. "" stands for any version."""
+        """Return the live hosts of a skill's version, or None if its spec is not known here.
+
+        An empty `version` stands for the one that a call which names none would get.
+        """
         catalogue = self._catalogue
         version = version or catalogue.newest(skill) or catalogue.last_version(skill) or ""
         is_known = catalogue.remembered(skill, version) is not None
@@ -615,7 +618,7 @@ class Tasks:
         return NEVER if job is None else job.lease_until
 
     def held_job(self, task: str, attempt: int) -> HeldJob | None:
-        """Return an attempt that runs at this peer. The caller only reads it."""
+        """Return an unfinished attempt at this peer, or None. The caller must not modify it."""
         return self._worker.running(task, attempt)
 
     def stopped_job_began_ms(self, task: str, attempt: int) -> int:
@@ -623,7 +626,7 @@ class Tasks:
         return self._step_client.began_ms_if_over(task, attempt)
 
     def running_job(self, task: str, attempt: int) -> messages.Job | None:
-        """Return the job of an attempt that runs at this peer."""
+        """Return the job of an unfinished attempt at this peer, even a queued one, or None."""
         held = self._worker.running(task, attempt)
         return None if held is None else held.job
 

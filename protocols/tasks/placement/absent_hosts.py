@@ -92,7 +92,11 @@ class AbsentHosts(Part):
         return max([end for end in (*ends, self._starting_until or 0) if now < end], default=NEVER)
 
     def of(self, skill: Skill, requires: tuple[str, ...], now: int) -> list[bytes]:
-        """Return the absent peers that may soon offer a skill. A peer never seen may host any."""
+        """Return the peers that may soon offer a skill, or more agents for it.
+
+        These are its unhealthy hosts, and those that are away, have just restarted or have just
+        dropped it. A peer that is away and was never seen may host any skill.
+        """
         catalogue = self._catalogue
         able = catalogue.able(*skill, requires)
         absent = [peer for peer in catalogue.hosts(*skill, requires) if peer not in able]

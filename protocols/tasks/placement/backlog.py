@@ -167,7 +167,8 @@ class Backlog(Part):
     def turns_away(self, task: Task) -> bool:
         """Put a ready task into its sub-queue (lane), and return whether it is too far back.
 
-        Only the first tasks of a lane, its window, may be scheduled.
+        Only the first tasks of a lane, its window, may be scheduled. Local and exclusive tasks,
+        schedules and questions for people have no lane, and are never turned away.
         """
         if task.partition == LOCAL:
             if task.envelope.bounds is not None:

@@ -14,7 +14,10 @@ UNNAMED = bidder_id(None)
 
 
 def recorder_of(task: Task) -> str:
-    """Return the `bidder_id` of the agent that recorded a workflow's steps, or "" without steps."""
+    """Return the `bidder_id` of the agent that recorded a workflow's steps, or "" without steps.
+
+    Every agent without a quote handler gives `UNNAMED`.
+    """
     if (last := _last_attempt(task)) is None:
         return ""
     is_named = last.lot.startswith(QUOTED) and not is_same_agent(last.lot, UNNAMED)

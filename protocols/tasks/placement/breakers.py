@@ -158,7 +158,11 @@ class Breakers(Part):
             self._close(breaker)
 
     def failed(self, breaker: Breaker, has_ended: bool, started: int, now: int) -> None:
-        """Record a failed attempt. `has_ended` says that its worker process crashed."""
+        """Record a failed attempt, and open the breaker if the peer now has too many faults.
+
+        `has_ended` says that its worker process crashed. If the attempt was a probe and the peer
+        is at fault, the breaker opens for twice as long as before.
+        """
         breaker.count(ENDED if has_ended else FAILED, 1, now)
         if breaker.state == HALF_OPEN and started >= breaker.half_since:
             if has_ended or self._do_better(breaker, now):

@@ -210,9 +210,10 @@ class Exclusion(TimedPart):
             self._wanting[lease_name(task)] = None
 
     def leave(self, task: Task) -> bool:
-        """Release the lease of a task that is not running, or end its wait for its exclusive key.
+        """Release the lease of a task that is not running, and clear its `is_aside` flag.
 
-        Return whether the task was waiting outside its pool's queue.
+        Return whether that flag was set, which means that the task was waiting outside its pool's
+        queue: for its exclusive key, at the gate or for quotes.
         """
         was_aside = task.is_aside
         if was_aside:
@@ -259,9 +260,10 @@ class Exclusion(TimedPart):
             self._lanes.passed(task.lease.name)
 
     def ended(self, task: Task, attempt: Attempt) -> None:
-        """Handle the end of an attempt. The lease is released only if `attempt.is_over`.
+        """Release the exclusive lease of an ended attempt, or let it expire if that may still run.
 
-        That flag means that the attempt is certainly not running anywhere.
+        `attempt.is_over` means that the attempt is certainly not running anywhere. A suspended
+        workflow keeps the lease of a named key instead, unless a descendant needs that key.
         """
         lease = task.lease
         if lease is None:

@@ -97,7 +97,11 @@ class Gate:
         self.turn_ends: dict[Task, int] = {}
 
     def enter(self, task: Task, is_first: bool = False) -> None:
-        """Hold a ready task if limits or pauses may apply to it, or else send it to its queue."""
+        """Hold a ready task until the gatekeeper has checked it, or else send it on to its queue.
+
+        A task is held if a limit, a pause, a full disk or a change of version may apply to it, or
+        if it is too far back in the backlog. An exclusive task that goes on first awaits its key.
+        """
         envelope = task.envelope
         may_move = envelope.may_change_version and self._catalogue.is_replaced(
             envelope.skill, envelope.version, envelope.to
@@ -160,7 +164,10 @@ class Gate:
                 self.touched[task] = None
 
     def touch(self, task: Task) -> None:
-        """Schedule a check of a task's limits, as it or its attempt started, paused or ended."""
+        """Have the gatekeeper check a task, as the task or its attempt started, paused or ended.
+
+        A task that has no limits and no account, and is not held, needs no check.
+        """
         if self.followed and task in self.followed:
             self.stirred[task] = None
         if self.space.lines:
@@ -198,7 +205,11 @@ class Gate:
         transitions.take_from_aside(task)
 
     def may_run(self, task: Task, now: Now) -> bool:
-        """Return whether a dequeued task may take a slot now. If not, make it wait again."""
+        """Return whether a dequeued task may take a slot now. If not, make it wait again.
+
+        It may not if it is paused, may be about to be cancelled or expire, or has an outdated
+        entry, or if it lacks a permit, disk space, a turn under its rate limit or its lease.
+        """
         if self.is_stopping and self._may_be_doomed(task, now):
             self._exclusion.leave(task)
             self._hold(task)
@@ -271,7 +282,7 @@ class Gate:
         self.doomed.clear()
 
     def keeps(self, task: Task) -> bool:
-        """Return whether a task is still open and still led by this peer."""
+        """Return whether a task is still open, and has not been paged out or moved elsewhere."""
         return task.state in UNFINISHED
 
     def note(self, task: Task, **changes: Any) -> None:

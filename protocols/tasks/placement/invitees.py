@@ -38,7 +38,10 @@ class Invitees:
         """The hosts of each agent. Those with few come first, as they may cover the others too."""
 
     def choose(self, invited: Collection[bytes], rng: random.Random) -> list[bytes]:
-        """Return the hosts for a lot, from those that have not been invited, if there are any."""
+        """Return the hosts to ask for quotes, with one for each distinct agent if they are many.
+
+        Hosts that were `invited` before are passed over, unless there are no others.
+        """
         skipped = frozenset(invited)
         left = [peer for peer in self._hosts if peer not in skipped] or self._hosts
         if len(left) <= FILLED_LIMIT:

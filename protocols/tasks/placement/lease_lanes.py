@@ -68,9 +68,10 @@ class LeaseLanes:
             self.ready[before] = None
 
     def take(self, free: int) -> str:
-        """Return the exclusive key whose lease is requested next, or "" if all have to wait.
+        """Dequeue and return the exclusive key whose lease is requested next, or "" if none may be.
 
-        `free` is how many more leases the leader may hold.
+        `free` is how many more leases the leader may hold. A lane with few leases may go beyond
+        that, out of a reserve.
         """
         while self.ready:
             lane = self.ready.popitem(last=False)[0]

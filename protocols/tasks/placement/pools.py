@@ -151,7 +151,7 @@ class Pools(Part):
         return self.get(*pool_of(task).key)
 
     def forget_peer(self, peer: bytes) -> None:
-        """Drop the empty ``direct`` pools of peers that are not members."""
+        """Drop the empty ``direct`` pools of all peers that are not live, whichever `peer` is."""
         is_here = self._catalogue.is_here
         self._forget_empty([pool for pool in self.all() if pool.to and not is_here(pool.to)])
 
@@ -224,7 +224,11 @@ class Pools(Part):
                 return
 
     def recalled(self, command: SlotsRecalled, now: int) -> Pool | None:
-        """Give back slots that others are waiting for, once their attempts have ended."""
+        """Mark slots that the auction has recalled, to be given back once their attempts end.
+
+        With `command.if_idle`, only the idle ones are given back, at once. Return their pool, or
+        None if no pool holds them.
+        """
         for pool in self._pools.values():
             slots = pool.slots.get((command.lot, command.bidder))
             if slots is not None and command.slots > 0 and not pool.has_no_lots:
@@ -301,7 +305,10 @@ class Pools(Part):
     # Demand.
 
     def settle_demand(self, pool: Pool, now: int) -> None:
-        """Ask for more slots if a pool's demand has grown, and start the timer for idle slots."""
+        """Bring what a pool asks of the auction, or offers on the blackboard, up to its demand.
+
+        Also give back the recalled slots that have become free, and start the timer for idle ones.
+        """
         if pool.has_no_lots:
             if isinstance(pool, BoardPool):
                 self._offer(pool, now)

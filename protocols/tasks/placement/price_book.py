@@ -93,7 +93,7 @@ class PriceBook(Part):
         return self.markets[skill]
 
     def listed(self, listed: PricesListed, now: int) -> None:
-        """Store a host's price list, unless a newer one has arrived first."""
+        """Store a host's price list, unless a newer one has just come or it lacks the skill."""
         peer, skill = listed.peer, (listed.skill, listed.version)
         if self._catalogue.digest_of(*skill, peer) is None:
             return
@@ -136,7 +136,10 @@ class PriceBook(Part):
         return min(market.repeat_at, max((market.awaited[peer] for peer in unknown), default=0))
 
     def rank(self, market: Market, pool: Pool, needs: Needs, now: Now) -> Tiers:
-        """Rank all sellers that have a pool's skill and labels."""
+        """Rank the sellers at the healthy hosts that have a pool's skill and labels.
+
+        Hosts without a recent price list, and sellers without slots, are listed as unusable.
+        """
         offers: list[Offer] = []
         sellers: dict[tuple[bytes, str], Seller] = {}
         unusable: list[Entry] = []

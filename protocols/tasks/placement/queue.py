@@ -58,7 +58,10 @@ class Queue(ServiceOrder[Task]):
         return self.first_beside(self._is_held) if self.unheld else None
 
     def pop(self, is_saturated: bool = False) -> Task | None:
-        """Remove and return the next task that may start, or None."""
+        """Remove and return the next task that may start, or None.
+
+        If the pool `is_saturated`, the tasks for which `holds` is true are passed over.
+        """
         task = self.head(True) if is_saturated else self.first()
         if task is not None:
             self.take(task, is_saturated)

@@ -56,7 +56,7 @@ class Bidder:
     def has_room(self) -> bool:
         """Whether this bidder can be sent another attempt now.
 
-        Every leader may have at least one attempt there, so that no leader starves.
+        Unless it is away, every leader may have at least one attempt there, so that none starves.
         """
         return len(self.running) < self._places
 
@@ -226,9 +226,10 @@ def _budget_usd(task: Task) -> float:
 
 
 def is_beyond_vote(task: Task, usd: int, duration_us: int) -> bool:
-    """Return whether a bid is too slow or too dear for a voter's call to use the voter's agents.
+    """Return whether a bid outlasts a voter's time, or costs more than its call's budget.
 
-    This is never True for a call that has to stay independent.
+    The call then need not use the voter's own agents. This is never True for a call that has to
+    stay independent.
     """
     is_too_slow = duration_us > task.voting_ms * 1000
     return not task.is_independent and (is_too_slow or usd > _budget_usd(task))

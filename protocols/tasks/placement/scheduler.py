@@ -351,7 +351,7 @@ class Pool:
         return slots
 
     def drop(self, slots: Slots, count: int) -> None:
-        """Give up slots. Their attempts keep running without a slot."""
+        """Give up `count` slots of a group. If none is left, its attempts run on without a slot."""
         assert 0 < count <= slots.count, "slots-add-up: only slots that are held are given up"
         slots.count -= count
         self.total -= count
@@ -422,7 +422,10 @@ class Pool:
         return is_fewer and not 0 < self.estimate_us() < self.target_us
 
     def avoided(self, now: int) -> tuple[bytes, ...]:
-        """Return the peers that every queued task avoids, where a slot would be useless."""
+        """Return the peers that every queued task avoids, where a slot would be useless.
+
+        A queue of more than `TAIL_LOOK_LIMIT` tasks is not examined, and gives no peers.
+        """
         first = self.queue.first()
         if first is None or not first.avoid or self.queue.size > TAIL_LOOK_LIMIT:
             return ()
@@ -520,8 +523,9 @@ class Pool:
     def behind(self, now: int) -> Iterator[tuple[Slots, list[Task]]]:
         """Yield slow slots with tasks queued in them, which idle slots could finish sooner.
 
-        Each comes with the tasks to ask back. Only the worker knows which of them have not started:
-        an assignment that is held for its commit is overtaken by those of the fast path.
+        Nothing is yielded while the pool's own queue has tasks. Each group of slots comes with the
+        tasks to ask back. Only the worker knows which of them have not started: an assignment that
+        is held for its commit is overtaken by those of the fast path.
         """
         if self.running < 2 or self.queue.size or self.to:
             return

@@ -100,8 +100,8 @@ class SpaceHold(TimedPart):
     def may_start(self, task: Task, now: Now) -> bool:
         """Return whether disk space lets a task start now.
 
-        While a replica's disk is full, only one chosen task of each skill (a *probe*) may start at
-        a time. It is recorded as that probe here.
+        Of the tasks that a full disk holds up (see `cause`), only a chosen one of each skill (a
+        *probe*) may start at a time. It is recorded as that probe here.
         """
         if self.cause(task) is None:
             return True

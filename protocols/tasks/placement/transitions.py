@@ -113,7 +113,7 @@ def take_from_aside(task: Task) -> None:
 
 
 def transfer(task: Task, new: Pool) -> None:
-    """Move a task that is in no queue to another pool."""
+    """Move a task that is in no queue to another pool, and update both pools' counters."""
     old, task.pool = pool_of(task), new
     for pool, change in ((old, -1), (new, 1)):
         pool.running += change * (task.current is not None)

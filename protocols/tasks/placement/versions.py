@@ -154,6 +154,7 @@ class Versions(Part):
         """Move the queued calls in these pools to their skill's latest version, where needed.
 
         That is if their own version is no longer hosted, or an operator has made another current.
+        A call that has named its version, or has recorded a step, stays.
         """
         for pool in pools:
             if len(pool.queue) and self._is_replaced(pool):
@@ -197,7 +198,10 @@ class Versions(Part):
             self.move(task, envelope, now)
 
     def follow_deployment(self, task: Task, now: Now) -> None:
-        """Move a turn that is about to start to the newest version, if that version can run it."""
+        """Move a turn or a delivery that is not tied to a version yet to its skill's newest one.
+
+        The task keeps its version if the newest cannot run it.
+        """
         if follows_deployments(task):
             with suppress(Refused):
                 self.move(task, self.envelope_for(task, LATEST), now)
@@ -257,7 +261,7 @@ def _is_untied(task: Task) -> bool:
 def renamed_skill(task: Task, catalogue: Catalogue) -> str:
     """Return the new skill in which a begun run of a renamed reaction has to go on, or "".
 
-    There is one only if nobody hosts the old skill, and the new one has the run's version.
+    There is one only if the run's version is hosted for the new skill, and no longer for the old.
     """
     old, event = task.envelope, task.bounds.event
     if event is None or event.change is None or follows_deployments(task):
@@ -269,7 +273,11 @@ def renamed_skill(task: Task, catalogue: Catalogue) -> str:
 
 
 def latest_of(task: Task, catalogue: Catalogue) -> tuple[str, str]:
-    """Return the skill and the newest hosted version for a task, or its own if there is none."""
+    """Return the skill and version that a task would move to, or its own if none is hosted.
+
+    The version is the one that `Catalogue.newest` prefers. If nobody hosts the skill, a delivery or
+    a reaction's task that has not begun gets the skill that now has its subscription or reaction.
+    """
     old, event = task.envelope, task.bounds.event
     skill, labels = old.skill, old.stated.requires if old.stated else ()
     version = catalogue.newest(skill, old.to, labels) or catalogue.newest(skill, old.to)

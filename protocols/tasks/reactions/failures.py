@@ -28,9 +28,10 @@ STRANDED = (
 
 
 def is_failed(share: Share, key: str, state: KeyState, version: KeyVersion) -> bool:
-    """Return whether a reaction's last task for an entry has failed, and the entry is unchanged.
+    """Return whether a reaction's last task for an entry has failed, and no new one is due.
 
-    Unchanged means that it has the state which the task was given, or one that it has written.
+    The entry must still have the state that the task was given or one that it has written, unless
+    the task's state is saved under ``keep_state=True``.
     """
     if state.run is not Run.FAILED or state.needs_task:
         return False

@@ -309,11 +309,10 @@ def note_removal(state: KeyState, version: KeyVersion) -> None:
 
 
 def needs_fresh_copy(state: KeyState, version: KeyVersion) -> bool:
-    """Return whether a level should be judged only on an up-to-date copy of the blackboard.
+    """Return whether an entry should be judged only on an up-to-date copy of the blackboard.
 
-    A counter or pheromone may look low only because writes are late. That is so if this copy lacks
-    writes that were seen before, or a part has expired, or it seems to have decayed to the
-    threshold.
+    That is so if this copy lacks writes that were seen before, or a part has expired, or a level
+    seems to have decayed to its threshold. Each of these may only be due to late writes.
     """
     has_expired = version.extent.expired_ms > state.extent.expired_ms
     has_decayed = 0 < state.below_ms <= version.read_ms

@@ -136,9 +136,11 @@ class LateReads:
         self._attempts.stop(task, CANCELLED, SUPERSEDED, text, now)
 
     def is_up_to_date(self, task: Task, now: Now) -> bool:
-        """Update a reaction's task to its entry's present state, and return whether it can start.
+        """Return whether a reaction's task may start, given the present state of its entry.
 
-        The task must be in no queue.
+        A task that has not begun is first updated to that state if it can be. False means that the
+        task is outdated, or waits for its agent (`awaited_agent`). Any other kind of task gives
+        True. The task must be in no queue.
         """
         event = task.bounds.event
         if event is None or (change := event.change) is None:
@@ -262,9 +264,9 @@ class LateReads:
             self.note_seen(task, seen)
 
     def warn_of_race(self, key: str, now: Now) -> tuple[str, ...]:
-        """Return the warning that several children of one run have put `key` concurrently.
+        """Return the warning for a run whose children, as the caller has found, raced to put `key`.
 
-        There is none if the entry's value merges concurrent writes, or is too large to check.
+        The result is empty if the entry's value merges concurrent writes, or is too large to check.
         """
         board, wall_ms = self._board, now.own_wall_ns // MILLISECOND_NS
         if board is None or board.outline(key).is_large:

@@ -53,10 +53,10 @@ class OverflowRows:
                 self._chains.open(chain, KEY, self._number + name, self._origin)
 
     def close_some(self, key: str, state: KeyState, is_waiting: bool) -> int:
-        """Tell a batch of posted chains that their wait for a key's task is over.
+        """Tell a portion of the posted chains in a key's overflow rows that their wait is over.
 
-        Their rows are deleted, and they share the task's failure if it has failed. Return how many
-        rows that were.
+        These are the chains whose task has ended, whose failure they share, and then the others
+        unless the key `is_waiting` for a task. Return how many rows were deleted.
         """
         if (overflow := state.overflow) is None:
             return 0

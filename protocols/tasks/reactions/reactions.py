@@ -396,7 +396,10 @@ class Reactions(Feeder[Share]):
         return found
 
     def version_after(self, key: str, needs: bytes, now: Now) -> KeyVersion | None:
-        """Return a key's version once this copy includes the writes `needs`, and None before."""
+        """Return a key's version, or None while this copy lacks the writes `needs` or is not ready.
+
+        It is not ready while it has to catch up, or declared reactions have yet to be stored.
+        """
         board = self._view
         if board is None or self._must_declare or board.must_wait(now.monotonic_ns):
             return None
@@ -816,7 +819,8 @@ class Reactions(Feeder[Share]):
     def admits(self, task: Task, event: TopicEvent, change: BoardChange, now: Now) -> bool:
         """Return whether a reaction's task may pass the gate. If it is outdated, cancel it.
 
-        The task also stops waiting for blackboard writes that have been given up as lost.
+        False can also mean that it waits, because another agent hosts its skill. The task also
+        stops waiting for blackboard writes that have been given up as lost.
         """
         share = self.share_of(task, event)
         is_redriven = not task.account.subscription and task.ending is None

@@ -211,7 +211,13 @@ class ReactionRequests:
         return ShareList(()) if known.issuperset(request.names) else None
 
     def remove(self, partition: Partition, request: RemoveReaction, now: Now) -> ShareList:
-        """Delete a reaction's stored state, and list the remaining ones. Its tasks go on."""
+        """Delete a reaction's stored state, and list the remaining ones. Its tasks go on.
+
+        Nothing is deleted unless the stored reaction has `request.number`.
+
+        Raises:
+            Refused: A skill still declares the reaction (InUse).
+        """
         if declared := self._catalogue.reactions.get(request.name):
             raise Refused(
                 "InUse",
@@ -231,7 +237,8 @@ class ReactionRequests:
     def retry(self, partition: Partition, request: RetryFailed) -> FailedPage:
         """Return a page of a reaction's failed entries, and retry those without a dead letter.
 
-        The client redrives the dead letters itself, which keeps their steps.
+        A dry run retries none, and an entry that cannot be retried is listed with the reason. The
+        client redrives the dead letters itself, which keeps their steps.
         """
         share = self._reactions.shares.get(request.origin, {}).get(partition.number)
         if share is None:

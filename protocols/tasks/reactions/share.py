@@ -214,6 +214,7 @@ class Share:
         """Return whether a key is under the reaction's prefix, and is not skipped as too old.
 
         A reaction with ``start="now"`` skips the entries that were last written before it started.
+        For the old entries that a filter skips, see `set_filter_since`.
         """
         start = None if state.recent else self.history.start
         is_skipped = start is not None and start.skips(board, key, version)
@@ -251,7 +252,10 @@ class Share:
         self.clash = clash
 
     def withholds(self, key: str, version: KeyVersion) -> bool:
-        """Return whether a due key must wait, because a host that may get it does not select it."""
+        """Return whether a due key must wait, because a host that may get it does not select it.
+
+        If so, the key is added to `withheld`.
+        """
         hosts = self.clash.selections
         if all(each.has_entry(key, not version.digest, version.value) for each in hosts):
             return False

@@ -111,9 +111,8 @@ def end_wait(state: KeyState, version: str) -> None:
 def keep_unsent(state: KeyState, version: str) -> None:
     """Make a batch wait for a new task after its own was cancelled with one writer's chain.
 
-    The batch may also have the items of other writers.
-
-    It waits for its time even above its level, because that task's subtraction may be under way.
+    The batch may also have the items of other writers. It waits for its time even above its level,
+    because that task's subtraction may be under way.
     """
     if state.recent and state.recent[-1].hex() == version and not state.is_due:
         state.recent = state.recent[:-1]

@@ -373,7 +373,7 @@ class Catalogue(Part):
         return name or (self.own_name if peer == self._me else text_id(peer))
 
     def acquaintances(self) -> tuple[bytes, ...]:
-        """Return the peers that are members or have been, also before this peer restarted."""
+        """Return the peers that are members or may return, also from before this peer restarted."""
         return tuple(self._names | self._remembered)
 
     def is_cut_off(self) -> bool:
@@ -486,7 +486,10 @@ class Catalogue(Part):
         return sorted({name for name, _ in self._hosts})
 
     def digest_of(self, skill: str, version: str, peer: bytes = b"") -> bytes | None:
-        """Return the digest of the spec to use: `peer`'s, else this peer's, else the commonest."""
+        """Return the digest of a hosted skill's spec, or None if it has no host.
+
+        With `peer`, only that peer counts. Otherwise it is this peer's spec, or else the commonest.
+        """
         hosts = self._hosts.get((skill, version))
         if not hosts:
             return None
@@ -521,7 +524,7 @@ class Catalogue(Part):
         return known if isinstance(known, KnownSkill) else None
 
     def remembered(self, name: str, version: str) -> KnownSkill | None:
-        """Return a skill from its last stored spec, for use when no host is known."""
+        """Return a skill's version from its last stored spec, or None if there is no usable one."""
         digest = self._latest.get((name, version))
         known = self.known(digest) if digest is not None else None
         return known if isinstance(known, KnownSkill) else None
@@ -595,7 +598,7 @@ class Catalogue(Part):
         return known is not None and known.is_workflow and is_strict(known.strict, began_in)
 
     def wants_index(self, name: str) -> bool | None:
-        """Return whether a skill's highest version asks for a text index, or None if not known."""
+        """Return whether a skill's `last_version` asks for a text index, or None if not known."""
         version = self.last_version(name)
         known = None if version is None else self.hosted_or_remembered(name, version)
         return None if known is None else known.wants_index
@@ -671,7 +674,11 @@ class Catalogue(Part):
                 self._outbox.send(link, SkillDescribed(message.digest, encoded), prompt=True)
 
     def described(self, link: bytes, message: SkillDescribed) -> bool:
-        """Store a spec that has arrived. Return whether it was requested and is valid."""
+        """Handle a skill's spec that has arrived, and return whether it was requested and is valid.
+
+        A valid spec is stored if a member that may host it still advertises it. The sender of an
+        invalid one is blamed.
+        """
         if message.digest not in self._wanted:
             return False
         try:

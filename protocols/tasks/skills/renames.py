@@ -36,9 +36,9 @@ class Renames:
             )
 
     def states_start(self, name: SourceName) -> bool:
-        """Return whether all agents of a reaction or subscription say where it starts.
+        """Return whether every agent of a reaction or subscription says where it starts.
 
-        That is, whether it handles or skips the entries or events that exist already.
+        An agent says so if it states whether the existing entries or events are handled or skipped.
         """
         return name not in self._unstated
 
