@@ -54,9 +54,10 @@ class ChainGrowth:
         self._runaways: dict[bytes, Runaway] = {}
 
     def count(self, envelope: Envelope, now: int) -> None:
-        """Count a new reaction task or delivery as a hop of its chain.
+        """Count a new reaction task or delivery as a hop of its chain, to detect endless loops.
 
-        The first hop is not counted, because most chains end with it.
+        The first hop is not counted, because most chains end with it. Nor is a chain that has a
+        limit on its tasks.
         """
         if (cause := decode_cause(envelope.cause)) is None or cause.hops == 1:
             return

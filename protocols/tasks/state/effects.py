@@ -39,7 +39,10 @@ _summary = msgspec.msgpack.Decoder(_Summary)
 
 
 def may_have_had_effects(steps: Steps) -> bool:
-    """Return whether a run has done more than read, wait, and ask models or people."""
+    """Return whether a run may have done more than read, wait, and ask models or people.
+
+    That is assumed of a run that has continued as new with a state, whose earlier steps are gone.
+    """
     return steps.state != NIL or not all(map(is_harmless, steps.by_place.values()))
 
 

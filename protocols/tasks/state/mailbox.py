@@ -102,7 +102,11 @@ def is_repeat(letter: StepSnapshot, known: StepSnapshot | None) -> bool:
 def check_new(
     task: str, state: str, mailbox: Summary, letter: StepSnapshot, is_awaited: bool
 ) -> None:
-    """Refuse a new message that a task cannot take. One that a step waits for needs no room."""
+    """Refuse a new message that a task cannot take. One that a step waits for needs no room.
+
+    Raises:
+        Refused: Ended, MailboxClosed, or Busy if the mailbox is full.
+    """
     if state not in UNFINISHED:
         raise Refused("Ended", f"the task {task} has ended: {state}")
     if is_awaited or letter.label == RECEIPT_MESSAGE:

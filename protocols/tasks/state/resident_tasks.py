@@ -113,7 +113,7 @@ class ResidentTasks(Part):
         return found
 
     def is_at_rest(self, top: Task) -> bool:
-        """Return whether a task and its descendants have ended."""
+        """Return whether a task and all its descendants that are in memory have ended."""
         if top.id not in self.children:
             return top.state in FINISHED
         tasks, seen = [top], {top.id}
@@ -206,9 +206,10 @@ class ResidentTasks(Part):
         return askers is not None and any(place for _, place in askers)
 
     def is_wanted(self, task: str) -> bool:
-        """Return whether a step, parent or client still wants a task's result.
+        """Return whether any of a task's entries in `askers` still wants its result.
 
-        A workflow that only waits for the task to stop does not count.
+        A task without such entries, as one that no step has called, gives False. A workflow that
+        only waits for the task to stop does not count.
         """
         for asker, place in self.askers.get(task, ()):
             parent = self.tasks.get(asker)
@@ -337,9 +338,10 @@ class ResidentTasks(Part):
             self._shelve(task, now)
 
     def redrivable(self, skill: str, with_failed: bool) -> list[Task]:
-        """Return the dead letters of a skill, or of all, and then the failed workflows.
+        """Return the dead letters in memory of a skill, or of all skills for "", oldest first.
 
-        A failed workflow that a step refers to is left out. The oldest come first.
+        If `with_failed`, the failed workflows that no step refers to follow them. Stand-ins are
+        left out.
         """
         name, _, version = skill.partition("@")
         tasks = [

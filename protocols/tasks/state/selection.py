@@ -23,7 +23,7 @@ def listed_chain(task: Task) -> str:
     """Return the id of the chain under which listings find a task, in hex, or "".
 
     Only a reaction's task, a delivery that follows from earlier work, and a task that has written
-    to the blackboard are listed under their chain.
+    to the blackboard or to a topic are listed under their chain.
     """
     if (cause := decode_cause(task.envelope.cause)) is None:
         return ""
@@ -54,7 +54,10 @@ def listed_owner(task: Task) -> str:
 
 
 def selected(tasks: list[Task], only: Selection) -> list[Task]:
-    """Return the tasks that match. There may be 100,000, so the cheap filters run first."""
+    """Return the tasks that match all filters in `only` except its `text` and its `run`.
+
+    There may be 100,000 tasks, so the cheap filters run first.
+    """
     if since := only.since_ns:
         tasks = [task for task in tasks if task.accepted_wall >= since]
     if until := only.until_ns:

@@ -21,7 +21,10 @@ AWAITED = {
 
 
 def awaits(task: Task) -> str:
-    """Describe the steps that an undecided task waits for, or return "" if there are none."""
+    """Describe the steps that an unfinished task waits for, or return "" if there are none.
+
+    For a stand-in, describe the task that it stands for instead.
+    """
     if task.envelope.stands_for and task.state in UNFINISHED:
         turn = task.bounds.turn
         what = "which has its key" if turn is None else f"a call of the actor {turn.address.name}"

@@ -19,7 +19,7 @@ ASK_AGAIN_NS = 5 * SECOND_NS
 
 
 class Predecessors(TimedPart):
-    """Follows the tasks that one leader's queued tasks come `after`, and unblocks those in time."""
+    """Blocks each task of a leader's queues until the tasks that it comes `after` are done."""
 
     def __init__(self, gate: Gate, watches: ResultWatches) -> None:
         self._gate = gate
@@ -33,7 +33,10 @@ class Predecessors(TimedPart):
         self.due = NEVER
 
     def admits(self, task: Task, now: Now) -> bool:
-        """Return whether all of a task's predecessors are done, and otherwise follow them."""
+        """Return whether all the tasks that `task` comes `after` have succeeded.
+
+        If not, watch for the ends of the remaining ones, and name them in `task.waits_for`.
+        """
         left = _left(task)
         for each in left:
             if each not in self._waiting:

@@ -95,7 +95,14 @@ class Tickets:
     def answer(
         self, link: bytes, partition: Partition, request: WorkRequest, now: Now
     ) -> msgspec.Struct | None:
-        """Answer a member's request, or return None if it has to be repeated shortly."""
+        """Answer a taker's request to find, list or take a queue's tasks, or its report on one.
+
+        Return None if the request has to be repeated shortly, because its task is being paged in.
+
+        Raises:
+            Refused: The ticket is unknown or no longer valid, the result does not fit the schema,
+                or the sender's hosting limit excludes the queue.
+        """
         if isinstance(request, ReportWork):
             return self._report(link, partition, request, now)
         if link in self._catalogue.limits and not self._catalogue.may_host(link, request.queue):

@@ -141,7 +141,12 @@ class TokenRegistration:
         self._token_expiry = token_expiry
 
     def register(self, partition: Partition, request: RegisterToken, now: Now) -> Standings:
-        """Record a token that an issuer has signed, unless it is known or has ended."""
+        """Record a token that an issuer has signed, unless it is known, and return its state.
+
+        Raises:
+            Refused: Unauthorized if its proof is invalid, it has expired, or its issuer or root is
+                no longer valid. It is also refused in the wrong partition, or without disk space.
+        """
         token = verify_proof(request.proof, self._trust, self._keyring)
         if partition_of_token(token.id, self._leaders.count) != partition.number:
             raise Refused("InvalidInput", "the token belongs to another partition")

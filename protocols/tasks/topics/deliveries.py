@@ -196,8 +196,8 @@ class Deliveries(Feeder[Subscription]):
     def admits(self, task: Task, event: TopicEvent, now: Now) -> bool:
         """Return whether a delivery or a reaction's task may pass the gate.
 
-        If it is not tied to a version yet, it moves to its skill's newest one. It becomes a dead
-        letter if its input does not fit that version.
+        A reaction's task first has to pass `Reactions.admits`. A task that is not tied to a version
+        yet moves to its skill's newest one, and becomes a dead letter if its input does not fit.
         """
         if event.change is not None and not self._reactions.admits(task, event, event.change, now):
             return False

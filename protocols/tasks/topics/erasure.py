@@ -41,7 +41,8 @@ class EventsErased(msgspec.Struct, frozen=True):
 def erase_events(topics: dict[str, Topic], request: EraseEvents) -> EventsErased:
     """Erase a portion of the marked events of one topic, and return the ranges left to read.
 
-    `topics` has the partition's topics. A request without a topic only gets the ranges.
+    An event stays if a subscription has yet to start its delivery. `topics` has the partition's
+    topics. A request without a topic only gets the ranges.
     """
     if request.topic is None:
         logs = [log for log, _ in topics.values() if log.head.latest_ms >= request.since_ms]

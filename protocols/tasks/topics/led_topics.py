@@ -128,7 +128,7 @@ class LedTopics(Part):
                 yield from topic.subscriptions.values()
 
     def subscribe(self, partition: int, skill: str, terms: SubscriptionTerms, now: Now) -> None:
-        """Store a declared subscription, unless it exists.
+        """Create a declared subscription if it is new, and store which skill and agents declare it.
 
         Raises:
             Refused: The partition has no room for it, or it has to wait.

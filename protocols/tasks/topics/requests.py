@@ -160,7 +160,12 @@ class TopicRequests:
         self._retention = retention
 
     def publish(self, partition: Partition, request: Publish, now: Now) -> Published:
-        """Append the new events of a request."""
+        """Append the events whose ids are new, all or none, and return the offsets of all events.
+
+        Raises:
+            Refused: An event is invalid or too large, its id belongs to another event, or the
+                topic, its partition or a disk has no room.
+        """
         topic = self._topic_of(partition, request.topic)
         _check(request.events)
         if len(encode(request.actors)) > TEXT_LIMIT:
@@ -221,7 +226,12 @@ class TopicRequests:
         return erase_events(self._topics.by_partition[partition.number], request)
 
     def set_retention(self, partition: Partition, request: SetRetention, now: Now) -> TopicView:
-        """Change a topic's retention, which creates the topic if necessary."""
+        """Change a topic's retention, which creates the topic if necessary, and describe the topic.
+
+        Raises:
+            Refused: Somebody else has changed the retention since `request.revision` (Conflict),
+                the partition has no room for the topic, or the mesh version is too old.
+        """
         topic = self._topic_of(partition, request.topic)
         head = topic.log.head
         age = request.retention_ms or head.retention_ms
@@ -255,7 +265,11 @@ class TopicRequests:
         return 0
 
     def unsubscribe(self, partition: Partition, request: Unsubscribe, now: Now) -> TopicView:
-        """Remove a subscription. Its deliveries that have started go on."""
+        """Remove a subscription, if it still has `request.number`. Its started deliveries go on.
+
+        Raises:
+            Refused: A skill still declares the subscription (InUse).
+        """
         topic = self._topic_of(partition, request.topic)
         found = topic.subscriptions.get(request.name)
         if found is not None and found.progress.number == request.number:
@@ -277,7 +291,11 @@ class TopicRequests:
     def await_subscription(
         self, partition: Partition, request: AwaitSubscription, now: Now
     ) -> TopicView | None:
-        """Describe a topic once it has a subscription, or say why that cannot be stored."""
+        """Store a declared subscription and describe its topic, or return None if it is not known.
+
+        Raises:
+            Refused: The hosts of its skill disagree about it, or it cannot be stored.
+        """
         if (clash := self._topics.clash(request.topic, request.name)).selections:
             text = "other hosts of its skill do not declare it, so it starts once they are reloaded"
             raise Refused(HOSTS_DIFFER, f"{text}; {clash.text}")

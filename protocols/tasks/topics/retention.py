@@ -115,7 +115,11 @@ class Retention(TimedPart):
 
 
 def expiry_of(topic: Topic, wall: int) -> int:
-    """Return the wall-clock time from which a topic's oldest event is to be deleted, as of now."""
+    """Return the wall-clock time from which a topic's oldest event is to be deleted, as of `wall`.
+
+    It is 0 if the topic is over its size. It is `NEVER` if the topic is empty, or if the event is
+    due but is kept for a subscription, which only a stated age overrides.
+    """
     if not (head := topic.log.head).size:
         return NEVER
     too_old = (head.first_ms + head.retention_ms) * MILLISECOND_NS

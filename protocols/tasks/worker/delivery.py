@@ -130,7 +130,10 @@ class Delivery:
         self._outbox.send(batch.custodian, Results(batch.number, batch.outcomes))
 
     def drop_beyond_limits(self, now: int) -> list[tuple[bytes, Outcome]]:
-        """Drop and return the oldest results that exceed the limits on count, size and age."""
+        """Drop and return the oldest results that exceed the limits on count, size and age.
+
+        The last batch always stays. Results that were meant for revoked leaders are returned too.
+        """
         dropped, self._undeliverable = self._undeliverable, []
         oldest = now - self._parameters.results_age_ns
         while self._batches:
@@ -211,7 +214,7 @@ class Delivery:
         return all(batch.waited > for_ns for batch in batches if batch.custodian == custodian)
 
     def recent(self, custodian: bytes, task: str, attempt: int, now: int) -> Outcome | None:
-        """Return the outcome of an attempt whose result was acknowledged recently.
+        """Return the outcome of an attempt whose result was small, and was acknowledged recently.
 
         An older result is not returned, because its task may have been forgotten, and its key may
         name another task by now.

@@ -28,7 +28,10 @@ def is_read_late(job: Job) -> bool:
 
 
 def passes_writes_on(job: Job | None, outcome: Outcome) -> bool:
-    """Return whether the next attempt for a reaction's key must see this peer's writes so far."""
+    """Return whether the next attempt for a reaction's key must see this peer's writes so far.
+
+    It must if this attempt has written, has depended on other writes, or was cut short.
+    """
     if job is None or not is_read_late(job):
         return False
     is_cut_short = outcome.status not in ("ok", AWAY)  # Then it may not have listed its writes.
@@ -36,7 +39,10 @@ def passes_writes_on(job: Job | None, outcome: Outcome) -> bool:
 
 
 def is_replaced(change: BoardChange, board: BoardView, wall_ms: int) -> bool:
-    """Return whether a reaction's entry has changed, so that its job must go back to its leader."""
+    """Return whether a reaction's entry has changed, so that its job must go back to its leader.
+
+    If the job's basis checks only the selection, the entry must be gone or now fail the filter.
+    """
     key, basis = change.key, change.basis
     outline = board.outline(key)
     if basis is None or outline.mark == basis.mark:

@@ -100,7 +100,11 @@ class Streams(TimedPart):
         self.due = NEVER
 
     def add(self, command: AddPart, now: int) -> None:
-        """Store the parts that a handler has yielded, and answer the waiting requests."""
+        """Store the parts that a handler has yielded, and answer the waiting requests.
+
+        A part that is out of order, invalid or too large to buffer is not stored, and nor are those
+        after it. Readers get them with the result.
+        """
         source = self._sources.get(command.task)
         if (job := self._worker.running(command.task, command.attempt)) is None:
             return

@@ -222,7 +222,7 @@ class Worker(Part):
         return found
 
     def started(self) -> set[str]:
-        """Return the tasks with an attempt here that is past the queue."""
+        """Return the tasks with an attempt here that has started, or has ended unacknowledged."""
         return {
             key[0]
             for jobs in self._jobs.values()
@@ -231,7 +231,7 @@ class Worker(Part):
         }
 
     def runs(self, task: str) -> bool:
-        """Return whether an attempt at this task is running here."""
+        """Return whether an unfinished attempt at a task is here, even a queued or parked one."""
         return any(
             key[0] == task and job.state != ENDED
             for jobs in self._jobs.values()
@@ -246,7 +246,10 @@ class Worker(Part):
         return self._adopted.get((origin, task, attempt))
 
     def running(self, task: str, attempt: int) -> HeldJob | None:
-        """Return the running attempt with this number, or the latest one if the number is 0."""
+        """Return a task's unfinished attempt with this number, or its latest for 0, or else None.
+
+        The attempt may also be queued or parked.
+        """
         if attempt:
             found = [jobs.get((task, attempt)) for jobs in self._jobs.values()]
         else:
@@ -376,7 +379,10 @@ class Worker(Part):
     # Messages from leaders.
 
     def assign(self, link: bytes, message: Assign, now: Now) -> None:
-        """Accept jobs from a leader. A job that is already held or has ended is not run again."""
+        """Queue the jobs that a leader has sent, and reject those that this peer cannot take.
+
+        A job that is already held or has ended is not run again.
+        """
         grant = self._grants.get((message.lot, link)) if message.lot else None
         version = message.version or (grant.version if grant is not None else "")
         may_move = bool(message.lot) and not message.lot.endswith(PINNED)

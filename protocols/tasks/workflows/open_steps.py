@@ -83,9 +83,10 @@ class OpenSteps(Part):
     # Steps begin.
 
     def begin(self, task: Task, step: Step, body: Body, now: Now) -> list[StepSnapshot]:
-        """Open a sleep, a question or a receive. A receive ends at once if its message is there.
+        """Open a sleep, a question, a receive, a wait for a chain, or the start of a function.
 
-        Returns the steps to record. The caller records them, and accounts for their bytes.
+        A receive ends at once if its message is there, or fails if the mailbox is closed. Return
+        the steps to record. The caller records them, and accounts for their bytes.
         """
         assert task.steps is not None, "one-step-a-place: a task without steps begins some"
         steps, wall = task.steps, now.wall_ns
@@ -126,7 +127,11 @@ class OpenSteps(Part):
         return [kept]
 
     def close_mailbox(self, task: Task, step: Step, now: Now) -> None:
-        """Record a step that takes the unread messages, and after which new ones are refused."""
+        """Close a workflow's mailbox, in a step that takes its oldest unread messages.
+
+        The step takes only a `mailbox.closing_portion`. Open receives fail, and new messages are
+        refused from now on.
+        """
         steps = task.steps = steps_of(task)
         wall, before = now.wall_ns, steps.size
         letters = mailbox.closing_portion(steps)

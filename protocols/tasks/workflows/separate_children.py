@@ -55,7 +55,8 @@ def set_apart(
     """Let an ended child be paged separately from its caller, if the run would be too large.
 
     A caller and the tasks that are paged with it (its family) should stay below `most` tasks. Each
-    of the caller's steps may tie an equal share of `most` to it.
+    of the caller's steps may tie an equal share of `most` to it. A child with unfinished
+    descendants stays with its caller.
     """
     if not _is_over(store, child, most / len(steps_of(caller))):
         return

@@ -169,7 +169,11 @@ class StepRequests(Part):
     # Requests from attempts.
 
     def wanted(self, link: bytes, message: StepsWanted, now: Now) -> None:
-        """Record the steps that an attempt requests, all or none, and answer it."""
+        """Record the steps that an attempt requests, all or none, and send the answer or a refusal.
+
+        Only a task's current attempt is served. A call may first have to wait for its skill's spec
+        or for the claim on its key. Requests that are no steps, such as `SPEND`, come here too.
+        """
         key = (link, message.task, message.attempt, message.number)
         task = self._current(link, message, now)
         if task is None:
