@@ -78,7 +78,10 @@ class Recovering:
         """The answers to the last survey."""
 
     async def recover(self, arguments: Any) -> list[dict[str, Any]]:
-        """Recover the partitions that have no majority, and describe each of them.
+        """Try to recover the partitions that have no majority, and describe each with its outcome.
+
+        One without a usable replica stays lost unless `allow_empty` is given, and so does one that
+        is not back within `RECOVER_S`. A dry run only describes them.
 
         Raises:
             Refused: A member that is up did not answer, and may hold a better replica. Or

@@ -42,7 +42,9 @@ def wait_converged(
     progress: Callable[[str], None] | None = None,
     expected: Sequence[str] = (),
 ) -> Convergence:
-    """Waits until every running peer sees all of them alive, with all their skills.
+    """Wait until every running peer sees all of them alive, with all their skills.
+
+    After `timeout_s`, it returns a result that is not `converged` and says what is lacking.
 
     It also waits until the partitions of which they hold a majority have leaders and replicas.
 

@@ -5,8 +5,9 @@ become electors, as they would in a new mesh. That needs running peers, so the w
 they are enrolled, and outlasts a start that fails. A restored mesh gets the electors that its votes
 wait for in the same way.
 
-New peers do not become electors if one of the earlier peers is none, which shows that somebody has
-chosen. Other meshes keep their electors. That includes embedded ones, whose agents are at one peer.
+Unless a number of electors was given, new peers do not become electors if one of the earlier peers
+is none, which shows that somebody has chosen. That is checked when they would be appointed. Other
+meshes keep their electors. That includes embedded ones, whose agents are at one peer.
 """
 
 import fcntl
@@ -69,7 +70,10 @@ def note_session(lock: FileIO, pid: int, setup: str) -> None:
 
 
 def running_session(folder: MeshFolder) -> tuple[str, str] | None:
-    """Return the pid and the setup of the `mesh dev` that runs here. Either may be empty."""
+    """Return the pid and the setup of the `mesh dev` that runs here, or None if none does.
+
+    Either text may be empty.
+    """
     try:
         with folder.dev_lock.open("rb") as lock:
             try:

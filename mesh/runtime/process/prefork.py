@@ -180,7 +180,7 @@ def _become_peer(folder: Path, name: str) -> NoReturn:
 
 
 def wait_begun(folder: Path, pids: dict[str, int]) -> None:
-    """Waits until each child holds its peer's folder, or has ended."""
+    """Wait until each child holds its peer's folder or has ended, but at most `BEGUN_S`."""
     ends = time.monotonic() + BEGUN_S
     left = dict(pids)
     while left and time.monotonic() < ends:

@@ -120,7 +120,10 @@ def reset(entry: PeerEntry, keys: Iterable[str]) -> PeerEntry:
 
 
 def ended(entry: PeerEntry, serving: Serving) -> list[str]:
-    """Return the saved settings to reset at this start, because the file no longer has them."""
+    """Return the saved settings to reset at this start, because their file no longer has them.
+
+    One that `Saved.stays` is left out, unless it has its default value anyway.
+    """
     return [
         key
         for key, saved in SAVED.items()

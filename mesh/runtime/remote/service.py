@@ -339,9 +339,9 @@ class WorkerService:
                 self._end(link, wire.Closed(LEAVING, is_moving=True))
 
     async def dismiss(self) -> None:
-        """Before this peer stops, tell its workers to move to another now, and wait briefly.
+        """Before this peer stops, tell the workers that have a standby peer to move there now.
 
-        They give up the attempts that cannot move.
+        They give up the attempts that cannot move. This waits at most `LAST_CALL_S` for them.
         """
         with trio.move_on_after(LAST_CALL_S):
             while links := [

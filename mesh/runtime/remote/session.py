@@ -188,7 +188,11 @@ class Session:
         return all(self.attempts[job].is_plain for job in jobs)
 
     def outlasting(self, now_s: float) -> set[int]:
-        """Return the running jobs that may go on while the worker has no link to any peer."""
+        """Return the jobs that may go on while the worker has no link to any peer.
+
+        Those are the plain ones that were not told to stop, and that have not run past their
+        timeout or deadline.
+        """
         return {job for job in self.wanted if self.attempts[job].outlasts(now_s)}
 
     def stop_all_but(self, jobs: set[int]) -> bytes:

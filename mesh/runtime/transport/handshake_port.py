@@ -170,7 +170,10 @@ class HandshakePort:
         self._somebody = trio.Event()
 
     def send(self, route: bytes, data: bytes) -> bool:
-        """Send a message, or drop it if its connection is gone. Return False if that is full."""
+        """Send a message, or return False if its connection's queue is full.
+
+        If the connection is gone, the message is dropped and the result is True.
+        """
         if (connection := self._open.get(route)) is not None:
             if connection.is_full:
                 return False

@@ -122,7 +122,7 @@ class LinkQueue:
         return dropped
 
     def take(self) -> list[bytes]:
-        """Remove and return the oldest queued messages, about as many as fit into one frame."""
+        """Remove and return the oldest queued messages, until they reach `BYTES_PER_TURN`."""
         taken: list[bytes] = []
         size = 0
         while self._waiting and size < BYTES_PER_TURN:
@@ -266,7 +266,10 @@ class Links:
         return "" if link is None else link.last_failure
 
     async def stop(self, patience_s: float) -> None:
-        """Takes nothing new, lets queues empty for a while, then closes every link."""
+        """Stop opening new links, let the queues empty for up to `patience_s`, and close all links.
+
+        Until then, the existing links still accept and send messages.
+        """
         self._stopping = True
         with trio.move_on_after(patience_s):
             while any(link.connection and not link.is_quiet for link in self._links.values()):

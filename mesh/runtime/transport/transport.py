@@ -198,12 +198,14 @@ class Transport:
         self._admitted.renewed(peer, shown.curve, ends_ns, credential)
 
     def hang_up(self) -> None:
-        """Closes all links of this peer, so that the next messages need new handshakes."""
+        """Close this peer's connected outgoing links, so that the next messages dial anew."""
         for peer in self.links.up():
             self.links.hang_up(peer)
 
     def reconsider(self) -> None:
         """Verify the admitted peers' credentials again, and disconnect those that now fail.
+
+        A credential that only fails because of its dates is left to the periodic check of expiry.
 
         Links that this peer opened with a credential that is no longer valid are reopened too. The
         other peers make the same check, and may not know the newer credential yet. Such a link

@@ -180,7 +180,7 @@ class TwoWay:
         self._nursery.start_soon(self._ask, peer, end)
 
     def close(self, peer: bytes) -> None:
-        """Close or stop requesting the two-way link to a peer, without telling the core."""
+        """Close or give up a two-way link that this peer asked for, without telling the core."""
         if (end := self._asked.pop(peer, None)) is not None:
             end.close()
 

@@ -241,7 +241,10 @@ def local_job(number: int, run: RunJob) -> LocalJob:
 
 
 def outcome_of(job: RunningJob, end: JobEnd) -> Outcome:
-    """Convert a job's end to an outcome for the core, within the limits of the wire."""
+    """Convert a job's end to an outcome for the core, within the limits of the wire.
+
+    A result that is too large makes the job rejected, and an unknown status makes it failed.
+    """
     _, task, attempt = job.id
     status, value, kind, message = end.status, end.value, end.error_kind, end.error_message
     if status not in STATUSES:
@@ -483,7 +486,11 @@ class Attempts:
         self.end({end.job: end for end in mine}.values())
 
     def abandon(self, worker: WorkerLink, job: RunningJob) -> None:
-        """Free the slot of a job whose handler does not stop. This may be repeated."""
+        """Free the slot of a job whose handler does not stop, and report the job as ended.
+
+        An exclusive job, a workflow or a child is only parked, and ends when it has really stopped.
+        This may be repeated.
+        """
         if job.number not in worker.jobs:
             return
         if job.is_exclusive or job.is_workflow or job.is_child:
@@ -501,7 +508,8 @@ class Attempts:
     def lost_with(self, worker: WorkerLink) -> None:
         """End all jobs of a worker that has gone, and report them to the core.
 
-        Each counts as crashed, or as killed through no fault of its own.
+        A job that was told to stop ends for that reason. The others count as lost if the worker was
+        remote or embedded, as cancelled if it was killed for another job, and otherwise as crashed.
         """
         ends = [_lost(self.running[number], worker) for number in worker.jobs]
         worker.jobs.clear()

@@ -249,7 +249,10 @@ class WorkerHost:
             task_status.started()
 
     def claim(self, call: Submit) -> None:
-        """Refuse a script's call of its own skill if another script here hosts the same name."""
+        """Reserve a skill for the script that hosts and calls it, if one of its hosts is embedded.
+
+        Raise `Refused` instead if another script here hosts the same name.
+        """
         self._rivals.claim(call)
 
     def with_default_slot(self) -> set[str]:

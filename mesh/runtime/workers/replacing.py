@@ -131,9 +131,10 @@ class Replacements:
         return self._tell(replacement)
 
     async def replace_stuck(self, old: WorkerProcess) -> bool:
-        """Replace a worker whose handler does not stop, if there is room. False if that fails.
+        """Replace a worker whose handler does not stop. Return False only if a try has failed.
 
-        Such workers have a limit of their own, so that callers cannot prevent a reload.
+        Nothing is tried if it is retired or being replaced, or if too many such workers are
+        retiring. They have a limit of their own, so that callers cannot prevent a reload.
         """
         retiring = sum(each.is_stuck for each in self._host.draining(old.first_target))
         if retiring >= RETIRING_LIMIT or old.is_retired or self._is_under_way(old):
