@@ -1315,13 +1315,13 @@ UNREPEATABLE_LIMIT = 8
 
 
 class ForkTold(msgspec.Struct, frozen=True, array_like=True):
-    """The answer to `ForkWanted`: the steps that the fork inherits and those that it repeats.
+    """The answer to `ForkWanted`: how many steps the fork inherits, and how many calls it repeats.
 
     `task` is empty if the fork has not been started.
 
     Attributes:
-        keyed_calls: Those of the repeated calls that have an idempotency key.
-        unrepeatable: The first of the steps that it repeats although they are not repeatable.
+        keyed_calls: How many of the repeated calls have an idempotency key.
+        unrepeatable: The first few of the steps that it repeats although they are not repeatable.
     """
 
     task: Annotated[str, msgspec.Meta(max_length=64)]

@@ -1,7 +1,8 @@
 """Which leases a token may read, acquire, renew and release.
 
-The peer starts the holder's name with the token's principal, which cannot contain a slash. So every
-peer can tell from a lease alone whose it is, and the ledger can count a principal's leases.
+The peer starts the holder's name with ``token:PRINCIPAL/``, and a principal cannot contain a slash.
+So every peer can tell from a lease alone whose it is, and the strong board can count a principal's
+leases.
 
 A fencing number is no secret. Before a renewal or a release, the peer therefore reads who holds the
 lease under that number. A number is never given twice, so the holder cannot change in between.

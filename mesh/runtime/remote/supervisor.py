@@ -9,6 +9,9 @@ A worker with attempts and without a standby is *searching*: it dials other peer
 lease of its last link would have lasted. After that it is *cut off*: only its plain attempts go on,
 until it finds a peer or the time for an outage is over.
 
+An attempt is *plain* if it is not a workflow, turn, delivery or reaction, and has neither an
+exclusive key nor a limit on concurrency.
+
 An outage, in which no peer is in reach, goes through these steps:
 
 1. From three seconds after the last answered heartbeat, the supervisor holds the handlers'

@@ -35,7 +35,8 @@ class Predecessors(TimedPart):
     def admits(self, task: Task, now: Now) -> bool:
         """Return whether all the tasks that `task` comes `after` have succeeded.
 
-        If not, watch for the ends of the remaining ones, and name them in `task.waits_for`.
+        If not, watch for the ends of the remaining ones, and set `task.waits_for` to a phrase that
+        names one of them and counts the others.
         """
         left = _left(task)
         for each in left:

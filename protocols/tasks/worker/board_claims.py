@@ -208,7 +208,11 @@ class BoardClaims(Part):
         return (self._offers,)
 
     def deadline(self) -> int:
-        """Return when the next claim is due or the next reservation expires."""
+        """Return when to wake next, to claim tasks that a leader offers or to free reserved room.
+
+        This peer claims offered tasks on the blackboard after a random delay. It then reserves room
+        for them for a limited time, in which the leader may send them.
+        """
         least = self._look_at if self._offers else NEVER
         for offer in self._offers.values():
             if offer.due < least:

@@ -26,7 +26,11 @@ REMOTE = "@"
 
 
 class SharedChildren(Part):
-    """The stand-ins of one leader, and the askers that its tasks have in other partitions."""
+    """Links one leader's tasks with the callers and shared children in other partitions.
+
+    It ends each stand-in here with the outcome of the task that it represents. It also keeps a task
+    here going while a stand-in elsewhere waits for it, and stops it when its last caller has left.
+    """
 
     def __init__(
         self, context: LeaderContext, outcomes: Outcomes, stopping: Stopping, watches: ResultWatches
