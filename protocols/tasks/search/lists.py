@@ -172,6 +172,6 @@ def _is_wanted(kind: Kind, wanted: TasksWanted, only: Selection) -> bool:
     """Return whether paged-out tasks of a kind may match. Schedules are never paged out."""
     if "scheduling" in wanted.states or (wanted.states and kind.state not in wanted.states):
         return False
-    if (wanted.only_workflows or only.warned) and not kind.is_workflow:
+    if wanted.only_workflows and not kind.is_workflow:
         return False
     return (kind.is_root or not only.roots) and only.skill in ("", kind.skill)

@@ -8,6 +8,7 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.signals import SpaceReported, SpaceUse
 from protocols.tasks.bounds import Terms
 from protocols.tasks.commands import RetainRuns
+from protocols.tasks.lifecycle.outcomes import NOT_CACHED, Outcomes
 from protocols.tasks.messages import Selection, WorkflowReport
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.rows import index
@@ -183,3 +184,21 @@ def test_a_workflow_with_warnings_is_found_without_reading_the_others(monkeypatc
     made.run(3 * SECOND_NS)
     told = made.listed("w", only=Selection(warned=True))
     assert ([view.task for view in told.views], told.unsearched_before) == ([warned.task], None)
+
+
+def test_a_plain_task_with_warnings_is_still_listed_once_it_is_paged_out(monkeypatch):
+    done = Outcomes.done
+
+    def done_but_not_cached(self, task, attempt, outcome, now):
+        self.warn(task, (NOT_CACHED,), now)
+        done(self, task, attempt, outcome, now)
+
+    monkeypatch.setattr(Outcomes, "done", done_but_not_cached)
+    made = founded(hanging, parameters=little_memory())
+    warned = Attempt(made, *made.submit("w", spec("plain", key="k")))
+    warned.end()
+    for seconds in (0, 3):
+        made.run(seconds * SECOND_NS)
+        told = made.listed("w", only=Selection(warned=True))
+        assert [view.task for view in told.views] == [warned.task]
+    assert in_memory(made) == 0
