@@ -172,7 +172,11 @@ def _definition(path: str) -> Iterator[str]:
     elif is_record:
         fields = [it for it in members.values() if it.is_attribute and "property" not in it.labels]
         keywords = ["*"] if "kw_only" in found.keywords else []
-        code.append(_call(name, keywords + [_typed(f.name, f.annotation, f.value) for f in fields]))
+        parts = [_typed(f.name, f.annotation, f.value) for f in fields if f.name[0] != "_"]
+        if len(parts) == len(fields):
+            code.append(_call(name, keywords + parts))
+        else:  # Only the mesh makes a record with private fields. Users read its attributes.
+            code = ["\n\n\n".join([*code, "\n    ".join([f"class {name}:", *parts])])]
     elif "total" in getattr(found, "keywords", ()):
         keys = (_typed(key.name, key.annotation) for key in members.values())
         body = "\n    ".join([f"class {name}(TypedDict, total=False):", *keys])
