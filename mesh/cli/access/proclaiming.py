@@ -4,6 +4,7 @@ from pathlib import Path
 from typing import Any
 
 from mesh.cli.terminal.local_peers import ASK_S
+from mesh.cli.terminal.output import FAILED, say
 
 FORCED = "--force revokes it anyway"
 
@@ -37,8 +38,8 @@ def confirmation(entry: Any, statement: bytes) -> dict[str, Any] | None:
     return told
 
 
-def single_copy_warning(name: str, subject: str | None, told: dict[str, Any] | None) -> str:
-    """Say that no other member has confirmed a revocation, and what to do about it."""
+def report_single_copy(name: str, subject: str | None, told: dict[str, Any] | None) -> None:
+    """Say that no other member has confirmed a revocation, and fail unless there is no other."""
     repeat = "repeat this command" + (f" with the id {subject}" if subject else "")
     if told is None:
         remedy = f"{name} could not ask the other members, so {repeat} on another member's host"
@@ -52,7 +53,9 @@ def single_copy_warning(name: str, subject: str | None, told: dict[str, Any] | N
             f"Keep {name} running, start or reconnect another member (`mesh peers` lists them), "
             f"and {repeat} until this warning is gone"
         )
-    return (
+    say(
         f"warning: only {name} is known to have stored the revocation. If its disk is lost before "
         f"another member has it, the revocation is lost too. {remedy}"
     )
+    if told is None or not told["alone"]:
+        raise SystemExit(FAILED)

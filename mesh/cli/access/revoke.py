@@ -7,7 +7,7 @@ import typer
 
 from mesh.cli.access.credentials import RENEW_S
 from mesh.cli.access.key_map import KeyMap
-from mesh.cli.access.proclaiming import FORCED, confirmation, electors_known, single_copy_warning
+from mesh.cli.access.proclaiming import FORCED, confirmation, electors_known, report_single_copy
 from mesh.cli.access.revoke_host import HostOptions, revoke_host
 from mesh.cli.cluster.drain_and_remove import evacuated
 from mesh.cli.cluster.electors import take_off
@@ -20,7 +20,7 @@ from mesh.cli.terminal.local_peers import (
     some_peer,
 )
 from mesh.cli.terminal.options import DirOption, JsonOption
-from mesh.cli.terminal.output import FAILED, TIMED_OUT, fail, print_json, say
+from mesh.cli.terminal.output import FAILED, TIMED_OUT, fail, print_json
 
 PeerOrId = Annotated[
     str | None, typer.Argument(metavar="PEER", help="A peer's name or id, or an issuer's id.")
@@ -97,7 +97,8 @@ def revoke(
     """Revoke a peer, an issuer or a whole host permanently.
 
     Its connections are closed immediately, and every peer is notified. The command waits a few
-    seconds for another member to store the revocation, and warns if none has.
+    seconds for another member to store the revocation. If there are others and none has, the status
+    is 1: the revocation is in force at one peer, and you have to repeat the command.
 
     Notes:
         Without --force, the status is 1 if a partition would lose its majority.
@@ -115,7 +116,7 @@ def revoke(
         `left` is true if the peer was first removed from the electors, and `elector` is true if it
         is still one. `stored_by` names the peers that are known to have it. `replicated` is false
         if that is only the peer `told`, and null if that peer could not ask the others. In both
-        cases there is a warning on stderr, and the status is still 0.
+        cases there is a warning on stderr.
 
         `still_valid` lists the other keys in the peer's mesh folder as `{"id", "name", "kind"}`,
         where `kind` is peer, issuer or issuer.key. `ended` names the other peers whose credentials
@@ -207,7 +208,7 @@ def revoke(
         if replaced:
             print(f"{folder.path} has a new issuer.key, and its running peers have new credentials")
     if not others:
-        say(single_copy_warning(entry.name, row["id"], confirmed))
+        report_single_copy(entry.name, row["id"], confirmed)
 
 
 def _left_over(keys: KeyMap, row: dict[str, Any], renewed: list[str]) -> dict[str, Any]:

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from mesh.cli.access.key_map import KeyMap, Row
-from mesh.cli.access.proclaiming import FORCED, confirmation, electors_known, single_copy_warning
+from mesh.cli.access.proclaiming import FORCED, confirmation, electors_known, report_single_copy
 from mesh.cli.cluster.electors import take_off
 from mesh.cli.terminal.local_peers import ASK_S, ID_SHOWN, ask_peer, running_peers, some_peer
 from mesh.cli.terminal.output import FAILED, fail, print_json, say
@@ -120,7 +120,7 @@ def revoke_host(folder: Any, names: list[str], options: HostOptions, as_json: bo
     if row["root_key"] in ROOT_ADVICE:
         say(f"warning: {ROOT_ADVICE[row['root_key']]}")
     if not (options.dry_run or row["replicated"]):
-        say(single_copy_warning(entry.name, None, confirmed))
+        report_single_copy(entry.name, None, confirmed)
 
 
 def _refuse(why: str) -> NoReturn:

@@ -100,7 +100,10 @@ class Cluster:
         """Runs `mesh revoke`, and returns whether the mesh agreed."""
         self._restore_issuer(at)
         words = ("revoke", host.id, "--root-key", str(ROOT_KEY))
-        return bool(self._insist(at, *words)) if insist else self._command(at, *words)[0]
+        if insist:
+            return bool(self._insist(at, *words))
+        has_succeeded, said = self._command(at, *words)
+        return has_succeeded or "known to have stored the revocation" in said  # It is in force.
 
     def retire(self, host: Host, insist: bool = True) -> None:
         """Drains a host and takes it away for good, unless the mesh refuses."""

@@ -26,7 +26,7 @@ def test_another_member_has_a_replicated_revocation_on_its_disk(tmp_path: Path) 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_paused", [True, False])
-def test_a_peer_that_is_alone_warns_until_the_others_are_back(
+def test_a_peer_that_is_alone_fails_until_the_others_are_back(
     tmp_path: Path, is_paused: bool
 ) -> None:
     with local_mesh(tmp_path, 3) as mesh:
@@ -35,7 +35,7 @@ def test_a_peer_that_is_alone_warns_until_the_others_are_back(
             mesh.signal(name, signal.SIGSTOP)
         if not is_paused:
             mesh.cli("down", *others)
-        ran = mesh.cli("revoke", LOST)
+        ran = mesh.cli("revoke", LOST, expect=1)
         assert (ran.row["replicated"], ran.row["stored_by"]) == (False, ["peer-1"])
         assert "only peer-1 is known to have stored" in ran.err
         assert "start or reconnect" in ran.err
@@ -60,7 +60,7 @@ def test_the_last_member_says_that_there_is_no_other(tmp_path: Path) -> None:
 def test_a_peer_that_announces_its_own_revocation_cannot_confirm_it(tmp_path: Path) -> None:
     with local_mesh(tmp_path, 2) as mesh:
         mesh.kill("peer-2")
-        ran = mesh.cli("revoke", "peer-1", "--force")
+        ran = mesh.cli("revoke", "peer-1", "--force", expect=1)
         assert (ran.row["replicated"], ran.row["stored_by"]) == (None, ["peer-1"])
         assert "on another member's host" in ran.err
         until(lambda: not mesh.pid("peer-1"), "the revoked peer to end")

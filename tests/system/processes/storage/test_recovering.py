@@ -111,7 +111,7 @@ def test_the_survivor_of_three_recovers_and_says_what_may_be_lost(tmp_path: Path
         assert "only at peer-1, peer-2" in done["may_be_lost"][0]
         for name in ("peer-1", "peer-2"):
             assert f"mesh revoke {name}" in ran.err
-            mesh.cli("revoke", name)
+            mesh.cli("revoke", name, expect=int(name == "peer-1"))  # peer-2 cannot store it.
         assert_kept(mesh, tasks)
 
 
