@@ -290,10 +290,21 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         delay_ms, at_ms = milliseconds(self.delay), milliseconds(self.at)
         return Terms(delay_ms, at_ms, limits, asks, self.repeats, self.depth, **named)
 
-    @property
-    def payer(self) -> tuple[str, tuple[int, ...] | None, bool]:
-        """The principal and its budget, as they are sent with a write or an event."""
-        return self.principal, *(self.budget or (None, False))
+    def payer(self, what: str) -> dict[str, Any]:
+        """Returns the arguments that charge a client's write or event to its principal, if any.
+
+        Raises:
+            TypeError: There is a budget without a principal, which only a task can have.
+        """
+        if self.principal:
+            return {"payer": (self.principal, *(self.budget or (None, False)))}
+        if self.budget:
+            raise TypeError(
+                f"options(budget=) without principal= would not limit the work that {what} "
+                "starts: add principal=, use board.post(…, budget=), or use a client without "
+                "that budget"
+            )
+        return {}
 
     def meant(self, skill: "SkillLike") -> tuple[str, str]:
         """Returns the name and the version of the skill to call. "" means the highest version.

@@ -145,6 +145,12 @@ def mcp(
             "with --budget ask, a client could approve its own budget increase: remove --answers",
             USAGE,
         )
+    if limits and not principal and "board" in chosen:
+        fail(
+            "--budget without --principal would not limit the work that the model's writes start: "
+            "add --principal, or give it a token with a budget instead",
+            USAGE,
+        )
     with connect(folder) as trial:  # what cannot work is told before the SDK's slow import
         try:
             trial.options(budget=limits, principal=principal)

@@ -59,8 +59,9 @@ class AsyncSharedStateCalls(AsyncRequests):
             from mesh.local.requests.chains import check_options  # Most clients never load it.
 
             check_options(self._options, asked, is_client=True)
-        if self._options.principal:
-            asked = replace(asked, arguments={**asked.arguments, "payer": self._options.payer})
+        is_own_chain = is_post and not self._options.principal
+        if not is_own_chain and (payer := self._options.payer("a write")):
+            asked = replace(asked, arguments={**asked.arguments, **payer})
         send = self._send_post if is_post else self._send_asked
         for _ in range(2 if asked.may_repeat and not is_post else 1):
             answer = await send(asked, turn=self._core.next_turn())

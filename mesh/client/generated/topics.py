@@ -272,7 +272,7 @@ class TopicCalls(Requests):
     ) -> list[dict[str, Any]]:
         """Publishes one batch. The retries are made here, to know if any try is unconfirmed."""
         options, clock = self._options, self._core.clock
-        payer = {"payer": options.payer} if options.principal else {}
+        payer = options.payer("an event")
         wanted = {"topic": topic, "events": events, "traceparent": options.traceparent, **payer}
         is_in_doubt = False
         until = clock() + self._publishing_patience()

@@ -90,6 +90,16 @@ def test_a_client_without_a_budget_is_only_billed(way):
         assert (bill(mesh), len(paid)) == (2, 5)
 
 
+@pytest.mark.parametrize("way", WAYS)
+def test_a_budget_that_would_limit_nothing_is_refused(way):
+    local, paid = desk()
+    with local as mesh:
+        with pytest.raises(TypeError, match=r"options\(budget=\)"):
+            start(mesh.client.options(budget=ONE_DOLLAR), way, 0)
+        mesh.run(5)
+        assert paid == []
+
+
 def test_a_reactions_own_principal_takes_the_cost_over():
     with desk(principal="house", budget={"usd": 9})[0] as mesh:
         mesh.client.options(principal="acme", budget=ONE_DOLLAR).call("begin", way="write")
