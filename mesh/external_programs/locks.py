@@ -32,7 +32,9 @@ PAUSES_S = (0.05, 0.5)
 """The first and the longest pause between two tries."""
 RELEASE_S = 5.0
 """How long a release is waited for. A lease that is not released expires."""
-UNSETTLED = ("NoQuorum", "NoElectorate", "OutcomeUnknown", "Unknown", "Busy", "Unavailable")
+UNSETTLED = (
+    "NoQuorum", "NoElectorate", "OutcomeUnknown", "Unknown", "Busy", "Unavailable", "WritesMissing",
+)  # fmt: skip
 PASSED_ON = (
     signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM, signal.SIGUSR1, signal.SIGUSR2,
 )  # fmt: skip

@@ -37,7 +37,7 @@ _KINDS = {
     429: "Busy OverFull RateLimited",
     431: "HeadersTooLarge",
     503: "Unavailable Unreachable Draining NoQuorum HolderAway OlderPeer Left Damaged DiskFault "
-    "CatchingUp NoDecision NoElectorate",
+    "CatchingUp NoDecision NoElectorate WritesMissing",
     507: "Full NoSpace OverQuota QuotaExceeded TopicFull",
 }
 STATUSES = {kind: status for status, kinds in _KINDS.items() for kind in kinds.split()}

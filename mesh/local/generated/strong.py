@@ -105,6 +105,10 @@ class StrongBoard:
 
         The lease expires after `ttl`. `holder` is a label that is shown to people. Call
         `held` to find out who has a lease.
+
+        Raises:
+            Refused: ``WritesMissing``: what the last holder wrote to the blackboard has not reached
+                this peer in 5 s, or in half of `ttl`. The lease stays free, so you can try again.
         """
         grant: Grant | None = self._ask(lease_asked(name, ttl, holder))
         return grant

@@ -50,8 +50,9 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True):
         ends: The local `time.monotonic` value until which the holder may rely on the lease. It is
             counted from before the request was sent, so it is never later than the time at which
             somebody else can acquire the lease.
-        is_stale: Whether the peer's blackboard lacks something that the last holder had seen when
-            it released the lease. The peer waits for that for 5 s, or half of `ttl` if less.
+        is_stale: Whether the peer's blackboard lacks something that the last holder had seen. That
+            takes a rolling upgrade, or a renewal at another peer, because `StrongBoard.lease`
+            otherwise raises.
     """
 
     name: str
@@ -175,6 +176,13 @@ def holding_asked(name: str) -> BoardAsked:
 
 
 def _grant(name: str, told: Mapping[str, Any], ends: float) -> Grant | None:
+    if told["reason"] == "stale":
+        raise Refused(
+            "WritesMissing",
+            f"the lease {name!r} was not acquired, because this peer's blackboard lacks what its "
+            "last holder had written: try again, or at another peer. `mesh board status` says why. "
+            "After ten minutes, those writes count as lost",
+        )
     if not _has_room(told)["done"]:
         return None
     return Grant(name=name, token=told["version"], ends=ends, is_stale=told.get("stale", False))

@@ -5,9 +5,10 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
-from mesh import TaskFailed
+from mesh import Refused, TaskFailed
 from mesh.agent import Agent, Context
 from mesh.testing import LocalMesh
+from protocols import board_vectors
 from protocols.blackboard.blackboard import Blackboard
 from protocols.blackboard.messages import Delta, Push
 from protocols.tasks.lifecycle import attempts
@@ -95,25 +96,42 @@ def test_no_update_under_a_lease_is_lost(mesh):
         assert board.strong.release(grant)
 
 
-def test_holders_that_go_on_without_a_write_are_told_and_hold_up_nobody(mesh, lost):
+def assert_is_refused(strong, **options):
+    with pytest.raises(Refused, match="lacks what its last holder") as refused:
+        strong.lease("n", **options)
+    assert (refused.value.kind, strong.held("n")) == ("WritesMissing", None)
+
+
+def test_a_lease_stays_free_while_a_write_is_missing_and_a_redriven_task_is_told(mesh, lost):
     lost.add(Delta)
     one, two = (mesh.connect(peer).board.strong for peer in ("peer-1", "peer-2"))
     grant = one.lease("n")
     assert counted_at(mesh, "peer-1").result() == [0, False]
     one.release(grant)
-    grant = two.lease("n", ttl=2)
-    assert (grant.is_stale, two.renew(grant).is_stale) == (True, True)
+    assert_is_refused(two, ttl=2)
     assert redriven_at(mesh, "peer-2") == [0, True]
 
-    # Whoever gives up and tries again still lacks the write, and is still told so.
-    two.release(grant)
-    grant = two.lease("n")
-    assert grant.is_stale
-    two.release(grant)
+    # Whoever tries again still lacks the write. The peer that has it gets the lease.
+    assert_is_refused(two)
+    assert one.release(one.lease("n"))
+    assert_is_refused(two)
     assert counted_at(mesh, "peer-2").result() == [1, True]
     lost.clear()
     mesh.run(30)
     assert (two.lease("n").is_stale, counted_at(mesh, "peer-2").result()[1]) == (False, False)
+
+
+def test_retries_do_not_prolong_the_wait_for_a_lost_write(mesh, lost, monkeypatch):
+    monkeypatch.setattr(board_vectors, "MISSED_FOR_MS", 20_000)
+    lost.add(Delta)
+    one, two = (mesh.connect(peer).board for peer in ("peer-1", "peer-2"))
+    grant = one.strong.lease("n")
+    one.put("n", 1)
+    one.strong.release(grant)
+    for _ in range(3):
+        assert_is_refused(two.strong)
+        mesh.run(7)
+    assert two.strong.lease("n")
 
 
 def test_vectors_leave_room_for_as_many_releases_as_a_request_may_have(mesh):
@@ -157,6 +175,6 @@ def test_the_next_holder_depends_on_what_the_last_ones_child_has_written(mesh, l
     mesh.client.options(exclusive="n", to="peer-2").call("count_elsewhere", has_lock=False)
     assert redriven_at(mesh, "peer-3") == [0, True]
     mesh.client.options(to="peer-2").call("count_elsewhere", has_lock=True)
-    assert mesh.connect("peer-3").board.strong.lease("n").is_stale
+    assert_is_refused(mesh.connect("peer-3").board.strong)
     lost.clear()
     mesh.run(20)

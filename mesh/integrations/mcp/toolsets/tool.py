@@ -42,7 +42,7 @@ _ADVICE = {
     "Unauthorized": "Trying again will not help: ask the user for a new token.",
     "InvalidInput": "Correct the arguments, and call again.",
     **dict.fromkeys(
-        ("Busy", "RateLimited", "Unavailable", "NoQuorum", "CatchingUp"),
+        ("Busy", "RateLimited", "Unavailable", "NoQuorum", "CatchingUp", "WritesMissing"),
         "Nothing has changed. Wait a few seconds, and call again.",
     ),
 }

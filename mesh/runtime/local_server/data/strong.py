@@ -5,9 +5,11 @@ A request waits until a quorum of electors has ordered it in their log. If none 
 request, it may still take effect, and the caller is told so.
 
 A release carries this peer's version vector of the ordinary blackboard. The next grant of that
-lease is answered when its peer has those writes, or else is marked as stale.
+lease is answered when its peer has those writes. If they do not come in time, the peer releases the
+lease again with the same vector, and answers that it was not acquired.
 """
 
+from contextlib import suppress
 from typing import Annotated, Any, NoReturn
 
 import msgspec
@@ -142,6 +144,7 @@ class StrongService:
         # Every holder keeps at least half of its lease's time.
         ttl_ms = min((it.ttl_ms for it in asked.actions if isinstance(it, _Acquire)), default=0)
         ends = began + min(ttl_ms / 2000, PATIENCE_S)
+        unwanted = []
         for action, result, answer in zip(
             asked.actions, waiting.done.results, answers, strict=True
         ):
@@ -152,8 +155,17 @@ class StrongService:
                 if isinstance(action, _Acquire):
                     await self._vectors.reach(result.vector, ends - self._waits.time())
                 answer["stale"] = not self._copy.includes(result.vector)
-            if result.is_done and isinstance(action, _Acquire):
-                SESSION.get().add(extended(result.vector, self._copy.missed(result.vector)))
+            if not (result.is_done and isinstance(action, _Acquire)):
+                continue
+            if answer.pop("stale", False):
+                unwanted.append({"do": "release", "name": action.name, "token": result.version})
+                answer.pop("lease", None)
+                answer.update(done=False, reason="stale", version=0)
+            else:
+                SESSION.get().add(result.vector)
+        if unwanted:
+            with suppress(Refused):  # The leases then expire.
+                await self.put_in_order({"actions": unwanted})
         return answers
 
     def _with_vectors(self, actions: tuple[Action, ...]) -> tuple[Action, ...]:
