@@ -320,7 +320,12 @@ def in_form_of(decision: Decision, mesh_version: int) -> Decision:
 
 
 def timing(
-    skill: SkillLike, ballot: Mapping[str, Any], deadline: float | None, *, needs_all: bool
+    skill: SkillLike,
+    ballot: Mapping[str, Any],
+    deadline: float | None,
+    close: Duration | None,
+    *,
+    needs_all: bool,
 ) -> tuple[dict[str, Any], float]:
     """Return what lets a vote queue, close early and follow a rollback, and the seconds to wait.
 
@@ -333,6 +338,8 @@ def timing(
         "is_version_implied": not isinstance(skill, str),
         "independent": ballot.get("independent", False),
     }
+    if not (close or deadline):
+        arguments["deadline_ms"] = 0  # The peer then gives voters their skill's timeout.
     return arguments, total_ms / 1000 + AFTERWARDS_S
 
 

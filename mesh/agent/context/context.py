@@ -581,7 +581,7 @@ class Context(Contributing):
             choices["independent"] = False
         ballot, takes_leaning = wanted(skill, input, **choices), not self._follows(Rule.WINNERS)
         deadline = optional_seconds("deadline", choices.get("deadline") or None)
-        times, _ = timing(skill, ballot, deadline, needs_all=needs_all(when))
+        times, _ = timing(skill, ballot, deadline, choices.get("close"), needs_all=needs_all(when))
         held: Decision | Refused
         try:
             retry = of_ballot(deadline, escalates=when is not None)

@@ -43,7 +43,10 @@ EARLIER_RULES = {
 CloseOption = Annotated[
     float | None,
     duration_option(
-        "--close", "How long voters have to answer. Defaults to one minute.", least=0.001
+        "--close",
+        "How long voters have to answer. Defaults to one minute, or without --deadline to the "
+        "skill's timeout if that is longer.",
+        least=0.001,
     ),
 ]
 DeadlineOption = Annotated[

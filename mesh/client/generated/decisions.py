@@ -62,7 +62,8 @@ class DecisionCalls(SubmittingCalls):
             options: The valid answers. By default any answer is valid.
             compare: How answers are compared: ``text`` (the default, which ignores case and
                 whitespace) or ``exact``.
-            close: How long voters have to answer. The default is one minute.
+            close: How long voters have to answer. The default is one minute, or without a
+                `deadline` the skill's ``timeout`` if that is longer.
                 Unless it is less, waiting for a slot does not count.
             deadline: The time after which the ballot is abandoned, including its
                 time in the queue. By default, a vote waits for its turn for up to a day.
@@ -86,7 +87,7 @@ class DecisionCalls(SubmittingCalls):
             skill, input, voters=voters, rule=rule, distinct=distinct, options=options,
             compare=compare, close=close, deadline=deadline, independent=independent,
         )  # fmt: skip
-        times, longest = timing(skill, arguments, deadline, needs_all=needs_all(when))
+        times, longest = timing(skill, arguments, deadline, close, needs_all=needs_all(when))
         busy_s, is_stated = 0 if deadline else longest, independent is not None
         held = self._hold_ballot(arguments | times, longest, busy_s, is_stated=is_stated)
         put = put_after(arguments, held, when)

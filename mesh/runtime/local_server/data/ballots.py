@@ -65,7 +65,7 @@ from protocols.voting.commands import (
 from protocols.voting.counting.parties import behind
 from protocols.voting.electorate import BUNDLE_LIMIT
 from protocols.voting.events import AnswerCast, BallotDecided, BallotEnded
-from protocols.voting.requests import ORIGIN_LIMIT
+from protocols.voting.requests import CLOSE_MOST_MS, ORIGIN_LIMIT
 from protocols.voting.rules import CERTIFIED
 from protocols.wire import encode
 
@@ -282,6 +282,9 @@ class BallotService:
                 raise
             await self._up.wait()
             command = self._command(request, wanted)
+        if wanted.close_ms == CLOSE_MS and not wanted.deadline_ms:
+            wanted = self._with_timeout(wanted, command)
+            command = self._command(request, wanted)
         line = self._line_of(command.skill)
         line.callers += 1
         try:
@@ -316,6 +319,13 @@ class BallotService:
         if notes := self._warnings.get(decision.ballot):
             told[NOTES] = notes
         return told | {"certificate": end.certificate}
+
+    def _with_timeout(self, wanted: Wanted, command: OpenBallot) -> Wanted:
+        """Give voters their skill's timeout, as far as the caller waits for them and the count."""
+        spec = self._core.tasks.spec(command.skill, command.version)
+        most_ms = min(wanted.total_ms, CLOSE_MOST_MS) * 2 // 3
+        close_ms = min(spec.timeout_ms if spec else 0, most_ms)
+        return msgspec.structs.replace(wanted, close_ms=max(wanted.close_ms, close_ms))
 
     async def _vote(
         self, request: int, wanted: Wanted, command: OpenBallot, line: Line

@@ -18,7 +18,7 @@ def test_a_decision_is_asked_for_with_all_that_was_said() -> None:
         "compare": "", "options": ["a", "b"], "voters": 5, "distinct": ["peer"],
         "close_ms": 2_500, "deadline_ms": 32_500, "independent": True,
     }  # fmt: skip
-    assert timing("review@2", arguments, 32.5, needs_all=False)[1] == 32.5 + AFTERWARDS_S
+    assert timing("review@2", arguments, 32.5, None, needs_all=False)[1] == 32.5 + AFTERWARDS_S
 
 
 def test_what_is_asked_may_hold_values_of_libraries() -> None:
