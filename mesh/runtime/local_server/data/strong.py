@@ -121,33 +121,20 @@ class StrongService:
                 unless the kind is `OutcomeUnknown` or `Unknown`.
         """
         asked = checked(arguments, _Asked)
-        self._number += 1
-        number = self._number
         began = self._waits.time()
-        command = PutInOrder(number, self._with_vectors(_actions_of(asked)))
-        waiting = self._waiting[number] = _Waiting(self._waits.event())
-        try:
-            self._driver.submit(command)
-            self._driver.flush()
-            await self._waits.at_most(waiting.settled, PATIENCE_S)
-        finally:
-            del self._waiting[number]
-        if waiting.done is None:
-            self._give_up(command)
-        if any(result.reason == UNKNOWN for result in waiting.done.results):
+        done = await self._commit(self._with_vectors(_actions_of(asked)))
+        if any(result.reason == UNKNOWN for result in done.results):
             raise Refused(
                 "Unknown",
                 "the request may or may not have been applied: too few electors remember its "
                 "result. Read the current value before you retry",
             )
-        answers = [_told(result, waiting.done.time_ms) for result in waiting.done.results]
+        answers = [_told(result, done.time_ms) for result in done.results]
         # Every holder keeps at least half of its lease's time.
         ttl_ms = min((it.ttl_ms for it in asked.actions if isinstance(it, _Acquire)), default=0)
         ends = began + min(ttl_ms / 2000, PATIENCE_S)
         unwanted = []
-        for action, result, answer in zip(
-            asked.actions, waiting.done.results, answers, strict=True
-        ):
+        for action, result, answer in zip(asked.actions, done.results, answers, strict=True):
             if result.is_done and not self._copy.includes(result.vector):
                 self._inherited[result.version] = result.vector
                 if len(self._inherited) > VECTORS_LIMIT:
@@ -158,15 +145,31 @@ class StrongService:
             if not (result.is_done and isinstance(action, _Acquire)):
                 continue
             if answer.pop("stale", False):
-                unwanted.append({"do": "release", "name": action.name, "token": result.version})
+                vector = extended(result.vector, self._copy.missed(result.vector))
+                unwanted.append(with_vector(Release(action.name, result.version), vector))
                 answer.pop("lease", None)
                 answer.update(done=False, reason="stale", version=0)
             else:
                 SESSION.get().add(result.vector)
-        if unwanted:
-            with suppress(Refused):  # The leases then expire.
-                await self.put_in_order({"actions": unwanted})
+        with suppress(Refused):  # The leases then expire.
+            for release in unwanted:  # One request has no room for all their vectors.
+                await self._commit((release,))
         return answers
+
+    async def _commit(self, actions: tuple[Action, ...]) -> PutInOrderDone:
+        """Wait until the electors have ordered some actions, or raise as `_give_up` does."""
+        self._number += 1
+        command = PutInOrder(self._number, actions)
+        waiting = self._waiting[command.request] = _Waiting(self._waits.event())
+        try:
+            self._driver.submit(command)
+            self._driver.flush()
+            await self._waits.at_most(waiting.settled, PATIENCE_S)
+        finally:
+            del self._waiting[command.request]
+        if waiting.done is None:
+            self._give_up(command)
+        return waiting.done
 
     def _with_vectors(self, actions: tuple[Action, ...]) -> tuple[Action, ...]:
         """Add this copy's vector to releases. One with the token 0 only asks who has a lease."""
