@@ -1,5 +1,10 @@
-"""The tools for locks."""
+"""The tools for locks.
 
+A fence is no secret. The peer lets a token renew and release only its own locks. Without a token,
+the server does the same for the locks that it has acquired, which it knows by their holder's name.
+"""
+
+import secrets
 from typing import Annotated
 
 import msgspec
@@ -7,10 +12,12 @@ from msgspec import Meta
 
 from mesh.client import locking
 from mesh.integrations.mcp.toolsets.tool import Desk, Row, Tool, Toolset, Wait
+from mesh.local.errors import Refused
 from mesh.local.grants import Grant
 
 TTL_S = 900
 """A model forgets to renew, so its locks last longer than a program's."""
+_OWNER = f"mcp:{secrets.token_hex(4)}/"
 
 
 class _Lock(Tool):
@@ -19,6 +26,14 @@ class _Lock(Tool):
     @classmethod
     def is_granted(cls, grant: Grant) -> bool:
         return bool(grant.locks)
+
+    async def require_own(self, desk: Desk, fence: int) -> None:
+        """Refuse a fence under which somebody else holds the lock."""
+        if desk.client.grant is None:
+            held = await desk.client.board.strong.held(self.name)
+            if held and held.token == fence and not held.holder.startswith(_OWNER):
+                text = f"{held.holder!r} holds the lock {self.name!r}, and not through this server"
+                raise Refused("Forbidden", f"{text}: wait until it is released or expires")
 
 
 class _Acquire(_Lock):
@@ -35,7 +50,8 @@ class _Acquire(_Lock):
 
     async def run(self, desk: Desk) -> Row:
         wait_s = desk.waiting(self.wait)
-        lock = await locking.acquire(desk.client, self.name, self.ttl, self.holder, wait_s)
+        holder = self.holder if desk.client.grant else _OWNER + self.holder
+        lock = await locking.acquire(desk.client, self.name, self.ttl, holder, wait_s)
         return msgspec.structs.asdict(lock)
 
 
@@ -47,6 +63,7 @@ class _Renew(_Lock):
     ttl: locking.Ttl = TTL_S
 
     async def run(self, desk: Desk) -> Row:
+        await self.require_own(desk, self.fence)
         lock = await locking.renew(desk.client, self.name, self.fence, self.ttl)
         return msgspec.structs.asdict(lock)
 
@@ -58,6 +75,7 @@ class _Release(_Lock):
     fence: locking.Fence
 
     async def run(self, desk: Desk) -> Row:
+        await self.require_own(desk, self.fence)
         return await locking.release(desk.client, self.name, self.fence)
 
 

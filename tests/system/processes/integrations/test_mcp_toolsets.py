@@ -134,6 +134,22 @@ async def test_the_blackboard_comes_in_pages_that_leave_nothing_out(operator, ur
 
 
 @on_asyncio
+async def test_a_server_without_a_token_releases_only_its_own_locks(url, operator):
+    others = {"name": "deploy", "fence": operator.board.strong.lease("deploy", ttl=600).token}
+    async with connect(url) as client:
+        for tool in ("lock_renew", "lock_release"):
+            assert (await error(client, tool, **others)).startswith("Forbidden")
+        fence = (await value(client, "lock_acquire", name="own", holder="one"))["fence"]
+        assert (await value(client, "lock_release", name="own", fence=fence))["released"]
+    assert operator.board.strong.held("deploy").token == others["fence"]
+
+
+def test_a_budget_that_would_not_cover_the_models_writes_is_refused(mesh):
+    ran = mesh.cli("mcp", "--tools", "board", "--budget", "usd=1", expect=2)
+    assert "add --principal" in ran.err
+
+
+@on_asyncio
 async def test_an_agent_cannot_release_anothers_lock(url_for):
     async with (
         connect(url_for("al", locks="repo/")) as al,
