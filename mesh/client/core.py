@@ -27,6 +27,7 @@ import time
 import weakref
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 from hashlib import blake2b
 from typing import Any, NoReturn, Protocol
 
@@ -55,6 +56,7 @@ from mesh.local.messages import (
 )
 from mesh.local.messages import Refused as RefusedMessage
 from mesh.local.options import Options, SkillLike, milliseconds, reader_of, remaining_ms, script_of
+from mesh.local.values.decimal_texts import read_by_name
 from mesh.local.verbs import WRITING
 
 CHUNK = 256
@@ -899,7 +901,10 @@ class ClientCore:
         if message.batch_hint:
             self._batch_hints.append(message.batch_hint)
         if entries:
-            entries[0].order.busy = None
+            order = entries[0].order
+            order.busy = None
+            if message.output_schema and order.read is None:
+                order.read = partial(read_by_name, message.output_schema)
         for entry, task in zip(entries, message.tasks, strict=False):
             if entry.outcome is None:
                 entry.id, entry.copies = task, message.copies

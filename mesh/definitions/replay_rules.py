@@ -114,6 +114,8 @@ class Rule(Enum):
     """A question without a role is not for the token that owns its run."""
     PRIVATE_KEYS = 14
     """A handler's key does not join another principal's task, if either is a token's."""
+    DECIMAL_TEXTS = 14
+    """The text of a decimal in the result of a call by name refuses to be computed with."""
 
     since: int
 

@@ -228,6 +228,8 @@ class Accepted(LocalMessage, frozen=True, tag="accepted"):
     """The peer will not report their ends."""
     batch_hint: str = ""
     """After several detached tasks: a hint for one more batch, which spreads the batches."""
+    output_schema: str = ""
+    """The JSON Schema of the skill's results, only if they can hold a decimal."""
 
 
 class SettledTask(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -784,6 +786,8 @@ class Kept(LocalMessage, frozen=True, tag="kept"):
     request: int
     steps: list[KeptStep]
     left: int = 0
+    output_schemas: dict[str, str] = {}
+    """By name, the `Accepted.output_schema` of the skills that the recalled steps have called."""
 
 
 class Recall(LocalMessage, frozen=True, tag="recall"):

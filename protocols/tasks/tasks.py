@@ -410,7 +410,11 @@ class Tasks:
         return self._leader.records.quote_failures(key, now)
 
     def output_schema(self, skill: str, version: str) -> bytes:
-        """Return the JSON Schema of a skill's results as text, or ``{}`` if it is unknown."""
+        """Return the JSON Schema of a skill's results as text, or ``{}`` if it is unknown.
+
+        The version "" stands for the one that a call by name would get.
+        """
+        version = version or self._catalogue.last_version(skill) or ""
         return self._catalogue.output_schema(skill, version)
 
     def actor_of(self, skill: str, version: str = "") -> ActorTerms | None:

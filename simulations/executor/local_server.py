@@ -123,6 +123,7 @@ class SimulatedLocalServer:
         self._tasks = TaskService(
             self._driver, self._views.find_peer, self._views.name_of, new_trace=self._traceparent,
             user_of=user_of, hints=peer.core.tasks, clients=self.questions.sessions.of_clients,
+            output_schema=peer.core.tasks.output_schema,
         )  # fmt: skip
         self.access = Access(
             peer.core, self.questions.tokens, VirtualWaits(world, after), lambda _: None

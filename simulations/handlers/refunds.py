@@ -115,7 +115,10 @@ class Refunds:
 
         arguments = wanted("judge", {"index": -1})
         self.ask(
-            world, "decide", arguments | timing("judge", arguments, None, None, needs_all=True)[0], told
+            world,
+            "decide",
+            arguments | timing("judge", arguments, None, None, needs_all=True)[0],
+            told,
         )
 
     def ask(self, world: World, verb: str, arguments: Any, then: Then) -> None:

@@ -80,6 +80,7 @@ from mesh.local.messages import NIL, LocalJob, Log, Part, Progress, Submit
 from mesh.local.options import (
     HandlerChanges,
     Options,
+    ReadValue,
     SkillLike,
     milliseconds,
     reader_of,
@@ -92,6 +93,7 @@ from mesh.local.parsing.keywords import check_keywords
 from mesh.local.requests.board_requests import BoardAsked
 from mesh.local.requests.streams import PARTS, StreamReader
 from mesh.local.values.conversion import SENT
+from mesh.local.values.decimal_texts import read_by_name
 
 if TYPE_CHECKING:
     from mesh.agent.jobs.children import Child
@@ -738,7 +740,7 @@ class Context(Contributing):
         refuse_unnamed(args)
         calls = None if self._step_runner is None else await self._started(skill, inputs)
         (child,) = await self._submit(skill, [inputs]) if calls is None else calls.children
-        reader, child.read = StreamReader(child.id, reader_of(skill)), None
+        reader, child.read = StreamReader(child.id, self._reader_of(skill)), None
         # No slot until the end: the child may have the very one, and parts would wait for it.
         with contextlib.ExitStack() as afterwards:
             async with self._port.parking(self._job.job).waiting():
@@ -1193,7 +1195,7 @@ class Context(Contributing):
 
     def _values_of(self, calls: "ChildCalls", skill: SkillLike) -> list[Any]:
         """Returns each child's result, as the type that `skill` returns, or its exception."""
-        step_runner, read = self._workflow("call"), reader_of(skill)
+        step_runner, read = self._workflow("call"), self._reader_of(skill)
         values = []
         for child, place in zip(calls.children, calls.places, strict=True):
             child.read = read
@@ -1202,6 +1204,15 @@ class Context(Contributing):
                 step_runner.blame(value, place) if isinstance(value, Exception) else value
             )
         return values
+
+    def _reader_of(self, skill: SkillLike) -> ReadValue | None:
+        """Returns what reads the results of a skill, once its calls have been accepted."""
+        if not isinstance(skill, str):
+            return reader_of(skill)
+        schema = self._port.children.output_schemas.get(skill.partition("@")[0])
+        if schema and self._follows(Rule.DECIMAL_TEXTS):
+            return partial(read_by_name, schema)
+        return None
 
     def _value_or_error(self, child: "Child") -> Any:
         """Returns the end of a child, and notes a gap in its result. Each skill warns once."""
@@ -1344,7 +1355,7 @@ class Context(Contributing):
         values = self._sensitive
         if values and values.masks and any(spans := [values.spans_in(each) for each in raw]):
             template = msgspec.structs.replace(template, spans=spans)
-        children, read = await self._port.children.submit(template, raw), reader_of(skill)
+        children, read = await self._port.children.submit(template, raw), self._reader_of(skill)
         for child in children:
             child.read = read
         return children

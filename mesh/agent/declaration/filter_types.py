@@ -19,6 +19,7 @@ from mesh.definitions.where import (
     field_name,
     parse,
 )
+from mesh.local.values.decimal_texts import is_decimal
 
 Schema = dict[str, Any]
 
@@ -44,15 +45,9 @@ def decimals_in(terms: Mapping[str, Any], input_schema: str) -> list[str]:
             inner = [each.get("properties", {}).get(name) for each in choices]
             inner += [each.get("additionalProperties") for each in choices if not any(inner)]
             choices = _choices({"anyOf": [it for it in inner if isinstance(it, dict)]}, definitions)
-        if _is_decimal(choices):
+        if is_decimal(choices):
             fields.append(field_name(*path))
     return fields
-
-
-def _is_decimal(choices: list[Schema]) -> bool:
-    # Pydantic describes a Decimal as a number or a string.
-    is_either = [each.get("type") for each in choices] == ["number", "string"]
-    return is_either or any(each.get("format") == "decimal" for each in choices)
 
 
 def _fault_of(condition: Condition, value: Any, definitions: Schema) -> str:
@@ -74,7 +69,7 @@ def _fault_of(condition: Condition, value: Any, definitions: Schema) -> str:
         is_fine = not others or condition.operator in RANGES
         return "" if is_fine else f"which is never {others[0]!r}: use one of {known}"
     has_number = any(type(each) in (int, float) for each in operands)
-    is_text = [each.get("type") for each in choices] == ["string"] and not _is_decimal(choices)
+    is_text = [each.get("type") for each in choices] == ["string"] and not is_decimal(choices)
     if has_number and is_text:
         return "which is stored as text, and so is not compared as a number: compare it with text"
     return ""

@@ -184,6 +184,8 @@ class Children:
         """By the negative number that all such requests of one job have."""
         self.with_undo_steps: set[tuple[str, str]] = set()
         """The names and versions of the workflows that have registered an undo step here."""
+        self.output_schemas: dict[str, str] = {}
+        """The schemas of the called skills whose results can hold a decimal, by their names."""
         self._requests: dict[int, _Request] = {}
         self._tasks: dict[tuple[str, str], list[Child]] = {}
         """Those that have not ended, by the opaque name that the peer gives with them, and id."""
@@ -350,6 +352,7 @@ class Children:
                 del self._requests[number]
             answer = request.answer
             if isinstance(answer, Kept):
+                self.output_schemas |= answer.output_schemas
                 return answer
             assert isinstance(answer, RefusedMessage), "answered without an answer"
             if answer.retry_after_ms < 0:
@@ -410,6 +413,10 @@ class Children:
             for child in children:
                 self._tasks.setdefault((message.custodian, child.id), []).append(child)
             if request is not None:
+                if message.output_schema:
+                    self.output_schemas[skill] = message.output_schema
+                elif skill in self.output_schemas:
+                    del self.output_schemas[skill]
                 request.answer = children
                 request.answered.set()
         elif request is not None:

@@ -57,11 +57,15 @@ class Marks:
 
     def masked(self, value: Any) -> Any:
         """A plain value, with `MASK` in place of each marked one."""
+        return self.replaced(value, lambda name, found, is_usable: MASK, MASK)
+
+    def replaced(self, value: Any, see: Seen, if_too_large: Any) -> Any:
+        """A plain value, with what `see` returns in place of each marked one."""
         self._left = VISITS_LIMIT
         try:
-            return self._walk(self._schema, value, "", lambda name, found, is_usable: MASK, 0)
+            return self._walk(self._schema, value, "", see, 0)
         except _TooMuch:
-            return MASK
+            return if_too_large
 
     def places(self, value: Any) -> list[tuple[str, Any, bool]]:
         """The marked parts of a plain value, each with its name and whether it is `USABLE`."""
@@ -82,6 +86,9 @@ class Marks:
         """All marked texts and numbers in a plain value, usable or not."""
         return [text for _, part, _ in self.places(value) for text in _texts(part) if text]
 
+    def _is_place(self, schema: Mapping[str, Any]) -> bool:
+        return schema.get(KEY) is True
+
     def _walk(self, schema: Any, value: Any, name: str, see: Seen, depth: int) -> Any:
         if not isinstance(schema, dict):
             return value
@@ -90,7 +97,7 @@ class Marks:
         self._left -= 1
         if not self._left:
             raise _TooMuch
-        if schema.get(KEY) is True:
+        if self._is_place(schema):
             return see(name, value, schema.get(USABLE) is True)
         reference = schema.get("$ref", "")
         if reference:

@@ -176,6 +176,7 @@ class LocalServer:
         outgoing_limit: int = OUTGOING_LIMIT,
         overload: Overload | None = None,
         is_moving: Callable[[], bool] = lambda: False,
+        output_schema: Callable[[str, str], bytes] = lambda skill, version: b"{}",
     ) -> None:
         self._is_moving = is_moving
         self._overload = overload or Overload()
@@ -200,6 +201,7 @@ class LocalServer:
             hints=hints,
             clients=clients,
             commands=commands,
+            output_schema=output_schema,
         )
         self.flusher = Flusher()
         self._connections: dict[LocalConnection, None] = {}

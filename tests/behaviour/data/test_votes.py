@@ -147,3 +147,21 @@ def test_a_client_tries_again_while_the_line_is_full(mesh, monkeypatch):
         mesh.client.options(to=mesh.client.home).submit(vote, number=number)
     mesh.run(1)
     assert mesh.client.decide(is_safe, {"number": 9}).is_certified
+
+
+@agent.skill(timeout="5m")
+async def thorough(ctx: Context) -> str:
+    await ctx.sleep(100)
+    return "approve"
+
+
+@agent.workflow
+async def waits_for_voters(ctx: Context) -> str:
+    return (await ctx.decide("thorough")).choice
+
+
+def test_voters_get_their_skills_timeout_unless_the_vote_states_a_time():
+    with LocalMesh(peers=1, agents=agent) as mesh:
+        assert mesh.client.decide("thorough").choice == "approve"
+        assert mesh.client.call(waits_for_voters) == "approve"
+        assert mesh.client.decide("thorough", close="1m").status == "undecided"

@@ -39,6 +39,7 @@ from mesh.local.messages import (
 )
 from mesh.local.messages import Refused as RefusedMessage
 from mesh.local.requests.streams import PARTS
+from mesh.local.values.decimal_texts import if_decimal
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.connection import Link, LocalConnection
@@ -162,6 +163,7 @@ class TaskService:
         hints: Hints | None = None,
         clients: Session = NO_SESSION,
         commands: VoterCommands | None = None,
+        output_schema: Callable[[str, str], bytes] = lambda skill, version: b"{}",
     ) -> None:
         """Set up the service.
 
@@ -173,6 +175,7 @@ class TaskService:
         self._find_peer = find_peer
         self._clients = clients
         self._commands = commands
+        self._output_schema = output_schema
         self._name_of = name_of
         self._agents_are_up = agents_are_up
         self.may_restart = False
@@ -282,7 +285,13 @@ class TaskService:
                 self._refuse(connection, message.request, event.refusal, event.message)
             else:
                 steps = [_kept_step(step) for step in event.steps]
-                connection.send(Kept(request=message.request, steps=steps, left=event.left))
+                called = dict.fromkeys(step.label for step in steps if step.task)
+                schemas = {
+                    skill: schema
+                    for skill in called
+                    if (schema := if_decimal(self._output_schema(skill, "")))
+                }
+                connection.send(Kept(message.request, steps, event.left, schemas))
 
         number = self._question(answered)
         command = RecallSteps(
@@ -585,10 +594,12 @@ class TaskService:
                 self._interest(_named(task, custodian), connection)
         whose = text_id(custodian) if custodian else ""
         hint = self._hints.changed(connection)
+        first = command.tasks[0]
         told = Accepted(
             request=request, tasks=tasks, custodian=whose, copies=copies, hint=hint,
             detached=is_detached,
             batch_hint=self._hints.for_batch() if is_detached and len(tasks) > 1 else "",
+            output_schema=if_decimal(self._output_schema(first.skill, first.version)),
         )  # fmt: skip
         if isinstance(connection, LocalConnection):
             # Who awaits a short task is woken once, for its acceptance and its end.
