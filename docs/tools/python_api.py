@@ -170,13 +170,18 @@ def _definition(path: str) -> Iterator[str]:
     elif "__init__" in members and (is_record or "\nArgs:" in found.docstring.value):
         code.append(_call(name, _parameters(members["__init__"])))
     elif is_record:
-        fields = [it for it in members.values() if it.is_attribute and "property" not in it.labels]
-        keywords = ["*"] if "kw_only" in found.keywords else []
-        parts = [_typed(f.name, f.annotation, f.value) for f in fields if f.name[0] != "_"]
-        if len(parts) == len(fields):
-            code.append(_call(name, keywords + parts))
-        else:  # Only the mesh makes a record with private fields. Users read its attributes.
-            code = ["\n\n\n".join([*code, "\n    ".join([f"class {name}:", *parts])])]
+        named = [it for it in members.values() if it.is_attribute and not it.name.startswith("__")]
+        fields = [it for it in named if "property" not in it.labels]
+        if any(f.name.startswith("_") for f in fields):  # Users read such a record, but make none.
+            read = (_typed(it.name, it.annotation) for it in named if not it.name.startswith("_"))
+            code = [
+                "\n\n\n".join(
+                    [*code, "\n    ".join([f"class {name}:", *map(_double_quoted, read)])]
+                )
+            ]
+        else:
+            parts = [_typed(f.name, f.annotation, f.value) for f in fields]
+            code.append(_call(name, ["*"] * ("kw_only" in found.keywords) + parts))
     elif "total" in getattr(found, "keywords", ()):
         keys = (_typed(key.name, key.annotation) for key in members.values())
         body = "\n    ".join([f"class {name}(TypedDict, total=False):", *keys])
