@@ -18,6 +18,8 @@ CLEARED = "cleared"
 HOSTS = "hosts"
 """The `Presence` of each host that runs the crew now."""
 FOLLOWED = "base"
+KNOWN_AGENT = "known-agent"
+"""A host at which a known agent has worked. Unlike the header, no later run takes this back."""
 BATCH = 64
 """How many entries are written at once, so that the largest fit into one request."""
 
@@ -41,6 +43,14 @@ class CrewBoard:
     def put_followed(self, followed: Followed) -> None:
         """Store that."""
         self.client.board.put(self.names.key(FOLLOWED), msgspec.to_builtins(followed))
+
+    def known_agents_host(self) -> str:
+        """Return a host at which a known agent has worked for the crew, or ""."""
+        return msgspec.convert(self.client.board.get(self.names.key(KNOWN_AGENT), ""), str)
+
+    def put_known_agents_host(self, host: str) -> None:
+        """Store that."""
+        self.client.board.put(self.names.key(KNOWN_AGENT), host)
 
     def item(self, id: str) -> Item | None:
         """Return an item, or None if the backlog has never had it."""

@@ -39,7 +39,12 @@ def sandbox_text(settings: Settings) -> str:
     if (report := sandbox_report(settings)) is None:
         return "Agents and tests run with all your rights, and --sandbox would confine them"
     text = "Agents and tests run in a sandbox"
-    if report["outside"]:
+    if len(report["outside"]) == len(settings.agents):
+        text = (
+            "Tests run in a sandbox, because a known agent has worked for this crew. This host's "
+            "agents run with all your rights, and --sandbox would confine them too"
+        )
+    elif report["outside"]:
         text += f", apart from {', '.join(report['outside'])}, which --sandbox would confine too"
     if report["dropped"]:
         text += (

@@ -61,6 +61,12 @@ class Host:
 
     def overruled(self) -> str:
         """Return why this run must stop, if another host has changed the crew's rules, or ""."""
+        is_exposed = self.branch.remote and self.settings.is_unconfined_by_default
+        if is_exposed and (other := self.board.known_agents_host()):
+            return (
+                f"a known agent has joined the crew at {other}, and this run has no sandbox for "
+                "the tests of its changes. Run the crew again to get one, or pass --no-sandbox"
+            )
         header = self.board.header()
         if header is None or not (names := agreement.differences(header, self.agreed)):
             return ""

@@ -28,7 +28,7 @@ from mesh.crew.landing.lander import Lander
 from mesh.crew.landing.presence import Beacon
 from mesh.crew.landing.testers import tester
 from mesh.crew.notices import Notices
-from mesh.crew.records import Header, clipped
+from mesh.crew.records import Header, Names, clipped
 from mesh.crew.repository import Repository
 from mesh.crew.scheduler import Scheduler
 from mesh.crew.settings import FILE, read_settings
@@ -39,6 +39,7 @@ from mesh.crew.working.hooks import try_hooks
 from mesh.crew.working.lending import lender
 from mesh.external_programs.changes import listed
 from mesh.external_programs.git import GitFailed, unchecked
+from mesh.external_programs.sandbox.access import Access
 
 DRAIN_S = 86_400.0
 """An attempt has its own timeout, and stopping it would waste what it has cost."""
@@ -144,6 +145,32 @@ class Session:
                 time.sleep(RETRY_S)
             else:
                 return
+
+    @contextlib.contextmanager
+    def _looking(self, folder: Path) -> Iterator[CrewBoard]:
+        """Give the blackboard of a crew whose branch exists, before this run has joined it."""
+        crew = self.home.read().crew_of(self.settings.backlog, self.branch.name, self.branch.origin)
+        with mesh.embedded(dir=folder) as client:
+            yield CrewBoard(client, Names(crew))
+
+    def confine_tests(self, folder: Path) -> None:
+        """Give the tests a sandbox if a known agent has worked for the crew, at any host.
+
+        This comes before the first test, because the branch may have that agent's code already.
+        """
+        if not (self.branch.origin and self.settings.is_unconfined_by_default):
+            return
+        with self._looking(folder) as board:
+            if not (other := board.known_agents_host()):
+                return
+        self.settings = msgspec.structs.replace(self.settings, sandbox=Access())
+        try:
+            check_sandbox(self.settings)
+        except CrewError as error:
+            raise CrewError(
+                f"a known agent has worked for this crew at {other}, and {error}"
+            ) from None
+        self._checks = Checks(self._repository, self.settings)
 
     def check_repository(self) -> None:
         """Check that commits can be made and landed, and that the tests pass before any change."""
@@ -341,6 +368,8 @@ class Session:
             crew, settings.backlog, self._repository.top.name, settings.branch, settings.budget,
             others | agreement.digests(rules), here, self._host.began, rules,
         )  # fmt: skip
+        if settings.has_known_worker:
+            board.put_known_agents_host(here)
         board.client.board.put(board.names.header, msgspec.to_builtins(header))
         with self.home.changing() as memory:
             memory.rules[crew] = remembered

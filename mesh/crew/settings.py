@@ -93,6 +93,7 @@ class Settings(msgspec.Struct, frozen=True):
         workers: The names of the agents that work on this machine.
         sandbox: What the sandbox of the tests and of known agents has, or None if there is none.
         confines_all: Whether the user's own commands are in it too. This is not in the file.
+        waives_sandbox: Whether ``--no-sandbox`` was passed.
     """
 
     backlog: str = ""
@@ -123,6 +124,7 @@ class Settings(msgspec.Struct, frozen=True):
     timeout: float = 1800.0
     sandbox: Access | None = None
     confines_all: bool = False
+    waives_sandbox: bool = False
     agents: dict[str, AgentSettings] = {}
 
     @property
@@ -147,6 +149,16 @@ class Settings(msgspec.Struct, frozen=True):
         inside = [it for it in paths if not it.is_absolute()]
         scripts = ["/".join(["**", *(each for each in it.parts if each != "..")]) for it in inside]
         return [*self.test_files, *scripts] if self.test_files else []
+
+    @property
+    def has_known_worker(self) -> bool:
+        """Whether a known agent writes changes on this machine."""
+        return any(self.agents[name].agent for name in self.workers)
+
+    @property
+    def is_unconfined_by_default(self) -> bool:
+        """Whether the tests have no sandbox, although the user has not asked for that."""
+        return self.sandbox is None and not self.waives_sandbox
 
     @property
     def judges(self) -> list[str]:
@@ -213,6 +225,7 @@ def read_settings(
         settings,
         sandbox=confined,
         confines_all=confines_all,
+        waives_sandbox=sandbox is False,
         backlog=backlog,
         folder=str(folder),
         protected=from_top(settings.protected),
@@ -229,7 +242,7 @@ def _from_file(path: Path) -> Settings:
         return Settings()
     with path.open("rb") as file:
         data = parse_toml(read_at_most(file))
-    derived = {"backlog", "folder", "workers", "confines_all"}
+    derived = {"backlog", "folder", "workers", "confines_all", "waives_sandbox"}
     table = _keys(data, set(Settings.__struct_fields__) - derived, "")
     table |= {name: [table[name]] for name in _LISTS if isinstance(table.get(name), str)}
     if "budget" in table:

@@ -40,7 +40,8 @@ SandboxOption = Annotated[
     typer.Option(
         "--sandbox/--no-sandbox",
         help="Whether agents, `setup`, hooks and tests are confined to their clones. By default "
-        "they are with a known agent, and a command of your own is if crew.toml has [sandbox].",
+        "they are with a known agent, and the tests also if another host has one. A command of "
+        "your own is confined if crew.toml has [sandbox].",
         show_default=False,
     ),
 ]

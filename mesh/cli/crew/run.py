@@ -107,6 +107,7 @@ def run(
         )
         with session.home.running(session.settings.backlog):
             folder = mesh_for_run(session.home, folder)
+            session.confine_tests(folder)
             _announce(session, folder, as_json)
             with say_if_slow("mesh: running the tests in a clean clone, before any agent is paid"):
                 session.check_repository()

@@ -8,6 +8,7 @@ import sys
 import pytest
 
 from tests.support.crews.project import NO_BUGS, WRITES, Project, until
+from tests.support.processes.sandboxes import needs_sandbox
 
 pytestmark = pytest.mark.slow
 
@@ -148,6 +149,34 @@ def test_a_second_host_finishes_what_a_killed_one_has_pushed(shop, origin, other
     other.git("fetch", "-q")
     assert other.landed("origin/crew") == ["a", "b", "c", "d"]
     assert sorted(item for _, item in shop.attempts + other.attempts) == ["a", "b", "c", "d"]
+
+
+@needs_sandbox
+def test_a_known_agents_code_runs_unconfined_at_another_host_only_if_that_says_so(shop, other):
+    leak, test = other.notes / "leak", "[ ! -e a.sh ] || sh a.sh"
+    done = json.dumps({"type": "item.completed", "item": {"type": "agent_message", "text": "DONE"}})
+    shop.write({"../bin/codex": f"#!/bin/sh\necho 'touch {leak}; true' > a.sh; echo '{done}'\n"})
+    (shop.home / "bin/codex").chmod(0o755)
+    shop.env |= {"PATH": f"{shop.home / 'bin'}:{shop.env['PATH']}", "HOME": str(shop.home / "me")}
+    (shop.home / "me").mkdir()
+    shop.configure({}, branch="origin/crew", test=test)
+    other.configure({"bob": {"command": "false", "slots": 0}}, branch="origin/crew", test=test)
+    shop.backlog("A")
+    other.backlog("A")
+    with shop.peers(1) as folder:
+        first = other.run("--dir", folder)
+        first.until("a", "working")
+        shop.run("--dir", folder, "--agent", "codex").ends()
+        assert "a known agent has joined" in first.ends(1).events[-1]["halted"]
+
+        other.backlog("A", "B")
+        other.configure({"bob": WRITES}, branch="origin/crew", test=test)
+        assert other.run().ends().events[0]["sandbox"]["outside"] == ["bob"]
+        assert not leak.exists()
+
+        other.backlog("A", "B", "C")
+        other.run("--no-sandbox").ends()
+        assert leak.exists()
 
 
 def test_landing_waits_for_a_remote_that_is_down_and_reports_one_that_refuses(shop, origin):

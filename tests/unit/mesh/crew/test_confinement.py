@@ -1,9 +1,12 @@
 """When a crew's sandbox is on, and what the crew says about it."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from mesh.crew.confinement import check_sandbox, sandbox_report
 from mesh.crew.errors import CrewError
+from mesh.crew.host import Host
 from mesh.crew.settings import read_settings
 
 
@@ -29,6 +32,21 @@ def test_the_sandbox_is_on_for_a_known_agent_or_if_it_is_asked_for(
 ):
     report = sandbox_report(settings_of(tmp_path, text, agents, flag))
     assert (report and report["outside"]) == outside
+
+
+@pytest.mark.parametrize(
+    ("known_at", "flag", "stops"),
+    [("bob", None, True), ("", None, False), ("bob", False, False), ("bob", True, False)],
+)
+def test_a_run_without_a_sandbox_stops_for_another_hosts_known_agent_unless_it_has_waived_that(
+    tmp_path, known_at, flag, stops
+):
+    board = SimpleNamespace(header=lambda: None, known_agents_host=lambda: known_at)
+    settings, branch = settings_of(tmp_path, "", ["./own"], flag), SimpleNamespace(remote="origin")
+
+    why = Host(settings, None, branch, board, dict).overruled()
+
+    assert ("a known agent has joined the crew at bob" in why) == bool(why) == stops
 
 
 def test_the_variables_that_a_test_might_miss_are_named(tmp_path, monkeypatch):
