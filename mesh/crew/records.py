@@ -142,6 +142,7 @@ class Item(msgspec.Struct, frozen=True):
         is_numbered: Whether its id is a tracker's, and so stays when its title changes.
         context: What its prompts add, such as its issue's comments. A change to it revises nothing.
         merge: What it merges, if it is the item `BASE`.
+        is_unlisted: Whether it is missing from a tracker's list that may be only a first page.
     """
 
     id: str
@@ -154,6 +155,7 @@ class Item(msgspec.Struct, frozen=True):
     is_numbered: bool = False
     context: str = ""
     merge: Merging | None = None
+    is_unlisted: bool = False
 
     @property
     def text_digest(self) -> str:

@@ -350,7 +350,7 @@ class Session:
                     f"{'; '.join(found)}. Pull that host's {FILE}, or pass --force to change the "
                     "rules for all hosts. If that is another project's crew, name another `branch`"
                 )
-            names = [name for name, it in others.items() if earlier.settings.get(name) != it]
+            names = [name for name, it in others.items() if earlier.settings.get(name, it) != it]
             if names and earlier.host != here:
                 self._warn(
                     f"the run at {earlier.host} has another {', '.join(names)}. Each host follows "
@@ -394,7 +394,8 @@ class Session:
         self._workers.enter_context(mesh.embedded(*workers, dir=folder, drain=DRAIN_S))
         beacon = Beacon(self.board, self.home.read().id, settings.test_slots)
         self._others.callback(beacon.close)  # Only once this host's tests have ended.
-        checks, self._lander = self._checks, Lander(host, beacon, self._warn)
+        checks = self._checks
+        self._lander = Lander(host, beacon, self.backlog.is_checked, self._warn)
         own = (lender(host), coordinator(host, checks), tester(host, checks, beacon.name))
         self._others.enter_context(mesh.embedded(*own, dir=folder, drain=DRAIN_S))
         self._others.enter_context(self._lander.running())

@@ -48,7 +48,7 @@ _SCRIPT = re.compile(
 REVIEWERS_LIMIT, RETRIES_LIMIT = 8, 25
 _LISTS = ("copy", "protected", "test_files", "reviewers", "trusted")
 _RULES = ("vote", "trusted", "protected", "test_files", "test")
-_SHARED = ("folder", "item_test", "setup", "prompt", "rounds", "separate", "budget")
+_SHARED = ("folder", "item_test", "setup", "prompt", "rounds", "separate", "budget", "refresh")
 
 StructT = TypeVar("StructT", bound=msgspec.Struct)
 Amount = Annotated[float, msgspec.Meta(gt=0, le=1e12)]

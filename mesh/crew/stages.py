@@ -66,6 +66,10 @@ PAUSE_FIRST_S, PAUSE_MOST_S = 0.5, 15.0
 """The pause before something that has to wait is tried again. It doubles."""
 NOTE_BYTES, REVIEWS_BYTES = 2000, 6000
 OVER_BUDGET = "the budget is used up: raise `budget` in crew.toml"
+UNLISTED = (
+    "it may be closed, or may have fallen off the tracker's first page: list all issues, and the "
+    "closed ones too if it is one"
+)
 REVISED = "The task has been revised since this change was made. Bring the change in line with it."
 LANDED = (
     "This task has been done before, and the files have that work. Only the further instructions "
@@ -173,7 +177,8 @@ class Facts:
 
     def outdates(self, revision: str) -> bool:
         """Return whether what was begun for a revision is of no use now."""
-        return bool(self.commit) or self.item.is_removed or self.revision != revision
+        is_gone = self.item.is_removed or self.item.is_unlisted
+        return bool(self.commit) or is_gone or self.revision != revision
 
 
 class Decision(NamedTuple):
@@ -236,6 +241,8 @@ def decide(progress: Progress, facts: Facts, rules: Rules) -> Decision:
     if facts.item.is_removed:
         why = "it is no longer needed" if facts.item.merge else "it was removed from the backlog"
         return Decision("rest", "cancelled", why)
+    if facts.item.is_unlisted:
+        return Decision("rest", "blocked", UNLISTED)
     if facts.reverted is not None and facts.reverted[1] != progress.reverted:
         progress.commit, progress.reverted = facts.reverted
     _take_revision(progress, facts)

@@ -54,12 +54,17 @@ class Skipped(NamedTuple):
 
 @dataclass
 class Found:
-    """What a reader has found, and the name of its reading."""
+    """What a reader has found, and the name of its reading.
+
+    Attributes:
+        unlisted: The crew's issues that may be missing only because this is a first page.
+    """
 
     reading: str
     drafts: list[Draft] = field(default_factory=list)
     skipped: list[Skipped] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
+    unlisted: set[str] = field(default_factory=set)
 
 
 @dataclass(frozen=True)

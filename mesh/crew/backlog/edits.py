@@ -2,11 +2,13 @@
 
 This is a three-way merge of the file, the items in the mesh, and the file as this host last read
 it. A host applies only what has changed in its own file. A host that has never read the file only
-adds the items that the mesh has never had.
+adds the items that the mesh has never had, and cancels the issues that its file shows as closed.
+
+A list that has just been fetched cannot be an older file. So it alone says which items there are.
 """
 
 import graphlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -35,9 +37,26 @@ def _digest(item: Item) -> str:
 
 
 def merge_edits(
-    file: Sequence[Item], shared: Mapping[str, Item], read: Mapping[str, str] | None
+    file: Sequence[Item],
+    shared: Mapping[str, Item],
+    read: Mapping[str, str] | None,
+    *,
+    is_fetched: bool = False,
+    closed: Collection[str] = (),
+    unlisted: Collection[str] = (),
 ) -> Edits:
-    """Merge a file's items into the crew's. `read` is from the last merge, if any."""
+    """Merge a file's items into the crew's.
+
+    Args:
+        file: The file's open items.
+        shared: The crew's items.
+        read: What the last merge has returned, if there was one.
+        is_fetched: Whether `refresh` has just written the file.
+        closed: The issues that it shows as closed.
+        unlisted: The missing items that may be on a further page. They wait, and are not removed.
+    """
+    if is_fetched:
+        read = {id: "" if it.is_removed else (read or {}).get(id, "") for id, it in shared.items()}
     written = {item.id: _digest(item) for item in file}
     items, differing = {}, []
     for position, item in enumerate(file):
@@ -50,12 +69,15 @@ def merge_edits(
         else:
             items[item.id] = replace(item, position=position, former_id=known.former_id)
     absent = [item for item in shared.values() if not item.is_removed and item.id not in written]
-    removed = [item for item in absent if item.id in (read or ())]
-    differing += [item.id for item in absent if item.id not in (read or ())]
+    left = closed if read is None else read
+    differing += [item.id for item in absent if item.id not in left]
+    removed = [item for item in absent if item.id in left and item.id not in unlisted]
+    waiting = [item for item in absent if item.id in left and item.id in unlisted]
     former = {item.text_digest: item.id for item in removed if item.text.strip()}
     for item in [item for item in items.values() if item.id not in shared and not item.is_numbered]:
         items[item.id] = replace(item, former_id=former.pop(item.text_digest, ""))
     items |= {item.id: replace(item, is_removed=True) for item in removed}
+    items |= {item.id: replace(item, is_unlisted=True) for item in waiting}
     notices = []
     if differing:
         notices.append(
@@ -65,4 +87,4 @@ def merge_edits(
     order = graphlib.TopologicalSorter({item.id: item.after for item in file}).static_order()
     ids = dict.fromkeys([*order, *items])
     changed = [items[id] for id in ids if id in items and items[id] != shared.get(id)]
-    return Edits(changed, written, notices)
+    return Edits(changed, written | {item.id: "" for item in waiting}, notices)

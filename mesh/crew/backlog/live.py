@@ -52,6 +52,8 @@ class LiveBacklog:
         self._file, self._settings, self._branch, self._warn = file, settings, branch, warn
         self._home, self._checks = Home(repository), Checks(repository, settings)
         self._stopped, self._is_shared = threading.Event(), False
+        self._checked = float("-inf")
+        """When the last `refresh` began of which the crew has the outcome."""
         self._said: dict[str, set[str]] = {}
         memory = self._home.read()
         crew = memory.crew_of(settings.backlog, branch.name, branch.origin)
@@ -71,6 +73,14 @@ class LiveBacklog:
         """The commit of each of the file's items that has landed, by the item's id."""
         of, items = self._branch.landings.of, self.current.items
         return {it.id: commit for it in items if (commit := of(it.id).get(it.text_digest))}
+
+    def is_checked(self, since: float) -> bool:
+        """Return whether the crew has the outcome of a `refresh` that began after a time.
+
+        If it has not, `follow` starts one. Any one thread may call this.
+        """
+        self._versions.wanted = max(self._versions.wanted, since)
+        return not self._settings.refresh or self._checked >= since
 
     def tell(self) -> None:
         """Name what the current version skips or warns of, unless the one before has too."""
@@ -92,7 +102,10 @@ class LiveBacklog:
     def follow(self, board: CrewBoard) -> bool:
         """Take a new version in, if there is one. Return whether there was."""
         self._is_shared &= not self._versions.poll()
+        if self._branch.remote:  # The same list as before may correct what another host has added.
+            self._is_shared &= self._checked == self._versions.checked
         if self._is_shared:
+            self._checked = self._versions.checked
             return False
         try:
             self._share(board, self._stored(board, is_first=False))
@@ -129,10 +142,15 @@ class LiveBacklog:
             if not self._branch.remote:
                 # No other host can run this branch, so the file alone counts.
                 read = dict.fromkeys(stored, "") | (read or {})
-            edits = merge_edits(self.current.items, stored, read)
+            file, is_read = self.current, not self._said["errors"]
+            is_fetched = bool(self._settings.refresh) and is_read and not self._versions.is_failing
+            edits = merge_edits(
+                file.items, stored, read, is_fetched=is_fetched, closed=file.closed,
+                unlisted=file.unlisted,
+            )  # fmt: skip
             board.put(ITEMS, edits.items)
             memory.read[crew] = edits.read
-        self._is_shared = True
+        self._is_shared, self._checked = True, self._versions.checked
         self._say("edits", {it: it for it in edits.notices})
 
     def _recent(self) -> bytes | None:

@@ -37,6 +37,8 @@ class Backlog:
     Attributes:
         reading: What its items are: a value of the setting `items`, a tool's name, or "JSON".
         done: How many more it has that are done.
+        closed: The tracker's issues among those.
+        unlisted: The crew's issues that may be missing only because this is a first page.
     """
 
     items: list[Item]
@@ -44,6 +46,8 @@ class Backlog:
     done: int
     skipped: list[Skipped]
     warnings: list[str]
+    closed: set[str]
+    unlisted: set[str]
 
 
 def name_of(path: PurePath) -> str:
@@ -85,4 +89,6 @@ def _read(text: str, setting: str, known: Known, *, is_named_json: bool) -> Back
     if (count := len(found.drafts) - done) > ITEMS_LIMIT:
         raise ValueError(f"it has {count:,} open items, and the limit is {ITEMS_LIMIT:,}")
     items = link(found, known)
-    return Backlog(items, found.reading, done, found.skipped, list(dict.fromkeys(found.warnings)))
+    warnings = list(dict.fromkeys(found.warnings))
+    closed = {draft.id for draft in found.drafts if draft.is_closed and draft.is_numbered}
+    return Backlog(items, found.reading, done, found.skipped, warnings, closed, found.unlisted)

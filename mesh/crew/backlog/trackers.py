@@ -4,7 +4,7 @@ import json
 import re
 import time
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from datetime import datetime
 from typing import Any
 
@@ -28,7 +28,9 @@ _NO_WORK = ("gate", "message", "molecule", "event", "agent", "role", "rig")
 _MEMBERS = ("OWNER", "MEMBER", "COLLABORATOR")
 _MENTIONS_ORDER = re.compile("after|depend|blocked", re.IGNORECASE)
 _ORDER_HEADING = re.compile(r"#+ +\W*(?:depends on|blocked by)\W*", re.IGNORECASE)
-_SPACE = re.compile(r"\s*")
+_PAGES = {"number": (30,), "index": (30,), "iid": (20, 30), "id": (50,)}
+"""How many issues the trackers list by default. The key of an issue's number tells them apart."""
+_SPACE, _NUMBER = re.compile(r"\s*"), re.compile("[0-9]{1,20}")
 
 
 def is_json(text: str) -> bool:
@@ -44,7 +46,8 @@ def read_issues(text: str, known: Known) -> Found:
     """
     found, rows = Found("JSON"), list[tuple[Row, Draft]]()
     seen: set[tuple[str, str]] = set()
-    for number, value in enumerate(_entries(text), 1):
+    entries = [*_entries(text)]
+    for number, value in enumerate(entries, 1):
         row, place = _row(value), f"issue {number} of the list"
         if row.get("type") == "memory" and "title" not in row:
             continue  # `bd export` adds those.
@@ -65,7 +68,24 @@ def read_issues(text: str, known: Known) -> Found:
             "that the file has in full, and shows to be from the repository's members"
         )
     found.drafts = [draft for _, draft in rows]
+    if entries and len(entries) in _PAGES.get(_number_key(_row(entries[0])), ()):
+        found.unlisted = _beyond(found.drafts, known.listed)
+        found.warnings.append(
+            f"the list has exactly {len(entries)} issues, as a tracker's first page has. If there "
+            "are more, ask for all: `gh issue list --limit 10000`, `glab api --paginate` or "
+            "`bd list --limit 0`"
+        )
     return found
+
+
+def _beyond(page: list[Draft], ids: Collection[str]) -> set[str]:
+    """Return the ids that a page lacks, and that may be on the next one."""
+    missing = set(ids) - {draft.id for draft in page}
+    numbers = [int(draft.id) for draft in page if _NUMBER.fullmatch(draft.id)]
+    if not numbers or len(numbers) < len(page) or numbers != sorted(numbers, reverse=True):
+        return missing
+    # The newest come first, so a missing issue that is newer than the last has left the list.
+    return {id for id in missing if not _NUMBER.fullmatch(id) or int(id) < numbers[-1]}
 
 
 def _entries(text: str) -> Iterator[Any]:
@@ -103,8 +123,12 @@ def _text(value: Any) -> str:
     return "" if value is None else str(value).encode(errors="replace").decode()
 
 
+def _number_key(row: Row) -> str:
+    return next((key for key in ("number", "iid", "index") if key in row), "id")
+
+
 def _number(row: Row) -> str:
-    value = next((row[key] for key in ("number", "iid", "index", "id") if key in row), None)
+    value = row.get(_number_key(row))
     return _text(int(value) if isinstance(value, float) and value.is_integer() else value)
 
 

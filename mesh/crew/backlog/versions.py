@@ -1,7 +1,8 @@
 """Says when a backlog's file has a new version, and has `refresh` rewrite it.
 
 A version counts once two reads agree, because an editor or a pipe may be halfway through it. The
-file is not read while `refresh` runs, and what a failed one has left is never a version.
+file is not read while `refresh` runs, and what a failed one has left is never a version. A change
+that is about to land asks for a `refresh` out of turn, because its issue may have been closed.
 """
 
 import time
@@ -30,6 +31,9 @@ class Versions:
 
     Attributes:
         latest: The bytes of the latest version, or why it cannot be read.
+        checked: When the last `refresh` began of which `latest` has the outcome, even a failure.
+        wanted: A `refresh` is due unless one has begun since this time. Any thread may raise it.
+        is_failing: Whether the last `refresh` has failed.
 
     Raises:
         CrewError: The first `refresh` has failed, and no version is `known`.
@@ -57,9 +61,10 @@ class Versions:
             warn(f"`refresh` has failed, so the backlog stays as the last run had it: {failure}")
             self.latest, self._spoilt = known, self.latest
         self._read_at = self._refreshed_at = clock()
+        self.checked = self.wanted = self._began = float("-inf")
         self._thread = ThreadPoolExecutor(1, "crew-refresh")
         self._running: Future[str] | None = None
-        self._is_failing = bool(failure)
+        self.is_failing = bool(failure)
 
     @property
     def is_settled(self) -> bool:
@@ -74,13 +79,19 @@ class Versions:
                 self._take_refresh(self._running.result())
                 self._running, self._refreshed_at, self._read_at = None, now, now
             return False
-        if self._refresh is not None and now >= self._refreshed_at + REFRESH_S:
+        # The outcome of one is taken in first, or a busy queue would keep it from counting.
+        is_wanted = self.checked == self._began < self.wanted
+        if self._refresh is not None and (is_wanted or now >= self._refreshed_at + REFRESH_S):
             self._seen, self._running = self._read(), self._thread.submit(self._refresh)
+            self._began = now
             return False
         if now < self._read_at + AGREE_S:
             return False
         earlier, self._seen, self._read_at = self._seen, (seen := self._read()), now
-        if seen != earlier or seen in (self.latest, self._spoilt):
+        if seen != earlier:
+            return False
+        self.checked = self._began
+        if seen in (self.latest, self._spoilt):
             return False
         self.latest = seen
         return True
@@ -95,11 +106,13 @@ class Versions:
             self._spoilt = None
         elif self._seen != before:
             self._spoilt = self._seen
-        if failure and not self._is_failing:
+        if self._seen in (self.latest, self._spoilt):
+            self.checked = self._began
+        if failure and not self.is_failing:
             self._warn(f"`refresh` has failed, so the backlog stays as it was: {failure}")
-        elif self._is_failing and not failure:
+        elif self.is_failing and not failure:
             self._warn("`refresh` works again")
-        self._is_failing = bool(failure)
+        self.is_failing = bool(failure)
 
     def _read(self) -> bytes | str:
         path = self._path

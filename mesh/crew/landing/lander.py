@@ -24,7 +24,7 @@ from mesh.crew.landing.presence import Beacon, keeper
 from mesh.crew.landing.proposals import Proposal, Proposer, stopped_by
 from mesh.crew.landing.queue import Answer, Build, Entry, Land, Queue, Start, Stop
 from mesh.crew.landing.testers import Run, Trial
-from mesh.crew.records import Place, Progress, Verdict, clipped
+from mesh.crew.records import BASE, Place, Progress, Verdict, clipped
 
 TICK_S = 0.25
 LOOK_S, FETCH_S = 1.0, 5.0
@@ -39,12 +39,17 @@ PLACES_LIMIT, NOTE_BYTES = 100, 400
 """How many of the queue's changes people are shown, and how much of each note."""
 NEVER = float("-inf")
 
+IsChecked = Callable[[float], bool]
+"""Returns whether the items are as the tracker has had them since a time, and else has it asked."""
+
 
 class Lander:
     """One host's thread, which keeps the queue or waits for its turn to."""
 
-    def __init__(self, host: Host, beacon: Beacon, warn: Callable[[str], None]) -> None:
-        self._host, self._beacon, self._warn = host, beacon, warn
+    def __init__(
+        self, host: Host, beacon: Beacon, is_checked: IsChecked, warn: Callable[[str], None]
+    ) -> None:
+        self._host, self._beacon, self._is_checked, self._warn = host, beacon, is_checked, warn
         self._term: _Term | None = None
         self._said: set[str] = set()
         self._is_ending = False
@@ -84,7 +89,7 @@ class Lander:
             for notice in (it for each in hosts.values() for it in each.notices):
                 self._say(notice)
             if keeper(hosts) == beacon.name:
-                self._term = self._term or _Term(host, beacon, self._say)
+                self._term = self._term or _Term(host, beacon, self._is_checked, self._say)
                 self._step(self._term)
             else:
                 self._resign()
@@ -122,8 +127,10 @@ class Lander:
 class _Term:
     """The time for which this host keeps the queue."""
 
-    def __init__(self, host: Host, beacon: Beacon, warn: Callable[[str], None]) -> None:
-        self._host, self._beacon, self._warn = host, beacon, warn
+    def __init__(
+        self, host: Host, beacon: Beacon, is_checked: IsChecked, warn: Callable[[str], None]
+    ) -> None:
+        self._host, self._beacon, self._is_checked, self._warn = host, beacon, is_checked, warn
         self._queue, self._proposer = Queue(), Proposer(host)
         self._news: SimpleQueue[str | tuple[int, Verdict] | None] = SimpleQueue()
         self._unread: dict[str, None] = {}
@@ -133,6 +140,8 @@ class _Term:
         self._verdicts: dict[str, Verdict] = {}
         self._unsent: dict[str, None] = {}
         self._runs: dict[int, Run] = {}
+        self._ready_at: dict[str, float] = {}
+        """When each change has entered the queue, or its latest test has ended."""
         self._resting: dict[str, float] = {}
         self._has_begun = False
         self._failing_since: float | None = None
@@ -222,6 +231,7 @@ class _Term:
         if (run := self._runs.pop(number, None)) is None:
             return
         run.stop()
+        self._ready_at[run.item] = time.monotonic()
         if verdict.kind not in ("passed", "failed"):
             if verdict.note and run.name not in self._resting and not self._host.stopped.is_set():
                 self._warn(f"a test is started again, because {verdict.note}")
@@ -265,7 +275,7 @@ class _Term:
         queue.claim(id, self._host.branch.of(id), progress.contested if is_resolving else ())
         if not is_same:
             queue.withdraw(id)
-            for kept in (self._proposals, self._verdicts, self._unsent):
+            for kept in (self._proposals, self._verdicts, self._unsent, self._ready_at):
                 kept.pop(id, None)
         with self._about(id):
             if id in self._proposals:
@@ -281,7 +291,7 @@ class _Term:
         self._queue.enter(
             Entry(id, branch, queued.since, proposal.paths, queued.goal, len(bases) > 1)
         )
-        self._proposals[id] = proposal
+        self._proposals[id], self._ready_at[id] = proposal, time.monotonic()
 
     def _look_at_tips(self) -> None:
         for id, proposal in [*self._proposals.items()]:
@@ -359,6 +369,9 @@ class _Term:
                 self._queue.built(build, outcome)
 
     def _land(self, land: Land) -> None:
+        if land.id != BASE and not self._is_checked(self._ready_at[land.id]):
+            self._queue.hold(land.id, "it has passed, and waits for `refresh`", time.monotonic())
+            return
         failing_since, self._failing_since = self._failing_since or time.monotonic(), None
         try:
             verdict = self._proposer.land(self._proposals[land.id], land)

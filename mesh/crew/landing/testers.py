@@ -139,7 +139,7 @@ class Run:
         *,
         is_remote: bool,
     ) -> None:
-        self._host, self.name, self._report = host, name, report
+        self._host, self.name, self.item, self._report = host, name, trial.item, report
         self._stopped = threading.Event()
         threading.Thread(
             target=self._follow, args=(trial, is_remote), name="crew-test", daemon=True

@@ -46,6 +46,20 @@ def test_a_closed_issue_does_not_land_and_keeps_its_work_until_it_returns(shop):
 
 
 @pytest.mark.slow
+def test_an_issue_that_is_closed_during_its_tests_does_not_land(shop):
+    issues = [{"number": it, "title": "A", "body": "Do."} for it in (1, 2)]
+    (shop.notes / "tracker").write_text(json.dumps(issues))
+    (shop.notes / "later").write_text(json.dumps(issues[1:]))
+    test = '[ "$MESH_ITEM" != 1 ] || cp "$NOTES/later" "$NOTES/tracker"'
+    shop.configure({"ann": WRITES}, test=test, refresh='cat "$NOTES/tracker" > b.json')
+
+    items = shop.start("run", "b.json", "--json").ends().items
+
+    assert (items["1"]["stage"], items["2"]["stage"]) == ("cancelled", "landed")
+    assert shop.git("ls-tree", "--name-only", "crew/b").split() == ["2.txt", "README"]
+
+
+@pytest.mark.slow
 def test_a_run_goes_on_with_a_recent_list_while_its_tracker_is_down(shop):
     (shop.notes / "tracker").write_text(json.dumps([{"number": 1, "title": "A", "body": "Do."}]))
     shop.configure({"ann": WRITES}, refresh='cat "$NOTES/tracker" > b.json')

@@ -71,3 +71,18 @@ def test_a_run_goes_on_with_a_known_version_while_refresh_fails(tmp_path):
     for now[0] in (AGREE_S, 2 * AGREE_S):
         assert (versions.poll(), versions.is_settled, versions.latest) == (False, True, b"known")
     assert ["as the last run had it: it is down" in each for each in warnings] == [True]
+
+
+def test_a_landing_gets_a_refresh_out_of_turn_which_counts_only_once_it_is_read(tmp_path):
+    file = File(tmp_path / "issues.json", refreshes=True)
+    versions, file.fetched = file.versions, "closed"
+
+    while versions.checked < 0:
+        assert versions.latest == b"first"
+        versions.wanted = file.now  # Further changes keep passing their tests.
+        time.sleep(0.001)
+        file.now += AGREE_S / 1000
+        versions.poll()
+
+    assert (versions.latest, file.now < REFRESH_S) == (b"closed", True)
+    versions.close()
