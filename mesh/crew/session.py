@@ -1,6 +1,7 @@
 """One `mesh crew run`: the checks before anything is paid, the agents, and the way to stop them."""
 
 import contextlib
+import copy
 import shlex
 import socket
 import time
@@ -172,7 +173,7 @@ class Session:
             ) from None
         self._checks = Checks(self._repository, self.settings)
 
-    def check_repository(self) -> None:
+    def check_repository(self, folder: Path) -> None:
         """Check that commits can be made and landed, and that the tests pass before any change."""
         repository, branch, checks = self._repository, self.branch, self._checks
         if not (tip := branch.tip or self._first_commit()):
@@ -195,8 +196,8 @@ class Session:
                 "import your checkout: install the project in `setup`"
             )
         if self._watches or len(self.backlog.landed) < len(self.backlog.current.items):
-            self._test(tip)
-            if warning := try_hooks(repository, self.settings, tip):
+            sound = self._test(tip, folder)
+            if warning := try_hooks(repository, self.settings, sound):
                 self._warn(warning)
         if not branch.tip and self.settings.base is None:
             with self.home.changing() as memory:
@@ -256,10 +257,14 @@ class Session:
             return base.name
         return "" if has([self.branch.tip], ["HEAD"]) else "your HEAD"
 
-    def _test(self, tip: str) -> None:
-        checks, landed = self._checks, [] if self.settings.separate else self.branch.landings.ids
-        lines = checks.lines("", landed)
-        ran, is_flaky = checks.run_at_start(tip, lines, self.branch.name, unchecked)
+    def _test(self, tip: str, folder: Path) -> str:
+        """Return the commit that passes the tests: the tip, or else its merge with the base."""
+        checks, name, lines = self._checks, self.branch.name, self._lines(tip)
+        ran, is_flaky = checks.run_at_start(tip, lines, name, unchecked)
+        merge = self._merge_of_base(folder) if ran.failure else ""
+        if merge and not checks.run_at_start(merge, self._lines(merge), name, unchecked)[0].failure:
+            self._warn(f"the tests fail on {name}, but its base has the fix, which lands first")
+            return merge
         if ran.failure:
             raise CrewError(
                 f"{clipped(ran.output, QUOTED_BYTES, keeps_end=True).rstrip()}\n\nthe tests fail "
@@ -269,6 +274,38 @@ class Session:
             )
         if is_flaky:
             self._warn("the tests are flaky: they have failed, and then passed in a fresh clone")
+        return tip
+
+    def _lines(self, commit: str) -> list[Line]:
+        landings = copy.copy(self.branch.landings)
+        landings.read([commit])
+        return self._checks.lines("", [] if self.settings.separate else landings.ids)
+
+    def _merge_of_base(self, folder: Path) -> str:
+        """Return the merge with which this run would begin, if that needs no agent or person."""
+        repository, branch = self._repository, self.branch
+        if not branch.tip:
+            return ""
+        with self._looking(folder) as board:
+            header, followed = board.header(), board.followed()
+        base = branch.base or open_base(repository, branch.remote, self._crews_base(header) or "")
+        if base is None or self.settings.base == "":
+            return ""
+        try:
+            base.refresh()
+        except Unreachable:  # The run could not merge it either.
+            return ""
+        if not base.tip or repository.contains([branch.tip], [base.tip]):
+            return ""
+        earlier = followed.merged if followed.base == base.rule else ""
+        is_rewritten = earlier and not repository.contains([base.tip], [earlier])
+        commit, merged = repository.join([base.tip, branch.tip])
+        return "" if is_rewritten or merged.conflicts else commit
+
+    def _crews_base(self, header: Header | None) -> str | None:
+        """Return the base that a host follows if it names none, unless the crew was given none."""
+        stored = header.rules.get("base") if header else None
+        return self.home.read().bases.get(self._memo) if stored is None else stored
 
     def _blame_sandbox(self, tip: str, lines: Sequence[Line]) -> str:
         """Say whether failed tests pass outside the sandbox, if the user has their code already."""
@@ -357,13 +394,9 @@ class Session:
                     f"its own {FILE} for what it does itself, so make them the same"
                 )
         remembered = agreement.digests({"base": None} | rules)
-        if "base" not in rules:
-            stored = earlier.rules.get("base") if earlier else None
-            if (
-                base := self.home.read().bases.get(self._memo) if stored is None else stored
-            ) is not None:
-                rules["base"] = base
-                self.branch.base = open_base(self._repository, self.branch.remote, base)
+        if "base" not in rules and (base := self._crews_base(earlier)) is not None:
+            rules["base"] = base
+            self.branch.base = open_base(self._repository, self.branch.remote, base)
         header = Header(
             crew, settings.backlog, self._repository.top.name, settings.branch, settings.budget,
             others | agreement.digests(rules), here, self._host.began, rules,

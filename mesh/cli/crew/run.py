@@ -110,7 +110,7 @@ def run(
             session.confine_tests(folder)
             _announce(session, folder, as_json)
             with say_if_slow("mesh: running the tests in a clean clone, before any agent is paid"):
-                session.check_repository()
+                session.check_repository(folder)
             earlier = session.backlog.landed
             with session.opened(folder, ThisMachine()) as scheduler:
                 at_start, signals = [*warnings], _follow(session, scheduler, as_json)

@@ -99,6 +99,22 @@ def test_a_failing_or_a_rewritten_base_is_not_merged_and_costs_nothing(shop):
 
 
 @slow
+def test_a_failing_branch_is_refused_only_until_its_base_has_the_fix(shop):
+    shop.configure({"ann": f'{WRITES}; ls > "$NOTES/$MESH_ITEM"'}, test="true")
+    shop.backlog("A")
+    shop.run().ends()
+    shop.backlog("A", "B")
+    shop.commit("Go on", {"newer": "x"})
+    assert "fail before any change" in shop.run("--test", "test -e fix").ends(2).stderr
+    shop.commit("Fix it", {"fix": "x"})
+
+    assert "its base has the fix" in shop.run("--test", "test -e fix").ends().stderr
+
+    assert (shop.attempts, shop.landed()) == ([("ann", "a"), ("ann", "b")], ["a", "b"])
+    assert "fix" in (shop.notes / "b").read_text().split()
+
+
+@slow
 def test_a_branch_that_the_crew_has_not_begun_has_no_base_until_it_is_given_one(shop):
     shop.git("branch", "crew/backlog")
     shop.commit("Go on", {"newer": "x"})
