@@ -149,10 +149,12 @@ class Roster:
 
     def take(self, progress: Progress) -> None:
         """Take what a workflow has recorded, unless that is old."""
-        id = progress.id
-        if progress.version <= self.recorded(id).version:
+        id, known = progress.id, self.recorded(progress.id)
+        if progress.version <= known.version:
+            if progress.version == known.version and progress == stages.without_blobs(known):
+                self._recorded[id] = progress  # Its next workflow must not look for them.
             return
-        had_rested = progress.runs == self.recorded(id).runs and not self.recorded(id).workflow
+        had_rested = progress.runs == known.runs and not known.workflow
         self._keep(progress)
         if not progress.workflow and not had_rested:
             self._count(progress)

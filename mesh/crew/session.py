@@ -7,20 +7,21 @@ import socket
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
+from functools import partial
 from pathlib import Path
 from typing import Any, Protocol
 
 import msgspec
 
 import mesh
-from mesh import Agent, Client
+from mesh import Agent, Client, MeshError
 from mesh.crew import agreement, cleanup
 from mesh.crew.backlog.live import LiveBacklog
 from mesh.crew.backlog.reading import name_of
 from mesh.crew.board import CrewBoard
 from mesh.crew.branches import open_base, open_branch, usual_base
 from mesh.crew.confinement import ADVICE, check_sandbox
-from mesh.crew.errors import CrewError, Unreachable
+from mesh.crew.errors import CrewError, Unreachable, is_passing
 from mesh.crew.home import Home
 from mesh.crew.host import Host
 from mesh.crew.landing.certificates import ELECTORS_LEAST
@@ -46,6 +47,8 @@ DRAIN_S = 86_400.0
 """An attempt has its own timeout, and stopping it would waste what it has cost."""
 QUOTED_BYTES = 3000
 RETRY_S = 5.0
+CLEANUP_S = 600.0
+"""How often a run removes old blobs, unless the mesh's retention is shorter."""
 
 
 class Machine(Protocol):
@@ -128,6 +131,7 @@ class Session:
         self._commands = {name: Command(name, settings, repository) for name in settings.agents}
         self._checks, self.home = Checks(repository, settings), Home(repository)
         self.home.claim(settings.backlog, file)
+        self._cleanup_at = float("-inf")
         self._workers, self._others = contextlib.ExitStack(), contextlib.ExitStack()
 
     def _reach_branch(self) -> None:
@@ -336,7 +340,8 @@ class Session:
                 if lag := self.lag():
                     self._warn(lag)
                 self.backlog.share(self.board)
-                self._remove_old_blobs(machine.sockets(folder))
+                self._sockets = partial(machine.sockets, folder)
+                self._remove_old_blobs()
                 self._host_agents(folder, machine)
                 self.notices = Notices(host, self._checks, self._warn)
                 yield Scheduler(host, self.notices, self._warn)
@@ -347,6 +352,9 @@ class Session:
     def step(self, scheduler: Scheduler) -> bool:
         """Take in the backlog's edits, act on any news, and return whether the run goes on."""
         if self.backlog.follow(self.board):
+            scheduler.reload()
+        if time.monotonic() > self._cleanup_at:
+            self._remove_old_blobs()
             scheduler.reload()
         stays = self._watches and not scheduler.halted
         if scheduler.step(stays=stays):
@@ -407,11 +415,17 @@ class Session:
         with self.home.changing() as memory:
             memory.rules[crew] = remembered
 
-    def _remove_old_blobs(self, sockets: Sequence[Path]) -> None:
-        before = time.time() - cleanup.retention_s(self.board.client)
-        with contextlib.ExitStack() as opened:
-            peers = [opened.enter_context(Client(address=each)) for each in sockets]
-            cleanup.remove_old_blobs(self.board, peers, before)
+    def _remove_old_blobs(self) -> None:
+        retention_s = CLEANUP_S
+        try:
+            retention_s = cleanup.retention_s(self.board.client)
+            with contextlib.ExitStack() as opened:
+                peers = [opened.enter_context(Client(address=each)) for each in self._sockets()]
+                cleanup.remove_old_blobs(self.board, peers, time.time() - retention_s)
+        except (MeshError, TimeoutError) as error:
+            if not is_passing(error):
+                self._warn(f"old blobs are kept for now, because {error}")
+        self._cleanup_at = time.monotonic() + min(max(retention_s, RETRY_S), CLEANUP_S)
 
     def _host_agents(self, folder: Path, machine: Machine) -> None:
         host, settings, commands = self._host, self.settings, self._commands

@@ -169,3 +169,16 @@ def test_the_blobs_of_landed_items_go_with_the_retention(shop):
         )
         assert shop.show("a")["diff"] == ""
         assert "crew.toml" in shop.show("b")["diff"]
+
+
+@slow
+def test_a_run_that_stays_removes_old_blobs_too(shop):
+    shop.configure({"ann": WRITES})
+    shop.backlog("A")
+    with shop.peers(1, "--retention", "1s") as folder:
+        run = shop.run("--dir", folder, "--watch")
+        run.until("a", "landed")
+
+        until(lambda: '"blob"' not in shop.mesh("blob", "ls", "--json", "--dir", folder), "no blob")
+
+        assert (run.process.poll(), shop.landed()) == (None, ["a"])

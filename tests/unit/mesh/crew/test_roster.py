@@ -1,7 +1,7 @@
 from mesh.crew.records import Change, Item, Progress, Snapshot
 from mesh.crew.reports import rows_of
 from mesh.crew.roster import Failure, Roster, Workflow
-from mesh.crew.stages import Facts, Rules
+from mesh.crew.stages import Facts, Rules, without_blobs
 
 
 def roster_of(*recorded, usd=10):
@@ -33,6 +33,13 @@ def test_an_item_that_another_host_has_started_is_not_started_again():
     assert admitted(roster) == "abcd"
     roster.take(Progress("b", runs=1, workflow="task"))
     assert "".join(roster.admitted(0)) == "acd"
+
+
+def test_an_item_whose_blobs_are_removed_during_a_run_begins_anew():
+    roster = roster_of(cancelled := stopped("a", "", is_finished=True))
+    roster.take(without_blobs(cancelled))
+    roster.take(cancelled)
+    assert roster.recorded("a").change is None
 
 
 def test_a_run_is_stalled_while_all_its_open_items_keep_waiting():
