@@ -1,5 +1,6 @@
 """What agents ask people. A card stays as it is while others come and go: typing is not lost."""
 
+import shlex
 from functools import partial
 from typing import Any
 
@@ -91,7 +92,7 @@ class QuestionCards:
         if question["about"] is not None:
             code(whole(question["about"]))
         if not self._viewer.offers.answer(question):
-            text("You do not have the right to answer this question.", "muted")
+            self._draw_refusal(role_of(question))
             return
         fields = fields_of(question["schema"] or {"type": "string"}, "Your answer")
         choices = question["options"] or [
@@ -104,6 +105,19 @@ class QuestionCards:
             for choice in choices:
                 answer = partial(self._viewer.act, partial(send, choice))
                 button(choice_label(choice), answer, "choice steady")
+
+    def _draw_refusal(self, role: str) -> None:
+        refusal = "You do not have the right to answer this question."
+        if not role:
+            text(refusal, "muted")
+        elif self._viewer.grant is not None:
+            text(f"{refusal} Ask an operator for a token with the role “{line(role)}”.", "muted")
+        else:
+            text(f"{refusal} Create a token with its role, under your own name:", "muted")
+            code(f"mesh token create NAME --skills '' --roles {shlex.quote(role)}")
+            text(
+                "Then open “/questions?token=TOKEN” at this address, in a private window.", "muted"
+            )
 
     async def _answer(self, key: str, value: Any) -> str:
         told = await (await self._viewer.client()).answer(key, value)

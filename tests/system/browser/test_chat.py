@@ -155,6 +155,17 @@ def test_a_customer_clarifies_a_refund_but_cannot_approve_it(page, client):
     expect(group(page, "Messages")).to_contain_text("It is refunded.")
 
 
+def test_the_operator_is_told_how_to_get_a_token_for_a_questions_role(page, client):
+    visit(page, "/chat?skill=assistant&key=dana")
+    say(page, "A large refund")
+    expect(page.get_by_text("mesh token create NAME --skills '' --roles finance")).to_be_visible()
+
+    token = client.tokens.create("fay", skills=[], roles=["finance"]).token
+    visit(page, f"/questions?token={token}")
+    press(page, "Yes")
+    expect(page.get_by_text("Answered as fay")).to_be_visible()
+
+
 def test_a_token_is_offered_only_what_it_may_do(page, client):
     token = client.tokens.create("ada", skills=["assistant"]).token
     visit(page, f"/skills?token={token}")
