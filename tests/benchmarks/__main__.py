@@ -107,6 +107,9 @@ def main() -> None:
     parser.add_argument("names", nargs="*", metavar="NAME", help=", ".join(known))
     parser.add_argument("--json", action="store_true", help="one object per figure")
     parser.add_argument("--brief", action="store_true", help="decisions, reactions: the main rows")
+    parser.add_argument(
+        "--small-caches", action="store_true", help="swarm_soak: caches that fill 8 times sooner"
+    )
     for flag, kind, text in OPTIONS:
         parser.add_argument(f"--{flag}", type=kind, metavar=kind.__name__.upper(), help=text)
     options = parser.parse_args()

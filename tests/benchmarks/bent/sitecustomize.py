@@ -5,6 +5,7 @@
     slow-disk      a sync takes `SYNC_S` longer than it does
     silent-leader  as an elector it never proposes anything, and is there otherwise
     short-logs     its event log rotates at `LOG_BYTES`
+    small-caches   it has short logs, and the caches that fill last are `SHRUNK_BY` times smaller
     timed-loop     it notes the long turns of its event loop in the file `MESH_PAUSES`
 """
 
@@ -20,12 +21,18 @@ from mesh.core.records import StepRecord
 from mesh.runtime import event_log
 from mesh.runtime.transport.transport import Transport
 from mesh.storage.journal import Journal
+from mesh.storage.store import writer
+from protocols.auction import records
+from protocols.blackboard import removed_keys
+from protocols.tasks.state import chain_growth
+from protocols.tasks.worker import quoting
 from protocols.voting.messages import LogProposal, Proposal
 from protocols.wire import tag_of
 
 SYNC_S = 0.002
 NOTED_S = 0.01
 LOG_BYTES = 1024 * 1024
+SHRUNK_BY = 8
 PROPOSALS = tuple(tag_of(kind).encode() for kind in (Proposal, LogProposal))
 
 
@@ -75,10 +82,20 @@ def _short_logs() -> None:
     event_log.ROTATE_BYTES = LOG_BYTES
 
 
+def _small_caches() -> None:
+    _short_logs()
+    chain_growth.CHAINS_LIMIT //= SHRUNK_BY
+    quoting.KEPT_LIMIT //= SHRUNK_BY
+    records.HISTORY_LIMIT //= SHRUNK_BY
+    removed_keys.REMOVED_LIMIT //= SHRUNK_BY
+    writer.CACHE_KIB //= SHRUNK_BY
+
+
 BENDS = {
     "slow-disk": _slow_disk,
     "silent-leader": _silent_leader,
     "short-logs": _short_logs,
+    "small-caches": _small_caches,
     "timed-loop": _timed_loop,
 }
 BENDS[os.environ["MESH_BENT"]]()

@@ -3,6 +3,7 @@
 Each chain's entries are deleted once its verdict has been checked. Chains are swept and Raft logs
 are trimmed every five minutes, so a run of less than half an hour cannot show a plateau. The event
 logs and flight recordings rotate at sizes that are lowered here, so that the run reaches them.
+Memory grows until the caches are full, which takes up to 8,200 chains, or 1,000 with small caches.
 """
 
 import asyncio
@@ -13,11 +14,13 @@ from contextlib import suppress
 from pathlib import Path
 from statistics import mean
 
+import psutil
+
 from mesh import AsyncClient
 from tests.benchmarks.figures import Figure, replicated_mesh
 from tests.benchmarks.swarms.driver import AGENTS, IN_FLIGHT, PEERS
 from tests.benchmarks.swarms.load import expect, incident
-from tests.benchmarks.swarms.usage import heap_of, mapped_of
+from tests.benchmarks.swarms.usage import families, heap_of, mapped_of
 
 PARTS = 6
 SAMPLE_S, TIMEOUT_S = 5, 120
@@ -35,10 +38,11 @@ FILES = {
 OTHER_FILES = "search indexes and other files"
 
 
-def run(minutes: int = 60, rate: float = 4) -> Iterator[Figure]:
+def run(minutes: int = 60, rate: float = 4, small_caches: bool = False) -> Iterator[Figure]:
     """Yield the means of all four peers together for each sixth of the run, and then a verdict."""
     parts, numbers = [], itertools.count()
-    with replicated_mesh(PEERS, [AGENTS], options=OPTIONS, bent="short-logs") as (folder, up):
+    bent = "small-caches" if small_caches else "short-logs"
+    with replicated_mesh(PEERS, [AGENTS], options=OPTIONS, bent=bent) as (folder, up):
         pids = [peer["pid"] for peer in up["peers"]]
         for part in range(1, PARTS + 1):
             samples, reached = asyncio.run(_part(folder, pids, numbers, minutes * 60 / PARTS, rate))
@@ -84,6 +88,19 @@ def _sample(folder: Path, pids: list[int]) -> dict[str, int]:
         with suppress(FileNotFoundError):
             kind = next((kind for kind, text in FILES.items() if text in path), OTHER_FILES)
             sizes[kind] += file.stat().st_size
-    heap = heap_of(pids)
-    memory = {"memory without mapped files": heap, "memory": heap + mapped_of(pids, folder)}
+    processes = families(pids)
+    workers = heap_of(filter(_is_worker, processes))
+    peers = heap_of(itertools.filterfalse(_is_worker, processes))
+    memory = {
+        "memory of the peers": peers,
+        "memory of the workers": workers,
+        "memory with mapped files": peers + workers + mapped_of(pids, folder),
+    }
     return memory | sizes
+
+
+def _is_worker(process: psutil.Process) -> bool:
+    """Tell a worker from a peer, and from the child in which a peer captures its state."""
+    with suppress(psutil.NoSuchProcess):
+        return "mesh.agent.worker" in process.cmdline()
+    return False

@@ -25,10 +25,10 @@ def work_of(pids: Iterable[int]) -> tuple[float, int]:
     return seconds, written
 
 
-def heap_of(pids: Iterable[int]) -> int:
+def heap_of(processes: Iterable[psutil.Process]) -> int:
     """Return the bytes of memory without mapped files, in which shared pages count once."""
     size = 0
-    for each in families(pids):
+    for each in processes:
         # A peer forks briefly to capture its state.
         with suppress(FileNotFoundError, ProcessLookupError):
             lines = Path(f"/proc/{each.pid}/smaps_rollup").read_text().splitlines()
