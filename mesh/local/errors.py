@@ -319,7 +319,7 @@ class TaskFailed(MeshError):
     - `TooManyHops`: a reaction or a delivery is beyond the limit of its chain.
     - `PeerGone`: the peer given with `to` has been away for 30 s. A strict workflow's call ends
       like this only if that peer was revoked.
-    - `WritesMissing`: the task has waited ten minutes for blackboard writes that led to it. A
+    - `WritesMissing`: the blackboard writes that led to the task have not come in ten minutes. A
       redrive goes on without them.
 
     If the client has no outcome one second after a task's deadline, it stops waiting and raises

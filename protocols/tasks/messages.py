@@ -296,6 +296,8 @@ USAGE_LIMIT = "Usage limit"
 WRITES_MISSING = "Writes missing"
 """The error kind of an attempt whose peer lacks writes that led to it. They are the entries without
 a date in its outcome's vector. Its error message is `BEHIND` if it had not begun."""
+LONG_BEHIND = "board-long-behind"
+"""Replaces that message if those writes have held up attempts at that peer for ten minutes."""
 LIMITED = "limited"
 """The status with which a leader stores such an attempt. It is no failure."""
 OTHER_THAN = "other-than:"

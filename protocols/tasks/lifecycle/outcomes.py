@@ -76,6 +76,7 @@ from protocols.tasks.messages import (
     IN_CROWD,
     LEASE_OVER,
     LIMITED,
+    LONG_BEHIND,
     NIL,
     OPEN,
     OUTDATED,
@@ -782,7 +783,8 @@ class Outcomes:
 
     def behind(self, task: Task, outcome: Outcome, now: Now) -> None:
         """Delay a task whose peer lacked blackboard writes, or end it as a dead letter at last."""
-        name_of, has_begun = self._catalogue.name_of, outcome.error_message != BEHIND
+        name_of, is_long = self._catalogue.name_of, outcome.error_message == LONG_BEHIND
+        has_begun = not is_long and outcome.error_message != BEHIND
         lacked = [it for it in dependencies_in(outcome.vector) if not (it.since_ms or it.missed_ms)]
         first = None if has_begun else task.first_behind
         waited_ns = 0 if first is None else now.wall_ns - first.ended_wall
@@ -793,7 +795,7 @@ class Outcomes:
         self._breakers.inconclusive(pool_of(task).breaker_of(attempt.peer))
         task.attempts_before += has_begun
         task.refusals += not has_begun
-        if waited_ns >= missing_writes.PATIENCE_NS:
+        if missing_writes.has_waited_enough(waited_ns, is_long):
             error = missing_writes.error_after(attempt.message)
             self.end(task, DEAD, missing_writes.MISSING, error, now, attempt)
             return

@@ -10,11 +10,13 @@ from protocols.machine import SECOND_NS
 
 WRITES_OF = "the blackboard writes of "
 """How the message of such an attempt begins."""
-GAVE_UP = "it has waited ten minutes for " + WRITES_OF
-"""How the error of its dead letter begins, which the errors of its callers quote."""
+GAVE_UP = "has waited ten minutes for " + WRITES_OF
+"""The words in the error of its dead letter, which the errors of its callers quote."""
 MISSING = "WritesMissing"
 """The kind of that error."""
 PATIENCE_NS = 600 * SECOND_NS
+LAST_TRIES_NS = 15 * SECOND_NS
+"""How long a task looks for another peer, once earlier tasks have used up that patience."""
 PAUSE_LEAST_NS, PAUSE_MOST_NS = SECOND_NS // 4, 15 * SECOND_NS
 
 
@@ -27,9 +29,14 @@ def awaited_writes(writers: Iterable[str], peer: str) -> str:
 def error_after(awaited: str) -> str:
     """Return the error message of a task that has given up waiting for blackboard writes."""
     return (
-        f"{GAVE_UP}{awaited.removeprefix(WRITES_OF)}: start or reconnect those peers, and then "
-        "redrive the task; if the writes are lost, a redrive goes on without them"
+        f"the mesh {GAVE_UP}{awaited.removeprefix(WRITES_OF)}: start or reconnect those peers, "
+        "and then redrive the task; if the writes are lost, a redrive goes on without them"
     )
+
+
+def has_waited_enough(waited_ns: int, is_long_lacked: bool) -> bool:
+    """Return whether a task gives up. `is_long_lacked` says that its peer has waited enough."""
+    return waited_ns >= PATIENCE_NS or (is_long_lacked and waited_ns >= LAST_TRIES_NS)
 
 
 def pause_after(waited_ns: int) -> int:

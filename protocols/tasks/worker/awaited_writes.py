@@ -2,14 +2,20 @@
 
 A write nearly always arrives within milliseconds, so an attempt first waits where it is. If the
 blackboard gives up, the worker gives the attempt back, and its task waits at its leader. One lost
-write can hold up many tasks, so further attempts that need it go back at once.
+write can hold up many tasks, so further attempts that need it go back at once. The ten
+minutes for which a task waits count from when this peer first lacked the write, or the tasks of one
+key would each wait that long in turn.
 """
 
 from protocols.board_vectors import dated, dependencies_in, extended, joined, undated, vector_with
 from protocols.signals import BoardCopy
 from protocols.tasks.causes import awaited_by
 from protocols.tasks.messages import Job
+from protocols.tasks.state import missing_writes
 from protocols.tasks.worker.jobs import HeldJob
+
+LACKED_LIMIT = 256
+"""For how many generations of writers a peer remembers since when it lacks their writes."""
 
 
 class AwaitedWrites:
@@ -20,6 +26,8 @@ class AwaitedWrites:
         self._overdue = b""
         self._readers: dict[bytes, dict[HeldJob, int]] = {}
         """By vector, the running attempts that wait for it, and since when."""
+        self._lacked: dict[tuple[bytes, int], tuple[bytes, int]] = {}
+        """By writer and generation, the first writes that have held up an attempt, and when."""
 
     def before_start(self, job: Job) -> bytes:
         """Return the writes without which a job must not start, and which this peer lacks."""
@@ -54,6 +62,20 @@ class AwaitedWrites:
         """Return whether `vector` needs writes of a writer whose earlier ones are overdue."""
         late = {(it.writer, it.generation) for it in dependencies_in(self._lacking())}
         return any((it.writer, it.generation) in late for it in dependencies_in(vector))
+
+    def note_lacked(self, vector: bytes, now: int) -> bool:
+        """Record that some writes hold up an attempt. Return whether any has for ten minutes."""
+        assert self._copy is not None, "only a peer with a blackboard waits for writes"
+        since = now
+        for each in dependencies_in(self._copy.awaited(vector)):
+            first = self._lacked.pop(chain := (each.writer, each.generation), None)
+            if first is None or self._copy.includes(first[0]):
+                first = vector_with([each]), now
+            self._lacked[chain] = first
+            since = min(since, first[1])
+        while len(self._lacked) > LACKED_LIMIT:
+            del self._lacked[next(iter(self._lacked))]
+        return now - since >= missing_writes.PATIENCE_NS
 
     def _lacking(self) -> bytes:
         return b"" if self._copy is None else self._copy.awaited(self._overdue)

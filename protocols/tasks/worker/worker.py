@@ -55,6 +55,7 @@ from protocols.tasks.messages import (
     IN_CROWD,
     INPUT_LIMIT,
     LEASE_OVER,
+    LONG_BEHIND,
     NIL,
     NO_TIME_MS,
     NOT_HELD,
@@ -457,7 +458,7 @@ class Worker(Part):
                 missing = self._writes.before_start(job) if awaited or job.is_behind else b""
                 if missing and (job.is_behind or self._writes.is_overdue(missing)):
                     self._outbox.emit(AwaitVector(missing))
-                    self._hold_up(held, missing)
+                    self._hold_up(held, missing, now)
                 self._touched[group] = None
                 if len(groups) > 1:
                     hosted = min(groups, key=busyness)
@@ -491,14 +492,16 @@ class Worker(Part):
             return
         self._outbox.emit(AwaitVector(command.vector))
         if self._writes.is_overdue(command.vector):
-            self._hold_up(job, command.vector)
+            self._hold_up(job, command.vector, now)
         else:
             self._writes.add_reader(job, command.vector, now.monotonic_ns)
 
-    def _hold_up(self, job: HeldJob, missing: bytes) -> None:
+    def _hold_up(self, job: HeldJob, missing: bytes, now: Now) -> None:
         """End or stop a job for lack of writes, so that its task waits at its leader."""
+        is_long = self._writes.note_lacked(missing, now.monotonic_ns)
         if job.state == QUEUED:
-            outcome = outcome_without_value(job, "cancelled", WRITES_MISSING, BEHIND)
+            how = LONG_BEHIND if is_long else BEHIND
+            outcome = outcome_without_value(job, "cancelled", WRITES_MISSING, how)
             self._end(job, msgspec.structs.replace(outcome, vector=missing))
         elif job.state != ENDED and not job.is_stopped:
             job.is_stopped, job.missing = True, missing
@@ -516,7 +519,7 @@ class Worker(Part):
                 self.delayed(commands.JobsDelayed(((reader.origin, *reader.key),), waited_ns))
             else:
                 self._writes.note_overdue(answer.vector, wall_ms)
-                self._hold_up(reader, answer.vector)
+                self._hold_up(reader, answer.vector, now)
         for hosted in self._hosted.values():
             for held in [it for it, vector in hosted.behind.items() if vector == answer.vector]:
                 assert held.job is not None, "held-once: a job that has ended waits"
@@ -526,7 +529,7 @@ class Worker(Part):
                     continue
                 if not answer.is_reached and (missing := self._writes.before_start(held.job)):
                     self._writes.note_overdue(missing, wall_ms)
-                    self._hold_up(held, missing)
+                    self._hold_up(held, missing, now)
                     continue
                 del hosted.behind[held]
                 held.is_board_stale = not answer.is_reached
@@ -988,7 +991,7 @@ class Worker(Part):
                 overdue = hosted.overdue(mono)
                 for job in overdue:
                     if missing := self._writes.of_reader(job):
-                        self._hold_up(job, missing)
+                        self._hold_up(job, missing, now)
                 overdue = [job for job in overdue if not job.is_stopped]
                 overdue = [job for job in overdue if not self._spare_after_pause(job, mono)]
                 for job in overdue:

@@ -71,7 +71,6 @@ class ReactionsFollowTheBoard:
         self._were_dead: set[str] = set()
         """Committed dead letters. After a redrive, their rows do not show that any more."""
         self._rejected: dict[str, None] = {}
-        self._has_missed_writes = False
         self._rest: tuple[dict[str, State], int] | None = None
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
@@ -109,7 +108,6 @@ class ReactionsFollowTheBoard:
                         )
                         self._handlings.append((dead, world.now))
                         self._unconfirmed[dead.task] = head.end.error_kind
-                        self._has_missed_writes |= head.end.error_kind == missing_writes.MISSING
 
     def audit(self, world: World) -> None:
         """Wait until the blackboard is handled, have every key changed, and wait again."""
@@ -129,9 +127,6 @@ class ReactionsFollowTheBoard:
     def _wait(self, world: World) -> None:
         is_handled = partial(self._is_handled, world)
         world.run_until(is_handled, PATIENCE_NS, SECOND_NS // 2)
-        if self._has_missed_writes:
-            # The next task for that key may wait as long, which the conditions list as a fault.
-            world.run_until(is_handled, missing_writes.PATIENCE_NS, SECOND_NS // 2)
         if lost := self._awaited_peers(world):
             for peer in lost:
                 world.revoke(world.homes[0], peer)

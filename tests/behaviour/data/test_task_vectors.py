@@ -261,6 +261,23 @@ def test_the_writes_do_not_expire_while_a_task_that_waits_has_no_turn(monkeypatc
         mesh.client.redrive(run.id)
 
 
+def test_a_later_task_does_not_wait_as_long_again_for_the_same_write(monkeypatch):
+    monkeypatch.setattr(missing_writes, "PATIENCE_NS", 40 * SECOND_NS)
+    with lagging(90) as mesh:
+        first = after_a_write(mesh, "look")
+        with pytest.raises(TaskFailed, match="ten minutes"):
+            first.result(timeout=60)
+        second = mesh.connect("peer-1").submit("look")
+        with pytest.raises(TaskFailed, match="ten minutes"):
+            second.result(timeout=30)
+        assert not SEEN
+        mesh.run(45)
+        for run in first, second:
+            mesh.client.redrive(run.id)
+            mesh.client.handle(run.id).result()
+    assert SEEN == [(1, False)] * 2
+
+
 def test_the_wait_outlasts_its_leader(monkeypatch):
     monkeypatch.setattr(missing_writes, "PATIENCE_NS", 40 * SECOND_NS)
     with lagging(2000) as mesh:

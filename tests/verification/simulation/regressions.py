@@ -308,6 +308,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("slow-lines", 936508317503),
     # A run ends early while replicas move to a new peer, which then does not look idle.
     ("sixteen-partitions", 282842720),
+    # After a lost write, the tasks of one key wait ten minutes each, one after another.
+    ("reactions-losses", 711358073366),
 )
 """These run exactly as `mesh sim sweep` draws them. Add new seeds here."""
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
