@@ -17,7 +17,7 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.voting.chain import FIRST_EPOCH
 from simulations.checkers.cluster.blame import NobodyHonestIsBlamed
 from simulations.checkers.nothing_left import CoresHoldTheirInvariants
-from simulations.checkers.voting.refunds import WAIT_NS, RefundsAreRight
+from simulations.checkers.voting.refunds import RefundsAreRight
 from simulations.faults.mesh_restores import RestoreInjector
 from simulations.handlers.hosting import ObservedExecutor
 from simulations.handlers.refunds import PATIENCE_NS, Refunds
@@ -109,10 +109,16 @@ class RefundRun:
         self._refunds.ask(world, "restore.resume", None, told)
 
     def _audit(self) -> None:
-        """Open the bank, redrive the dead letters, and wait until every refund is complete."""
+        """Open the bank, redrive the dead letters, and wait until every refund is complete.
+
+        If a restored mesh still lacks electors, the operator accepts that after a while.
+        """
         world, self._refunds.is_bank_open = self.world, True
-        end = world.now + WAIT_NS + PATIENCE_NS
         world.run(LOOK_NS)
+        if self._checker.lacks_electors(world):
+            world.run(PATIENCE_NS)
+            self._resume(world)
+        end = world.now + PATIENCE_NS
         while left := {i: it for i, it in self._checker.owed.items() if not self._is_complete(i)}:
             if world.now >= end:
                 raise Violation(f"refunds-end: {[(it, self._states.get(it)) for it in left]}")

@@ -36,8 +36,6 @@ BUNDLE_LIMIT = 4096
 SKIPPED_LIMIT = 8
 """The most epochs that a new roll may skip, for rolls that were signed but never took effect."""
 EXPECTED_KEY = "mesh/restore/electors"
-WAIT_MS = 10 * 60_000
-"""How long after the first start of a restored mesh its votes go on with fewer electors."""
 
 
 class Roll(Message, frozen=True, array_like=True, tag="voting.roll"):
@@ -194,8 +192,8 @@ def electors_in(bundle: bytes) -> tuple[bytes, ...]:
 class ExpectedElectors(msgspec.Struct, frozen=True):
     """The value of `EXPECTED_KEY`: the number of electors that the mesh had before a restore.
 
-    Until the first start, `until_ms` is a date that takes as many bytes as the real one, so that
-    even a full ledger accepts the change.
+    Votes wait for them until `until_ms`, which is 0 if the number is only a guess. Releases up to
+    0.6 replace the default by a date.
     """
 
     electors: Annotated[int, msgspec.Meta(ge=1, le=ELECTORS_LIMIT)]

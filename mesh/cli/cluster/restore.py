@@ -143,9 +143,8 @@ def _print_report(report: dict[str, Any]) -> None:
     count = report["electors"]
     if report["votes_wait"]:
         print(
-            f"\nVotes wait until there are {count} electors, for at most ten minutes from the "
-            "first start.\nInvite the other hosts with --elector, or accept fewer electors with "
-            "`mesh restore --resume`."
+            f"\nVotes wait until there are {count} electors.\nInvite the other hosts with "
+            "--elector, or accept fewer electors with `mesh restore --resume`."
         )
     elif count > 1:
         print(

@@ -54,11 +54,12 @@ def _lacking_electors(socket: Path) -> Iterator[Finding]:
     except (NoAnswer, QuestionRefused):
         return
     if lacking:
-        waits = f"wait for {lacking['wait_s']} more seconds, and then " if lacking["wait_s"] else ""
+        wait_s = lacking["wait_s"]
+        waits = f"wait for {wait_s} more seconds, and then " if wait_s else ""
         yield Finding(
             "restore", "electors", "warning",
             f"the restored mesh has {lacking['present']} of {lacking['expected']} electors",
-            f"votes {waits}are decided without the others",
+            "votes wait" if wait_s is None else f"votes {waits}are decided without the others",
             "add electors with `mesh invite --elector` or `mesh electors add`, or accept the "
             "present ones with `mesh restore --resume`",
         )  # fmt: skip

@@ -253,7 +253,7 @@ VERBS = (
         result='`{"present", "expected", "wait_s", "text"}` while a restored mesh [lacks '
         "electors](../operate/recover.md#votes-wait-for-the-electors), and otherwise null. "
         "`restore.resume` accepts the present ones, and then has the first three keys in "
-        "`electors`.",
+        "`electors`. `wait_s` is null if the wait has no end, and 0 if votes go on.",
         writes=False,
         repeats=ALWAYS,
     ),

@@ -2,7 +2,7 @@
 
 Invariants:
     votes-await-electors: a restored mesh decides with fewer electors than its backup had only after
-        a resume, or after ten minutes and with a warning.
+        a resume.
     votes-outlast-joins: while no process or link fails, a vote is decided long before its close.
     payments-run-once: while only one clock is wrong, no exclusive task is started again.
     backup-is-restored: a refund that had ended before the backup is not paid again after a restore,
@@ -11,7 +11,7 @@ Invariants:
 
 import msgspec
 
-from protocols.machine import SECOND_NS, Instant
+from protocols.machine import SECOND_NS
 from protocols.tasks.events import TasksSettled
 from protocols.voting.events import BallotDecided, BallotEnded
 from simulations.plan import Plan
@@ -27,8 +27,6 @@ from simulations.workloads.refunds import (
 from simulations.world.peer import SimulatedPeer
 from simulations.world.world import Violation, World
 
-WAIT_NS = 599 * SECOND_NS
-"""Ten minutes, less what right clocks differ by."""
 VOTE_NS = 25 * SECOND_NS
 
 
@@ -56,7 +54,6 @@ class RefundsAreRight:
         self._backup: tuple[dict[int, str], set[str], int] = ({}, set(), 0)
         self._final: set[str] = set()
         self._expected = self._token = self._old_token = 0
-        self._restored_at: Instant = 0
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Take what somebody saw."""
@@ -71,7 +68,7 @@ class RefundsAreRight:
             case MeshRestored():
                 self.owed, self._final, self._expected = self._backup
                 self._done = set(self._final)
-                self._restored_at, self._old_token = world.now, self._token
+                self._old_token = self._token
             case ResumeAsked():
                 world.coverage["fewer electors are accepted"] += 1
                 self._expected = 0
@@ -81,10 +78,15 @@ class RefundsAreRight:
                 world.coverage["a ballot is given up"] += 1
             case BallotDecided() if self._expected and peer.core is not None:
                 electors = len(peer.core.voting.read(event.certificate).electors)
-                if electors < self._expected and world.now < self._restored_at + WAIT_NS:
+                if electors < self._expected:
                     raise Violation(f"votes-await-electors: {electors} of {self._expected} decided")
             case Voted():
-                self._check_vote(world, event)
+                self._check_vote(event)
+
+    def lacks_electors(self, world: World) -> bool:
+        """Return whether some member knows of fewer electors than the restored backup had."""
+        rolls = (peer.core.voting.electorate for peer in world.members if peer.core is not None)
+        return any(roll is not None and len(roll.electors) < self._expected for roll in rolls)
 
     def _check_payment(self, payment: PaymentBegun) -> None:
         if self._is_calm and payment.index in self.paid:
@@ -94,13 +96,11 @@ class RefundsAreRight:
         self.paid.add(payment.index)
         self._token = max(self._token, payment.token)
 
-    def _check_vote(self, world: World, vote: Voted) -> None:
+    def _check_vote(self, vote: Voted) -> None:
         if self._is_calm and (not vote.electors or vote.waited_ns > VOTE_NS):
             raise Violation(f"votes-outlast-joins: {vote}")
         if 0 < vote.electors < self._expected:
-            world.coverage["a vote goes on without the former electors"] += 1
-            if not vote.warning:
-                raise Violation(f"votes-await-electors: {vote} has no warning")
+            raise Violation(f"votes-await-electors: {vote} lacks some of {self._expected}")
 
     def finish(self, world: World) -> None:
         """Do nothing, because the run itself asks for the ends of the refunds."""

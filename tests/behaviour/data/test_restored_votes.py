@@ -26,13 +26,14 @@ async def review(ctx: Context) -> list:
 
 
 @pytest.fixture
-def mesh(monkeypatch):
-    monkeypatch.setattr("mesh.runtime.local_server.data.elector_wait.WAIT_MS", 40_000)
+def mesh(monkeypatch, request):
     monkeypatch.setattr(
         "simulations.world.world.found", lambda *given: found(*given, generation=Generation(2, 0))
     )
     made = TokenMesh(agents=agent, electors=1)
-    start = log_start(State((), (), ()), 1, 3, bytes(32))
+    start = log_start(
+        State((), (), ()), 1, 3, bytes(32), votes_wait=getattr(request, "param", True)
+    )
     made.world.peers[0].disk.checkpoint([encode_entries([("log", start)])], 0)
     with made:
         yield made
@@ -68,7 +69,13 @@ def test_a_resume_at_any_peer_accepts_the_present_electors_for_good(mesh):
     assert mesh.connect("peer-2").decide(judge, deadline=5).warning == ""
 
 
-def test_votes_go_on_with_a_warning_and_a_restart_does_not_hold_them_again(mesh):
+def test_the_wait_has_no_end(mesh):
+    mesh.run(5)
+    assert mesh.client.ask("restore.electors")["wait_s"] is None
+
+
+@pytest.mark.parametrize("mesh", [False], indirect=True)
+def test_votes_go_on_with_a_warning_if_the_backup_does_not_know_its_electors(mesh):
     assert "1 of the 3 electors" in mesh.connect("peer-2").decide(judge).warning
     mesh.kill("peer-1")
     mesh.restart("peer-1")

@@ -25,7 +25,7 @@ from mesh.local.deciding import NOTES, SHARED_SOURCE, SHARED_SOURCES, shared_tex
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.data.ballot_queue import Line
-from mesh.runtime.local_server.data.elector_wait import LOOK_S, ElectorWait, Shortfall
+from mesh.runtime.local_server.data.elector_wait import LONG_WAIT_S, LOOK_S, ElectorWait, Shortfall
 from mesh.runtime.local_server.sessions import SESSION
 from mesh.runtime.local_server.views.certificates import described, lack_in, shared_in
 from mesh.runtime.local_server.views.core_views import Views
@@ -356,9 +356,9 @@ class BallotService:
 
     async def _await_electors(self, wanted: Wanted, line: Line, ends: float) -> Shortfall | None:
         """Wait while a restored mesh expects more electors, and return what it lacks after that."""
-        while (lacking := await self._electors.shortfall()) is not None and lacking.wait_s:
+        while (lacking := await self._electors.shortfall()) is not None and lacking.wait_s != 0:
             left_s = ends - self._waits.time()
-            if wanted.will_retry and left_s > lacking.wait_s:
+            if wanted.will_retry and left_s > (lacking.wait_s or LONG_WAIT_S):
                 raise Refused("NoElectorate", lacking.text)  # So the reason is logged in its run.
             if left_s <= 2 * LOOK_S:
                 raise Refused("NoQuorum", lacking.text)

@@ -1,13 +1,13 @@
 """Tells whether a restored mesh still lacks electors; see `protocols/voting/electorate.py`.
 
     waiting   there are fewer electors than expected, and no ballot is opened
-    warning   ten minutes after the first start, votes go on, and each decision has a warning
+    warning   the number is only a guess, so votes go on, and each decision has a warning
     over      the number was reached once, or an operator has accepted fewer
 
 A mesh whose partitions are in their first generation was never restored, and pays nothing.
 
 A backup's manifest has the number of electors. A restore writes it to the strong key
-`mesh/restore/electors`, and the first peer adds the end of the wait when it starts.
+`mesh/restore/electors`.
 
 The number is not in the partitions, because votes work without those.
 """
@@ -25,25 +25,30 @@ from mesh.runtime.local_server.waits import Slots, Waits
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.partitions.routes import FIRST_GENERATION
-from protocols.voting.electorate import EXPECTED_KEY, WAIT_MS, ExpectedElectors, expected_in
+from protocols.voting.electorate import EXPECTED_KEY, ExpectedElectors, expected_in
 from protocols.wire import encode
 
 LOOK_S = 1.0
 """How long a reading is good for, and how often whoever waits looks again."""
 READ_TRIES = 15
+LONG_WAIT_S = 600
+"""A workflow whose vote may take longer than this waits by asking again, and so logs the reason."""
 
 
 class Shortfall(msgspec.Struct, frozen=True):
-    """How many electors there are and should be, and for how many more seconds votes wait."""
+    """How many electors there are and should be, and for how many more seconds votes wait.
+
+    `wait_s` is None if the wait has no end.
+    """
 
     present: int
     expected: int
-    wait_s: int
+    wait_s: int | None
 
     @property
     def text(self) -> str:
         """A message that tells the operator how missing electors affect votes, and what to do."""
-        effect = "votes wait" if self.wait_s else "votes are decided without the others"
+        effect = "votes are decided without the others" if self.wait_s == 0 else "votes wait"
         return (
             f"the restored mesh has {self.present} of the {self.expected} electors that its backup "
             f"expects, so {effect}. Add electors with `mesh invite --elector` or `mesh electors "
@@ -80,7 +85,9 @@ class ElectorWait:
         present = len(roll.electors) if roll else 0
         if expected is None or present >= expected.electors:
             return None
-        left_ms = min(WAIT_MS, max(0, expected.until_ms - self._now_ms()))
+        if expected.until_ms == LATEST_MS:
+            return Shortfall(present, expected.electors, None)
+        left_ms = max(0, expected.until_ms - self._now_ms())
         return Shortfall(present, expected.electors, math.ceil(left_ms / 1000))
 
     async def accept(self) -> Shortfall | None:
@@ -91,7 +98,7 @@ class ElectorWait:
         return lacking
 
     async def run(self, warn: Callable[[str], object] | None = None) -> None:
-        """Start the ten-minute wait for electors, and end it once all expected ones are present.
+        """End the wait for electors once all expected ones are present.
 
         At an elector, `warn` is called with a message whenever the shortfall changes.
         """
@@ -101,12 +108,6 @@ class ElectorWait:
             with contextlib.suppress(Refused):  # It is tried again at the next look.
                 if expected and roll and len(roll.electors) >= expected.electors:
                     await self._transact(writes={EXPECTED_KEY: None})
-                elif expected and expected.until_ms == LATEST_MS:
-                    before = msgspec.to_builtins(expected)
-                    after = before | {"until_ms": self._now_ms() + WAIT_MS}
-                    await self._transact(
-                        checks={EXPECTED_KEY: before}, writes={EXPECTED_KEY: after}
-                    )
                 elif expected and warn and (now := await self.shortfall()) and now.text != said:
                     warn(said := now.text)
             await self._waits.sleep(LOOK_S)
