@@ -21,6 +21,7 @@ from mesh.agent.worker import check_skills
 from mesh.client.client import Client
 from mesh.client.fork_safety import follow
 from mesh.client.outcome import has_logged
+from mesh.local.copies import note_path, refuse_copy
 from mesh.local.errors import NoPeer
 from mesh.local.ipc.discovery import MESH_FOLDER, is_running, read_mesh
 from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
@@ -122,9 +123,9 @@ def embedded(
 class EmbeddedMesh:
     """What `embedded` returns.
 
-    Entering or starting it raises `NoPeer` if the mesh cannot start, and `Refused` if another
-    process hosts a skill of the same name and version with a different signature, or if another
-    script hosts it and has called it.
+    Entering or starting it raises `NoPeer` if the mesh cannot start, or if its folder is a copy
+    whose original is still there. It raises `Refused` if another process hosts a skill of the same
+    name and version with a different signature, or if another script hosts it and has called it.
 
     Attributes:
         dir: The mesh folder, for further clients and for ``--dir``.
@@ -240,7 +241,9 @@ class _Session:
             if self._is_closed:
                 return
             if self._ownership is None:
+                refuse_copy(self._folder)
                 self._ownership = self._exits.enter_context(Ownership(self._folder))
+                note_path(self._folder)
                 self._exits.callback(PeerWatchdog(self._ownership).close)
                 name_sources(read_mesh(self._folder).peers[0].secrets)
             self._dismiss(agent.name for agent in agents)

@@ -82,7 +82,7 @@ IGNORED = (
     "dev-token", "founding", "recovering", "migrating", "last-backup", "metrics-*.log", "lock",
     "dev.lock", "launcher.lock", "owners.lock", "owners-turn.lock", "supervisor.lock", "peers/",
     "before-partitions/", "restoring/", "restoring.moving/", "cards/", "decisions/*.cert",
-    "run/folder", "enlarging", "from-backup",
+    "run/folder", "enlarging", "from-backup", "last-path",
 )  # fmt: skip
 """They are listed by name, because with ``--dir .`` the folder also holds the user's files."""
 

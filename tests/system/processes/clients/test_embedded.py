@@ -516,3 +516,16 @@ def test_a_stream_outlasts_a_frozen_peer(tmp_path, monkeypatch):
         peer.suspend()
         threading.Timer(14, lambda: (peer.resume(), thawed.set())).start()
         assert list(parts)[-1] == 2
+
+
+def test_a_copy_is_refused_beside_its_original_and_goes_on_once_that_is_gone(tmp_path):
+    original, copy = tmp_path / "original", tmp_path / "copy"
+    with mesh.embedded(dir=original) as client:
+        client.board.put("kept", 1)
+    shutil.copytree(original, copy, symlinks=True)
+    with pytest.raises(mesh.NoPeer, match="is a copy of"), mesh.embedded(dir=copy):
+        pass
+    assert not is_running(copy)
+    shutil.rmtree(original)
+    with mesh.embedded(dir=copy) as client:
+        assert client.board.get("kept") == 1
