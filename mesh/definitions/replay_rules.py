@@ -116,6 +116,8 @@ class Rule(Enum):
     """A handler's key does not join another principal's task, if either is a token's."""
     DECIMAL_TEXTS = 14
     """The text of a decimal in the result of a call by name refuses to be computed with."""
+    KEPT_EMBEDDINGS = 14
+    """A put that says nothing of an entry's embedding does not remove it."""
 
     since: int
 

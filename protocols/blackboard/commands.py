@@ -25,6 +25,8 @@ class Edit(msgspec.Struct, frozen=True, gc=False):
         embedding: A vector of little-endian float32 numbers, for puts only.
         keeps_embedding: Whether a put without an embedding keeps that of the value it replaces.
         is_beside: Whether a put adds its value to those of a multivalue, as a concurrent put would.
+        guards_embedding: Whether a put without an embedding must not remove one. It then keeps that
+            of an equal value, and is refused otherwise.
     """
 
     key: str
@@ -37,6 +39,7 @@ class Edit(msgspec.Struct, frozen=True, gc=False):
     embedding: bytes = b""
     keeps_embedding: bool = False
     is_beside: bool = False
+    guards_embedding: bool = False
 
 
 class Once(msgspec.Struct, frozen=True, gc=False):

@@ -167,6 +167,8 @@ class Shared:
         more = {} if own is None else own.arguments_for(asked, present)
         if self._job.cause and asked.verb in (*BOARD_WRITES, "publish"):
             more["cause"] = self._job.cause
+        if asked.may_drop is not None and self._follows(Rule.KEPT_EMBEDDINGS):
+            more["may_drop"] = asked.may_drop
 
         def read(answer: Any) -> Any:
             self._note_answer(asked, answer)

@@ -96,6 +96,10 @@ def put(
         bool,
         typer.Option("--keep-embedding", help="Keep the embedding of the value that is replaced."),
     ] = False,
+    drop_embedding: Annotated[
+        bool,
+        typer.Option("--drop-embedding", help="Remove the embedding of the replaced value."),
+    ] = False,
     durable: Annotated[
         bool,
         typer.Option(
@@ -125,13 +129,18 @@ def put(
             USAGE,
         )
 
+    if drop_embedding and (embedding or embed or keep_embedding):
+        fail("--drop-embedding contradicts another option for the embedding: leave one out", USAGE)
     if embed and not isinstance(given, str):
         fail("only text can be embedded, and VALUE is not a string: leave out --parse", USAGE)
 
     def write(board: "Board") -> "Written":
+        from msgspec import UNSET
+
         from mesh.local.requests.embedding import embedder_of
 
-        made = embedder_of(None)(given) if embed else vector
+        stated = UNSET if vector is None and not drop_embedding else vector
+        made = embedder_of(None)(given) if embed else stated
         return board.put(
             key, given, type=type_, ttl=ttl, embedding=made, keep_embedding=keep_embedding,
             durable=durable,

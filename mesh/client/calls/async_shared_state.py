@@ -94,6 +94,8 @@ class AsyncSharedStateCalls(AsyncRequests):
                 return report
 
     async def _send_asked(self, asked: "BoardAsked", **more: Any) -> Any:
+        if asked.may_drop is not None:
+            more["may_drop"] = asked.may_drop
         arguments = encode_arguments({**asked.arguments, **more})
         ask = Ask(request=0, verb=asked.verb, arguments=arguments)
         return await self._request_patiently(ask, BUSY_S, is_repeatable=asked.may_repeat)

@@ -121,11 +121,14 @@ class SearchResults(Struct):
 
 
 class NewValue(Fields):
-    """A register's value. With `durable`, the write also survives a power cut."""
+    """A register's value. With `durable`, the write also survives a power cut.
+
+    A null `embedding` removes the entry's embedding.
+    """
 
     value: Any
     ttl: Seconds | None = None
-    embedding: Embedding | None = None
+    embedding: Embedding | UnsetType | None = UNSET
     keep_embedding: bool = False
     durable: bool = False
 
@@ -141,7 +144,7 @@ class BoardEdit(Fields):
     field: str | UnsetType = UNSET
     type: Literal["register", "multivalue"] | UnsetType = UNSET
     ttl: Seconds | UnsetType = UNSET
-    embedding: Embedding | UnsetType = UNSET
+    embedding: Embedding | UnsetType | None = UNSET
     keep_embedding: bool | UnsetType = UNSET
     by: int | UnsetType = UNSET
     amount: float | UnsetType = UNSET

@@ -379,8 +379,9 @@ class AsyncBoard:
         By default the key is a register: of several concurrent writes, the last one wins. With
         ``type="multivalue"``, all concurrently written values are kept.
 
-        A reaction's write-back keeps the entry's embedding, unless you pass another or None. Any
-        other put removes it, unless you pass `keep_embedding`.
+        If the entry has an embedding and its value changes, pass a new `embedding`, None to remove
+        it, or `keep_embedding`. Otherwise the put is refused as ``BadValue``, unless it is a
+        reaction's write-back, which keeps the embedding.
 
         Args:
             key: The key to set.

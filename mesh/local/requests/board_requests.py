@@ -230,6 +230,8 @@ class BoardAsked(msgspec.Struct, frozen=True):
         on_stale: What a worker calls if the reply comes from a stale copy of the blackboard.
         unstated: What its puts leave open, by full key. As arguments, that would change the
             fingerprints of recorded steps.
+        may_drop: The keys whose embeddings its puts remove on purpose, or None if any put may. It
+            is no argument, for the same reason.
         on_warning: What a worker calls with each warning of the reply.
     """
 
@@ -240,6 +242,7 @@ class BoardAsked(msgspec.Struct, frozen=True):
     on_stale: Callable[[], None] | None = None
     unstated: dict[str, Unstated] = {}
     on_warning: Callable[[str], None] = mesh_warnings.warn
+    may_drop: tuple[str, ...] | None = None
 
     @property
     def may_repeat(self) -> bool:
@@ -504,6 +507,7 @@ class Edits:
         self.edits: list[dict[str, Any]] = []
         self.is_repeatable = True
         self._unstated: dict[str, Unstated] = {}
+        self._may_drop: list[str] = []
 
     def _add(self, edit: dict[str, Any]) -> "Edits":
         self.edits.append(edit)
@@ -531,6 +535,8 @@ class Edits:
         if isinstance(key, str):  # The peer refuses any other.
             record = None if isinstance(value, dict | list) else value.__class__
             self._unstated[full_prefix(key)] = Unstated(embedding is UNSET, record)
+            if embedding is None:
+                self._may_drop.append(key)
         return self
 
     def delete(self, key: str) -> "Edits":
@@ -644,7 +650,8 @@ class Edits:
     def asked(self, durable: bool) -> BoardAsked:
         """Returns the write request for these edits. Used by `Board.write`. Internal."""
         asked = _write(*self.edits, durable=durable, is_repeatable=self.is_repeatable)
-        return msgspec.structs.replace(asked, unstated=dict(self._unstated))
+        may_drop = tuple(self._may_drop) if self._unstated else None
+        return msgspec.structs.replace(asked, unstated=dict(self._unstated), may_drop=may_drop)
 
 
 def restoring(entries: Iterable[Entry]) -> Iterator[tuple[Edits, int]]:

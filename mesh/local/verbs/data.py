@@ -149,7 +149,7 @@ VERBS = (
     Verb(
         "board.write",
         "Change entries.",
-        arguments="edits durability once turn where payer",
+        arguments="edits durability once turn where payer may_drop",
         from_handlers="cause replaces step",
         notes="`edits`, which are applied atomically; `durability` (`process` or `disk`); "
         "optionally `once`, for a [write that counts "
@@ -161,7 +161,9 @@ VERBS = (
         "that are equal in all tries of [one step](../design/blackboard.md#repeated-steps) and in "
         "no other write; optionally `payer`, a list of a principal, its budget (amounts as in "
         "`submit`, or null) and `ask`, which cover the work that the write starts. The `payer` of "
-        "a token's or a handler's write is ignored.",
+        "a token's or a handler's write is ignored. If there is a list `may_drop`, only the puts "
+        "of its keys remove an embedding. Others that state none keep that of an equal value, and "
+        "are refused otherwise.",
         result='`{"replicated"}`. An edit with `if_selected` is left out unless its entry exists '
         "and passes the request's `where`, and `kept` then counts those that exist and stay. A "
         "put may have `keeps_embedding`, or `is_beside` to add a value to a multivalue. The "

@@ -1,5 +1,6 @@
 """Deleting many entries, and what a put, a copy or an export keeps."""
 
+from contextlib import suppress
 from decimal import Decimal
 
 import pytest
@@ -170,6 +171,35 @@ def test_a_put_can_keep_its_embedding(mesh):
     assert board.entry("a").embedding is None
     with pytest.raises(ValueError, match="leave one out"):
         board.put("a", 5, embedding=[1], keep_embedding=True)
+
+
+def test_a_put_removes_an_embedding_only_if_it_says_so(mesh):
+    board = mesh.client.board
+    board.put("a", {"text": "tea", "n": 1}, embedding=[1, 2])
+    board.put("a", {"n": 1, "text": "tea"})
+    with pytest.raises(Refused, match="a has an embedding"):
+        board.put("a", {"text": "tea", "n": 2})
+    with pytest.raises(Refused, match="a has an embedding"):
+        board.write(Edits().put("b", 1, embedding=None).put("a", 2))
+    assert (board.get("a")["n"], board.entry("a").embedding, board.get("b")) == (1, [1, 2], None)
+    board.put("a", 2, embedding=None)
+    assert board.entry("a").embedding is None
+
+
+@pytest.mark.parametrize(("version", "left"), [(13, (2, None)), (14, (1, [1, 2]))])
+def test_only_an_earlier_run_removes_an_embedding_without_saying_so(version, left):
+    editor = Agent("editor")
+
+    @editor.workflow
+    async def edit(ctx: Context) -> None:
+        await ctx.board.put("a", 1, embedding=[1, 2])
+        with suppress(Refused):
+            await ctx.board.put("a", 2)
+
+    with LocalMesh(peers=1, agents=editor) as mesh, runs_begin_in(version):
+        mesh.client.call(edit)
+        entry = mesh.client.board.entry("a")
+    assert (entry.value, entry.embedding) == left
 
 
 def test_each_item_of_a_copied_or_exported_log_keeps_its_own_expiry(mesh):

@@ -215,6 +215,7 @@ class _Write(msgspec.Struct):
     replaces: SeenVersion | None = None
     step: Annotated[bytes, msgspec.Meta(max_length=SOURCE_BYTES)] = b""
     where: Any = None
+    may_drop: frozenset[str] | None = None
 
 
 class _Waiting:
@@ -489,7 +490,9 @@ class BoardService:
         self._number += 1
         number = self._number
         wall_ms = self._wall_ms()
-        edits = tuple(_edit(each, self._spelled(each.key), wall_ms) for each in wanted.edits)
+        edits = tuple(
+            _edit(each, self._spelled(each.key), wall_ms, wanted.may_drop) for each in wanted.edits
+        )
         session, seen = SESSION.get(), self._board.catch_up.seen
         cause = stamped(wanted.cause, seen, session.vector, session.for_write())
         if (replaces := wanted.replaces) is not None:
@@ -774,7 +777,8 @@ def check_write(requests: list[list[dict[str, Any]]], wall_ms: int) -> None:
             sequence += 1
 
 
-def _edit(wanted: _Wanted, key: str, wall_ms: int) -> Edit:
+def _edit(wanted: _Wanted, key: str, wall_ms: int, may_drop: frozenset[str] | None = None) -> Edit:
+    is_bare = wanted.action == "put" and not (wanted.embedding or wanted.keeps_embedding)
     return Edit(
         key,
         wanted.action,
@@ -786,6 +790,7 @@ def _edit(wanted: _Wanted, key: str, wall_ms: int) -> Edit:
         wanted.embedding if isinstance(wanted.embedding, bytes) else packed(wanted.embedding),
         wanted.keeps_embedding,
         wanted.is_beside,
+        is_bare and may_drop is not None and wanted.key not in may_drop,
     )
 
 
