@@ -186,7 +186,7 @@ class TaskLeader:
         readoption = Readoption(context, pools, outcomes)
         self.attempts = Attempts(
             context, pools, breakers, exclusion, gate, outcomes, workflow_outcomes, timers, local,
-            self.strays, self.records, readoption,
+            self.strays, self.records, readoption, may_submit,
         )  # fmt: skip
         absent = AbsentHosts(context, boot)
         last_attempts = LastAttempts(context, breakers, gate, self.attempts, outcomes, absent)

@@ -213,7 +213,10 @@ class Attempts:
         strays: StrayResults,
         records: AgentRecords,
         readoption: Readoption,
+        may_submit: Callable[[str], bool],
     ) -> None:
+        self._may_submit = may_submit
+        """Says whether this peer takes a task of some parent. A draining one takes no new run."""
         self._records = records
         self.readoption = readoption
         self._parameters = context.parameters
@@ -1078,7 +1081,12 @@ class Attempts:
         """Give up the attempts that these tasks have at a lost peer.
 
         An attempt stays if its result has arrived, or if its remote worker may yet reconnect.
+
+        If this leader is stopping too, an attempt with a reservation stays until it counts as
+        silent, which normally leaves it to the next leader. This one could commit its end, and be
+        gone before it has settled with the principal's budget (`limits/settlements.py`).
         """
+        is_stopping_too = not self._may_submit("") and peer not in self._catalogue.members
         wait_ns = RECONNECT_NS if has_ended else SILENT_RECONNECT_NS
         for task in flights if has_ended else ():
             assert task.current is not None, "one-attempt-out: in flight without an attempt"
@@ -1087,6 +1095,7 @@ class Attempts:
             task
             for task in flights
             if not (has_result(task) or self._awaits_worker(task, wait_ns, now))
+            and not (is_stopping_too and _has_reservation(task))
         )
         for task in tasks:
             self._dirty[pool_of(task)] = None
@@ -1178,6 +1187,10 @@ class Attempts:
             self._lingering.attempts
         )
         return now + min(self._parameters.beat_ns, SECOND_NS) if is_needed else NEVER
+
+
+def _has_reservation(task: Task) -> bool:
+    return task.account.tab is not None and task.account.tab.held != NOTHING
 
 
 def _has_successor(task: Task, attempt: Attempt) -> bool:

@@ -85,6 +85,25 @@ def test_a_budget_holds_with_fifty_callers_on_five_peers_while_peers_die(five, t
     assert 60 * len(marks(path)) <= told["spent"]["tokens"] + told["reserved"]["tokens"] <= 2_000
 
 
+@pytest.mark.slow
+def test_no_reservation_stays_open_after_all_peers_were_stopped_together(three, tmp_path):
+    path, gate, names = tmp_path / "bill", tmp_path / "gate", three.names()
+    with three.client() as client:
+        acme = client.options(budget=BUDGET, principal="stopped")
+        tasks = [
+            acme.options(to=peer).submit("think", path=str(path), gate=str(gate)).id
+            for peer in names * 2
+        ]
+        until(lambda: len(marks(path)) == len(tasks), "the reservations")
+    three.cli("down")
+    gate.touch()
+    three.up()
+    with three.client() as client:
+        assert [client.handle(task).result(ENDED_S) for task in tasks] == [60] * len(tasks)
+        until(lambda: not client.budget("stopped")["reserved"].get("tokens"), "the settlements")
+        assert client.budget("stopped")["counted"]["tokens"] == (100 + 60) * len(tasks)
+
+
 def test_a_stream_begins_again_and_a_schedule_goes_on_when_their_peers_are_lost(five, tmp_path):
     with five.client(*five.names()) as client:
         parts = client.stream("relay", gate=str(tmp_path / "gate"))

@@ -4,6 +4,9 @@ import pytest
 
 from mesh import Agent, Context, Refused, TaskFailed
 from mesh.testing import LocalMesh
+from protocols.gossip.commands import Leave
+from protocols.tasks.commands import Drain
+from tests.support.local_mesh.token_mesh import TokenMesh
 
 agent = Agent("shared")
 PEERS = ["peer-1", "peer-2", "peer-3"]
@@ -100,6 +103,33 @@ def test_settlements_are_counted_once_though_a_leader_stops(mesh, victim):
     mesh.run(12)
     told = client.budget("acme")
     assert (told["spent"]["tokens"], told["reserved"]["tokens"]) == (400, 0)
+
+
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_no_reservation_stays_open_after_all_peers_were_stopped_together(seed):
+    with TokenMesh(agents=agent, seed=seed) as mesh:
+        acme = mesh.client.options(principal="acme", budget={"tokens": 2000})
+        tasks = [
+            acme.options(to=peer, key=f"{peer}/{number}").submit(think, takes=5).id
+            for peer in PEERS
+            for number in range(3)
+        ]
+        mesh.run(2)
+        assert acme.budget("acme")["reserved"]["tokens"] == 900
+        for peer in mesh.world.peers:
+            peer.submit(Drain())
+        for peer in mesh.world.peers:
+            peer.submit(Leave())
+            mesh.run(0.1)
+            mesh.kill(peer.name)
+        for peer in PEERS:
+            mesh.restart(peer)
+        client = mesh.connect("peer-1")
+        for task in tasks:
+            client.handle(task).result()
+        mesh.run(2)
+        told = client.budget("acme")
+    assert (told["counted"]["tokens"], told["reserved"]["tokens"]) == (1800, 0)
 
 
 @pytest.mark.parametrize("principal", [None, "acme"])
