@@ -330,7 +330,7 @@ class Context(Contributing):
         at one of its reads, because the peer was cut off or could not catch up.
 
         A task waits for the writes that led to it, so it needs no check for those. This is true if
-        it lacks them because a redrive, or the holder of a lease, has gone on without them.
+        it lacks them because a redrive has gone on without them.
 
         In a workflow, it is also true if a recorded read was stale. A replay gets the same answer
         wherever the handler went on to a step. If it raises instead, the retry reads again.
