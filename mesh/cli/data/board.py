@@ -362,8 +362,9 @@ def import_entries(
         It warns of a row that looks like a spreadsheet's totals, and imports that too.
 
         The file may be gzipped. A CSV column becomes numbers, booleans or JSON only if all its
-        cells are of that type, so `01234` stays text. Two rows with the same id are refused. Of a
-        table with the columns `key` and `value`, the value is stored as text.
+        cells are of that type, so `01234` stays text. A column of numbers with a cell such as
+        `3.10` needs --text or --number. Two rows with the same id are refused. Of a table with the
+        columns `key` and `value`, the value is stored as text.
 
         The import needs about the size of its data in $TMPDIR. The checkpoint for --resume is in
         $XDG_STATE_HOME/stigmesh/imports. Before you resume, you may correct the lines that were not

@@ -85,7 +85,8 @@ class Lines:
         """Yields a dict for each row, with the fields of an entry.
 
         Raises:
-            BadInput: A row cannot be read, or a record has no id of its own.
+            BadInput: A row cannot be read, a record has no id of its own, or a column's type
+                is unclear.
         """
         rows = self._counted(self._file.read())
         if (first := next(rows, None)) is None:
@@ -184,6 +185,16 @@ class Lines:
                 (id, *layout.texts), TEXT
             )
             types |= {layout.embedding: JSON} if layout.embedding else {}
+            if unsure := [
+                f"{name} ({example})"
+                for name, example in padded.items()
+                if types[name] == NUMBER and name not in layout.numbers
+            ]:
+                raise BadInput(
+                    f"these columns would lose trailing zeros as numbers: {', '.join(unsure)}. "
+                    "Name each with --text if the zeros matter, as in a version, or with --number "
+                    "if they do not, as in a price"
+                )
             columns = self._columns(types)
             spool.seek(0)
             for data in spool:
@@ -200,12 +211,6 @@ class Lines:
             f"{name} has numbers, but stays text because {its[TEXT]}"
             for name, its in seen.items()
             if {NUMBER, TEXT} <= its.keys() and name not in (id, *layout.named)
-        )
-        self.notes += (
-            f"{name} loses its trailing zeros as numbers, and {example}: if they matter, as in a "
-            "version, import it again with --text"
-            for name, example in padded.items()
-            if types[name] == NUMBER and name not in layout.numbers
         )
 
     def _columns(self, types: dict[str, str]) -> Columns:

@@ -136,11 +136,12 @@ def test_no_control_character_reaches_a_terminal(capsys, monkeypatch):
     assert capsys.readouterr().out == "é    \n"
 
 
-def test_a_column_whose_numbers_lose_a_zero_is_named(tmp_path):
-    notes = []
-    read(tmp_path, "id,version,n\na,3.9,10\nb,3.10,1.0\n", notes.append, prefix="docs/")
-    (note,) = (each for each in notes if "zeros" in each)
-    assert note.startswith("version loses its trailing zeros as numbers, and line 3 has '3.10'")
+def test_a_column_whose_numbers_would_lose_a_zero_needs_a_stated_type(tmp_path):
+    table = "id,version,price,n\n1.10,3.9,2.50,10\n1.20,3.10,3,1.0\n"
+    with pytest.raises(BadInput, match=r"price \(line 2 has '2.50'\), version \(line 3 .*\)\. N"):
+        read(tmp_path, table)
+    rows = [each.value for each in read(tmp_path, table, texts=("version",), numbers=("price",))]
+    assert [(row["version"], row["price"]) for row in rows] == [("3.9", 2.5), ("3.10", 3)]
 
 
 @pytest.mark.parametrize(
