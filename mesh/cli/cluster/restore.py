@@ -14,7 +14,7 @@ from mesh.cli.cluster.backup_sources import (
 from mesh.cli.cluster.hosts import NameOption, NewDirOption, host_name, new_folder
 from mesh.cli.terminal.local_peers import ask_peer, open_folder, some_peer
 from mesh.cli.terminal.options import JsonOption
-from mesh.cli.terminal.output import FAILED, USAGE, dir_words, fail, print_json, print_table
+from mesh.cli.terminal.output import FAILED, USAGE, dir_words, fail, print_json, print_table, say
 
 ANSWER_S = 30.0
 RUNNING_SHOWN = 20
@@ -33,8 +33,13 @@ def restore(
         typer.Option("--backup", metavar="ID", help="The backup to use. Defaults to the newest."),
     ] = None,
     paused: Annotated[
-        bool, typer.Option("--paused", help="Start no task until `mesh restore --resume`.")
-    ] = False,
+        bool | None,
+        typer.Option(
+            "--paused/--no-paused",
+            help="Start no task until `mesh restore --resume`, which is the default, or start "
+            "work at once.",
+        ),
+    ] = None,
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Show what may run again, and write nothing.")
     ] = False,
@@ -59,7 +64,8 @@ def restore(
 ) -> None:
     """Create a new mesh with the data of a backup, without starting its peer.
 
-    The mesh gets new keys, so the old peers, workers and tokens cannot use it.
+    The mesh gets new keys, so the old peers, workers and tokens cannot use it. It is paused until
+    you run `mesh restore --resume`, because its tasks may repeat what happened after the backup.
 
     Notes:
         With --resume, the status is 1 if a partition did not answer, and it is safe to repeat.
@@ -77,7 +83,8 @@ def restore(
         `"electors": {"present", "expected", "wait_s"}` if it has accepted fewer.
     """
     if resume:
-        if any((source, backup, paused, dry_run, name, mesh_name, agents, identity, from_mesh)):
+        given = (source, backup, dry_run, name, mesh_name, agents, identity, from_mesh)
+        if any(given) or paused is not None:
             fail("--resume ends the pause of a running mesh: use it only with --dir", USAGE)
         _resume(at, as_json)
         return
@@ -95,7 +102,8 @@ def restore(
     found = open_backup(source, backup, from_mesh, identities)
     warn_if_clear(found.manifest, identities)
     others = other_meshes(source, found.manifest.backup)
-    work = Restore(found, paused)
+    is_paused = paused is not False
+    work = Restore(found, is_paused)
     if dry_run:
         report = work.rehearse()
     else:
@@ -103,6 +111,8 @@ def restore(
         folder = open_folder(path)
         report |= {"mesh": folder.read().mesh, "name": peer, "id": folder.peer(peer).id}
         report["dir"] = str(folder.path)
+        if is_paused and as_json:
+            say(f"the mesh is paused until you run `mesh restore --resume{dir_words(path)}`")
     if as_json:
         print_json(report | {"other_meshes": others})
         return
@@ -113,8 +123,10 @@ def restore(
     print(f"\nRestored into {path} as the new mesh {report['mesh']}.")
     print(f"Keep {path / 'root.key'} safe. Create new tokens for workers and callers.")
     print("Make sure that the old mesh is stopped, or both will do the same work.")
+    if is_paused:
+        print("The mesh is paused. Cancel the tasks that must not run again before you resume it.")
     print(f"next:  mesh serve{dir_words(path)}")
-    if paused:
+    if is_paused:
         print(f"then:  mesh restore --resume{dir_words(path)}")
 
 
@@ -150,8 +162,8 @@ def _print_report(report: dict[str, Any]) -> None:
         print(
             "\nThis backup does not say how many electors there were, so votes do not wait for "
             f"any.\nDecisions have a warning until there are {count}, or you run `mesh restore "
-            "--resume`.\nIf one voter must not decide alone, restore with --paused and add the "
-            "electors first."
+            "--resume`.\nIf one voter must not decide alone, add the electors before you "
+            "resume."
         )
     if report["subscriptions"]:
         print("\nEvents that subscribers handled after the backup are delivered again.")

@@ -25,7 +25,7 @@ def look(sockets: Iterable[Path]) -> Iterator[Finding]:
             yield Finding(
                 "restore", "mesh", "warning",
                 f"work is paused in {counted(len(paused), 'partition')}",
-                "the mesh was restored with --paused, so no task starts and no schedule fires",
+                "the mesh is paused after its restore, so no task starts and no schedule fires",
                 "cancel the tasks that must not run again, and then run `mesh restore --resume`",
             )  # fmt: skip
         if not status["missing"]:

@@ -1,6 +1,6 @@
 """The pause in which a restored mesh can start: tasks are accepted, but none leaves the gate.
 
-`mesh restore --paused` writes a register into every partition, so the pause survives restarts and
+`mesh restore` writes a register into every partition, so the pause survives restarts and
 failovers. Nothing else sets it, which makes a repeated or late request to resume harmless.
 """
 

@@ -87,7 +87,7 @@ def test_every_kind_of_state_goes_on_at_new_hosts(tmp_path, host):
     effects.write_text("")
 
     anna, bert = host("anna"), host("bert")
-    report = anna.cli("restore", source, "--paused", "--name", "anna", "--agents", BANK).row
+    report = anna.cli("restore", source, "--name", "anna", "--agents", BANK).row
     assert held in [row["task"] for row in report["running"]]
     assert (report["may_run_again"]["order"], report["schedules"], report["blobs"]) == (1, 1, 1)
     anna.up()
@@ -140,7 +140,7 @@ def test_each_restore_shuts_the_old_mesh_out_and_has_higher_fencing_tokens(tmp_p
         old.cli("token", "revoke", "ada")
         tokens += [fencing_token(old), fencing_token(old)]
         for new in (host("first"), host("second")):
-            assert new.cli("restore", source, "--name", "peer-1").row["board_rejected"] == 0
+            assert new.cli("restore", source, "--no-paused", "--name", "peer-1").row["board_rejected"] == 0
             new.up()
             tokens += [fencing_token(new), fencing_token(new)]
         assert tokens == sorted(set(tokens))
@@ -205,7 +205,7 @@ def test_the_manual_shuts_out_a_peer_whose_revocation_a_copied_folder_lacks(tmp_
         until(lambda: mesh.state_of("bert", "peer-1") == "alive", "the revoked peer to be back")
 
         mesh.cli("backup", source)
-        new.cli("restore", source, "--name", "peer-1")
+        new.cli("restore", source, "--no-paused", "--name", "peer-1")
         new.up()
         assert new.cli("board", "get", "greeting").row["value"] == "hello"
         door = new.door("peer-1").removeprefix("tcp://")
@@ -270,7 +270,7 @@ def test_a_paused_skill_stays_paused_after_a_restore(tmp_path, host):
         run = client.options(key="held").submit("transfer", n=1).id
         old.cli("backup", source)
     new = host("new")
-    new.cli("restore", source, "--name", "new", "--agents", BANK)
+    new.cli("restore", source, "--no-paused", "--name", "new", "--agents", BANK)
     new.up()
     with new.client() as client:
         assert "is paused" in client.why(run)["waits_for"]

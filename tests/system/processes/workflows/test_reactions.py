@@ -59,7 +59,7 @@ def test_each_version_is_handled_once_across_a_reload_a_kill_and_a_restore(tmp_p
         assert client.board.get("seen/jobs/0") == [["old", 1], ["new", 2]]
 
     restored = LocalMesh(tmp_path / "restored")
-    restored.cli("restore", backups, "--agents", str(file))
+    restored.cli("restore", backups, "--no-paused", "--agents", str(file))
     try:
         restored.up()
         with restored.client() as client:
@@ -88,7 +88,7 @@ def test_a_task_that_began_at_a_remote_worker_keeps_its_key_across_a_restore(tmp
         mesh.cli("backup", backups)
 
     restored = LocalMesh(tmp_path / "restored")
-    restored.cli("restore", backups, "--agents", str(file))
+    restored.cli("restore", backups, "--no-paused", "--agents", str(file))
     try:
         restored.up()
         with restored.client() as client:
@@ -199,7 +199,7 @@ def test_a_restored_chain_awaits_no_writes_of_the_old_mesh_and_keeps_its_failure
         mesh.cli("backup", backups)
 
     restored = LocalMesh(tmp_path / "restored")
-    restored.cli("restore", backups, "--agents", str(file))
+    restored.cli("restore", backups, "--no-paused", "--agents", str(file))
     try:
         restored.up()
         with restored.client() as client:
@@ -222,7 +222,7 @@ def test_a_posted_chain_goes_on_after_a_restore(tmp_path):
         mesh.cli("backup", backups)
 
     restored = LocalMesh(tmp_path / "restored")
-    restored.cli("restore", backups, "--agents", str(file))
+    restored.cli("restore", backups, "--no-paused", "--agents", str(file))
     try:
         restored.up()
         with restored.client() as client:

@@ -126,7 +126,7 @@ def the_mesh_is_lost_and_restored(day):
     day.version.stop("kill")
     (folder / "mesh").rename(folder / "lost")
     day.provider.reviews.set()
-    mesh("restore", "backups", "--name", "peer-1", "--agents", str(day.file))
+    mesh("restore", "backups", "--no-paused", "--name", "peer-1", "--agents", str(day.file))
     mesh("up", "--detach")
     day.customers.move_to(day.connect())
     time.sleep(25)  # The operator logs in to the other hosts.

@@ -103,3 +103,11 @@ def test_a_backup_warns_of_another_mesh_and_of_a_change_of_encryption(mesh, tmp_
     assert "this backup is not encrypted, although" in said_by_backup(4, "--keep", "1")
     assert "b has backups of 2 meshes" in said_by_backup(5, mesh=b"x" * 32)
     assert "b has backups of 2 meshes" in mesh("backup", "b", "--list")[1]
+
+
+@pytest.mark.parametrize(
+    ("flags", "is_paused"), [((), True), (("--paused",), True), (("--no-paused",), False)]
+)
+def test_a_restored_mesh_is_paused_unless_told_otherwise(mesh, both, flags, is_paused):
+    status, out = mesh("restore", "b", "--backup", both[0].backup, "--dry-run", "--json", *flags)
+    assert (status, row_in(out)["paused"]) == (0, is_paused)
