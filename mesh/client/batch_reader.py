@@ -1,7 +1,7 @@
 """Reads the inputs of `submit_many` in batches, and accounts for them if it is refused."""
 
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sized
 from typing import Any
 
 from mesh.client.core import ClientCore, ClientTask, Submission
@@ -49,6 +49,12 @@ class BatchReader:
             raise TypeError("keys= takes one key for each input; for a prefix use options(key=…)")
         self._core = core
         self._order = order
+        self._prefix = order.options.key if keys is None else None
+        if resume is None:
+            self._refuse_remainder(inputs)
+        if core.refused_batch and core.refused_batch[0] == self._prefix:
+            core.refused_batch = None
+        self._length = len(inputs) if isinstance(inputs, Sized) and resume is None else None
         self._left_over = _left_over(resume)
         self._was_unknown = resume is not None and resume.outcome_unknown
         self._resumed = len(self._left_over)
@@ -59,6 +65,19 @@ class BatchReader:
         self.entries: list[ClientTask] = []
         self.is_over = self.is_slow = False
         self.error: Exception | None = None
+
+    def _refuse_remainder(self, inputs: Iterable[Inputs]) -> None:
+        """Refuses what a refused call has left, because its keys would be numbered from 0 again."""
+        if self._core.refused_batch is None:
+            return
+        prefix, iterator, lengths = self._core.refused_batch
+        is_rest = inputs is iterator or (isinstance(inputs, Sized) and len(inputs) in lengths)
+        if is_rest and prefix == self._prefix:
+            raise ValueError(
+                "these inputs seem to be the rest of a refused call, and would get the keys of its "
+                f"first tasks, from {prefix}/0 on: pass its BatchRefused as resume=, repeat the "
+                "call with all its inputs, or give keys="
+            )
 
     def next_batch(self) -> Batch:
         """Returns the next tasks with their inputs. The last may have been refused already."""
@@ -91,6 +110,11 @@ class BatchReader:
         first, start, unsent = reasons[0], unaccepted[0][0].index, self._left_over
         is_unknown = any(reason.outcome_unknown for reason in reasons)
         is_unknown = is_unknown or (self._was_unknown and start < self._resumed)
+        if self._prefix:
+            # A list that lacks only one input may be the whole call without the bad one.
+            skipped = [] if self._length is None else [start, start + 1, self._read]
+            lengths = {(self._length or 0) - count for count in skipped if count > 1} - {0}
+            self._core.refused_batch = self._prefix, self._inputs, lengths
         return BatchRefused(
             Refused(
                 first.kind, first.message, start, first.retry_after, outcome_unknown=is_unknown

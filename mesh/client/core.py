@@ -367,6 +367,9 @@ class ClientCore:
         """The most tasks in one message. It shrinks until it fits the rate of the token."""
         self.denial = ""
         """Why the token is no longer valid. Every request is then refused."""
+        self.refused_batch: tuple[str, object, set[int]] | None = None
+        """The key prefix of the last refused `submit_many`, its iterator, and the lengths that a
+        list of its remaining inputs can have."""
         self._requests = itertools.count(1)
         self._numbers = itertools.count()
         self._turns = itertools.count(1)

@@ -92,6 +92,18 @@ def test_after_a_refusal_the_rest_is_submitted_exactly_once(mesh, wrong, key):
     assert submitted(mesh) == list(range(100))
 
 
+@pytest.mark.parametrize("kind", [iter, list])
+def test_the_rest_of_a_refused_call_is_not_mistaken_for_its_first_tasks(mesh, kind):
+    client = mesh.client.options(key="job")
+    inputs = kind([{"n": object() if n == 19 else 1} for n in range(30)])
+    with pytest.raises(BatchRefused):
+        client.submit_many(double, inputs)
+    with pytest.raises(ValueError, match="resume="):
+        client.submit_many(double, inputs[20:] if kind is list else inputs)
+    client.submit_many(double, [{"n": 1}] * 29)
+    assert len(mesh.client.tasks()) == 29
+
+
 @pytest.mark.parametrize("how", ["no keys", "the option", "own keys"])
 def test_equal_inputs_keep_their_keys_however_often_a_call_is_resumed(mesh, how):
     wrong = {19: "text", 20: object(), 23: "text", 90: "text", 149: "text"}
