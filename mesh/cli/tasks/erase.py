@@ -15,6 +15,10 @@ REMAINS = (
     "copies remain in the peers' logs and flight recordings until these are overwritten; "
     '`mesh compact` names the files, and the manual has the details under "Erase a run"'
 )
+UNDECIDED = (
+    "nothing is erased, because the runs that it has caused cannot be found afterwards: pass "
+    "--chain to erase them too, or --no-chain to keep them"
+)
 LEFT = {
     "entries": "the entry {}, which others may share: delete it with `mesh board`",
     "actors": "the memory of the actor {}: delete it with `mesh actors`",
@@ -39,8 +43,12 @@ def erase(
         ),
     ] = None,
     chain: Annotated[
-        bool, typer.Option("--chain", help="Also erase the runs that the erased ones have caused.")
-    ] = False,
+        bool | None,
+        typer.Option(
+            "--chain/--no-chain",
+            help="Also erase the runs that the erased ones have caused, or keep them.",
+        ),
+    ] = None,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask before erasing.")] = False,
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Say what would be erased, but erase nothing.")
@@ -53,8 +61,8 @@ def erase(
     A child that another run shares is kept. The run's idempotency key is refused for 24 hours,
     and those of its descendants become free. On a terminal this asks first, unless you pass --yes.
 
-    The reactions, deliveries, turns and voters that it has caused are named. With --chain they
-    are erased, and so are its ballots and events.
+    If it may have caused reactions, deliveries, turns or votes, you have to choose. With --chain
+    they are erased, and so are its ballots and events. With --no-chain they are named.
 
     Exits with status 1, and erases nothing, if one of the runs has not ended.
 
@@ -92,10 +100,13 @@ def erase(
     if (task_id is None) == (owner is None):
         fail("give either the id of a task, or --owner", USAGE)
     with Client(dir=folder) as client:
-        erase_runs = partial(client.erase, task_id, owner=owner, chain=chain)
+        erase_runs = partial(client.erase, task_id, owner=owner, chain=bool(chain))
         try:
             told = erase_runs(dry_run=True)
             if not dry_run:
+                if chain is None and (told.get("caused") or told.get("unsearched")):
+                    say("\n".join(map(line_of, _lines(told))))
+                    fail(UNDECIDED, USAGE)
                 if sys.stdin.isatty() and not yes:
                     _confirm(told)
                 if wait_s := told["wait_s"]:
