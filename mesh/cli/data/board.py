@@ -1,5 +1,6 @@
 """The commands for the blackboard: board put, get, delete, ls, watch and the rest."""
 
+import re
 import sys
 import warnings
 from collections.abc import Callable, Iterator
@@ -740,6 +741,8 @@ def sql(
         say(f"cut at {limit} rows; --limit allows more")
     for name in unheard({"silent": answer.silent, "unavailable": answer.unavailable}):
         say(f"mesh: {name} did not answer: tasks that are stored there are left out")
+    if not everywhere and {"tasks", "attempts"} & set(re.findall(r"\w+", statement.lower())):
+        say("mesh: tasks and attempts have only one peer's rows; --everywhere covers the mesh")
     if answer.is_partial:
         say("mesh: this peer is catching up, and may have shown only a part of a group of edits")
     if answer.left:
