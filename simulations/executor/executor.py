@@ -387,6 +387,7 @@ class HandlerExecutor:
         assert self._core is not None, "it belongs to a peer that runs"
         job.port = JobPort(self, job.number, self._peer.name, self._core.labels)
         job.port.children.with_undo_steps = self._with_undo_steps
+        self.agents.note_secrets(job.skill.signature.input_schema, lambda: job.run.input)
         if self.agents.replays(job.skill):
             self._replay(job)
             return
@@ -541,6 +542,8 @@ class HandlerExecutor:
 
     def _note_and_finish(self, job: Job, end: JobEnd, seconds: float) -> None:
         agents = self.agents
+        if end.status == "ok":
+            agents.note_secrets(job.skill.signature.output_schema, lambda: end.value)
         if job.is_replayed and agents.replay is not None:
             agents.replay.ended(self._asked(job))
         elif agents.record is not None and (seconds or agents.must_record(job.skill)):

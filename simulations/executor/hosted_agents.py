@@ -15,6 +15,7 @@ from mesh.local.errors import MeshError
 from mesh.local.messages import SkillDeclaration
 from mesh.local.options import SkillLike, skill_named
 from mesh.local.parsing.durations import Duration, optional_seconds, seconds_of
+from mesh.local.values.sensitive import is_marked
 from mesh.runtime.workers.hosted_skills import (
     SkillConflict,
     excess_in,
@@ -31,6 +32,7 @@ from simulations.executor.foreign_awaits import RefusingLoop
 from simulations.executor.probes import Probe
 from simulations.executor.queries import EventFiles
 from simulations.executor.real_loops import RealLoops
+from simulations.executor.recorded_secrets import secrets_in
 from simulations.executor.recording import Recording
 from simulations.executor.scripts import Script
 
@@ -221,6 +223,11 @@ class HostedAgents:
     def has_recording(self) -> bool:
         """Whether answers are recorded, or come from a recording."""
         return self.record is not None or self.replay is not None
+
+    def note_secrets(self, schema: str, encoded: Callable[[], msgspec.Raw]) -> None:
+        """Tells the recording, if there is one, about the secrets in a value with this schema."""
+        if (recording := self.record or self.replay) is not None and is_marked(schema):
+            recording.note_secrets(secrets_in(schema, msgspec.msgpack.decode(encoded())))
 
     def accepted(self, task: str, skill: str, inputs: msgspec.Raw, parent: str, place: str) -> None:
         """Registers an accepted task as a call, made by a client or at a position in a handler."""

@@ -12,14 +12,16 @@ test adds. Once a call's outcomes are used up, the last one is repeated.
 
 import json
 import os
-from collections.abc import Hashable
+from collections.abc import Hashable, Iterable
 from pathlib import Path
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from mesh.local.messages import JobEnd
 from simulations.executor.errors import BadRecording, NotRecorded
+from simulations.executor.recorded_secrets import STAND_IN, replaced, stand_in
 
 FORMAT = 1
 SHOWN_INPUTS = 300
@@ -78,6 +80,16 @@ class RecordedCalls(msgspec.Struct, frozen=True):
     inputs: Any
     calls: list[Call]
 
+    def with_texts(self, texts: dict[str, str]) -> "RecordedCalls":
+        """Returns these calls, with some texts replaced in their inputs, results and errors."""
+
+        def changed(end: Ending) -> Ending:
+            value, message = replaced([end.value, end.error_message], texts)
+            return replace(end, value=value, error_message=message)
+
+        calls = [Call(call.version, list(map(changed, call.ends))) for call in self.calls]
+        return RecordedCalls(self.skill, replaced(self.inputs, texts), calls)
+
 
 class _File(msgspec.Struct, frozen=True):
     mesh_recording: int
@@ -104,7 +116,9 @@ class Recording:
     def __init__(self, path: Path, entries: list[RecordedCalls]) -> None:
         """Takes the file's path and its entries. Use `load` to read an existing recording."""
         self._path = path
-        self._entries = {(entry.skill, _text(entry.inputs)): entry for entry in entries}
+        self._entries = _by_key(entries)
+        self._has_stand_ins = STAND_IN in repr(entries)
+        self._secrets: set[str] = set()
         self._skills = {entry.skill: None for entry in entries}
         self._places: dict[tuple[str, str], dict[Hashable, int]] = {}
         self._ended: dict[tuple[tuple[str, str], int], int] = {}
@@ -133,12 +147,22 @@ class Recording:
         return cls(path, file.entries)
 
     def save(self) -> None:
-        """Writes the recording to its file atomically."""
-        file = _File(FORMAT, [self._entries[key] for key in sorted(self._entries)])
+        """Writes the recording to its file atomically, with stand-ins for its secrets."""
+        stand_ins = {secret: stand_in(secret) for secret in self._secrets}
+        entries = _by_key(entry.with_texts(stand_ins) for entry in self._entries.values())
+        file = _File(FORMAT, [entries[key] for key in sorted(entries)])
         text = json.dumps(msgspec.to_builtins(file), indent=1, ensure_ascii=False)
         scratch = self._path.with_name(self._path.name + ".new")
         scratch.write_text(text + "\n", encoding="utf-8")
         os.replace(scratch, self._path)
+
+    def note_secrets(self, secrets: Iterable[str]) -> None:
+        """Keeps some secrets out of the saved file, and puts them back into a loaded one."""
+        new = set(secrets) - self._secrets
+        self._secrets |= new
+        if new and self._has_stand_ins:
+            texts = {stand_in(secret): secret for secret in new}
+            self._entries = _by_key(entry.with_texts(texts) for entry in self._entries.values())
 
     def holds(self, skill: str) -> bool:
         """Whether this skill was recorded at all."""
@@ -186,6 +210,10 @@ class Recording:
         while place >= len(entry.calls):
             entry.calls.append(Call(asked.version, []))
         entry.calls[place].ends.append(ending)
+
+
+def _by_key(entries: Iterable[RecordedCalls]) -> dict[tuple[str, str], RecordedCalls]:
+    return {(entry.skill, _text(entry.inputs)): entry for entry in entries}
 
 
 def _text(inputs: Any) -> str:

@@ -9,6 +9,7 @@ import inspect
 import time
 import types
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Hashable
+from contextlib import suppress
 from functools import partial
 from typing import Any, Protocol
 
@@ -18,6 +19,7 @@ from mesh.agent import Agent, NoRetry, Skill
 from mesh.agent.failures.error_groups import members_of
 from mesh.agent.failures.error_text import name_of, text_of
 from mesh.agent.functions import BACKOFF, Timeout, is_final, name_of_function
+from mesh.agent.signatures.outputs import InvalidOutput
 from mesh.agent.signatures.step_results import returned_by
 from mesh.agent.workflow.step_positions import STEP
 from mesh.local.errors import Refused
@@ -94,14 +96,20 @@ class StepFunctions:
         """
         try:
             if self._agents.probe is None:
-                return await self._run(call, function, how)
-            return await self._probed(call, function, how)
+                value = await self._run(call, function, how)
+            else:
+                value = await self._probed(call, function, how)
         except (BadRecording, NotRecorded) as error:
             self._agents.verdict = error
             raise
         except Exception as error:
             self._agents.raised(self._skill, error)
             raise
+        if self._agents.has_recording:
+            with suppress(TypeError, InvalidOutput):  # The workflow reports a value that is unfit.
+                output = returned_by(function).output
+                self._agents.note_secrets(output.schema, partial(output.write, value))
+        return value
 
     async def _probed(
         self, call: "partial[Any]", function: Callable[..., Any], how: Options

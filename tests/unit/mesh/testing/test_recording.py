@@ -3,11 +3,13 @@
 import asyncio
 import json
 import math
+import re
 from pathlib import Path
 from typing import Any
 
 import pytest
 import trio
+from pydantic import SecretStr
 
 from mesh.agent import Agent, Context, Result, TaskFailed
 from mesh.testing import BadRecording, ForeignAwait, LocalMesh, NotRecorded
@@ -67,6 +69,39 @@ def test_a_replay_gives_what_was_recorded_without_the_outside(tmp_path: Path) ->
         ("ask", {"prompt": "a"}, 2),
         ("ask", {"prompt": "b"}, 1),
     ]
+
+
+def test_secrets_stay_out_of_the_file_and_their_calls_are_still_told_apart(tmp_path: Path) -> None:
+    tape, agent, asked = tmp_path / "tape.json", Agent("shop"), []
+
+    @agent.skill
+    async def log_in(password: SecretStr) -> SecretStr:
+        await asyncio.sleep(0)
+        asked.append(password)
+        return SecretStr(f"session-{len(asked)}")
+
+    async def refresh() -> SecretStr:
+        await asyncio.sleep(0)
+        return SecretStr("token-of-a-step")
+
+    async def fetch(header: str, password: str) -> str:
+        await asyncio.sleep(0)
+        return f"{password} is {'right' if 'session-1' in header else 'wrong'}"
+
+    @agent.workflow
+    async def visit(ctx: Context, password: SecretStr) -> str:
+        session = await ctx.call(log_in, password=password)
+        token = await ctx.step(refresh)
+        header = f"Bearer {session.get_secret_value()} {token.get_secret_value()}"
+        return await ctx.step(fetch, header, password.get_secret_value())
+
+    passwords = ['hunter"2', "swordfish"]
+    for how, order in (({"record": tape}, passwords), ({"replay": tape}, passwords[::-1])):
+        with LocalMesh(peers=1, agents=agent, seed=5, **how) as mesh:
+            told = {each: mesh.client.call(visit, password=SecretStr(each)) for each in order}
+        assert told == {'hunter"2': 'hunter"2 is right', "swordfish": "swordfish is wrong"}
+    assert len(asked) == 2
+    assert not re.search("hunter|swordfish|session-|token-of", tape.read_text())
 
 
 def test_numbers_that_json_cannot_say_are_replayed_as_they_were(tmp_path: Path) -> None:
