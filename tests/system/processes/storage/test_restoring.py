@@ -140,7 +140,10 @@ def test_each_restore_shuts_the_old_mesh_out_and_has_higher_fencing_tokens(tmp_p
         old.cli("token", "revoke", "ada")
         tokens += [fencing_token(old), fencing_token(old)]
         for new in (host("first"), host("second")):
-            assert new.cli("restore", source, "--no-paused", "--name", "peer-1").row["board_rejected"] == 0
+            assert (
+                new.cli("restore", source, "--no-paused", "--name", "peer-1").row["board_rejected"]
+                == 0
+            )
             new.up()
             tokens += [fencing_token(new), fencing_token(new)]
         assert tokens == sorted(set(tokens))
