@@ -49,7 +49,7 @@ def readers_environment(tmp_path_factory):
     """The wheel, with only those extras that the tutorials tell their reader to install."""
     folder = tmp_path_factory.mktemp("reader")
     text = "".join(page.read_text() for page in TUTORIALS)
-    extras = re.findall(r"pip install .*whl\)\[([\w,-]+)\]", text)
+    extras = re.findall(r"pip install .*STIGMESH\[([\w,-]+)\]", text)
     environment = folder / "environment"
     install(folder, environment / "bin" / "python", ROOT, pins_of(ROOT), extras, ["pytest"])
     return environment
