@@ -598,6 +598,11 @@ class HandlerExecutor:
 
     # What ports pass on.
 
+    def note_secret(self, value: str) -> None:
+        """Keeps a secret that a handler has read out of the test's recording."""
+        if value and (recording := self.agents.record or self.agents.replay) is not None:
+            recording.note_secrets([value])
+
     def said(self, number: int, message: Park | Progress | Log) -> None:
         """Handles a handler's progress report, log line, or notice that it is waiting."""
         job = self._numbers.get(number)

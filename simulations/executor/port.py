@@ -56,6 +56,9 @@ class Host(Protocol):
     def after(self, seconds: float, action: Callable[[], None]) -> None:
         """Calls `action` after `seconds` virtual seconds."""
 
+    def note_secret(self, value: str) -> None:
+        """Keeps a secret that a handler has read out of the test's recording."""
+
     def wall(self) -> float:
         """What the peer's wall clock says, in seconds since 1970."""
 
@@ -106,7 +109,8 @@ class JobPort:
 
     def secret(self, name: str) -> str:
         """The value of a secret, from this process's environment."""
-        return vault.secret(name)
+        self._host.note_secret(value := vault.secret(name))
+        return value
 
     def run_on_loop(self, job: int, function: Callable[[], Coroutine[object, object, T]]) -> T:
         """Runs a coroutine of a plain handler, which waits in its thread."""

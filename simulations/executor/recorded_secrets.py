@@ -1,9 +1,10 @@
 """Keeps the secrets of a test out of its recording.
 
-A secret is a text that a skill's input or a result declares as `SecretStr`. In the file, a stand-in
-with a slow hash of it takes its place, also inside other texts. A replay that comes to know the
-same secret puts it back. One that only a recorded result had stays a stand-in, both in that result
-and in the inputs of later calls, so these still match.
+A secret is a text that a skill's input or a result declares as `SecretStr`, or that a handler has
+read with `ctx.secret`. In the file, a stand-in with a slow hash of it takes its place, also inside
+other texts. A replay that comes to know the same secret puts it back. One that only a recorded
+result had stays a stand-in, both in that result and in the inputs of later calls, so these still
+match.
 """
 
 import hashlib

@@ -71,7 +71,8 @@ def test_a_replay_gives_what_was_recorded_without_the_outside(tmp_path: Path) ->
     ]
 
 
-def test_secrets_stay_out_of_the_file_and_their_calls_are_still_told_apart(tmp_path: Path) -> None:
+def test_secrets_stay_out_of_the_file_and_their_calls_are_still_told_apart(tmp_path, monkeypatch):
+    monkeypatch.setenv("MESH_SECRET_TAPED", "key-of-this-machine")
     tape, agent, asked = tmp_path / "tape.json", Agent("shop"), []
 
     @agent.skill
@@ -93,7 +94,7 @@ def test_secrets_stay_out_of_the_file_and_their_calls_are_still_told_apart(tmp_p
         session = await ctx.call(log_in, password=password)
         token = await ctx.step(refresh)
         header = f"Bearer {session.get_secret_value()} {token.get_secret_value()}"
-        return await ctx.step(fetch, header, password.get_secret_value())
+        return await ctx.step(fetch, header + ctx.secret("TAPED"), password.get_secret_value())
 
     passwords = ['hunter"2', "swordfish"]
     for how, order in (({"record": tape}, passwords), ({"replay": tape}, passwords[::-1])):
@@ -101,7 +102,7 @@ def test_secrets_stay_out_of_the_file_and_their_calls_are_still_told_apart(tmp_p
             told = {each: mesh.client.call(visit, password=SecretStr(each)) for each in order}
         assert told == {'hunter"2': 'hunter"2 is right', "swordfish": "swordfish is wrong"}
     assert len(asked) == 2
-    assert not re.search("hunter|swordfish|session-|token-of", tape.read_text())
+    assert not re.search("hunter|swordfish|session-|token-of|key-of", tape.read_text())
 
 
 def test_numbers_that_json_cannot_say_are_replayed_as_they_were(tmp_path: Path) -> None:
