@@ -25,8 +25,7 @@ class Edit(msgspec.Struct, frozen=True, gc=False):
         embedding: A vector of little-endian float32 numbers, for puts only.
         keeps_embedding: Whether a put without an embedding keeps that of the value it replaces.
         is_beside: Whether a put adds its value to those of a multivalue, as a concurrent put would.
-        guards_embedding: Whether a put without an embedding must not remove one. It then keeps that
-            of an equal value, and is refused otherwise.
+        guards_embedding: Whether a put without an embedding is refused if it would remove one.
     """
 
     key: str

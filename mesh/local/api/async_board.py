@@ -379,7 +379,7 @@ class AsyncBoard:
         By default the key is a register: of several concurrent writes, the last one wins. With
         ``type="multivalue"``, all concurrently written values are kept.
 
-        If the entry has an embedding and its value changes, pass a new `embedding`, None to remove
+        If the entry has an embedding, pass a new `embedding`, None to remove
         it, or `keep_embedding`. Otherwise the put is refused as ``BadValue``, unless it is a
         reaction's write-back, which keeps the embedding.
 

@@ -443,18 +443,15 @@ class OpBuilder:
         counting = made[-1:] if made else without_late(self._shown_in(key, type_, field))
         return deciding(counting, self._wall_ms)
 
-    def _guarded(self, edit: Edit, key: str, type_: str, field: bytes) -> Edit:
-        """Return a put that says nothing of its embedding, with that of the equal value before it.
+    def _check_no_embedding(self, key: str, type_: str, field: bytes) -> None:
+        """Refuse a put that would remove an embedding, as only its writer knows if that still fits.
 
-        Raises:
-            Refused: The value changes, so only the writer knows whether its embedding still fits.
+        An equal value is no exception, or a token that may only write could test its guesses.
         """
         is_write_back = self._replaces is not None and self._replaces.key == key
         before = None if is_write_back else self._deciding(key, type_, field)
         if before is None or not (before.embedding and is_there(before, self._wall_ms)):
-            return edit
-        if _is_equal(replace(before, value=edit.value), before):
-            return replace(edit, embedding=before.embedding)
+            return
         raise Refused(
             "BadValue",
             f"{key} has an embedding, which this write would remove: put it with a new "
@@ -627,7 +624,7 @@ class OpBuilder:
                     self.later.append(op)
                     return
         if edit is not None and edit.guards_embedding and any(op.embedding for op in sources):
-            edit = self._guarded(edit, key, type_, field)
+            self._check_no_embedding(key, type_, field)
         is_few = len(sources) == 1 and len(sources[0].context) < NAMED_LIMIT
         if not is_few and len(context_of(sources)) > NAMED_LIMIT:
             is_shown = self._replica.mask(key, self._wall_ms)

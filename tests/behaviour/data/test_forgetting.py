@@ -176,9 +176,9 @@ def test_a_put_can_keep_its_embedding(mesh):
 def test_a_put_removes_an_embedding_only_if_it_says_so(mesh):
     board = mesh.client.board
     board.put("a", {"text": "tea", "n": 1}, embedding=[1, 2])
-    board.put("a", {"n": 1, "text": "tea"})
-    with pytest.raises(Refused, match="a has an embedding"):
-        board.put("a", {"text": "tea", "n": 2})
+    for guess in (1, 2):  # The answer must not tell whether the value is equal.
+        with pytest.raises(Refused, match="a has an embedding"):
+            board.put("a", {"text": "tea", "n": guess})
     with pytest.raises(Refused, match="a has an embedding"):
         board.write(Edits().put("b", 1, embedding=None).put("a", 2))
     assert (board.get("a")["n"], board.entry("a").embedding, board.get("b")) == (1, [1, 2], None)
