@@ -11,14 +11,14 @@ UPGRADE_STEPS = {
     'options=["card", "voucher"])': 'options=["card", "voucher"], who="caller")',
 }
 """The edits that the changelog asks of those pages' programs."""
+PAGES = LATEST.pages("README.md", "docs/start", "docs/build", "docs/operate", "docs/contribute")
+"""No other page has a command to run. `make released` runs the programs of `docs/examples`."""
 
 
 @pytest.mark.slow
 @pytest.mark.processes
 @pytest.mark.usefixtures("readers_model")
-@pytest.mark.parametrize(
-    "name", LATEST.pages("README.md", "docs/start", "docs/build", "docs/operate")
-)
+@pytest.mark.parametrize("name", PAGES)
 def test_the_commands_of_a_released_page_work(name, monkeypatch):
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
     monkeypatch.setattr(pages, "ROOT", LATEST.source)
