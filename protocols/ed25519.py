@@ -1,4 +1,4 @@
-"""Verifies Ed25519 signatures, and accepts exactly those that OpenSSL accepts.
+"""Makes and verifies Ed25519 signatures, and accepts exactly those that OpenSSL accepts.
 
 Libraries disagree about some signatures that only a dishonest signer makes (Chalkias, Garillot and
 Nikolaenko, "Taming the many EdDSAs", 2020). Peers must not, because one would blame another for
@@ -7,13 +7,15 @@ passing on a signature that it had found good.
 libsodium takes half of OpenSSL's time, so it is asked first. It rejects keys and commitments of
 small order, which OpenSSL accepts, so OpenSSL has the last word on whatever libsodium rejects. Some
 builds of libsodium multiply by the cofactor, and so accept more than OpenSSL. Those are not used.
+
+Signing is deterministic, so all libraries agree about it, and libsodium is quicker at that too.
 """
 
 from collections.abc import Callable
 from functools import cache
 
 from cryptography.exceptions import InvalidSignature
-from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 
 PROBE_KEY = bytes.fromhex("3b6a27bcceb6a42d62a3a8d02a6f0d73653215771de243a63ac048a18b59da29")
 PROBE_SIGNATURE = bytes.fromhex(
@@ -23,6 +25,15 @@ PROBE_SIGNATURE = bytes.fromhex(
 """A signature of the empty message that is valid only after a multiplication by the cofactor."""
 
 Verifier = Callable[[bytes, bytes, bytes], bool]
+
+
+def signer(seed: bytes) -> tuple[bytes, Callable[[bytes], bytes]]:
+    """Return the public key of a private seed, and a function that signs messages with it.
+
+    The function cannot be pickled, so the seed can never get into a flight recording.
+    """
+    key = Ed25519PrivateKey.from_private_bytes(seed).public_key().public_bytes_raw()
+    return key, lambda message: _crypto_sign()(message, seed + key)[:64]
 
 
 def is_valid(key: bytes, signature: bytes, message: bytes) -> bool:
@@ -36,6 +47,14 @@ def is_valid(key: bytes, signature: bytes, message: bytes) -> bool:
     except (InvalidSignature, ValueError):
         return False
     return True
+
+
+@cache
+def _crypto_sign() -> Callable[[bytes, bytes], bytes]:
+    """Return libsodium's function for signing. Commands that sign nothing never load it."""
+    from nacl.bindings import crypto_sign
+
+    return crypto_sign
 
 
 @cache

@@ -12,8 +12,6 @@ import hashlib
 from functools import lru_cache
 from typing import Protocol
 
-from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
-
 from protocols import ed25519
 
 PEER_ID_BYTES = 32
@@ -77,9 +75,8 @@ class Ed25519Keyring:
     def __init__(self, seed: bytes, mesh: bytes) -> None:
         """Takes the 32-byte private seed and the 32-byte id of the mesh (its root public key)."""
         assert len(seed) == PEER_ID_BYTES, "an Ed25519 seed has 32 bytes"
-        self._key = Ed25519PrivateKey.from_private_bytes(seed)
         self._mesh = mesh
-        self._peer = self._key.public_key().public_bytes_raw()
+        self._peer, self._sign = ed25519.signer(seed)
         self._memo = _Memo()
 
     @property
@@ -90,7 +87,7 @@ class Ed25519Keyring:
     def sign(self, domain: str, body: bytes) -> bytes:
         """Signs `body` under `domain` with Ed25519, and remembers the signature as valid."""
         covered = signed_bytes(self._mesh, domain, body)
-        signature = self._key.sign(covered)
+        signature = self._sign(covered)
         self._memo.add(_memo_key(self._peer, signature, covered))
         return signature
 

@@ -118,10 +118,13 @@ class BallotHistory:
         """Remember a finished ballot. Over the limit, forget the oldest and raise their floors."""
         request = decode_request(asked.request)
         assert request is not None, "it was open here"
-        ballot = ballot_id(asked.request)
+        past = Past(asked, request.opener, request.number, certificate)
+        self.keep(ballot_id(asked.request), past)
+
+    def keep(self, ballot: bytes, past: Past) -> None:
+        """Do as `add` does, for a ballot whose request has been decoded already."""
         if ballot in self._past:
             return
-        past = Past(asked, request.opener, request.number, certificate)
         self._past[ballot] = past
         self._bytes += past.size
         while len(self._past) > REMEMBERED_LIMIT or self._bytes > REMEMBERED_BYTES:

@@ -54,7 +54,7 @@ from protocols.voting.ballot import (
     question_of,
     refuse_without_quorum,
 )
-from protocols.voting.ballot_history import BallotErasure, BallotHistory
+from protocols.voting.ballot_history import BallotErasure, BallotHistory, Past
 from protocols.voting.certificate import CertificateRefused, Decision, answers_of, verify
 from protocols.voting.electorate import RecoveryRoll, Roll, is_outdated, open_bundle
 from protocols.voting.evidence import Evidence, Suspect, offence_of
@@ -498,7 +498,10 @@ class Ballots:
         if ballot.instance is not None:
             ballot.instance.close()
             ballot.instance = None
-        self._history.add(ballot.asked, certificate)
+        request = ballot.request
+        self._history.keep(
+            ballot.id, Past(ballot.asked, request.opener, request.number, certificate)
+        )
 
     # Messages about ballots.
 

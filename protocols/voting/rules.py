@@ -30,6 +30,7 @@ Checked by brute force over all worlds for n from 4 to 10: `tests/verification/p
 import math
 from collections.abc import Sequence
 from fractions import Fraction
+from functools import lru_cache
 from operator import itemgetter
 
 import msgspec
@@ -92,6 +93,7 @@ class Tally(msgspec.Struct, frozen=True, gc=False):
     liars: int
 
 
+@lru_cache(64)
 def parse_rule(text: str) -> Rule:
     """Parse a rule such as ``majority``, ``supermajority:2/3`` or ``supermajority:2/3:vetoes``.
 

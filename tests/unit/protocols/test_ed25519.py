@@ -1,6 +1,7 @@
 """A peer accepts the signatures that OpenSSL accepts, as earlier releases do, and no others."""
 
 import hashlib
+import pickle
 from itertools import product
 
 import nacl.bindings
@@ -78,3 +79,12 @@ def test_the_probe_is_wrong_only_by_a_point_of_small_order():
         commitment, nacl.bindings.crypto_scalarmult_ed25519_noclamp(challenge, key)
     )
     assert point(int.from_bytes(response, "little"), SMALL_POINTS[1]) == expected
+
+
+@pytest.mark.parametrize("message", [b"", b"a vote", bytes(1000)])
+def test_a_signature_is_the_one_that_openssl_makes(message):
+    private = Ed25519PrivateKey.from_private_bytes(seed := bytes(range(32)))
+    key, sign = ed25519.signer(seed)
+    assert (key, sign(message)) == (private.public_key().public_bytes_raw(), private.sign(message))
+    with pytest.raises((AttributeError, pickle.PicklingError)):
+        pickle.dumps(sign)

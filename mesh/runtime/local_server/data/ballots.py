@@ -284,7 +284,8 @@ class BallotService:
             command = self._command(request, wanted)
         if wanted.close_ms == CLOSE_MS and not wanted.deadline_ms:
             wanted = self._with_timeout(wanted, command)
-            command = self._command(request, wanted)
+            if wanted.close_ms != CLOSE_MS:
+                command = self._command(request, wanted)
         line = self._line_of(command.skill)
         line.callers += 1
         try:

@@ -279,9 +279,13 @@ class Views:
         """Return a skill's current version, else the highest that is hosted, else ""."""
         if current := self._core.tasks.current_version(skill):
             return current
-        hosted = [row["skill"].partition("@") for row in self.skills()]
-        versions = [version for name, _, version in hosted if name == skill]
-        return max(versions, key=version_order, default="")
+        core = self._core
+        own = [each.partition("@") for each in core.hosted_skills()]
+        members = [it for it in core.gossip.members() if it.state in ("alive", "suspect")]
+        versions = {version for name, _, version in own if name == skill}
+        versions |= {it.version for member in members for it in member.skills if it.name == skill}
+        waiting = core.tasks.waiting_skills.get(skill, "")
+        return max(sorted(versions), key=version_order, default=waiting)
 
     def find_peer(self, text: str) -> bytes | None:
         """Return the peer of this name or text id, or None if nobody is known by it."""
