@@ -16,7 +16,7 @@ from collections.abc import Callable
 
 from protocols.machine import MILLISECOND_NS, Instant
 
-ROUND_NS = 20 * MILLISECOND_NS
+ROUND_NS = 50 * MILLISECOND_NS
 """How long an input may wait for others. It is small beside every timeout of the protocols."""
 WINDOW_NS = 100 * MILLISECOND_NS
 BUSY_PERCENT = 80
