@@ -39,6 +39,11 @@ class Outbox:
         """Work outside the machine."""
         self._effects.append(Perform(job))
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether there is no effect to take."""
+        return not self._effects
+
     def take(self) -> tuple[Effect, ...]:
         """The effects since the last call."""
         if not self._effects:

@@ -19,6 +19,7 @@ import trio
 from mesh.core.outward import Accuse
 from mesh.local.values.json_values import json_bytes
 from protocols.backups import BackupReceived
+from protocols.blackboard.events import BoardWritten
 from protocols.blobs.events import (
     BlobCollected,
     BlobDamaged,
@@ -91,7 +92,7 @@ TASKS_NAMED_LIMIT = 256
 ANSWERS = frozenset(
     {
         CancelAnswered, ChildrenAccepted, ChildrenSettled, GivenAnswered, PutInOrderDone,
-        VectorAwaited,
+        VectorAwaited, BoardWritten,
         QuestionsListed, StepAnswered, StepsRecalled, TaskLookedUp, TasksAttached, TasksListed,
         PartsRead, RegisterSwapped, RunAnswered, Committed, LeaderReported, ReplicasSurveyed,
         EndsRead, LeaderAnswered, ReloadReceived, RosterReceived, BackupReceived,

@@ -220,6 +220,8 @@ class Blackboard:
                 self._anti_entropy.compare_soon(now.monotonic_ns)
                 if any(edit.action in REMOVING for edit in command.edits):
                     self.pushes.copy_used(now.monotonic_ns)  # A delete needs the latest ops.
+                if self._local_writes.open is not None and self._outbox.is_empty:
+                    return ()  # Nothing is applied until the segment closes, which is due at once.
             case CloseSegment():
                 pass
             case CopyUsed():

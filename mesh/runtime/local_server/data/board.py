@@ -247,6 +247,7 @@ class BoardService:
         self._now = now
         self._name_of = names.name_of
         self._number = 0
+        self._was_crowded = False
         self._waiting: dict[int, _Waiting] = {}
         self._changed = self._waits.event()
         self.vectors = VectorWaits(driver, board.catch_up, self._waits)
@@ -499,9 +500,11 @@ class BoardService:
             replaces = msgspec.structs.replace(replaces, signature=signature_of(cause))
         replacing = {edit.action for edit in edits}.intersection(REPLACING)
         attempt = session.admit_put(replacing.issubset(REMOVING)) if replacing else None
+        # The first write of a burst finds no other waiting, but the write before it has.
+        may_share, self._was_crowded = self._was_crowded or bool(self._waiting), bool(self._waiting)
         command = WriteBoard(
             number, edits, wanted.durability, wanted.once, cause, wanted.turn, replaces,
-            wanted.step, attempt, lacks_claim, session.is_replaced, may_share=bool(self._waiting),
+            wanted.step, attempt, lacks_claim, session.is_replaced, may_share=may_share,
         )  # fmt: skip
         waiting = self._waiting[number] = _Waiting(self._waits.event())
         try:
