@@ -25,7 +25,7 @@ class Edit(msgspec.Struct, frozen=True, gc=False):
         embedding: A vector of little-endian float32 numbers, for puts only.
         keeps_embedding: Whether a put without an embedding keeps that of the value it replaces.
         is_beside: Whether a put adds its value to those of a multivalue, as a concurrent put would.
-        guards_embedding: Whether a put without an embedding is refused if it would remove one.
+        guards_embedding: Whether this put or delete is refused if it would remove an embedding.
     """
 
     key: str

@@ -651,7 +651,7 @@ class Steps(Shared):
             began, answer = await Steps._recorded(
                 self._for_portion(asked),
                 asked.verb,
-                asked.arguments,
+                asked.recorded or asked.arguments,
                 ask,
                 retry,
                 about,

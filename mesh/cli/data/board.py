@@ -345,6 +345,12 @@ def import_entries(
         ),
     ] = None,
     decimal: DecimalOption = "",
+    drop_embedding: Annotated[
+        bool,
+        typer.Option(
+            "--drop-embedding", help="Let a row without an embedding replace an entry that has one."
+        ),
+    ] = False,
     resume: Annotated[
         bool,
         typer.Option("--resume", help="Skip what an unfinished import of this file has written."),
@@ -371,8 +377,9 @@ def import_entries(
         $XDG_STATE_HOME/stigmesh/imports. Before you resume, you may correct the lines that were not
         written.
 
-        `ttl` is seconds or a duration, and counts from when the line is read. A policy, a quota or
-        an outage can still stop an import halfway, and it is safe to repeat or to resume.
+        `ttl` is seconds or a duration, and counts from when the line is read. A policy, a quota,
+        an embedding that would be lost or an outage can still stop an import halfway, and it is
+        safe to repeat or to resume.
 
         --json prints `{"written"}`, and with --resume also `"skipped"`.
     """
@@ -389,7 +396,7 @@ def import_entries(
         importing = BoardImport(lambda: stack.enter_context(connect(at)), file, layout)
         try:
             with on_interrupt(importing.so_far):
-                importing.run(resume=resume)
+                importing.run(resume=resume, may_drop=drop_embedding)
         except BadInput as error:
             fail(f"{error}\n{importing.so_far()}", USAGE)
         except (MeshError, TimeoutError) as error:

@@ -56,8 +56,11 @@ class BoardImport:
         state = os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")
         return Path(state, "stigmesh", "imports", name)
 
-    def run(self, *, resume: bool) -> None:
-        """Checks the file and then writes it, with `resume` only from the checkpoint on."""
+    def run(self, *, resume: bool, may_drop: bool = False) -> None:
+        """Checks the file and then writes it, with `resume` only from the checkpoint on.
+
+        Unless `may_drop`, a row without an embedding does not replace an entry that has one.
+        """
         after = self._load() if resume else START
         self.skipped, notes = after.entries, list[str]()
         with (
@@ -74,7 +77,11 @@ class BoardImport:
             if not resume:
                 self._forget()
             for batch in batches:
+                bare = {it.key for it in batch.entries if not (may_drop or it.embedding)}
                 for edits, _ in restoring(batch.entries):
+                    for edit in edits.edits:
+                        if edit["action"] == "delete" and edit["key"] in bare:
+                            edit["guards_embedding"] = True
                     self._write(board, edits)
                 self.written += len(batch.entries)
                 if batch.end.entries < total:

@@ -119,10 +119,10 @@ class AsyncStrongBoard:
         holding: Holding | None = await self._ask(holding_asked(name))
         return holding
 
-    async def renew(self, grant: Grant, *, ttl: Duration = TTL_S) -> Grant | None:
+    async def renew(self, grant: Grant, *, ttl: Duration | None = None) -> Grant | None:
         """Extends a lease to `ttl` from now, and returns the new `Grant`.
 
-        It returns None if the lease has already ended.
+        The default is the grant's own `ttl`. It returns None if the lease has already ended.
         """
         renewed: Grant | None = await self._ask(renewal_asked(grant, ttl))
         return renewed

@@ -118,10 +118,10 @@ class StrongBoard:
         holding: Holding | None = self._ask(holding_asked(name))
         return holding
 
-    def renew(self, grant: Grant, *, ttl: Duration = TTL_S) -> Grant | None:
+    def renew(self, grant: Grant, *, ttl: Duration | None = None) -> Grant | None:
         """Extends a lease to `ttl` from now, and returns the new `Grant`.
 
-        It returns None if the lease has already ended.
+        The default is the grant's own `ttl`. It returns None if the lease has already ended.
         """
         renewed: Grant | None = self._ask(renewal_asked(grant, ttl))
         return renewed

@@ -232,6 +232,7 @@ class BoardAsked(msgspec.Struct, frozen=True):
             fingerprints of recorded steps.
         may_drop: The keys whose embeddings its puts remove on purpose, or None if any put may. It
             is no argument, for the same reason.
+        recorded: What a step's fingerprint covers, if that is not `arguments`.
         on_warning: What a worker calls with each warning of the reply.
     """
 
@@ -243,6 +244,7 @@ class BoardAsked(msgspec.Struct, frozen=True):
     unstated: dict[str, Unstated] = {}
     on_warning: Callable[[str], None] = mesh_warnings.warn
     may_drop: tuple[str, ...] | None = None
+    recorded: dict[str, Any] | None = None
 
     @property
     def may_repeat(self) -> bool:

@@ -53,12 +53,14 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True):
         is_stale: Whether the peer's blackboard lacks something that the last holder had seen. That
             takes a rolling upgrade, or a renewal at another peer, because `StrongBoard.lease`
             otherwise raises.
+        ttl: The seconds for which the lease was acquired, or last renewed.
     """
 
     name: str
     token: int
     ends: float
     is_stale: bool = False
+    ttl: float = TTL_S
 
     @property
     def is_held(self) -> bool:
@@ -142,14 +144,18 @@ def lease_asked(name: str, ttl: Duration, holder: str) -> BoardAsked:
     began, seconds = time.monotonic(), seconds_of(ttl, "ttl")
     who = holder or f"process {os.getpid()} on {platform.node() or 'a host without a name'}"
     action = {"do": "acquire", "name": name, "ttl_ms": _ttl(seconds), "holder": who}
-    return _asked(action, lambda told: _grant(name, told, began + seconds))
+    return _asked(action, lambda told: _grant(name, told, began, seconds))
 
 
-def renewal_asked(grant: Grant, ttl: Duration) -> BoardAsked:
+def renewal_asked(grant: Grant, ttl: Duration | None) -> BoardAsked:
     """Returns the request to renew a lease, which gives a `Grant`, or None if it has ended."""
-    began, seconds = time.monotonic(), seconds_of(ttl, "ttl")
+    began, seconds = time.monotonic(), grant.ttl if ttl is None else seconds_of(ttl, "ttl")
     action = {"do": "renew", "name": grant.name, "token": grant.token, "ttl_ms": _ttl(seconds)}
-    return _asked(action, lambda told: _grant(grant.name, told, began + seconds))
+    asked = _asked(action, lambda told: _grant(grant.name, told, began, seconds))
+    if ttl is not None:
+        return asked
+    # Stored runs have this number in the fingerprint of a renewal that states none.
+    return msgspec.structs.replace(asked, recorded={"actions": [action | {"ttl_ms": _ttl(TTL_S)}]})
 
 
 def release_asked(grant: Grant) -> BoardAsked:
@@ -175,7 +181,7 @@ def holding_asked(name: str) -> BoardAsked:
     return _asked({"do": "release", "name": name, "token": 0}, holding)
 
 
-def _grant(name: str, told: Mapping[str, Any], ends: float) -> Grant | None:
+def _grant(name: str, told: Mapping[str, Any], began: float, ttl: float) -> Grant | None:
     if told["reason"] == "stale":
         raise Refused(
             "WritesMissing",
@@ -185,7 +191,8 @@ def _grant(name: str, told: Mapping[str, Any], ends: float) -> Grant | None:
         )
     if not _has_room(told)["done"]:
         return None
-    return Grant(name=name, token=told["version"], ends=ends, is_stale=told.get("stale", False))
+    is_stale = told.get("stale", False)
+    return Grant(name=name, token=told["version"], ends=began + ttl, is_stale=is_stale, ttl=ttl)
 
 
 def _has_room(told: Mapping[str, Any]) -> Mapping[str, Any]:

@@ -162,7 +162,8 @@ VERBS = (
         "no other write; optionally `payer`, a list of a principal, its budget (amounts as in "
         "`submit`, or null) and `ask`, which cover the work that the write starts. The `payer` of "
         "a token's or a handler's write is ignored. If there is a list `may_drop`, only the puts "
-        "of its keys remove an embedding. Any other put that would remove one is refused.",
+        "of its keys remove an embedding. Any other put that would remove one is refused, and so "
+        "is a delete with `guards_embedding`.",
         result='`{"replicated"}`. An edit with `if_selected` is left out unless its entry exists '
         "and passes the request's `where`, and `kept` then counts those that exist and stay. A "
         "put may have `keeps_embedding`, or `is_beside` to add a value to a multivalue. The "

@@ -291,6 +291,13 @@ class Policies:
                     "followed by a key prefix such as rates or rates/tea, which covers all keys "
                     "below it. Do not use a star, an empty part, or spaces around a part",
                 )
+            if key.endswith(tuple("-_:.")):
+                raise Refused(
+                    "BadValue",
+                    f"the policy {key!r} would not apply to keys that merely begin like that, "
+                    "because a prefix ends at a slash: name the keys PREFIX/NAME. If they are "
+                    "named so, add a slash to the policy's key",
+                )
             try:
                 self._parse(_prefix_in(key), value)
             except ValueError as error:

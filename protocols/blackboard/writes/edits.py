@@ -187,6 +187,8 @@ class OpBuilder:
         if self._is_replaced and edit.action in REPLACING and not self._removes_only_own(edit, key):
             raise superseded()
         if edit.action == "delete":
+            for whole in WHOLE_VALUES if edit.guards_embedding and self._state else ():
+                self._check_no_embedding(key, whole, b"")
             self._delete(key)
             return
         state = self._state

@@ -6,6 +6,7 @@ import pytest
 
 from mesh.agent import Agent, Context, Result
 from mesh.client import Refused
+from mesh.local.requests.strong_requests import renewal_asked
 from mesh.testing import LocalMesh
 from tests.support.local_mesh.agents import diary
 
@@ -125,3 +126,13 @@ def test_a_run_with_ballots_is_the_same_for_the_same_seed() -> None:
         return mesh.digest
 
     assert digest() == digest()
+
+
+def test_a_renewal_keeps_the_length_of_its_lease_unless_it_states_another():
+    with LocalMesh(peers=1, agents=gate) as mesh:
+        strong = mesh.client.board.strong
+        grant = strong.renew(strong.lease("job", ttl=600))
+        assert strong.held("job").left > 590
+        strong.renew(strong.renew(grant, ttl=100))
+        assert 90 < strong.held("job").left <= 100
+    assert renewal_asked(grant, None).recorded == renewal_asked(grant, 30).arguments

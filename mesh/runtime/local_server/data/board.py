@@ -202,6 +202,7 @@ class _Wanted(msgspec.Struct, forbid_unknown_fields=True):
     half_life_ms: int = 0
     embedding: bytes | list[float] = b""
     keeps_embedding: bool = False
+    guards_embedding: bool = False
     is_beside: bool = False
     if_selected: bool = False
 
@@ -782,6 +783,7 @@ def check_write(requests: list[list[dict[str, Any]]], wall_ms: int) -> None:
 
 def _edit(wanted: _Wanted, key: str, wall_ms: int, may_drop: frozenset[str] | None = None) -> Edit:
     is_bare = wanted.action == "put" and not (wanted.embedding or wanted.keeps_embedding)
+    is_unstated = is_bare and may_drop is not None and wanted.key not in may_drop
     return Edit(
         key,
         wanted.action,
@@ -793,7 +795,7 @@ def _edit(wanted: _Wanted, key: str, wall_ms: int, may_drop: frozenset[str] | No
         wanted.embedding if isinstance(wanted.embedding, bytes) else packed(wanted.embedding),
         wanted.keeps_embedding,
         wanted.is_beside,
-        is_bare and may_drop is not None and wanted.key not in may_drop,
+        wanted.guards_embedding or is_unstated,
     )
 
 

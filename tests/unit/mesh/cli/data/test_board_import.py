@@ -8,6 +8,7 @@ from mesh.cli.data import board_files
 from mesh.cli.data.board_import import BoardImport
 from mesh.cli.inputs.input_files import BadInput
 from mesh.local.errors import Refused
+from mesh.testing import LocalMesh
 
 
 class Board:
@@ -67,3 +68,18 @@ def test_it_works_without_a_place_for_checkpoints(run, tmp_path, monkeypatch, ca
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "entries.csv"))
     assert run("abcde") == "abcde"
     assert capsys.readouterr().err.count("cannot be written") == 1
+
+
+def test_a_row_without_an_embedding_removes_one_only_if_that_is_allowed(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    (path := tmp_path / "faq.csv").write_text("key,value\nfaq/1,refunds\n")
+    with LocalMesh(peers=1, agents=[]) as mesh:
+        board = mesh.client.board
+        board.put("faq/1", "returns", embedding=[1, 0])
+        importing = BoardImport(lambda: mesh.client, path)
+        with pytest.raises(Refused, match="--drop-embedding"):
+            importing.run(resume=False)
+        assert (board.get("faq/1"), board.entry("faq/1").embedding) == ("returns", [1, 0])
+        importing.run(resume=False, may_drop=True)
+        assert (board.get("faq/1"), board.entry("faq/1").embedding) == ("refunds", None)
+        importing.run(resume=False)

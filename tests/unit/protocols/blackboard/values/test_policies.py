@@ -67,6 +67,13 @@ def test_a_policy_that_would_bind_no_key_is_refused(prefix: str) -> None:
     assert refusal(bound_by(), edit("put", {}, key=PREFIX + prefix)) == "BadValue"
 
 
+def test_a_prefix_that_seems_to_end_inside_a_name_needs_its_slash() -> None:
+    a = bound_by()
+    assert refusal(a, edit("put", {}, key=PREFIX + "shop/price-")) == "BadValue"
+    a.write(edit("put", {"roles": ["curator"]}, key=PREFIX + "shop/price-/"))
+    assert refusal(a, edit("put", 1, key="shop/price-/tea")) == "NotAllowed"
+
+
 def test_a_policy_of_the_policies_says_who_sets_them() -> None:
     a = bound_by("mesh/policies", roles=["curator"])
     assert refusal(a, edit("put", {}, key=PREFIX + "default")) == "NotAllowed"
