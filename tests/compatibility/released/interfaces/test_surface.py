@@ -37,6 +37,15 @@ BREAKS = {
     "Agent.workflow: strict": "are strict by default",
     "AsyncClient.decide: independent": "Votes are independent by default",
     "Client.decide: independent": "Votes are independent by default",
+    **{
+        f"{owner}.renew: ttl": "extends a lease by the grant's own `ttl`"
+        for owner in (
+            "StrongBoard",
+            "Client.board.strong",
+            "AsyncClient.board.strong",
+            "Context.board.strong",
+        )
+    },
     "Tally.: choice": "`Tally(…)` no longer takes `choice=`",
     "Tally.: _choice": "`Tally(…)` no longer takes `choice=`",
     "add_command.: worktree": "and `worktree=` with `clone=`",
