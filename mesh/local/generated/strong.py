@@ -48,6 +48,8 @@ class StrongBoard:
       transaction reports this in its `reason` instead. A token's principal has a limit of its own.
     - `Reserved` (`strong`): the lease's name starts with `tasks/`, which is reserved for exclusive
       tasks.
+    - `WritesMissing` (`strong`): this peer lacks what a lease's last holder has written to the
+      blackboard. The lease stays free, so try again.
     - `TooLarge` (`strong`, `decide`): a value over 8 KiB, a request over 16 KiB or 64 parts; an
       input over 48 KiB.
     - `InvalidInput` (`strong`, `decide`, `electors`): a name, a duration or an input is not valid.
