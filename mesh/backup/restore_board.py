@@ -2,7 +2,7 @@
 
 Each old writer gets a substitute with the same roles, whose key is discarded afterwards. The
 substitutes sort like the originals. So every key reads as before: conflicts are decided in the same
-way, and what a policy hid stays hidden.
+way, and what a policy hid stays hidden. One more key signs the list of the old writers.
 """
 
 import contextlib
@@ -44,6 +44,7 @@ from protocols.blackboard.log.segments import (
 from protocols.blackboard.log.version_vectors import Chain, encode_vector, prefixes_of
 from protocols.blackboard.records import FloorKept, SegmentKept, StoreHolds, WriterKnown
 from protocols.blackboard.store import Store
+from protocols.blackboard.values import former_writers
 from protocols.blackboard.values.policies import Policies
 from protocols.blackboard.values.receipts import is_receipt
 from protocols.blackboard.values.replica import Replica, Rights
@@ -55,7 +56,6 @@ from protocols.identity import Ed25519Keyring, Keyring, peer_of_text
 from protocols.machine import SECOND_NS
 from protocols.quorum import tolerated
 from protocols.succession import verify_founded
-from protocols.tasks.causes import without_seen
 from protocols.wire import encode
 
 SEGMENT_OPS = SEGMENT_BYTES_LIMIT // OP_BYTES_LIMIT
@@ -127,6 +127,8 @@ class OldBoard:
         seeds.sort(key=lambda seed: Ed25519Keyring(seed, mesh).peer)
         self._seeds = dict(zip(writers, seeds, strict=True))
         """The key of each writer's substitute."""
+        collected = (writer for board in boards.values() for writer, _ in board.floor)
+        self._former = sorted({*self._credentials, *writers, *collected})
 
     def _merge(self, records: Iterable[msgspec.Struct], replica: Replica) -> _PeerBoard:
         board = _PeerBoard()
@@ -171,7 +173,8 @@ class OldBoard:
 
     def count_keys(self) -> int:
         """Return how many keys have a value."""
-        return len({op.key for op in self._ops if not (is_receipt(op) or is_reset(op))})
+        keys = {op.key for op in self._ops if not (is_receipt(op) or is_reset(op))}
+        return len(keys - {former_writers.KEY})
 
     def vector(self) -> bytes:
         """Return the encoded version vector that the new blackboard starts with."""
@@ -180,6 +183,9 @@ class OldBoard:
 
     def records_for(self, admit: Admit, mesh: bytes) -> Iterator[msgspec.Struct]:
         """Yield the journal records that give a peer of a new mesh this blackboard."""
+        lister = Ed25519Keyring(self._entropy(SEED_BYTES), mesh)
+        yield WriterKnown(admit(lister.peer, self._entropy(len(lister.peer)), (ROLE_PEER,)))
+        yield from _signed(lister, 1, map(former_writers.listing, self._former))
         substitutes = {old: Ed25519Keyring(seed, mesh) for old, seed in self._seeds.items()}
         for writer, keyring in substitutes.items():
             unused_curve = self._entropy(len(keyring.peer))
@@ -219,9 +225,7 @@ def _outline(op: Op) -> Op:
 
 
 def _for_new_mesh(op: Op) -> Op:
-    """Drop what names old writers, and turns, since a restored reaction may count from lower."""
-    if isinstance(op, CausedOp):
-        op = replace(op, cause=without_seen(op.cause))
+    """Drop an op's turn, because a restored reaction may count from lower."""
     if isinstance(op, OrderedOp):  # A write-back's edit has no dot in the new mesh either.
         return OrderedOp(*astuple(op)[: len(CausedOp.__struct_fields__)])
     return op

@@ -14,7 +14,6 @@ from datetime import UTC, datetime
 from typing import Any
 
 import msgspec
-from msgspec.structs import replace
 
 from mesh.backup import restore_journal
 from mesh.backup.format import CONTENTS, BackupError
@@ -31,8 +30,6 @@ from protocols.partitions.storage.layout import ReplicaRecord
 from protocols.partitions.storage.store import Change, ChangeRows, Write
 from protocols.tasks.placement.pause import PAUSED
 from protocols.tasks.reactions.share import restored_row
-from protocols.tasks.rows import tables
-from protocols.tasks.rows.chain_rows import restored_tally
 from protocols.tasks.rows.tables import Row, register_row
 from protocols.tasks.tokens.rows import DESCRIPTIONS, EXPIRIES, STATUSES
 from protocols.voting.blocks import GENESIS, TOKENS_PER_MS
@@ -86,8 +83,7 @@ class Contents:
         rows = ((row.key, row.value) for row in self._backup.rows(partition))
         for key, value in self._survey.watch(rows):
             if key != _PAUSE_ROW[0] and not key.startswith((STATUSES, DESCRIPTIONS, EXPIRIES)):
-                kept = restored_tally(key, _without_vector(key, value))
-                yield key, restored_row(key, kept, self._board_vector)
+                yield key, restored_row(key, value, self._board_vector)
         if self._is_paused:
             yield _PAUSE_ROW
 
@@ -148,16 +144,3 @@ def _batches(rows: Iterable[Row]) -> Iterator[tuple[Change, ...]]:
             batch, size = [], 0
     if batch:
         yield tuple(batch)
-
-
-def _without_vector(key: bytes, value: bytes) -> bytes:
-    """Let a task depend on no write of the old mesh, because those are all signed again."""
-    if not key.startswith(tables.TASKS) or key.partition(b"\0")[2] != tables.HEAD:
-        return value
-    try:
-        head = tables.head_decoder.decode(value)
-    except tables.UNREADABLE:
-        return value  # It has several pieces. Its vector expires soon.
-    if not (envelope := head.task.envelope).vector:
-        return value
-    return encode(replace(head, task=replace(head.task, envelope=replace(envelope, vector=b""))))

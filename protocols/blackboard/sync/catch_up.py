@@ -18,6 +18,7 @@ from protocols.blackboard.log.version_vectors import Chain, IntervalSet, Reach, 
 from protocols.blackboard.store import DotKey, Store
 from protocols.blackboard.sync.anti_entropy import AntiEntropy
 from protocols.blackboard.sync.freshness import Freshness
+from protocols.blackboard.values.former_writers import is_former
 from protocols.board_vectors import Dependency, dependencies_in, vector_with
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
 from protocols.outbox import Outbox
@@ -146,12 +147,17 @@ class CatchUp:
             state = self._store.chains.get((reach.writer, reach.generation))
             known = IntervalSet() if state is None else state.known
             is_here = reach.prefix <= known.prefix and not reach.beyond
-            if is_here or reach.has_expired(self.wall_ms):
+            if is_here or reach.has_expired(self.wall_ms) or self._is_former(reach.writer):
                 continue
             for first, last in ((1, reach.prefix), *reach.beyond):
                 if 0 < first <= last and (gaps := known.missing(first, last)):
                     yield reach, (reach.writer, reach.generation, gaps[-1][1])
                     break
+
+    def _is_former(self, writer: bytes) -> bool:
+        """No member can pass off a writer as a former one, once any of its ops has arrived."""
+        store = self._store
+        return writer not in store.chains.generations and is_former(store.replica, writer)
 
     def wait_for(self, vector: bytes, now: Instant) -> None:
         """Start waiting for a vector's ops, and emit `VectorAwaited` on arrival or timeout.

@@ -7,4 +7,5 @@ Read the files in this order:
 3. `resets` keeps deleted amounts out of counters, and `receipts` makes a retried write count once.
 4. `turns`, `attempts` and `write_backs` keep a delayed write from replacing a newer one.
 5. `policies` restricts the writes under a prefix, and `expired_bytes` helps to enforce its quota.
+6. `former_writers` lists the peers whose writes a restore has signed again.
 """

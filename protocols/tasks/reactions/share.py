@@ -34,7 +34,7 @@ from collections.abc import Iterable
 from typing import Literal
 
 import msgspec
-from msgspec.structs import astuple, replace
+from msgspec.structs import astuple
 
 from mesh.definitions.quantities import exact_duration
 from mesh.definitions.selection import EntryRule
@@ -42,7 +42,6 @@ from mesh.definitions.topic_format import parts_in_words
 from mesh.definitions.where import parse, with_decimal_ranges, with_decimals
 from protocols.board_view import BoardView, Extent, KeyVersion
 from protocols.tasks.bounds import ReactionTerms
-from protocols.tasks.causes import without_seen
 from protocols.tasks.chain_messages import ChainFailure
 from protocols.tasks.ids import partition_of_name
 from protocols.tasks.reactions.key_rows import decode_state, encode_state
@@ -575,14 +574,11 @@ def restored_row(key: bytes, value: bytes, ops: bytes) -> bytes:
 
     Rows of other kinds are returned unchanged.
 
-    A restore gives all ops other writers, so no copy would ever include the recorded ones.
+    A restore gives all ops other writers and no turns, so each would look like a new change.
     """
     if not (key.startswith(SHARES) and key.startswith(b"k", len(SHARES) + NUMBER_LENGTH)):
         return value
     state = decode_state(value)
     state.extent = Extent(ops, b"", state.extent.expired_ms)
-    state.written_turn, state.seen, state.cause = 0, b"", without_seen(state.cause)
-    state.merged = tuple(map(without_seen, state.merged))
-    state.carried = tuple(map(without_seen, state.carried))
-    state.kept = tuple([replace(it, cause=without_seen(it.cause), needs=b"") for it in state.kept])
+    state.written_turn = 0
     return encode_state(state)

@@ -493,13 +493,3 @@ def detail_key(chain: bytes, name: bytes) -> bytes:
 def expiry_key(wall_ms: int, chain: bytes) -> bytes:
     """Return the key of the row that schedules a chain's expiry check, counted from `wall_ms`."""
     return _key(EXPIRIES + number_key(wall_ms), chain)
-
-
-def restored_tally(key: bytes, value: bytes) -> bytes:
-    """Clear the version vector in a chain's tally, because a restore gives all ops new writers.
-
-    Rows of other kinds are returned unchanged.
-    """
-    if not key.startswith(TALLIES):
-        return value
-    return encode(msgspec.structs.replace(_tally.decode(value), vector=b""))

@@ -87,8 +87,6 @@ def test_a_chain_has_its_frozen_rows():
         b"C/rIDwtt": b"",
         b"C/x0000000000000009ID": b"",
     }
-    restored = chain_rows.restored_tally(b"C/c" + name, rows.changes[b"C/c" + name])
-    assert msgspec.msgpack.decode(restored) == [*tally[:2], b"", *tally[3:], []]
 
 
 def test_vectors_are_joined_in_a_frozen_order():

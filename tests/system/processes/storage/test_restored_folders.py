@@ -32,9 +32,9 @@ from protocols.versions import NEWEST_VERSION
 from simulations.world.keyrings import real_keyrings
 from simulations.world.replica_disks import image_of, replicas_in
 from simulations.world.world import World
-from tests.support.agents import bank
+from tests.support.agents import bank, relay
 from tests.support.local_mesh.token_mesh import TokenMesh
-from tests.support.processes.rig import LocalMesh, finish, start_cli
+from tests.support.processes.rig import LocalMesh, finish, start_cli, until
 from tests.support.protocols.board_values import edit
 from tests.support.storage.backup_files import SECTIONS, begun
 
@@ -145,6 +145,26 @@ def test_a_peer_goes_on_with_what_both_sides_of_a_split_had(saved, tmp_path, mon
             assert client.call("booked", owner="auditor") == [1]
             assert client.handle(saved.alone.id).result(30) is None
             assert "1 of the 3 electors" in vote(client, tmp_path).warning
+    finally:
+        mesh.down()
+
+
+def test_restored_work_waits_for_no_write_of_the_old_peers(tmp_path, monkeypatch):
+    monkeypatch.setattr(local_mesh, "World", partial(World, keyrings=real_keyrings))
+    with TokenMesh(agents=relay.agent, seed=1) as old:
+        chain = old.client.board.post({"drafts/1": "text"}).id
+        old.run(5)
+        back_up(old, tmp_path / "backups")
+    mesh = LocalMesh(tmp_path / "new")
+    restore = Restore(open_backup(str(tmp_path / "backups")), is_paused=False)
+    restore.into(mesh.path, "new", "anna", [relay.__file__])
+    try:
+        mesh.up()
+        with mesh.client() as client:
+            until(client.questions, "the question")
+            client.answer(client.questions()[0]["id"], "yes")
+            assert client.chain(chain).wait(timeout=60).is_complete
+            assert client.board.get("stale") == [False, False]
     finally:
         mesh.down()
 
