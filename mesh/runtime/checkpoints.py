@@ -10,6 +10,7 @@ record, so a forgotten one stays in the last checkpoint until the journal grows 
 """
 
 import contextlib
+import math
 from collections.abc import Callable
 
 import trio
@@ -23,6 +24,8 @@ from mesh.storage.journal import Journal, checkpoint_rows
 
 EVERY_S = 1.0
 AGE_S = 3600.0
+REUSE_S = 60.0
+"""A journal that needs checkpoints this often reuses its pages soon, and does not zero them."""
 LENGTH_BYTES = 8
 """In a capture, each row comes behind its length."""
 
@@ -43,6 +46,7 @@ class Checkpoints:
         was_in_journal = True
         """Whether the checkpoint may hold a whole blackboard, which each start would read."""
         overwritten, old_at = 0, trio.current_time() + AGE_S
+        previous_at = -math.inf
         while True:
             groups = journal.groups
             await next_tick(EVERY_S)
@@ -57,8 +61,11 @@ class Checkpoints:
                 if self._core.has_pending_records:
                     continue
                 replaced = journal.groups
-                with journal.overwriting() if is_old else contextlib.nullcontext():
+                is_frequent = trio.current_time() < previous_at + REUSE_S
+                usual = journal.sparing if is_frequent else contextlib.nullcontext
+                with journal.overwriting() if is_old else usual():
                     is_written = await self.write()
+            previous_at = trio.current_time()
             was_in_journal &= not (is_written and has_moved)
             if is_written and is_old:
                 overwritten, old_at = replaced, trio.current_time() + AGE_S

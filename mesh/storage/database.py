@@ -169,6 +169,14 @@ class Database:
         self.secure_delete(before)
         self._empty_log(READER_WAIT_MS)
 
+    @contextlib.contextmanager
+    def sparing(self) -> Iterator[None]:
+        """Leave the pages that are freed meanwhile as they are, until they are used again."""
+        before = self.secure_delete()
+        self.secure_delete("FAST")
+        yield
+        self.secure_delete(before)
+
     def _empty_log(self, wait_ms: int) -> None:
         # See `secure_delete` for why each statement has a new text.
         self.execute(f"PRAGMA busy_timeout={wait_ms} -- {self._calls}").fetchall()

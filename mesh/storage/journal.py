@@ -368,6 +368,20 @@ class Journal:
         except sqlite3.Error as error:
             raise self._database.fail("overwrite old records in", error) from error
 
+    @contextlib.contextmanager
+    def sparing(self) -> Iterator[None]:
+        """Do not overwrite the rows that are deleted meanwhile, whatever SQLite's default is.
+
+        Raises:
+            StorageFailed: The disk refused.
+        """
+        self._database.refuse_after_failure()
+        try:
+            with self._database.sparing():
+                yield
+        except sqlite3.Error as error:
+            raise self._database.fail("delete old records from", error) from error
+
     def close(self) -> None:
         """Closes the file; safe after a failure, and safe twice.
 

@@ -40,8 +40,9 @@ WAIT_S = 8.0
 RETRY_NS = 100 * MILLISECOND_NS
 LARGE_BYTES = 16 * 1024 * 1024
 """A smaller blackboard has no index until its first query, which can build one quickly."""
-GATHER_S = 1.0
-"""Changes are gathered for this long, because they are cheaper together."""
+GATHER_S, GATHERINGS = 1.0, 10
+"""Changes are cheaper together, and a key that is written again is indexed only once. So they are
+gathered until the writes pause for this long, but at most so many times."""
 LAG_LIMIT = 1024
 """With more changes than this to take in, the index is *far behind*, and gathers no more."""
 BULK_EDITS, PACE_S, LOOK_S = 16, 1.0, 0.01
@@ -264,7 +265,7 @@ class SearchService(InlineSearch):
                     await self._catch_up()
                 await self._is_behind.wait()
                 with trio.CancelScope() as self._gathering:
-                    await trio.sleep(0 if self._is_far_behind() else GATHER_S)
+                    await self._gather()
 
     def discard(self, reason: str = "a query could not read it") -> None:
         """Log that the index is damaged, and have it rebuilt in the background."""
@@ -282,6 +283,13 @@ class SearchService(InlineSearch):
 
     def _is_far_behind(self) -> bool:
         return self._is_following and self._follower.lag > LAG_LIMIT
+
+    async def _gather(self) -> None:
+        for _ in range(GATHERINGS):
+            position = self._board.replica.position
+            await trio.sleep(0 if self._is_far_behind() else GATHER_S)
+            if position == self._board.replica.position:
+                return
 
     async def _catch_up(self) -> None:
         while True:

@@ -86,3 +86,22 @@ async def test_old_records_leave_the_files_and_an_idle_peer_writes_no_more(
         nursery.cancel_scope.cancel()
     assert b"a secret" not in files()
     assert (list(journal.read()), core.snapshot.call_count) == ([b"kept"], 1)
+
+
+@pytest.mark.parametrize(("pause_s", "is_overwritten"), [(5, False), (90, True)])
+async def test_only_frequent_checkpoints_leave_freed_pages_to_be_used_again(
+    tmp_path, journal, monkeypatch, autojump_clock, pause_s, is_overwritten
+):
+    monkeypatch.setattr("mesh.storage.journal.CHECKPOINT_MINIMUM", 1000)
+    journal._database.secure_delete("ON")  # Debian's SQLite has this default.
+    core = mock.Mock(has_pending_records=False, **{"board.is_on_disk": False})
+    core.snapshot.return_value = [b"kept"]
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(Checkpoints(core, journal, mock.Mock()).run)
+        for number, text in enumerate((b"harmless", b"a secret"), 2):
+            journal.append([StepRecord(number, text * 20_000, True)])
+            await trio.sleep(pause_s)
+        nursery.cancel_scope.cancel()
+    assert list(journal.read()) == [b"kept"]
+    journal.close()
+    assert (b"a secret" not in (tmp_path / "journal.db").read_bytes()) == is_overwritten

@@ -275,6 +275,21 @@ def beside_the_background(board, main):
     return both
 
 
+def test_a_key_that_is_written_steadily_is_indexed_now_and_then(board, reads, monkeypatch):
+    monkeypatch.setattr(service, "LARGE_BYTES", 0)
+    board.start(SlowDisk)
+
+    async def main():
+        await trio.sleep(10)
+        for _ in range(100):
+            board.write(put("a/hot"))
+            board.service.notify(EntriesChanged((), 1, 1))
+            await trio.sleep(0.5)
+        assert 2 <= len(reads) <= 50 / service.GATHERINGS
+
+    in_virtual_time(beside_the_background(board, main))
+
+
 @pytest.mark.usefixtures("small_portions")
 def test_a_bulk_writer_does_not_outrun_the_index(board, reads, monkeypatch):
     for name, value in {"LARGE_BYTES": 0, "LAG_LIMIT": 8, "BULK_EDITS": 4, "LOOK_S": 0.1}.items():
