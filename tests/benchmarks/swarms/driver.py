@@ -20,6 +20,8 @@ PEERS, IN_FLIGHT = 4, 50
 WARM_UP_S = 5
 SETTLE_S = 1
 """Work that a system puts off for up to this long counts towards its cost."""
+INDEX_S = 3
+"""The same after large writes, which peers index once the writes pause."""
 
 
 class Turn(NamedTuple):

@@ -17,7 +17,7 @@ from pathlib import Path
 import psutil
 
 from tests.benchmarks.figures import Figure
-from tests.benchmarks.swarms.driver import IN_FLIGHT, Driver, Turn, driven_mesh
+from tests.benchmarks.swarms.driver import IN_FLIGHT, INDEX_S, Driver, Turn, driven_mesh
 from tests.benchmarks.swarms.load import KEYS
 
 CALLERS, ROUNDS_A_MESH = 32, 2
@@ -33,9 +33,9 @@ ALONE = {
     "A lone call": ("call", 1, 0.2),
     "A lone chain": ("swarm", 1, 0.6),
 }
-LARGE = {"Writes of 40 kB": ("large_write", CALLERS, 1.0)}
+LARGE = {"Writes of 40 kB": ("large_write", CALLERS, 5.0)}
 """The operation, its callers, and the seconds for which they start new ones. Large writes come last
-in a mesh's life, because its peers go on to index them."""
+in a mesh's life, because they make its peers keep a search index."""
 WARM_UP_S, SETTLE_S, PROBE_S = 0.5, 0.1, 0.02
 
 
@@ -46,14 +46,14 @@ def run(beside: Path | None = None, rounds: int = 10, stretch: float = 1) -> Ite
     speeds: list[float] = []
     for first in range(0, rounds, ROUNDS_A_MESH):
         with _meshes(pythons) as drivers:
-            for loads in (LOADED | ALONE, LARGE):
+            for loads, settle_s in ((LOADED | ALONE, SETTLE_S), (LARGE, INDEX_S * stretch)):
                 for number in range(first, min(first + ROUNDS_A_MESH, rounds)):
                     for name, (operation, callers, seconds) in loads.items():
                         order = list(enumerate(drivers))
                         for at, driver in order[::-1] if number % 2 else order:
                             with _probing(name == VOTES) as loops_s:
                                 taken = driver.turn(
-                                    operation, callers, seconds * stretch, 1, SETTLE_S
+                                    operation, callers, seconds * stretch, 1, settle_s
                                 )
                             turns[at][name].append(taken)
                             if loops_s and at == 0:

@@ -15,7 +15,7 @@ from typing import Any
 from mesh import Client
 from tests.benchmarks.figures import Figure, median, mesh
 from tests.benchmarks.other_systems import etcd_cluster
-from tests.benchmarks.swarms.driver import Driver, Turn, driven_mesh, medians
+from tests.benchmarks.swarms.driver import INDEX_S, Driver, Turn, driven_mesh, medians
 from tests.benchmarks.swarms.load import KEYS, SMALL, expect
 from tests.support.gateway.serving import served
 
@@ -33,7 +33,7 @@ WRITES = {
     "A small write alone": ("small_write", 1, 0.5, "median_ms", "ms"),
     "Small writes, 32 in flight": ("small_write", 32, 2, "rate", "/s"),
     "A write of 40 kB alone": ("large_write", 1, 0.5, "median_ms", "ms"),
-    "Writes of 40 kB, 32 in flight": ("large_write", 32, 2, "rate", "/s"),
+    "Writes of 40 kB, 32 in flight": ("large_write", 32, 5, "rate", "/s"),
 }
 """The operation, its callers, its seconds, and the figure of a turn that is shown."""
 REQUEST_S, WARM_UP_S, SETTLE_S = 0.3, 0.5, 0.3
@@ -189,10 +189,11 @@ def _writes(drivers: list[Driver], other: str, rounds: int, stretch: float) -> I
         driver.turn("small_write", 32, 0, KEYS, 0)
     for row, (operation, callers, seconds, figure, unit) in WRITES.items():
         turns: dict[Driver, list[Turn]] = {driver: [] for driver in drivers}
+        settle_s = INDEX_S * stretch if operation == "large_write" else SETTLE_S
         for number in range(rounds):
             for driver in drivers[::-1] if number % 2 else drivers:
                 turns[driver].append(
-                    driver.turn(operation, callers, seconds * stretch, 1, SETTLE_S)
+                    driver.turn(operation, callers, seconds * stretch, 1, settle_s)
                 )
         ours, theirs = (getattr(medians(each), figure) for each in turns.values())
         yield Figure(row, ours, unit, others={other: theirs})
