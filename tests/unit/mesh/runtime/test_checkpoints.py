@@ -93,7 +93,7 @@ async def test_only_frequent_checkpoints_leave_freed_pages_to_be_used_again(
     tmp_path, journal, monkeypatch, autojump_clock, pause_s, is_overwritten
 ):
     monkeypatch.setattr("mesh.storage.journal.CHECKPOINT_MINIMUM", 1000)
-    journal._database.secure_delete("ON")  # Debian's SQLite has this default.
+    journal._database.secure_delete("ON")  # noqa: SLF001  # Debian has this default.
     core = mock.Mock(has_pending_records=False, **{"board.is_on_disk": False})
     core.snapshot.return_value = [b"kept"]
     async with trio.open_nursery() as nursery:
