@@ -15,11 +15,14 @@ from decimal import Decimal
 from functools import lru_cache
 from typing import Any, NoReturn
 
+import msgspec
+
 from mesh.local.values.repairs import may_hold_zones, without_zones
 from mesh.local.values.sensitive import Marks
 
 SCHEMAS_REMEMBERED = 1024
 _NUMBER = re.compile(r"[+-]?[0-9]+(\.[0-9]+)?([eE][+-]?[0-9]{1,6})?")
+_ENCODED_NUMBER = re.compile(rb"([\xa1-\xbf]|\xd9.)[+-]?[0-9]", re.DOTALL)
 
 
 class DecimalText(str):
@@ -86,6 +89,11 @@ def if_decimal(schema: bytes) -> str:
     except (ValueError, RecursionError):
         return ""
     return text if any(map(_describes_decimal, parts)) else ""
+
+
+def may_hold_decimals(encoded: msgspec.Raw) -> bool:
+    """Return False if no text in a MessagePack value begins like a number."""
+    return _ENCODED_NUMBER.search(memoryview(encoded)) is not None
 
 
 class _Decimals(Marks):

@@ -94,11 +94,20 @@ def test_a_client_cannot_compute_with_the_text(mesh, mistake):
     for amount in (
         client.call("price"),
         nested,
+        client.handle(client.submit("price").id).result(),
         *client.stream("prices"),
         *client.map("price", [{}]),
     ):
         with pytest.raises(TypeError, match=REFUSAL):
             mistake(amount)
+
+
+def test_only_the_decimals_of_a_task_that_is_looked_up_are_guarded(mesh):
+    whole = mesh.client.handle(mesh.client.submit("invoice").id).result()
+    assert whole == mesh.client.call("invoice")
+    assert whole["number"] < "13"
+    with pytest.raises(TypeError, match=REFUSAL):
+        2 * whole["lines"][0]["amount"]
 
 
 def test_what_is_right_for_a_text_still_works(mesh):
