@@ -354,33 +354,22 @@ class Journal:
                 self._execute(PUT_META, ("unswept", 0))
         return self._is_unswept
 
-    @contextlib.contextmanager
-    def overwriting(self) -> Iterator[None]:
-        """Overwrite on disk the rows that are deleted meanwhile.
+    def overwriting(self) -> contextlib.AbstractContextManager[None]:
+        """Overwrite on disk the rows that are deleted meanwhile. It may raise `StorageFailed`."""
+        return self._deleting(self._database.overwriting())
 
-        Raises:
-            StorageFailed: The disk refused.
-        """
+    def sparing(self) -> contextlib.AbstractContextManager[None]:
+        """Like `overwriting`, but overwrite no freed page, whatever SQLite's default is."""
+        return self._deleting(self._database.sparing())
+
+    @contextlib.contextmanager
+    def _deleting(self, mode: contextlib.AbstractContextManager[None]) -> Iterator[None]:
         self._database.refuse_after_failure()
         try:
-            with self._database.overwriting():
+            with mode:
                 yield
         except sqlite3.Error as error:
             raise self._database.fail("overwrite old records in", error) from error
-
-    @contextlib.contextmanager
-    def sparing(self) -> Iterator[None]:
-        """Do not overwrite the rows that are deleted meanwhile, whatever SQLite's default is.
-
-        Raises:
-            StorageFailed: The disk refused.
-        """
-        self._database.refuse_after_failure()
-        try:
-            with self._database.sparing():
-                yield
-        except sqlite3.Error as error:
-            raise self._database.fail("delete old records from", error) from error
 
     def close(self) -> None:
         """Closes the file; safe after a failure, and safe twice.
