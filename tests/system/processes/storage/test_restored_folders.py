@@ -32,7 +32,8 @@ from protocols.versions import NEWEST_VERSION
 from simulations.world.keyrings import real_keyrings
 from simulations.world.replica_disks import image_of, replicas_in
 from simulations.world.world import World
-from tests.support.agents import bank, relay
+from tests.support.agents import bank
+from tests.support.agents.workflows import relay
 from tests.support.local_mesh.token_mesh import TokenMesh
 from tests.support.processes.rig import LocalMesh, finish, start_cli, until
 from tests.support.protocols.board_values import edit
