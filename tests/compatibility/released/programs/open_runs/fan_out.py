@@ -17,7 +17,7 @@ async def leaf(log: str, number: int) -> int:
 @agent.workflow(strict=True)
 async def fan_out(ctx: Context, log: str, count: int) -> int:
     inputs = [{"log": log, "number": number} for number in range(count)]
-    numbers = await ctx.options(key="item").map("leaf", inputs)
+    numbers = await ctx.options(key=Path(log).name).map("leaf", inputs)
     await ctx.call("leaf", log=f"{log}.done", number=0)
     await ctx.receive("go")
     return sum(numbers)
