@@ -101,7 +101,7 @@ def test_an_mcp_client_has_the_same_agents_write_a_report(tmp_path, monkeypatch,
     monkeypatch.setenv("RESEARCH_URL", model.url)
     inputs = {"question": QUESTION, "folder": write_documents(tmp_path / "documents")}
 
-    async def use(folder):
+    async def use(folder, person):
         words = ["-m", "mesh.cli", "mcp", "--skill", "research", "--skill", "search"]
         server = StdioServerParameters(command=sys.executable, args=[*words, "--dir", str(folder)])
         async with asyncio.timeout(WHOLE_RUN_S), Client(server) as client:
@@ -116,12 +116,12 @@ def test_an_mcp_client_has_the_same_agents_write_a_report(tmp_path, monkeypatch,
             while not status.get("result"):
                 for question in status.get("questions", ()):
                     asked.append(question["about"]["question"])
-                    await call("answer", question=question["id"], value="no")
+                    await asyncio.to_thread(person.answer, question["id"], "no")
                 status = await call("status", run=status["run"], wait=10)
             return asked, status
 
-    with local_mesh(tmp_path, 1, [researchers.__file__]) as mesh:
-        asked, status = asyncio.run(use(mesh.path))
+    with local_mesh(tmp_path, 1, [researchers.__file__]) as mesh, mesh.client() as person:
+        asked, status = asyncio.run(use(mesh.path, person))
     assert asked == [FURTHER]
     assert status["result"]["sources"] == ["moon.md:3"]
     assert status["spent"] == {"tokens": model.tokens}
