@@ -10,27 +10,15 @@ from typing import Annotated
 
 import msgspec
 
-OLDEST_VERSION = 13
+OLDEST_VERSION = 14
 """The last release's version. `mesh.migration` raises older folders to it."""
-NEWEST_VERSION = 14
+NEWEST_VERSION = 15
 JOINING = OLDEST_VERSION - 1
 """What a peer shows as its active version until it has learned the mesh's from a member.
 
 It writes the oldest version meanwhile. If it showed that, it would finalise an older mesh.
 """
-INTRODUCED: dict[str, int] = {
-    "agents of reactions and subscriptions": 14,
-    "protocols.tasks.messages.FeedbackTold:owner": 14,
-    "tasks.post-announced": 14,
-    "protocols.tasks.topics.log.LogHead:stated": 14,
-    "protocols.tasks.bounds.Account:posts": 14,
-    "protocols.tasks.messages.Job:needs_writes": 14,
-    "protocols.tasks.messages.Job:is_behind": 14,
-    "protocols.tasks.messages.QuestionView:is_for_staff": 14,
-    "protocols.tasks.messages.KeyClaim:is_private": 14,
-    "protocols.tasks.messages.KeyClaim:is_by_token": 14,
-    "protocols.tasks.options.StatedOptions:shared_key": 14,
-}
+INTRODUCED: dict[str, int] = {}
 """The formats that are newer than `OLDEST_VERSION`, each with the version that introduced it.
 
 A message or record is named by its tag, a field as ``TAG:FIELD``, and a migration of an SQLite file

@@ -22,7 +22,7 @@ from mesh.local.grants import Grant
 
 PROTOCOL = 1
 """The version of this protocol; a peer and its clients must agree on it."""
-HISTORY_VERSION = 14
+HISTORY_VERSION = 15
 """The newest mesh version whose histories the workers of this release can replay."""
 OLDEST_RELEASE = (0, 6)
 """The oldest release whose peers the clients and workers of this one can use."""

@@ -1205,11 +1205,7 @@ class PriorityWanted(Message, frozen=True, array_like=True, tag="tasks.priority"
     partition: AskedField = ANY_PARTITION
 
 
-POSTS = "tasks.post-announced"
-"""The entry in `protocols/versions.py`."""
-
-
-class PostAnnounced(Message, frozen=True, array_like=True, tag=POSTS):
+class PostAnnounced(Message, frozen=True, array_like=True, tag="tasks.post-announced"):
     """Tells a task's leader that an attempt will post a chain, which has to stop with the task."""
 
     request: CountField

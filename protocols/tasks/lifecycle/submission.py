@@ -93,7 +93,6 @@ PROMOTION_RETRY_NS = 10 * MILLISECOND_NS
 HINTS = 8
 """The maximum number of names that a refusal suggests."""
 KEY_LIMIT = 256
-PRIVATE_KEYS = "protocols.tasks.options.StatedOptions:shared_key"
 
 
 class InputRefused(Refused):
@@ -555,7 +554,6 @@ class Checks:
     def _user_of(self, spec: TaskSpec) -> KeyUser:
         """Return for whom a task uses its key. A client that names no principal sees every task."""
         is_private = bool(spec.parent or spec.principal) and not spec.shared_key
-        is_private = is_private and self._version.allows(PRIVATE_KEYS)
         return KeyUser(spec.principal, is_private, bool(spec.submitted_by))
 
     def group(self, index: int, spec: TaskSpec, now: Now) -> Group | bytes:
@@ -728,7 +726,7 @@ class Checks:
             requires=requires,
             submitter=spec.principal or spec.submitter,
             backoff=spec.backoff or known.backoff,
-            stated=stated_in(spec, shares_turn and self._version.allows(PRIVATE_KEYS)),
+            stated=stated_in(spec, shares_turn),
             is_workflow=known.is_workflow,
             is_version_open=leaves_version_open(spec) and spec.skill not in (PEOPLE, SCHEDULE),
             retention_ms=known.retention_ms,

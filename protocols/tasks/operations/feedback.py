@@ -43,8 +43,6 @@ from protocols.tasks.state.task import DONE, REFUSED, Attempt, Task, steps_of
 
 SOURCES_LIMIT = 64
 """How many sources can score one task."""
-OWNERS = "protocols.tasks.messages.FeedbackTold:owner"
-"""The entry in `protocols/versions.py`."""
 NO_CLAIM = Claim("", 0, "")
 
 
@@ -55,7 +53,6 @@ class Feedback:
         self, context: LeaderContext, gate: Gate, local: LocalStore, records: AgentRecords
     ) -> None:
         self._me = context.me
-        self._version = context.version
         self._catalogue = context.catalogue
         self._store = context.store
         self._local = local
@@ -112,7 +109,7 @@ class Feedback:
             "" if attempt is None else attempt.agent, claim.agent, category, changes,
             previous, "", bool(envelope.submitted_by), source_task, related,
             not claim.agent and has_voted(steps_of(task)),
-            owner_in(envelope.cause) if self._version.allows(OWNERS) else "",
+            owner_in(envelope.cause),
         )  # fmt: skip
 
     def _related(self, task: Task) -> tuple[str, ...]:

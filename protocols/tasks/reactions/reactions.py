@@ -171,7 +171,6 @@ class Reactions(Feeder[Share]):
         self.late_reads = LateReads(context, self, board, versions, attempts, quoted)
         self._dropped = DroppedWork(context)
         self._outcomes = outcomes
-        self._version = context.version
         self._view = board
         self.shares: dict[str, dict[int, Share]] = {}
         self.refusals: dict[int, dict[str, str]] = {}
@@ -281,7 +280,7 @@ class Reactions(Feeder[Share]):
             if share.history.replaces in chosen:
                 self._partitions.change(partition)
                 share.set_replaced("")
-            owners = renames.owners(share.terms.name, share.owners.agents, self._version)
+            owners = renames.owners(share.terms.name, share.owners.agents)
             if owners != share.owners.agents:
                 self._partitions.change(partition)
                 share.owners.store(owners)

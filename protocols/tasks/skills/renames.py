@@ -10,10 +10,7 @@ from collections.abc import Collection
 
 from protocols.tasks.skill_specs import KnownSkill
 from protocols.tasks.skills.declarations import SourceName, sources_of
-from protocols.versions import ActiveVersion
 
-OWNERS = "agents of reactions and subscriptions"
-"""The entry in `protocols/versions.py`."""
 OWNERS_LIMIT = 16
 """With more agents than this, none is stored, so that any agent may count as an owner."""
 
@@ -55,13 +52,10 @@ class Renames:
             for agent, others in self._unstated.get(new, ())
         )
 
-    def owners(
-        self, name: SourceName, stored: Collection[str], version: ActiveVersion
-    ) -> tuple[str, ...]:
+    def owners(self, name: SourceName, stored: Collection[str]) -> tuple[str, ...]:
         """Return the agents that have ever declared a reaction or subscription, for storing.
 
-        The result is empty if they are too many, or if the mesh version does not store them.
+        The result is empty if they are too many.
         """
         owners = {*stored, *self._declaring.get(name, ())} - {""}
-        is_kept = version.allows(OWNERS) and len(owners) <= OWNERS_LIMIT
-        return tuple(sorted(owners)) if is_kept else ()
+        return tuple(sorted(owners)) if len(owners) <= OWNERS_LIMIT else ()

@@ -61,7 +61,6 @@ class LedTopics(Part):
 
     def __init__(self, context: LeaderContext) -> None:
         self._leaders = context.leaders
-        self._version = context.version
         self._partitions = context.partitions
         self.by_partition: dict[int, dict[str, Topic]] = {}
         self._catalogue = context.catalogue
@@ -143,7 +142,7 @@ class LedTopics(Part):
             found.save()
             self.save(partition, topic)
         stored = found.owners.agents
-        agents = self._catalogue.renames.owners((terms.topic, terms.name), stored, self._version)
+        agents = self._catalogue.renames.owners((terms.topic, terms.name), stored)
         if agents != stored:
             self._partitions.change(partition)
             found.owners.store(agents)

@@ -32,8 +32,6 @@ HASH_LENGTH = 32
 DAY_MS = 86_400_000
 RETENTION_MS, RETENTION_BYTES = 7 * DAY_MS, 1_000_000_000
 STATED_SIZE, STATED_AGE = 1, 2
-STATED = "protocols.tasks.topics.log.LogHead:stated"
-"""The name of that field's format."""
 
 
 class LogHead(msgspec.Struct, array_like=True):

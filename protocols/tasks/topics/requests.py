@@ -34,7 +34,6 @@ from protocols.tasks.topics.led_topics import LedTopics, Topic
 from protocols.tasks.topics.log import (
     DAY_MS,
     RETENTION_MS,
-    STATED,
     STATED_AGE,
     STATED_SIZE,
     Event,
@@ -153,7 +152,6 @@ class TopicRequests:
         retention: Retention,
     ) -> None:
         self._leaders = context.leaders
-        self._version = context.version
         self._cleaning = cleaning
         self._topics = topics
         self._deliveries = deliveries
@@ -230,7 +228,7 @@ class TopicRequests:
 
         Raises:
             Refused: Somebody else has changed the retention since `request.revision` (Conflict),
-                the partition has no room for the topic, or the mesh version is too old.
+                or the partition has no room for the topic.
         """
         topic = self._topic_of(partition, request.topic)
         head = topic.log.head
@@ -253,16 +251,8 @@ class TopicRequests:
     def _stated_after(self, head: LogHead, request: SetRetention) -> int:
         if not (request.retention_ms or request.retention_bytes):
             return head.stated
-        if self._version.allows(STATED):
-            has_age = head.stated == STATED_AGE or head.retention_ms != RETENTION_MS
-            return STATED_AGE if request.retention_ms or has_age else STATED_SIZE
-        if not (request.retention_ms or head.is_old_style):
-            raise Refused(
-                "NotFinalized",
-                f"a size alone would make {request.topic!r} delete events that a subscription "
-                "lacks, until the upgrade is finalised; run `mesh upgrade finalize` first",
-            )
-        return 0
+        has_age = head.stated == STATED_AGE or head.retention_ms != RETENTION_MS
+        return STATED_AGE if request.retention_ms or has_age else STATED_SIZE
 
     def unsubscribe(self, partition: Partition, request: Unsubscribe, now: Now) -> TopicView:
         """Remove a subscription, if it still has `request.number`. Its started deliveries go on.

@@ -32,7 +32,6 @@ from protocols.tasks.messages import (
     AWAY,
     DONE,
     OPEN,
-    POSTS,
     RECEIVE,
     WAITING_KINDS,
     Step,
@@ -82,7 +81,6 @@ class Consequences(Part):
         fork_groups: ForkGroups,
         gate: Gate,
     ) -> None:
-        self._version = context.version
         self._gate = gate
         self._parameters = context.parameters
         self._store = context.store
@@ -172,8 +170,7 @@ class Consequences(Part):
             if task.state == WAITING and any(place not in steps.open for place in steps.awaited):
                 self._open_steps.go_on(task)
         elif change.what == ANEW:
-            if self._version.allows(POSTS):
-                self._keep_posts(task, own_chains(task, steps_of(task)))
+            self._keep_posts(task, own_chains(task, steps_of(task)))
             self._begin_anew(task, change.state, now)
         elif change.what == FELL_BACK:
             if task.state in UNFINISHED:

@@ -109,7 +109,9 @@ SEVENTH = Release("73ea6d8a", mesh_version=12)
 """The first release with queues, commands, joins, the sources of votes and encrypted backups."""
 EIGHTH = Release("6e37800ea", mesh_version=13)
 """The first release with crews."""
-RELEASES = (FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, EIGHTH)
+NINTH = Release("fee129476", mesh_version=14)
+"""The first release with strict workflows, awaited writes and the sandbox."""
+RELEASES = (FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, EIGHTH, NINTH)
 LATEST = RELEASES[-1]
 """The only release from which upgrades roll, and whose programs have to keep working."""
 LAST_WITH_SHARDS = Release("110ff7c1")

@@ -20,7 +20,6 @@ import msgspec
 
 from mesh.core.peer import PeerCore
 from mesh.definitions.limits import DRAWN_MARK, OUTAGE_LINE, VOTER_PRINCIPAL
-from mesh.definitions.replay_rules import Rule
 from mesh.local.deciding import NOTES, SHARED_SOURCE, SHARED_SOURCES, shared_text
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
@@ -269,10 +268,6 @@ class BallotService:
             Refused: The ballot cannot be held, or has ended without a decision.
         """
         wanted = checked(arguments, Wanted)
-        is_default = Rule.INDEPENDENT_VOTES.holds_in(self._core.version.number)
-        if wanted.independent is None and not is_default:
-            # The last release leaves the key out to say this, and can still use such a mesh.
-            wanted = msgspec.structs.replace(wanted, independent=False)
         self._number -= 1
         request = self._number
         try:

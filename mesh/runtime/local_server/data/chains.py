@@ -80,7 +80,7 @@ from protocols.tasks.chain_messages import (
 )
 from protocols.tasks.commands import AwaitChain, ListTasks
 from protocols.tasks.events import ChainReported, RunAnswered, TaskLookedUp, TasksListed
-from protocols.tasks.messages import POSTS, PostAnnounced, Selection
+from protocols.tasks.messages import PostAnnounced, Selection
 from protocols.tasks.reactions.kept_states import EDIT, EXPIRY
 from protocols.wire import NameField, encode
 
@@ -259,11 +259,7 @@ class ChainService:
     async def _announce(self, chain: bytes) -> None:
         """Have a handler's chain stop with its task, before any of its entries is written."""
         job = SESSION.get().running_job
-        if (
-            job is not None
-            and job.principal != VOTER_PRINCIPAL
-            and self._core.version.allows(POSTS)
-        ):
+        if job is not None and job.principal != VOTER_PRINCIPAL:
             await ask_about_run(self._announcements, PostAnnounced(0, job.task, job.attempt, chain))
 
     async def _store(self, request: PostChain) -> Posted:

@@ -12,7 +12,7 @@ from protocols.tasks.commands import AskLeader
 from protocols.tasks.events import LeaderAnswered, TasksAccepted
 from protocols.tasks.lifecycle import feeder
 from protocols.tasks.topics import led_topics, retention
-from protocols.tasks.topics.log import DAY_MS, RETENTION_MS, STATED, partition_of_topic
+from protocols.tasks.topics.log import DAY_MS, RETENTION_MS, partition_of_topic
 from protocols.tasks.topics.requests import (
     AwaitSubscription,
     ListTopics,
@@ -20,9 +20,9 @@ from protocols.tasks.topics.requests import (
     Publish,
     SetRetention,
     TopicList,
+    TopicRequests,
     Unsubscribe,
 )
-from protocols.versions import INTRODUCED, NEWEST_VERSION
 from protocols.wire import encode
 from tests.support.tasks.founded_mesh import founded
 from tests.support.tasks.mesh import echo, hanging, raw, skill
@@ -106,13 +106,14 @@ def test_deliveries_start_in_portions_and_slow_ones_leave_the_window(monkeypatch
     assert max(len(each.tasks) for each in made["a"].seen(TasksAccepted)) == 2
 
 
-def test_a_size_of_the_last_release_deletes_the_oldest_events_also_behind_a_busy_key(monkeypatch):
+def test_a_size_of_mesh_version_13_deletes_the_oldest_events_also_behind_a_busy_key(
+    monkeypatch,
+):
     monkeypatch.setattr(retention, "ROWS_PER_STEP", 2)
     made = founded(echo(3 * SECOND_NS), hosted=[subscriber()])
     publish(made, "abcde", "k", data={"text": "x" * 1000})
-    with monkeypatch.context() as not_finalised:
-        not_finalised.setitem(INTRODUCED, STATED, NEWEST_VERSION + 1)
-        assert "finalize" in ask(made, SetRetention("t", 0, 0, 2500)).message
+    with monkeypatch.context() as earlier:
+        earlier.setattr(TopicRequests, "_stated_after", lambda *_: 0)
         ask(made, SetRetention("t", 0, RETENTION_MS, 2500))
     made.run(10 * SECOND_NS)
     assert (handled(made), count(made, b"L/")) == ("ade", 2)
