@@ -21,7 +21,7 @@ BOARD_FIELDS, BOARD_PREFIXES_LIMIT = ("board_read", "board_write"), 64
 LATER_FIELDS = ("locks", "votes", "parts")
 """The fields that a `Welcome` carries apart from the grant, as its `rights`."""
 OWN_QUESTIONS = "mesh.own-questions"
-"""The role by which a grant holds `Grant.answers`, so that peers of release 0.6 can read it."""
+"""The role by which a grant holds `Grant.answers`. Stored tokens have it."""
 NAME_THE_SKILLS = (
     "a token that is not read-only must name the skills that it may call, with '*' for all and '' "
     "for none"
@@ -157,7 +157,7 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         if question["principal"] != self.principal:
             return self.all_runs
         is_escalation = question["skill"].partition("@")[0] == PEOPLE
-        return not is_escalation and (self.answers or _is_for_caller(question))
+        return not is_escalation and bool(self.answers or question["for_caller"])
 
     def may_call(self, skill: str) -> bool:
         """Returns whether the token covers calls of this skill. This ignores `read_only`."""
@@ -206,19 +206,14 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         return {**msgspec.json.decode(msgspec.json.encode(self)), **shown}
 
 
-def _is_for_caller(question: Mapping[str, Any]) -> bool:
-    # A peer of release 0.6 does not say, and lets a run's owner answer whatever has no role.
-    return bool(question.get("for_caller", not question["who"]))
-
-
 def role_of(question: Mapping[str, Any]) -> str:
     """Returns the role that is needed to answer a listed question, or "" if none is."""
-    return "" if _is_for_caller(question) else question["who"] or ""
+    return "" if question["for_caller"] else question["who"] or ""
 
 
 def names_caller(question: Mapping[str, Any]) -> bool:
     """Returns whether a listed question was asked with ``who="caller"``."""
-    return bool(question["who"] == CALLER and _is_for_caller(question))
+    return bool(question["who"] == CALLER and question["for_caller"])
 
 
 def restricted_grant(

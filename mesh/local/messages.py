@@ -24,7 +24,7 @@ PROTOCOL = 1
 """The version of this protocol; a peer and its clients must agree on it."""
 HISTORY_VERSION = 15
 """The newest mesh version whose histories the workers of this release can replay."""
-OLDEST_RELEASE = (0, 6)
+OLDEST_RELEASE = (0, 7)
 """The oldest release whose peers the clients and workers of this one can use."""
 INCOMPLETE = "Incomplete"
 """The `error_kind` of a task that is done, but lacks parts of its result."""
@@ -62,8 +62,8 @@ class Hello(LocalMessage, frozen=True, tag="hello"):
 class Welcome(LocalMessage, frozen=True, tag="welcome"):
     """The peer's answer to `Hello`.
 
-    A peer sets `terms`, `retires`, `quotes`, `resizes` and `limits`, and gives a grant in three
-    fields, because clients and workers of 0.6 look for them there.
+    A peer always sets `terms`, `retires`, `quotes`, `resizes` and `limits`, as the reference of
+    this protocol promises. It gives a grant in three fields, where every release looks for it.
     """
 
     peer: str

@@ -723,7 +723,7 @@ class Question(msgspec.Struct, frozen=True, array_like=True):
     default: Annotated[tuple[msgspec.Raw, ...], msgspec.Meta(max_length=1)] = ()
     """The answer to use on timeout. Without one, the step fails as ``Unanswered``."""
     is_for_caller: bool = False
-    """It is for the owner of its run, and has no `who`. Release 0.6 may ignore this."""
+    """It is for the owner of its run, and has no `who`."""
 
 
 class StepsWanted(Message, frozen=True, array_like=True, tag="tasks.steps"):

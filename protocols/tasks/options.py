@@ -156,7 +156,6 @@ class Call(msgspec.Struct, frozen=True, array_like=True):
     own_entry: CauseField = b""
     is_version_implied: bool = False
     shared_key: bool = False
-    """Release 0.6, which always shares, may ignore this."""
 
 
 class StatedOptions(msgspec.Struct, frozen=True, array_like=True):

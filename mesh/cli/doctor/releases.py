@@ -6,15 +6,8 @@ from typing import Any
 from mesh.cli.doctor.finding import Finding
 
 Row = dict[str, Any]
-WAITING = (
-    "new runs are strict and their votes independent only if their code says so, a tie or an "
-    "uncertified vote gives a workflow a choice, a typed text can approve a graph's interrupt, a "
-    "workflow can store a sensitive value, a topic's stated size deletes unhandled events, a "
-    "task goes on without writes that led to it, a cancel can miss a chain that its task has "
-    "posted, a token can approve its own run's request, a handler's key can give one principal "
-    "another's task, and a reaction can score any task"
-)
-"""What is unsafe until the newest mesh version is active. The upgrade page says the same."""
+WAITING = "every peer talks to every other, which overloads a mesh of more than a few dozen peers"
+"""What holds until the newest mesh version is active. The upgrade page says the same."""
 
 
 def look(statuses: list[Row]) -> Iterator[Finding]:
@@ -48,8 +41,7 @@ def _releases(rows: list[Row], pythons: list[str]) -> Finding:
     if any(row["supports"][0] <= row["mesh_version"] < newest[0] for row in rows):
         return Finding(
             "version", "peers", "warning", f"{found}, and the upgrade is not finalised",
-            f"hosts can still go back, but some safe defaults wait for mesh version {newest[0]}: "
-            f"{WAITING}",
+            f"hosts can still go back, but until mesh version {newest[0]} {WAITING}",
             "run `mesh upgrade finalize` once you trust the new release",
         )  # fmt: skip
     return Finding("version", "peers", "ok", found)

@@ -31,7 +31,6 @@ from msgspec.structs import replace
 
 from mesh.core.peer import PeerCore
 from mesh.definitions.limits import VOTER_PRINCIPAL
-from mesh.definitions.replay_rules import Rule
 from mesh.local.amounts import amounts_of
 from mesh.local.messages import Ask
 from mesh.local.verbs import CHAIN_REPORTS, VERBS
@@ -193,18 +192,8 @@ class Origins:
         marks = marks_in(cause, terms.asker)
         inherited = VoterTerms(cause, budgets, asker=terms.asker, marks=marks)
         origin = b"" if inherited == VoterTerms() else encode(inherited)
-        # A worker of the last release does not know that later runs vote by other rules.
-        run = None if job is None else job.workflow
-        if (
-            run
-            and not Rule.INDEPENDENT_VOTES.holds_in(run.mesh_version)
-            and type(arguments) is dict
-        ):
-            arguments = {"independent": False} | arguments
         value = answer(_with(arguments, "origin", origin))
         value = await value if isawaitable(value) else value
-        if run and not Rule.WINNERS.holds_in(run.mesh_version):
-            value["choice"] = value.pop("leading")
         if job is not None:  # Nothing in a certificate names the task that has asked for it.
             self._log({"event": "tasks.voted", "task": job.task, "ballot": value["ballot"]})
         return value

@@ -184,7 +184,7 @@ class WorkerService:
             ]
             load = None if self._host.is_leaving() else self._load
             lease_s = min([wire.LEASE_S, *left_s])
-            self._transmit(link, wire.Beat(sent_s, lease_s, load, readopts=True))
+            self._transmit(link, wire.Beat(sent_s, lease_s, load))
 
     async def _work(self, connection: RemoteConnection) -> None:
         try:

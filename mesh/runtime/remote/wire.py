@@ -86,8 +86,6 @@ class Taken(Message, frozen=True, tag="taken"):
     """A flow-control acknowledgement: the receiver has consumed `count` more bytes."""
 
     count: Annotated[int, msgspec.Meta(ge=0)]
-    is_prompt: bool = False
-    """It reports after `REPORT_BYTES`. This is always set, because release 0.6 looks for it."""
 
 
 class Beat(Message, frozen=True, tag="beat"):
@@ -98,8 +96,6 @@ class Beat(Message, frozen=True, tag="beat"):
     """From the peer: how long after `sent_s` the worker may still run its attempts."""
     load: int | None = None
     """From a peer that takes over attempts: its workers. From a worker: that of its standby."""
-    readopts: bool = False
-    """Always set by a peer. A worker of 0.6 lets plain attempts outlast the lease only then."""
 
 
 class Move(Message, frozen=True, tag="move"):
@@ -190,4 +186,4 @@ class Window:
         if self._unreported < (REPORT_BYTES if self._has_reported else 1):
             return None  # The first report comes at once, so that the sender paces.
         count, self._unreported, self._has_reported = self._unreported, 0, True
-        return Taken(count, is_prompt=True)
+        return Taken(count)

@@ -723,8 +723,8 @@ class WorkerHost:
 
     def _refuse_as_too_old(self, worker: WorkerLink, agent: str) -> None:
         text = (
-            f"the worker of the agent {agent[:NAME_LIMIT]} runs release 0.5 or older, and this "
-            "peer needs 0.6 or newer: upgrade stigmesh where the worker runs, and start it again"
+            f"the worker of the agent {agent[:NAME_LIMIT]} runs release 0.6 or older, and this "
+            "peer needs 0.7 or newer: upgrade stigmesh where the worker runs, and start it again"
         )
         self._log.error("worker-refused", name=worker.connection.name, error=text)
         if worker.process is not None:

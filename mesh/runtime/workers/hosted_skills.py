@@ -23,7 +23,6 @@ from mesh.definitions.quantities import size_text
 from mesh.definitions.selection import selection_in
 from mesh.local.messages import SkillDeclaration
 from mesh.local.values.schema_keywords import without_descriptions
-from mesh.local.workers.checkpointer_skills import as_hosted
 from mesh.runtime.workers.worker_process import WorkerProcess
 from protocols.gossip.listings import excess_of
 from protocols.gossip.messages import LABEL_LIMIT, LABELS_PER_PEER_LIMIT
@@ -534,7 +533,6 @@ def quote_terms(skill: SkillDeclaration) -> QuoteTerms | None:
 
 def skill_spec(skill: SkillDeclaration) -> SkillSpec:
     """Convert a skill to its declaration for the core."""
-    skill = as_hosted(skill)
     return SkillSpec(
         skill.name,
         skill.version,

@@ -52,7 +52,7 @@ class Description(msgspec.Struct, frozen=True, array_like=True, tag=1):
         grant: An encoded `mesh.local.grants.Grant`, without its id, which is a hash of all this.
         roots: How the issuer's root became one, for a peer that has not heard of it yet.
         is_exact: It has only the rights that it names. A token of an earlier release may also put
-            blobs, give scores and end its principal's chains. Release 0.6 may ignore this.
+            blobs, give scores and end its principal's chains.
     """
 
     grant: bytes

@@ -12,21 +12,9 @@ import functools
 import pkgutil
 import re
 
-EDITS = {
-    "is now `mesh.external_programs`": (r"\bmesh\.commands\b", "mesh.external_programs"),
-    "an actor's `expire` need a unit": (
-        r"\b(expire=|retention=|set_retention\(.*\bage=)(\d+)(?=[,)])",
-        r'\1"\2s"',
-    ),
-}
+EDITS = {}
 """By words of its line in the changelog, a pattern in the tests' code and its replacement."""
-ARGUMENTS = {
-    "A token must name its skills": (
-        ("mesh.local.generated.tokens:Tokens", "mesh.local.api.async_tokens:AsyncTokens"),
-        "create",
-        {"skills": "*"},
-    ),
-}
+ARGUMENTS = {}
 """In the same way, a method of some classes and what to pass to it unless a call does."""
 
 

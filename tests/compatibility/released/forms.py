@@ -19,7 +19,6 @@ from tests.compatibility.released.work.whole import Work, agents_of, parts_of
 from tests.support.processes.rig import until
 from tests.support.releases.release import (
     FIRST,
-    LATEST,
     SEVENTH,
     THIRD,
     at_hand,
@@ -198,9 +197,9 @@ def written(kind, release):
         yield kind(release, *folders)
 
 
-def upgraded(folder, agents, begin):
-    """Call `begin` with the last release, upgrade and finalise its peer, and return the result."""
-    older, newer = LATEST.at(folder), at_hand(folder)
+def upgraded(release, folder, agents, begin):
+    """Call `begin` with a release, upgrade and finalise its peer, and return the result."""
+    older, newer = release.at(folder), at_hand(folder)
     older.mesh("up", "--peers", "1", "--detach", *[f"--agents={each}" for each in agents])
     begun = begin(older)
     older.stop("down")

@@ -7,7 +7,7 @@ from protocols.wire import encode
 from tests.support.releases.ignored_fields import IGNORED
 from tests.support.releases.release import LATEST
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.skipif(not IGNORED, reason="there is none")]
 READER = """
 import json, pkgutil, sys
 from msgspec.msgpack import decode, encode

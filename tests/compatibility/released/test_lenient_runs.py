@@ -8,7 +8,7 @@ from mesh import Client
 from tests.compatibility.released.forms import upgraded
 from tests.compatibility.released.work.flows import PATIENCE_S, result_of
 from tests.support.processes.rig import until
-from tests.support.releases.release import PROGRAMS, at_hand, mesh_folder, socket_of
+from tests.support.releases.release import EIGHTH, PROGRAMS, at_hand, mesh_folder, socket_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.processes]
 
@@ -26,7 +26,7 @@ def suspended(name, version):
 def test_a_run_that_logs_the_time_goes_on_by_its_own_rules():
     with mesh_folder() as folder:
         agents = [PROGRAMS / "open_runs/logbook.py"]
-        old = upgraded(folder, agents, partial(suspended, "old"))
+        old = upgraded(EIGHTH, folder, agents, partial(suspended, "old"))
         new = suspended("new", at_hand(folder))
         with Client(address=socket_of(folder, "peer-1")) as client:
             client.send(old, "go", "gone")

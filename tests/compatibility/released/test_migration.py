@@ -28,6 +28,7 @@ from tests.compatibility.released.work.keeper import Keeper
 from tests.compatibility.released.work.whole import Work, agents_of, parts_of
 from tests.support.releases.old_mesh import mark_as_old
 from tests.support.releases.release import (
+    EIGHTH,
     LAST_WITH_SHARDS,
     LATEST,
     SECOND,
@@ -88,8 +89,8 @@ def test_a_killed_migration_is_finished_by_the_next_start():
 
 @pytest.mark.parametrize(
     ("first", "second", "version"),
-    [(SECOND, THIRD, 7), (SEVENTH, LATEST, 12)],
-    ids=["version 7", "version 12"],
+    [(SECOND, THIRD, 7), (SEVENTH, EIGHTH, 12), (EIGHTH, LATEST, 13)],
+    ids=["version 7", "version 12", "version 13"],
 )
 def test_a_folder_whose_last_upgrade_was_never_finalised_opens_whole(first, second, version):
     with mesh_folder() as folder:

@@ -1,4 +1,4 @@
-"""Tokens, open questions and keys of the last release keep their terms, unlike new runs."""
+"""Tokens, open questions and keys of release 0.6 keep their terms, unlike new runs."""
 
 import pytest
 
@@ -6,7 +6,7 @@ from mesh import Client, Forbidden, TaskFailed
 from tests.compatibility.released.forms import upgraded
 from tests.compatibility.released.work.flows import PATIENCE_S
 from tests.support.processes.rig import until
-from tests.support.releases.release import PROGRAMS, mesh_folder, socket_of
+from tests.support.releases.release import EIGHTH, PROGRAMS, mesh_folder, socket_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.processes]
 
@@ -19,7 +19,7 @@ def question_of(client, task):
     return ids()[0]
 
 
-def test_what_the_last_release_has_granted_asked_and_keyed_keeps_its_terms():
+def test_what_release_0_6_has_granted_asked_and_keyed_keeps_its_terms():
     with mesh_folder() as folder:
 
         def connect(token):
@@ -32,7 +32,7 @@ def test_what_the_last_release_has_granted_asked_and_keyed_keeps_its_terms():
                 return tokens, task, question_of(ada, task), ada.call("statement")
 
         agents = [PROGRAMS / "open_runs/refunds.py"]
-        tokens, task, question, statement = upgraded(folder, agents, begin)
+        tokens, task, question, statement = upgraded(EIGHTH, folder, agents, begin)
         with connect(tokens[0]) as ada, connect(tokens[1]) as bob:
             ada.answer(question, "yes")
             assert ada.handle(task).result(PATIENCE_S) == "yes"

@@ -101,7 +101,7 @@ def worker(version, token):
 def test_hosts_roll_forward_and_back_and_are_then_finalised(hosts):
     anna, bert, cleo = hosts
     older, newer = LATEST.at(anna.folder), at_hand(anna.folder)
-    token = older.mesh("invite", "--workers").rows[0]["token"]
+    token = older.mesh("invite", "--workers", "--skills", "*").rows[0]["token"]
     work = Work(older, AT_PEERS)
     with under_load(hosts, work[Claims]):
         assert bert.install(at_hand)["state"] == "rolling"

@@ -6,7 +6,7 @@ from mesh import Client
 from tests.compatibility.released.forms import upgraded
 from tests.compatibility.released.work.flows import PATIENCE_S, result_of
 from tests.support.processes.rig import until
-from tests.support.releases.release import PROGRAMS, at_hand, mesh_folder, socket_of
+from tests.support.releases.release import EIGHTH, PROGRAMS, at_hand, mesh_folder, socket_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.processes]
 
@@ -30,7 +30,7 @@ def refused(version):
 def test_a_graph_that_has_stored_no_goes_on_by_its_own_rules():
     with mesh_folder() as folder:
         agents = [PROGRAMS / "open_runs/letters.py"]
-        old, old_question = upgraded(folder, agents, refused)
+        old, old_question = upgraded(EIGHTH, folder, agents, refused)
         new, new_question = refused(at_hand(folder))
         with Client(address=socket_of(folder, "peer-1")) as client:
             client.answer(old_question, "deny")

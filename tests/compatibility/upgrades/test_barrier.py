@@ -50,12 +50,12 @@ def test_peers_that_do_not_share_the_active_version_never_become_members(mine, t
 
 
 def test_a_joining_peer_neither_joins_nor_finalises_an_older_mesh():
-    joining, older = Software(active=JOINING), Software("0.6.0", oldest=7, newest=13, active=12)
+    joining, older = Software(active=JOINING), Software("0.7.0", oldest=13, newest=14, active=13)
     assert not older.works_with(joining)
     pair = Pair(joining, older)
     assert pair.me.core.gossip.members() == ()
-    pair.show(Software("0.6.0", oldest=7, newest=13, active=13))
-    assert version_to_adopt(pair.me.core, pair.other.peer) == 13
+    pair.show(Software("0.7.0", oldest=13, newest=14, active=14))
+    assert version_to_adopt(pair.me.core, pair.other.peer) == 14
 
 
 def test_peers_that_join_together_meet_each_other():

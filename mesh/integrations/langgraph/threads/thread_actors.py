@@ -32,7 +32,6 @@ from mesh.integrations.langgraph.threads.thread_writer import (
     contents_of,
 )
 from mesh.local.values.sensitive import InternalPayload
-from mesh.local.workers.checkpointer_skills import DESCRIPTION
 
 T = TypeVar("T")
 READS_LIMIT = 4
@@ -185,7 +184,9 @@ class ThreadActors:
         parameters = [inspect.Parameter(name, kind, annotation=types[name]) for name in types]
         vars(handle)["__signature__"] = inspect.Signature(parameters)
         set_annotations(handle, {**types, "return": InternalPayload})
-        handle.__doc__ = DESCRIPTION
+        handle.__doc__ = (
+            "Is used by LangGraph's checkpointer, and is not meant to be called directly."
+        )
         declare(name=f"{self.type}.{skill}", retention=QUERY_RETENTION)(handle)
 
 

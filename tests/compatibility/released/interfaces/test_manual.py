@@ -6,10 +6,7 @@ from tests.support import pages
 from tests.support.paths import ROOT
 from tests.support.releases.release import LATEST
 
-UPGRADE_STEPS = {
-    'Sail?", options=["yes", "no"])': 'Sail?", options=["yes", "no"], who="caller")',
-    'options=["card", "voucher"])': 'options=["card", "voucher"], who="caller")',
-}
+UPGRADE_STEPS = {}
 """The edits that the changelog asks of those pages' programs."""
 PAGES = LATEST.pages("README.md", "docs/start", "docs/build", "docs/operate", "docs/contribute")
 """No other page has a command to run. `make released` runs the programs of `docs/examples`."""

@@ -30,32 +30,7 @@ NAMED = (
 """The manual names these outside the public modules, or a peer imports them to run an agent."""
 HELD = {"board": "Board", "board.strong": "StrongBoard", "blobs": "Blobs", "tokens": "Tokens"}
 """The entries that describe what clients and contexts hold, in their asynchronous form too."""
-BREAKS = {
-    "Agent.on: start": "A new reaction or subscription waits if its own agent has dropped one",
-    "Agent.subscribe: start": "A new reaction or subscription waits if its own agent has dropped",
-    "Agent.subscribe: hops": "Subscribers that answer each other stop after 32 hops",
-    "Agent.workflow: strict": "are strict by default",
-    "AsyncClient.decide: independent": "Votes are independent by default",
-    "Client.decide: independent": "Votes are independent by default",
-    **{
-        f"{owner}.renew: ttl": "extends a lease by the grant's own `ttl`"
-        for owner in (
-            "StrongBoard",
-            "Client.board.strong",
-            "AsyncClient.board.strong",
-            "Context.board.strong",
-        )
-    },
-    "Tally.: choice": "`Tally(…)` no longer takes `choice=`",
-    "Tally.: _choice": "`Tally(…)` no longer takes `choice=`",
-    "add_command.: worktree": "and `worktree=` with `clone=`",
-    "mesh crew run --test: repeats has changed": "A second `--test` is refused",
-    "mesh crew work --test: repeats has changed": "A second `--test` is refused",
-    "mesh mcp: --no-answers is gone": "Remove `--no-answers`",
-    "mesh offer: --worktree is gone": "Replace `--worktree` with `--clone`",
-    "mesh take: --worktree is gone": "Replace `--worktree` with `--clone`",
-    "mesh ticket finish: --worktree is gone": "Replace `--worktree` with `--clone`",
-}
+BREAKS = {}
 """Each finding that is a deliberate break, with words of its line in the changelog."""
 
 

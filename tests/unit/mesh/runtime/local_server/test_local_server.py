@@ -440,16 +440,16 @@ def test_a_worker_of_any_language_may_offer_skills(peer: FakePeer, dial: Dial) -
     assert "foreign" not in peer.driver.skills
 
 
-@pytest.mark.parametrize("mesh_version", [1, 12, 13])
+@pytest.mark.parametrize("mesh_version", [1, 13, 14])
 def test_a_worker_of_a_release_before_the_last_is_refused(peer, dial, mesh_version):
     wire, skills = dial(role="worker"), [SkillDeclaration(name="aged")]
     wire.send(Register(agent="sage", skills=skills, mesh_version=mesh_version), Ping(request=1))
-    if mesh_version < 13:
+    if mesh_version < 14:
         refused = wire.receive()
         assert (refused.request, refused.kind) == (0, "ProtocolMismatch")
-        assert "the agent sage runs release 0.5 or older" in refused.message
+        assert "the agent sage runs release 0.6 or older" in refused.message
     assert isinstance(wire.receive(), Pong)
-    assert ("aged" in peer.driver.skills) == (mesh_version == 13)
+    assert ("aged" in peer.driver.skills) == (mesh_version == 14)
 
 
 @pytest.mark.parametrize(("is_remote", "process"), [(True, None), (False, Mock())])

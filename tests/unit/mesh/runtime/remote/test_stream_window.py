@@ -19,7 +19,7 @@ def test_a_receiver_that_reports_promptly_is_sent_no_more_than_the_line_takes(mo
     sender.widen(receiver.report())
     assert sent(sender) == LEAST_BYTES
     time_s += 0.001
-    sender.widen(wire.Taken(LEAST_BYTES, is_prompt=True))
+    sender.widen(wire.Taken(LEAST_BYTES))
     assert sent(sender) == wire.WINDOW_BYTES
 
 

@@ -202,12 +202,12 @@ async def test_a_workers_lease_ends_with_that_of_its_exclusive_attempt(autojump_
             job=1, task="t", attempt=1, skill="a", version="1", input=NIL, fencing_token=9
         )
         peer.connections[0].send(Run(jobs=[job]))
-        assert peer.sent[0] == wire.Beat(0, 3 + service.EXCLUSIVE_GRACE_S, 1, readopts=True)
+        assert peer.sent[0] == wire.Beat(0, 3 + service.EXCLUSIVE_GRACE_S, 1)
         peer.leases["t"] = 106 * SECOND_NS
         peer.hear(wire.Beat(1))
-        assert peer.sent[-1] == wire.Beat(1, 6 + service.EXCLUSIVE_GRACE_S, 1, readopts=True)
+        assert peer.sent[-1] == wire.Beat(1, 6 + service.EXCLUSIVE_GRACE_S, 1)
         peer.connections[0].screen(Ended(ends=[JobEnd(job=1, status="ok")]))
-        assert peer.sent[-1] == wire.Beat(1, wire.LEASE_S, 1, readopts=True)
+        assert peer.sent[-1] == wire.Beat(1, wire.LEASE_S, 1)
 
 
 async def test_a_worker_is_told_once_of_a_renewal_and_of_each_revocation(autojump_clock):
@@ -249,7 +249,7 @@ async def test_frames_wait_in_order_for_a_full_queue_up_to_a_limit(autojump_cloc
             peer.is_full = number == 0
             peer.hear(wire.Beat(number))
         await trio.sleep(1)
-        assert peer.sent[-3:] == [wire.Beat(it, load=0, readopts=True) for it in range(3)]
+        assert peer.sent[-3:] == [wire.Beat(it, load=0) for it in range(3)]
         peer.is_full = True
         for _ in range(service.UNSENT_LIMIT + 1):
             peer.hear(wire.Beat(0))

@@ -3,7 +3,6 @@
 import asyncio
 import json
 
-import msgspec
 import pytest
 
 import mesh
@@ -11,10 +10,7 @@ from mesh.agent.masking.redaction import SensitiveValues, redactor, using
 from mesh.integrations.langgraph import MeshSaver, MeshStore
 from mesh.integrations.mcp.offer import Offer
 from mesh.local.ipc.codec import encode_value
-from mesh.local.messages import SkillDeclaration
 from mesh.local.values.sensitive import MASK, Marks
-from mesh.local.workers import checkpointer_skills
-from mesh.runtime.workers.hosted_skills import skill_spec
 
 agent = mesh.Agent("a")
 threads = agent.actor("chat", key="store")
@@ -60,22 +56,3 @@ def test_a_payload_is_masked_without_taking_a_place_in_the_redactor(name):
 )
 def test_only_its_full_name_offers_an_internal_skill(patterns, tool):
     assert list(asyncio.run(Offer(patterns).tools(Catalogue()))) == [tool]
-
-
-@pytest.mark.parametrize("name", ["chat.read_thread", "chat.change_thread", "chat.index_run"])
-def test_a_peer_restores_the_types_that_workers_of_0_6_leave_out_on_python_3_14(name):
-    typed = next(each for each in agent.skills.values() if each.name == name).declaration()
-    untyped = json.loads(typed.input_schema) | {"properties": {"store": {}, "encoded_request": {}}}
-    sent = msgspec.structs.replace(typed, input_schema=json.dumps(untyped), output_schema="{}")
-    assert sent.description == (
-        "Is used by LangGraph's checkpointer, and is not meant to be called directly."
-    )
-    assert skill_spec(sent) == skill_spec(typed)
-    assert Marks(skill_spec(sent).output_schema.decode()).masked("payload") == MASK
-
-
-@pytest.mark.parametrize("schema", ["", "[]", "{}", '{"properties": {"one": {}}}'])
-def test_another_skill_with_the_same_description_stays_as_it_is(schema):
-    description = checkpointer_skills.DESCRIPTION
-    spec = skill_spec(SkillDeclaration(name="s", description=description, input_schema=schema))
-    assert (spec.input_schema, spec.output_schema) == (schema.encode(), b"{}")
