@@ -11,7 +11,7 @@ from mesh.backup.reader import Backup
 from mesh.core.routing import BLOBS, TASKS
 from mesh.storage.authorities import Authority
 from mesh.storage.blobs import BlobStore
-from mesh.storage.electorate import RECOMMENDED_ELECTORS
+from mesh.storage.electorate import DEFAULT_ELECTORS
 from protocols.blobs.records import HeldBlob, ShelvedBlob
 from protocols.blobs.uploads import PUT, holder_of
 from protocols.gossip.records import StatementKept
@@ -96,7 +96,7 @@ def former_electors(manifest: Manifest, ledger: State) -> int:
     Backups before release 0.4.0 do not say. Any peer with replicas may have been one.
     """
     possible = len(manifest.peers) - len(manifest.untrusted) + len(manifest.absent)
-    had = manifest.electors or min(possible, RECOMMENDED_ELECTORS)
+    had = manifest.electors or min(possible, DEFAULT_ELECTORS)
     expected = expected_in(next((it for key, it, _ in ledger.entries if key == EXPECTED_KEY), None))
     return max(had, expected.electors if expected else 1)
 

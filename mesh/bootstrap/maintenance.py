@@ -13,6 +13,8 @@ from mesh.bootstrap.admin import is_current_root, synchronise
 from mesh.bootstrap.commands import run_command
 from mesh.bootstrap.record import Host, changing_roster
 from mesh.bootstrap.store import NotYet, Store
+from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
+from mesh.storage.electorate import DEFAULT_ELECTORS
 from mesh.storage.folder import MeshFolder
 from mesh.storage.keys import create_key, public_of
 from mesh.storage.succession import current_root
@@ -107,7 +109,7 @@ class Maintenance:
             raise NotYet(f"{name} is not running")
         electors = self._ids("electors")
         lost = [each for each in host.replaces if each in electors]
-        has_seat = bool(lost) or self._electors_most is None or len(electors) < self._electors_most
+        has_seat = bool(lost) or self._lacks_electors(len(electors))
         # A proposal would stay open, and unseat a predecessor whose volume comes back.
         if has_seat and len(alive.intersection(electors)) < quorum(len(electors)):
             raise NotYet(
@@ -120,6 +122,17 @@ class Maintenance:
             self._as_root("electors", "remove", *lost)
         if peer not in self._ids("issuer"):
             self._as_root("issuer", "add", peer)
+
+    def _lacks_electors(self, count: int) -> bool:
+        if self._electors_most is not None:
+            return count < self._electors_most
+        if count < DEFAULT_ELECTORS:
+            return True
+        # The votes of a restored mesh wait for as many electors as it had.
+        try:
+            return ask(Path(self._folder.peers()[0].socket), "restore.electors") is not None
+        except (NoAnswer, QuestionRefused) as error:
+            raise NotYet(f"the admin's peer has not said if votes lack electors: {error}") from None
 
     def _ids(self, group: str) -> list[str]:
         return [row["id"] for row in run_command(self._folder, group, "ls")]

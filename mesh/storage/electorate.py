@@ -13,14 +13,17 @@ from mesh.storage.succession import load_successions
 from protocols.errors import ConfigurationError
 from protocols.identity import peer_of_text
 from protocols.succession import shown
-from protocols.voting.electorate import ELECTORS_LIMIT, Root, make_bundle
+from protocols.voting.electorate import Root, make_bundle
 
 GENESIS_EPOCH = 1
-RECOMMENDED_ELECTORS = 7
-"""They tolerate two that fail or lie. Each decision costs about the square of their number."""
+DEFAULT_ELECTORS = 7
+"""How many electors a new mesh has at most, unless more are asked for.
+
+They tolerate two that fail or lie. Each decision costs about the square of their number.
+"""
 
 
-def found_electorate(folder: MeshFolder, most: int = ELECTORS_LIMIT) -> None:
+def found_electorate(folder: MeshFolder, most: int = DEFAULT_ELECTORS) -> None:
     """Makes the list of the first `most` peers, where there is none and the root's key is here.
 
     Raises:

@@ -7,7 +7,6 @@ import msgspec
 from mesh.storage.electorate import GENESIS_EPOCH
 from protocols.machine import MILLISECOND_NS
 from protocols.voting.commands import AskVoter
-from protocols.voting.electorate import ELECTORS_LIMIT
 from simulations.executor.executor import HandlerExecutor
 from simulations.world.clock import EPOCH_WALL_NS, Clocks
 from simulations.world.peer import SimulatedPeer
@@ -17,7 +16,7 @@ CLOCKS_APART_MS = 400
 """The maximum skew between the peers' wall clocks, as with network time synchronisation."""
 
 
-def found_electorate(world: World, rng: random.Random, most: int = ELECTORS_LIMIT) -> None:
+def found_electorate(world: World, rng: random.Random, most: int) -> None:
     """Signs the list of electors and skews the peers' clocks, before any peer starts."""
     electors = tuple(peer.peer for peer in world.peers)[:most]
     world.bundle = world.sign_roll(GENESIS_EPOCH, electors)

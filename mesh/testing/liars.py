@@ -39,11 +39,12 @@ class FalseVoter(Adversary):
 Liars = Mapping[str, str | FalseVoter]
 
 
-def adversaries_of(liars: Liars, peers: Sequence[str]) -> dict[str, Adversary]:
-    """Returns the adversary for each lying peer.
+def adversaries_of(liars: Liars, peers: Sequence[str], electors: int) -> dict[str, Adversary]:
+    """Returns the adversary for each lying peer. The first `electors` peers vote.
 
     Raises:
-        TypeError, ValueError: A peer or a kind of liar is unknown, or no peer is honest.
+        TypeError, ValueError: A peer or a kind of liar is unknown, a `FalseVoter` does not vote, or
+            no peer is honest.
     """
     if not isinstance(liars, Mapping):
         raise TypeError('liars= takes a dict, such as {"peer-4": "turncoat"}')
@@ -52,6 +53,11 @@ def adversaries_of(liars: Liars, peers: Sequence[str]) -> dict[str, Adversary]:
             raise ValueError(f"there is no {peer!r}; the peers are {', '.join(peers)}")
         if not isinstance(kind, FalseVoter) and kind not in KINDS:
             raise ValueError(f"a liar is a FalseVoter or one of {', '.join(KINDS)}, not {kind!r}")
+        if isinstance(kind, FalseVoter) and peer not in peers[:electors]:
+            raise ValueError(
+                f"{peer} is no elector, so its FalseVoter would never vote: choose one of "
+                f"{', '.join(peers[:electors])}, or raise electors="
+            )
     if len(liars) == len(peers):
         raise ValueError(
             "at least one peer must be honest, to store the tasks and serve the client"

@@ -16,6 +16,7 @@ from mesh.core.settings import CoreSettings
 from mesh.local.errors import Refused
 from mesh.local.options import SkillLike, skill_named
 from mesh.local.parsing.durations import Duration, seconds_of
+from mesh.storage.electorate import DEFAULT_ELECTORS
 from mesh.testing.client import LocalClient, VirtualTransport
 from mesh.testing.electorate import Voters, found_electorate
 from mesh.testing.faults import Deaths, Faults
@@ -84,7 +85,8 @@ class LocalMesh(Faults):
             By default it is in November 2023, and the clocks differ by up to 0.4 seconds.
         dead_letters: The skills that are expected to fail without anybody getting the error.
         model: A `ScriptedModel`, which answers all requests to language models.
-        electors: How many of the first peers vote, as with ``mesh up --electors``.
+        electors: How many of the first peers vote, as with ``mesh up --electors``. The default is
+            at most seven, which tolerate two liars. A `FalseVoter` must be one of them.
     """
 
     def __init__(
@@ -103,7 +105,7 @@ class LocalMesh(Faults):
         start: datetime | str | None = None,
         dead_letters: Collection[SkillLike] = (),
         model: ScriptedModel | None = None,
-        electors: int = ELECTORS_LIMIT,
+        electors: int = DEFAULT_ELECTORS,
     ) -> None:
         if not 1 <= electors <= ELECTORS_LIMIT:
             raise ValueError(f"a mesh has 1 to {ELECTORS_LIMIT} electors, not {electors}")
@@ -121,7 +123,7 @@ class LocalMesh(Faults):
         self._may_fail = {skill_named(each)[0] for each in expected}
         self._patience = seconds_of(patience, "patience")
         names = [f"peer-{index + 1}" for index in range(peers)]
-        adversaries = adversaries_of(liars or {}, names)
+        adversaries = adversaries_of(liars or {}, names, electors)
         self._record = None if record is None else Recording(Path(record), [])
         self._agents = HostedAgents(
             names,

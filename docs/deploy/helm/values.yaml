@@ -26,7 +26,8 @@ founding:
 # The admin pod takes its storage, annotations, node selector and tolerations from here too.
 peers:
   replicas: 3
-  # How many of them become electors, or 0 for all. Seven are recommended if there are more.
+  # How many of them become electors. 0 means at most seven, which tolerate two liars, or as many
+  # as a restored mesh had.
   electors: 0
   storage: 10Gi
   storageClass: ""

@@ -157,8 +157,9 @@ def maintain(
     It runs beside the admin's peer until it is stopped, and creates tokens that are missing.
 
     Notes:
-        With --electors, a new peer becomes an elector only if there are fewer, or if it replaces
-        one. No elector is removed for that.
+        A new peer becomes an elector only if there are fewer than --electors, or if it replaces
+        one. No elector is removed for that. Without --electors, a restored mesh gets as many as it
+        had.
 
         It repeats a revocation until another member has stored it.
 

@@ -8,9 +8,9 @@ from mesh.cli.terminal.local_peers import ASK_S, ask_peer, running_peers
 from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
 from mesh.runtime.process.development_folder import is_development, pending_enlargement
 from mesh.runtime.process_table import is_paused
+from mesh.storage.electorate import DEFAULT_ELECTORS
 from mesh.storage.folder import MeshFolder
 from protocols.errors import ConfigurationError
-from protocols.voting.electorate import ELECTORS_LIMIT
 
 BY_HAND = "`mesh electors add PEER…` adds them"
 
@@ -30,7 +30,7 @@ def appoint_new_peers(folder: MeshFolder, say: Callable[[str], None]) -> bool:
     ]
     if not awake:
         return False
-    kind, most = "development", ELECTORS_LIMIT
+    kind, most = "development", noted.electors or DEFAULT_ELECTORS
     if not is_development(folder):
         kind, most = "restored", _expected_electors(Path(awake[0].socket))
     if not most:
@@ -43,7 +43,9 @@ def appoint_new_peers(folder: MeshFolder, say: Callable[[str], None]) -> bool:
         if entry.id not in electors and not folder.peer_folder(entry.name).revoked.exists()
     ]
     room = min(noted.electors or most, most) - len(electors)
-    if noted.electors is None and any(entry.id in noted.earlier for entry in others):
+    if noted.electors is None and room <= 0:
+        others = []
+    elif noted.electors is None and any(entry.id in noted.earlier for entry in others):
         say(f"the new peers do not vote, because some of the earlier ones do not: {BY_HAND}")
         others = []
     elif room < 0:

@@ -121,9 +121,9 @@ def up(
         peer applies its own value to the partitions that it leads, so give all peers the same one.
 
         --electors applies to a new mesh, and to a development mesh that -n enlarges. That is one in
-        which `mesh dev` has run, and its new peers become electors. `mesh electors` changes them
-        later. The peers that -n adds to a restored mesh become the electors that its votes wait
-        for.
+        which `mesh dev` has run, and its new peers become electors, up to that number. `mesh
+        electors` changes them later. The peers that -n adds to a restored mesh become the electors
+        that its votes wait for.
 
         While `mesh dev` runs in the folder, the peers that `up` starts without --agents join it.
 
@@ -142,7 +142,8 @@ def up(
         other peers keep running, with or without --detach.
 
         --json prints `{"peers": [{"name", "id", "address", "pid"}], "converged", "seconds", "dir",
-        "tolerates"}`.
+        "electors", "tolerates"}`. The last two are the numbers of electors, and of liars among them
+        that votes tolerate.
     """
     from mesh.runtime.process import launcher
     from mesh.runtime.process.development_folder import pending_enlargement
@@ -160,8 +161,8 @@ def up(
     folder = launcher.prepare(
         path, count, agents or [], recording_mb=recording, founding=founding, electors=electors
     )
-    is_fixed = had_electors and pending_enlargement(folder) is None
-    _tell_of_electors(electors, is_fixed, len(folder.peers()))
+    if electors and had_electors and pending_enlargement(folder) is None:
+        say("--electors has no effect on an existing mesh: use `mesh electors add` or `remove`")
     if (partitions or replicas) and not folder.founding.exists():
         say("--partitions and --replicas have no effect: they were fixed when the mesh was founded")
     settle(folder, workers | {"env_file": saved_path(env_file)}, labels or [])
@@ -193,21 +194,6 @@ def up(
         if detach:
             raise
         _drain(folder)
-
-
-def _tell_of_electors(wanted: int | None, is_fixed: bool, peers: int) -> None:
-    """Say that --electors comes too late, or that a new mesh would be faster with it."""
-    from mesh.storage.electorate import RECOMMENDED_ELECTORS
-    from protocols.voting.electorate import ELECTORS_LIMIT
-
-    if wanted and is_fixed:
-        say("--electors has no effect on an existing mesh: use `mesh electors add` or `remove`")
-    elif not (wanted or is_fixed) and peers > RECOMMENDED_ELECTORS:
-        say(
-            f"{min(peers, ELECTORS_LIMIT)} peers are electors, which makes decisions and exclusive "
-            f"tasks slow: create such a mesh with `--electors {RECOMMENDED_ELECTORS}`, or run "
-            "`mesh electors remove PEER…`"
-        )
 
 
 def _tell_kept(runs: dict[str, int], given: list[str]) -> None:
@@ -346,6 +332,8 @@ def _say_up(summary: dict[str, Any], folder: Any) -> None:
         print(
             f"decisions by vote tolerate {summary['tolerates']} of the voting peers being dishonest"
         )
+        if (electors := summary["electors"]) < count:
+            print(f"{electors} of the {count} peers vote: `mesh electors ls` names them")
     elif count > 3:
         print("decisions by vote need four electors (voting peers) to tolerate a dishonest one")
         print("`mesh electors add PEER…` makes more peers electors")

@@ -75,10 +75,11 @@ def dev(
         its saved agents again. `mesh up` beside a running `mesh dev` starts the missing peers,
         which get its variables. A smaller -n is refused, so use `mesh remove`.
 
-        A larger -n makes the new peers electors, and keeps the strong board. That needs a mesh
-        without other hosts, in which all earlier peers are electors. A new peer that is not running
-        becomes an elector at a later start, unless you have changed the electors by then. To keep
-        the electors fixed, stop `mesh dev` and delete the folder's `dev.lock`.
+        A larger -n makes the new peers electors until there are seven, and keeps the strong board.
+        That needs a mesh without other hosts, in which all earlier peers are electors. A new peer
+        that is not running becomes an elector at a later start, unless you have changed the
+        electors by then. To keep the electors fixed, stop `mesh dev` and delete the folder's
+        `dev.lock`.
 
         On macOS, `kill -9` leaves the web UI and the gateway running.
 

@@ -524,7 +524,7 @@ def electorate(electors: int, alive: int, may_run: bool = False, others: int = 0
         may_run: whether one that is not seen may be kept away by the network alone.
         others: how many live peers are not electors.
     """
-    from mesh.storage.electorate import RECOMMENDED_ELECTORS
+    from mesh.storage.electorate import DEFAULT_ELECTORS
     from protocols.quorum import quorum, tolerated
 
     faulty, needed = tolerated(electors), quorum(electors)
@@ -548,11 +548,11 @@ def electorate(electors: int, alive: int, may_run: bool = False, others: int = 0
             "four electors tolerate one that lies, and seven tolerate two: `mesh electors add "
             "PEER…` makes more peers electors",
         )  # fmt: skip
-    if electors > RECOMMENDED_ELECTORS:
+    if electors > DEFAULT_ELECTORS:
         return Finding(
             "electorate", "mesh", "warning", f"{found}: tolerates {faulty} that lie",
             "the work of each decision and exclusive task grows with the square of their number",
-            f"{RECOMMENDED_ELECTORS} electors are enough to tolerate two that fail or lie: `mesh "
+            f"{DEFAULT_ELECTORS} electors are enough to tolerate two that fail or lie: `mesh "
             "electors remove PEER…`",
         )  # fmt: skip
     lies = "one that lies" if faulty == 1 else f"{faulty} that lie"

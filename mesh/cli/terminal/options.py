@@ -137,8 +137,8 @@ ElectorsOption = Annotated[
         metavar="N",
         min=1,
         max=31,
-        help="How many of the first peers become electors. Defaults to all, up to 31. Seven are "
-        "recommended for a larger mesh.",
+        help="How many of the first peers become electors. Defaults to at most seven, which "
+        "tolerate two liars. More make every vote slower.",
     ),
 ]
 MemoryOption = Annotated[

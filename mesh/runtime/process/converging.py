@@ -209,5 +209,6 @@ def summary(folder: MeshFolder, convergence: Convergence, seconds: float) -> dic
         "converged": convergence.converged,
         "seconds": round(seconds, 3),
         "dir": str(folder.path),
+        "electors": len(last["electors"]) if last else 0,
         "tolerates": tolerated(len(last["electors"])) if last else 0,
     }

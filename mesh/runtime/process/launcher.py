@@ -73,7 +73,7 @@ def prepare(
         founding: the partitions of a new mesh, which are founded when its peers first start.
         default_agents: see `agents`.
         electors: how many peers of a new mesh, or of a development mesh that grows, vote at most;
-            None for as many as can.
+            None for seven.
 
     Raises:
         ConfigurationError: with what to try.
@@ -134,8 +134,7 @@ def _prepare(
 ) -> MeshFolder:
     from mesh.runtime.process.development_folder import note_enlargement
     from mesh.storage.authority import create_mesh, enrol
-    from mesh.storage.electorate import found_electorate
-    from protocols.voting.electorate import ELECTORS_LIMIT
+    from mesh.storage.electorate import DEFAULT_ELECTORS, found_electorate
 
     exists = MeshFolder(path).exists()
     name = name or path.parent.name
@@ -169,7 +168,7 @@ def _prepare(
         folder.update_peer(peer, **shared)
         if agents:
             folder.update_peer(peer, **set_by(BY_OPTION, agents=placed[peer]))
-    found_electorate(folder, electors or ELECTORS_LIMIT)
+    found_electorate(folder, electors or DEFAULT_ELECTORS)
     return folder
 
 

@@ -178,6 +178,21 @@ def test_beyond_the_wanted_electors_only_a_successor_becomes_one(founded, prepar
     assert changes[0] == ("electors", "replace", a, second)
 
 
+@pytest.mark.parametrize(
+    ("seated", "lacking", "is_added"),
+    [(6, None, True), (7, None, False), (7, {"expected": 9}, True)],
+)
+def test_only_a_restored_mesh_gets_over_seven_electors_by_default(
+    founded, prepare, maintain, monkeypatch, seated, lacking, is_added
+):
+    electors, b = [founded["id"], *"123456"][:seated], prepare("b")["id"]
+    monkeypatch.setattr(maintenance, "ask", lambda *_: lacking)
+
+    step, changes = maintain(alive=[*electors, b], electors=electors)
+    step()
+    assert (("electors", "add", b) in changes) == is_added
+
+
 def test_a_record_without_a_roster_gets_one(founded, prepare, store):
     b = prepare("b")
     prepare("admin")

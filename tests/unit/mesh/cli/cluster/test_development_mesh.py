@@ -31,6 +31,9 @@ def folder(tmp_path, monkeypatch):
         (True, 2, [(2, None)], []),
         (True, 2, [(4, None)], [2, 3]),
         (True, 2, [(5, 3)], [2]),
+        (True, 2, [(9, None)], [2, 3, 4, 5, 6]),
+        (True, 2, [(9, 8)], [2, 3, 4, 5, 6, 7]),
+        (True, 8, [(9, None)], []),
         (True, 2, [(3, None), (4, None), (None, None)], [2, 3]),  # The first two starts failed.
         (True, 2, [(4, 3), (None, None)], [2]),
         (True, 1, [(4, None)], []),  # Somebody has chosen the electors.

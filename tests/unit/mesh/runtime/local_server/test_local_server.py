@@ -456,7 +456,7 @@ def test_a_worker_of_a_release_before_the_last_is_refused(peer, dial, mesh_versi
 def test_a_worker_of_this_package_that_states_no_mesh_version_is_too_old(is_remote, process):
     worker = WorkerLink(Mock(is_remote=is_remote), process)
     assert worker.is_too_old(Register(agent="sage", skills=[]))
-    assert not worker.is_too_old(Register(agent="sage", skills=[], mesh_version=13))
+    assert not worker.is_too_old(Register(agent="sage", skills=[], mesh_version=14))
 
 
 def test_skills_of_one_name_must_be_the_same(dial: Dial) -> None:
