@@ -168,6 +168,17 @@ class MemberDown(msgspec.Struct, frozen=True, tag="gossip.member-down"):
         return self.reason == PROCESS_GONE
 
 
+class NeighboursChanged(msgspec.Struct, frozen=True, tag="gossip.neighbours-changed"):
+    """Members have become this peer's neighbours, or have ceased to be; see `protocols.neighbours`.
+
+    It follows the `MemberUp` of each that is `added`. A neighbour is added again whenever it has
+    another `MemberUp`, for example after a restart.
+    """
+
+    added: tuple[bytes, ...]
+    removed: tuple[bytes, ...] = ()
+
+
 class DepartureLearned(msgspec.Struct, frozen=True, tag="gossip.departure-learned"):
     """Somebody who was down, or no member here, had said goodbye, and may never come back."""
 

@@ -18,7 +18,10 @@ JOINING = OLDEST_VERSION - 1
 
 It writes the oldest version meanwhile. If it showed that, it would finalise an older mesh.
 """
-INTRODUCED: dict[str, int] = {}
+INTRODUCED: dict[str, int] = {
+    "gossip.news": 15,
+    "gossip.ask-records": 15,
+}
 """The formats that are newer than `OLDEST_VERSION`, each with the version that introduced it.
 
 A message or record is named by its tag, a field as ``TAG:FIELD``, and a migration of an SQLite file

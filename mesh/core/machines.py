@@ -1,7 +1,7 @@
 """The machines of one peer, made together."""
 
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
 from mesh.core.routing import (
@@ -30,7 +30,7 @@ from protocols.identity import Keyring
 from protocols.invitations.invitations import Invitations
 from protocols.lags import Lags
 from protocols.log_clock import LogClock
-from protocols.machine import Machine
+from protocols.machine import Instant, Machine
 from protocols.majority_clock import MajorityClock
 from protocols.partitions.partitions import Partitions
 from protocols.partitions.storage.store import Store
@@ -91,6 +91,7 @@ def make_machines(
     version: ActiveVersion,
     board_store: Store | None,
     lags: Lags,
+    heard_at: Mapping[bytes, Instant],
 ) -> Machines:
     """New machines; the arguments are those of `PeerCore`.
 
@@ -98,7 +99,7 @@ def make_machines(
     """
     one, two, three, four, five = (random.Random(rng.getrandbits(64)) for _ in range(5))
     trust = Trust(root)
-    gossip = Gossip(keyring, credential, boot, settings.gossip, one, trust)
+    gossip = Gossip(keyring, credential, boot, settings.gossip, one, trust, heard_at)
     partitions = Partitions(
         keyring.peer, settings.partitions, store, five, trust.outcasts, gossip.may_hold_replicas
     )
@@ -106,7 +107,7 @@ def make_machines(
     rows, standby = partitions.rows, partitions.standby_has
     board = Blackboard(
         keyring, credential, settings.board, four, trust, compile_schema, board_store,
-        settings.disk_epoch, gossip.is_unaware, partitions.is_sole_voter, lags, gossip.is_neighbour,
+        settings.disk_epoch, gossip.is_unaware, partitions.is_sole_voter, lags, gossip.is_direct,
         partitions.is_leader,
     )  # fmt: skip
     clock = MajorityClock(keyring.peer, boot, partitions.timekeepers, gossip.alive)

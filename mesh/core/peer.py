@@ -184,9 +184,11 @@ class PeerCore:
         self.boot = boot
         self.version = ActiveVersion(settings.software.written)
         self.lags = Lags()
+        self._heard_at: dict[bytes, Instant] = {}
+        """When the last frame came from each peer. It is bounded together with `_orders`."""
         machines = make_machines(
             settings, keyring, credential, root, boot, rng, entropy, compile_schema, store,
-            self.version, board_store, self.lags,
+            self.version, board_store, self.lags, self._heard_at,
         )  # fmt: skip
         self.gossip, self.auction, self.tasks, self.board, self.voting, self.log = machines[:6]
         self._machines, self.blobs = machines.by_name(), machines.blobs
@@ -215,7 +217,7 @@ class PeerCore:
         self._bulk = BulkTraffic(rng.getrandbits(SESSION_BITS), self.lags)
         self._relay = Relay(keyring, boot, relay_rng, self.gossip, self._bulk)
         self._two_way = TwoWayLinks(
-            self.peer, self.gossip, self._relay.linked, self.partitions.is_listed
+            self.peer, self.gossip, self._relay.linked, self.partitions.is_listed, self._heard_at
         )
         self._shown_relays: tuple[bytes, ...] = ()
         self._reachability = Reachability()
@@ -340,11 +342,11 @@ class PeerCore:
             if len(self._orders) >= LINKS_LIMIT:
                 oldest = next(iter(self._orders))
                 del self._orders[oldest]
-                self._two_way.heard_at.pop(oldest, None)
+                self._heard_at.pop(oldest, None)
             order = self._orders[link] = FrameOrder()
         if not order.is_new(decoded):
             return
-        self._two_way.heard_at[link] = now.monotonic_ns
+        self._heard_at[link] = now.monotonic_ns
         for data in decoded.messages:
             self._receive_message(link, data, now, DIRECT)
         if link in self._two_way.silent:
@@ -782,7 +784,8 @@ class PeerCore:
             self._relay.member_up(event.peer, event.is_outbound_only)
             self._two_way.member_up(event.peer, at)
         elif isinstance(event, MemberSuspected):
-            self._two_way.doubt(event.peer, at)
+            if self.gossip.has_dealings(event.peer, at):
+                self._two_way.doubt(event.peer, at)
         elif isinstance(event, MemberDown):
             self._relay.member_down(event.peer, at)
             self._two_way.member_down(event.peer, at)

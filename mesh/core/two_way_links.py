@@ -104,6 +104,7 @@ class TwoWayLinks:
         gossip: Gossip,
         linked: Container[bytes],
         has_replicas: Callable[[bytes], bool],
+        heard_at: dict[bytes, Instant],
     ) -> None:
         """Take the view of the members, and the peers to which a link is known to work."""
         self._me = me
@@ -116,7 +117,7 @@ class TwoWayLinks:
         self._tried: dict[bytes, None] = {}
         """The members that the search for more relays has asked since it last began anew."""
         self.relays: tuple[bytes, ...] = ()
-        self.heard_at: dict[bytes, Instant] = {}
+        self.heard_at = heard_at
         self.silent: dict[bytes, _Retry] = {}
         self.jobs: list[msgspec.Struct] = []
         self.due: Instant = NEVER
@@ -138,7 +139,7 @@ class TwoWayLinks:
 
     def heard(self, peer: bytes, now: Instant) -> None:
         """Take note of a frame that a silent member has sent directly, and so could dial."""
-        if peer in self._gossip.alive():
+        if self._gossip.is_alive(peer):
             del self.silent[peer]
             self._close(peer, now)
 

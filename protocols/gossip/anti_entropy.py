@@ -12,9 +12,14 @@ import msgspec
 from protocols.gossip.drains import Drains
 from protocols.gossip.failure_detector import FailureDetector, Pinger
 from protocols.gossip.members import ALIVE, DEAD, LEFT, SUSPECT, Member, Roster
-from protocols.gossip.messages import Digest, DrainedPeers, Listing, MemberVersion
+from protocols.gossip.messages import AskRecords, Digest, DrainedPeers, Listing, MemberVersion
 from protocols.gossip.own_record import OwnRecord
-from protocols.gossip.parameters import DELTA_BYTES_LIMIT, LINK_MEMORY_LIMIT, GossipParameters
+from protocols.gossip.parameters import (
+    DELTA_BYTES_LIMIT,
+    FETCHED_BYTES_LIMIT,
+    LINK_MEMORY_LIMIT,
+    GossipParameters,
+)
 from protocols.machine import Instant
 from protocols.outbox import Outbox
 from protocols.wire import Signed, encode
@@ -45,6 +50,9 @@ class AntiEntropy:
         self._drains = drains
         self._outbox = outbox
         self._answered_at: dict[tuple[str, bytes], Instant] = {}
+        self._fetched_bytes: dict[bytes, int] = {}
+        """How much each member has been sent on request in this probe interval."""
+        self._stranger_at: Instant = 0
         self._next_at: Instant | None = None
         self._compared_at: Instant | None = None
 
@@ -75,21 +83,43 @@ class AntiEntropy:
             self._outbox.send(peer, self._own.envelope)
             self._outbox.send(peer, self.digest(reply_wanted=True))
 
-    def push_pull(self, strangers: Iterable[bytes], now: Instant) -> None:
+    def push_pull(self, absent: Iterable[bytes], now: Instant) -> None:
         """Send a digest to a random member, if the periodic push-pull is due.
 
-        This peer then also introduces itself to one of `strangers`, the contacts that are not live
+        This peer then also introduces itself to one of `absent`, the contacts that are not live
         members.
         """
         if self._next_at is None:
             self._schedule(now)
         elif now >= self._next_at:
             self._schedule(now)
-            if near := list(filter(self._roster.is_neighbour, self._roster.alive())):
+            rings = self._roster.rings
+            near = list(filter(self._roster.is_direct, rings.neighbours()))
+            if near := [rings.stranger] if rings.stranger else near:
                 self._outbox.send(self._rng.choice(near), self.digest(reply_wanted=True))
-            unknown = list(strangers)
+            unknown = list(absent)
             if unknown:
                 self.introduce(self._rng.choice(unknown))
+
+    def meet_stranger(self, now: Instant) -> None:
+        """Ping a random live member, and a random dead one, if it is time to in a large mesh.
+
+        The ack shows whether this peer's neighbours have kept news from it.
+        """
+        roster, interval_ns = self._roster, self._parameters.stranger_interval_ns
+        if not roster.rings.is_sparse:
+            self._stranger_at = 0
+            return
+        if not self._stranger_at:
+            self._stranger_at = now + self._rng.randrange(interval_ns)
+        if now < self._stranger_at:
+            return
+        self._stranger_at = now + interval_ns
+        if direct := list(filter(roster.is_direct, roster.alive())):
+            roster.rings.stranger = stranger = self._rng.choice(direct)
+            self._pinger.ping(stranger, self._pinger.nonce(), suspected=False)
+        if dead := [member for member in roster.lost() if member.state is DEAD]:
+            self._retry(self._rng.choice(dead))
 
     def views_differ(self, peer: bytes, now: Instant) -> None:
         """Start a rate-limited push-pull with a member whose view checksum differs from ours."""
@@ -102,8 +132,10 @@ class AntiEntropy:
         """Start a push-pull to fetch missed accusations, if a silent suspect is not yet dead."""
         if not self._detector.is_undecided(now):
             return
-        others = [peer for peer in self._roster.alive() if not self._roster.is_suspect(peer)]
-        if others:
+        others = [p for p in self._roster.rings.neighbours() if not self._roster.is_suspect(p)]
+        if others and self._roster.rings.is_sparse:
+            self.views_differ(self._rng.choice(others), now)
+        elif others:
             self._outbox.send(self._rng.choice(others), self.digest(reply_wanted=True))
 
     def ask_to_send_back(self, name: bytes, envelope: Signed) -> None:
@@ -137,8 +169,11 @@ class AntiEntropy:
             limit = self._parameters.lost_retry_limit_ns
             member.retry_at = now + member.retry_after_ns
             member.retry_after_ns = min(2 * member.retry_after_ns, limit)
-            self._pinger.ping(member.peer, self._pinger.nonce(), suspected=True)
-            self._send_death_evidence(member)
+            self._retry(member)
+
+    def _retry(self, member: Member) -> None:
+        self._pinger.ping(member.peer, self._pinger.nonce(), suspected=True)
+        self._send_death_evidence(member)
 
     def answer_lost(self, member: Member, now: Instant) -> None:
         """Send a member that is recorded as dead or left the evidence, so that it can refute."""
@@ -168,12 +203,21 @@ class AntiEntropy:
         if is_present and self._may_answer(digest.hex(), link, now):
             self._outbox.send(link, Listing(encode(self._own.skills)))
 
-    def ask_stranger(self, link: bytes, now: Instant) -> None:
+    def show_records(self, link: bytes, request: AskRecords) -> None:
+        """Send a live member the records that it has asked for, up to `FETCHED_BYTES_LIMIT`."""
+        sent = self._fetched_bytes.get(link, 0)
+        for peer in request.members:
+            if sent < FETCHED_BYTES_LIMIT and (member := self._roster.members.get(peer)):
+                sent += len(member.envelope.body)
+                self._outbox.send(link, member.envelope)
+        self._fetched_bytes[link] = sent
+
+    def ask_unknown(self, link: bytes, now: Instant) -> None:
         """Send a digest to an unknown peer that has pinged, to get its record.
 
         It is rate-limited.
         """
-        if self._may_answer("stranger", b"", now):
+        if self._may_answer("unknown", b"", now):
             self._outbox.send(link, self.digest(reply_wanted=True))
 
     def member_returned(self, peer: bytes, now: Instant) -> None:
@@ -260,6 +304,7 @@ class AntiEntropy:
 
     def forget_answers(self, now: Instant) -> None:
         """Drop the rate limiter's entries that are too old to suppress another reply."""
+        self._fetched_bytes.clear()
         old = now - self._parameters.digest_interval_ns
         self._answered_at = {key: at for key, at in self._answered_at.items() if at > old}
 

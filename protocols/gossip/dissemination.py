@@ -6,9 +6,11 @@ transmissions follow at intervals, and an empty queue causes no wake-up.
 
 News reaches the members in these ways:
 
-- Rumours. A peer sends each new record, accusation or statement to three members at once. It
-  repeats that every 200 ms, until it has sent the rumour about `4 · log₁₀ n` times in a mesh of n
-  peers, and at least eight times.
+- Rumours. While all members are neighbours, a peer sends each new record, accusation or statement
+  to three members at once. It repeats that every 200 ms, until it has sent the rumour about
+  `4 · log₁₀ n` times in a mesh of n peers, and at least eight times.
+- Flooding. In a larger mesh, a peer sends each rumour once to every neighbour. Of another member's
+  record it sends only the id, and the neighbour fetches the record if it lacks it (`fetching.py`).
 - View checksums. An ack carries a checksum of the members and statements that its sender knows. If
   the receiver's own checksum differs, it sends its digest, so a missed rumour arrives about a
   second later.
@@ -20,9 +22,11 @@ News reaches the members in these ways:
 """
 
 import random
-from collections.abc import Callable, Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
+from protocols.gossip.members import Roster
+from protocols.gossip.messages import MemberVersion, News
 from protocols.gossip.parameters import BATCH_BYTES_LIMIT, RUMOURS_LIMIT, GossipParameters
 from protocols.machine import NEVER, Instant
 from protocols.outbox import Outbox
@@ -59,13 +63,16 @@ class Dissemination:
         parameters: GossipParameters,
         rng: random.Random,
         outbox: Outbox,
-        alive: Callable[[], tuple[bytes, ...]],
+        roster: Roster,
     ) -> None:
         self._parameters = parameters
         self._rng = rng
         self._outbox = outbox
-        self._alive = alive
+        self._roster = roster
+        self._rings = roster.rings
         self._rumours: dict[Key, Rumour] = {}
+        self._accusations: dict[bytes, list[Key]] = {}
+        """The keys under which accusations of each suspect have been queued."""
         self._ring: list[bytes] = []
         self._ring_of: tuple[bytes, ...] = ()
         self._order = 0
@@ -76,11 +83,12 @@ class Dissemination:
     def __len__(self) -> int:
         return len(self._rumours)
 
-    def add_record(self, subject: bytes, envelope: Signed, source: bytes, now: Instant) -> None:
+    def add_record(
+        self, subject: bytes, envelope: Signed, sources: Iterable[bytes], now: Instant
+    ) -> None:
         """Queue a member's newest record, replacing its older record and the accusations of it."""
-        for key in [key for key in self._rumours if key[0] == subject]:
-            del self._rumours[key]
-        self._add(Rumour((subject, b""), envelope, {source: None}, self._order), now)
+        self.drop_member(subject)
+        self._add(Rumour((subject, b""), envelope, dict.fromkeys(sources), self._order), now)
 
     def heard_again(self, subject: bytes, source: bytes) -> None:
         """Note that `source` has the queued record of `subject`, and need not be sent it."""
@@ -92,6 +100,7 @@ class Dissemination:
         self, suspect: bytes, accuser: bytes, envelope: Signed, source: bytes, now: Instant
     ) -> None:
         """Queue an accusation against a member's current incarnation, for gossiping."""
+        self._accusations.setdefault(suspect, []).append((suspect, accuser))
         self._add(Rumour((suspect, accuser), envelope, {source: None}, self._order), now)
 
     def add_statement(self, name: bytes, envelope: Signed, source: bytes, now: Instant) -> None:
@@ -100,13 +109,13 @@ class Dissemination:
 
     def drop_member(self, subject: bytes) -> None:
         """Drop all queued rumours about a peer that is no longer a member."""
-        for key in [key for key in self._rumours if key[0] == subject]:
-            del self._rumours[key]
+        self._rumours.pop((subject, b""), None)
+        self.drop_accusations(subject)
 
     def drop_accusations(self, suspect: bytes) -> None:
         """Drop the queued accusations against a suspect that has answered this peer."""
-        for key in [key for key in self._rumours if key[0] == suspect and key[1]]:
-            del self._rumours[key]
+        for key in self._accusations.pop(suspect, ()):
+            self._rumours.pop(key, None)
 
     def _add(self, rumour: Rumour, now: Instant) -> None:
         self._order += 1
@@ -114,17 +123,45 @@ class Dissemination:
             most_sent = max(self._rumours.values(), key=lambda r: (r.sent, -r.order))
             del self._rumours[most_sent.key]
         self._rumours[rumour.key] = rumour
-        soon = max(now, self._last_at + self._parameters.eager_interval_ns)
-        self.due = min(self.due, soon)
+        parameters = self._parameters
+        is_flooded = self._rings.forwards
+        pause_ns = parameters.flood_interval_ns if is_flooded else parameters.eager_interval_ns
+        self.due = min(self.due, max(now, self._last_at + pause_ns))
 
     def flush(self, now: Instant) -> None:
-        """Send the least-sent rumours to `fan_out` members, and schedule the next batch."""
-        if not self._alive():
-            self._rumours.clear()
+        """Send a batch of rumours, and schedule the next one if any are left."""
+        if not self._roster.is_alone:
+            self._last_at = now
+        if self._rings.forwards or self._roster.is_alone:
+            self._flood()
+        else:
+            self._gossip()
+        if self._rumours:
+            self.due = now + self._parameters.rumour_interval_ns
+        else:
             self.due = NEVER
-            return
-        limit = self._parameters.retransmissions(len(self._alive()) + 1)
-        self._last_at = now
+            self._accusations.clear()
+
+    def _flood(self) -> None:
+        """Send each rumour, or its id, to every neighbour that is not known to have it."""
+        members, whole, ids = self._roster.members, [], []
+        for (subject, accuser), rumour in self._rumours.items():
+            if not accuser and (member := members.get(subject)) is not None:
+                ids.append((rumour, MemberVersion(subject, member.incarnation, int(member.state))))
+            else:
+                whole.append(rumour)
+        self._rumours = {}
+        for target in self._rings.neighbours():
+            for rumour in whole:
+                if target not in rumour.known_to:
+                    self._outbox.send(target, rumour.envelope)
+            news = [it for rumour, it in ids if target not in rumour.known_to and it.peer != target]
+            if news:
+                self._outbox.send(target, News(tuple(news)))
+
+    def _gossip(self) -> None:
+        """Send the least-sent rumours to `fan_out` neighbours."""
+        limit = self._parameters.retransmissions(len(self._rings.neighbours()) + 1)
         for target in self._targets():
             size = 0
             for rumour in sorted(self._rumours.values(), key=lambda r: (r.sent, -r.order)):
@@ -137,11 +174,10 @@ class Dissemination:
                     continue  # The target has it. It still counts as sent, so that it expires.
                 size += rumour.size
                 self._outbox.send(target, rumour.envelope)
-        self.due = now + self._parameters.rumour_interval_ns if self._rumours else NEVER
 
     def _targets(self) -> Iterator[bytes]:
-        """Yield the next `fan_out` live members of a shuffled ring, which covers all in turn."""
-        alive = self._alive()
+        """Yield the next `fan_out` neighbours of a shuffled ring, which covers all in turn."""
+        alive = self._rings.neighbours()
         if alive is not self._ring_of:
             self._ring_of = alive
             self._ring.clear()  # a ring without the newest members would leave them out for long

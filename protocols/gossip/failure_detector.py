@@ -10,17 +10,21 @@ the expiry of the suspicion timer is enough (SWIM section 4.2).
 
 A failure is detected in these steps:
 
-1. Probe. Every second, a peer pings the next member of a shuffled list. After half a second without
-   an ack, it asks three helpers to try. If only they succeed, it looks for a relay. An
+1. Probe. Every second, a peer pings the next neighbour of a shuffled list. After half a second
+   without an ack, it asks three helpers to try. If only they succeed, it looks for a relay. An
    outbound-only peer and its relays probe each other only after some seconds of silence, and nobody
    else probes it while one of them is alive.
 2. Watch. A peer that has reason for doubt, such as an accusation or a refused connection, pings the
-   member about 16 times a second until it answers.
+   member about 16 times a second until it answers. An accusation is such a reason only for the
+   member's neighbours, and for peers that have dealings with it.
 3. Accuse. An observer accuses the member after 16 unanswered pings, and any other peer after 24 or
    a failed probe. The member is then a suspect.
 4. Refute. A member that hears of an accusation announces a higher incarnation.
 5. Declare dead. A peer does so when three observers have accused the suspect or the suspicion timer
-   has expired, provided that four of its own pings went unanswered.
+   has expired, provided that four of its own pings went unanswered. A peer without dealings sends
+   those pings only now, slowly, and after the suspect has had a second to refute. So a member that
+   is merely slow is not dialled by the whole mesh, and no message can make a peer give up a member
+   that answers it.
 
 The suspicion timer shrinks from 18 s to 3 s as more peers accuse, and is longer in meshes of over
 ten peers. With fewer than four peers, it always has to expire. A peer that seems to be slow or cut
@@ -29,7 +33,7 @@ others.
 """
 
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from protocols.gossip.dissemination import Dissemination
@@ -151,6 +155,8 @@ class Prober:
         self._probe: Probe | None = None
         self._indirect: dict[int, IndirectProbe] = {}
         self._next_at = NEVER
+        self.late_at: Instant | None = None
+        """When this peer last woke late."""
 
     def start(self, now: Instant) -> None:
         """Schedule the first probe at a random moment within an interval, unless one is set."""
@@ -159,7 +165,8 @@ class Prober:
 
     def add(self, peer: bytes) -> None:
         """Insert a new or returned member at a random place in the probe order (SWIM 4.3)."""
-        self._ring.insert(self._rng.randrange(len(self._ring) + 1), peer)
+        if not self._roster.rings.is_sparse:
+            self._ring.insert(self._rng.randrange(len(self._ring) + 1), peer)
 
     def stop(self) -> None:
         """Stop probing, and abandon the probes in flight."""
@@ -246,13 +253,16 @@ class Prober:
             if now - partner.in_touch_at > roster.quiet_intervals(partner) * interval_ns:
                 partner.in_touch_at = now
                 return partner.peer
+        neighbours = roster.rings.neighbours()
+        if roster.rings.is_sparse and all(map(roster.is_suspect, neighbours)):
+            return self._rng.choice(roster.alive())  # Either they have failed, or it is cut off.
         for _ in range(2):
             while self._ring:
                 peer = self._ring.pop()
                 is_partner = any(partner.peer == peer for partner in partners)
-                if roster.present(peer) and roster.is_neighbour(peer) and not is_partner:
+                if peer in neighbours and roster.is_direct(peer) and not is_partner:
                     return peer
-            self._ring = list(self._roster.alive())
+            self._ring = list(neighbours)
             self._rng.shuffle(self._ring)
         return None
 
@@ -264,25 +274,37 @@ class Prober:
         probe.indirect_at = NEVER
         if self._roster.present(probe.target) is None:
             return None
-        probe.helpers = self.ask_helpers(probe.target, probe.nonce)
+        probe.helpers = self.ask_helpers(probe.target, probe.nonce, now)
         return probe.target
 
-    def ask_helpers(self, target: bytes, nonce: int) -> tuple[bytes, ...]:
+    def go_betweens(self, target: bytes, now: Instant) -> tuple[bytes, ...]:
+        """Return the members through which this peer may try to reach a silent one.
+
+        In a large mesh these are the target's neighbours, which have links to it already. A peer
+        that has been late itself takes only those that are its own neighbours too, so that an
+        overload opens no links.
+        """
+        rings = self._roster.rings
+        if not rings.is_sparse:
+            return self._roster.alive()
+        around = tuple(peer for peer in rings.around(target) if peer != self._roster.me)
+        if self.late_at is None or now - self.late_at > self._parameters.cut_off_after_ns:
+            return around
+        return tuple(peer for peer in around if peer in rings.neighbours())
+
+    def ask_helpers(self, target: bytes, nonce: int, now: Instant) -> tuple[bytes, ...]:
         """Ask a few helpers to ping `target`, and return them.
 
         The target's observers are preferred, because their accusations count towards its death.
         """
         wanted = self._parameters.indirect_probes
+        able = [peer for peer in self.go_betweens(target, now) if self._can_help(peer, target)]
         pool: list[bytes] = []
         if self._parameters.observers_rule:
-            pool = [peer for peer in self._roster.observers(target) if self._can_help(peer, target)]
+            pool = [peer for peer in self._roster.observers(target) if peer in able]
             self._rng.shuffle(pool)
         if len(pool) < wanted:
-            rest = [
-                peer
-                for peer in self._roster.alive()
-                if peer not in pool and self._can_help(peer, target)
-            ]
+            rest = [peer for peer in able if peer not in pool]
             pool += self._rng.sample(rest, min(wanted - len(pool), len(rest)))
         helpers = tuple(pool[:wanted])
         for helper in helpers:
@@ -359,7 +381,10 @@ class Watch:
     peer: bytes
     nonce: int
     begun_at: Instant
+    stride: int = 1
+    """It pings in one of this many ticks."""
     pings: int = 0
+    ticks: int = 0
 
 
 class Watches:
@@ -394,11 +419,11 @@ class Watches:
         """Return the watched members, in the order in which their watches began."""
         return list(self._watches)
 
-    def begin(self, peer: bytes, now: Instant) -> None:
+    def begin(self, peer: bytes, now: Instant, stride: int = 1) -> None:
         """Start watching a live member with a first ping, unless it is already watched."""
         if peer in self._watches or self._roster.present(peer) is None:
             return
-        watch = Watch(peer, self._pinger.nonce(), now)
+        watch = Watch(peer, self._pinger.nonce(), now, stride)
         self._watches[peer] = watch
         self._ping(watch)
         if self.due == NEVER:
@@ -419,15 +444,14 @@ class Watches:
     def begin_anew(self, now: Instant) -> None:
         """Restart every watch from zero pings, because this peer may have missed the acks."""
         for peer in self.peers():
-            del self._watches[peer]
-            self.begin(peer, now)
+            self.begin(peer, now, self._watches.pop(peer).stride)
 
     def lasted(self, peer: bytes, pings: int, now: Instant) -> bool:
         """Whether `peer` has left `pings` pings of its watch unanswered, and had time to answer."""
         watch = self._watches.get(peer)
         if watch is None or watch.pings < pings:
             return False
-        spread = self._health.scale(self._parameters.watch_interval_ns) * pings
+        spread = self._health.scale(self._parameters.watch_interval_ns) * pings * watch.stride
         member = self._roster.present(peer)
         return now - watch.begun_at >= spread + (0 if member is None else member.distance_ns)
 
@@ -445,7 +469,9 @@ class Watches:
             if self._roster.present(watch.peer) is None:
                 del self._watches[watch.peer]
             elif not self.lasted(watch.peer, limit, now):
-                self._ping(watch)
+                watch.ticks += 1
+                if watch.ticks % watch.stride == 0:
+                    self._ping(watch)
                 rapid = True
         interval = self._health.scale(self._parameters.watch_interval_ns)
         self.due = now + interval if rapid else NEVER
@@ -487,8 +513,10 @@ class FailureDetector:
         rumours: Dissemination,
         pinger: Pinger,
         outbox: Outbox,
+        heard_at: Mapping[bytes, Instant],
     ) -> None:
         self._keyring = keyring
+        self._frames_at = heard_at
         self._me = keyring.peer
         self._parameters = parameters
         self._roster = roster
@@ -507,7 +535,7 @@ class FailureDetector:
         for member in self._roster.suspects():
             suspicion = member.suspicion
             if suspicion is not None and not suspicion.ended:
-                least = min(least, suspicion.ends_at)
+                least = min(least, suspicion.ends_at, suspicion.check_at)
         return least
 
     def came_late(self, now: Instant) -> None:
@@ -516,6 +544,7 @@ class FailureDetector:
         This peer was not running, so the acks that it has missed prove nothing.
         """
         self.health.apply(1)
+        self._prober.late_at = now
         self._prober.discard()
         self._watches.begin_anew(now)
 
@@ -558,6 +587,7 @@ class FailureDetector:
             for peer in self._watches.peers():
                 self._review_watch(peer, now)
         for member in self._roster.suspects():
+            self._begin_check(member, now)
             self._expire_suspicion(member, now)
         if not self._prober.interval_ended(now):
             return False
@@ -594,10 +624,31 @@ class FailureDetector:
 
     # Suspecting
 
+    def has_dealings(self, peer: bytes, now: Instant) -> bool:
+        """Return whether a member is a neighbour, or has recently sent this peer anything."""
+        if not self._roster.rings.is_sparse or peer in self._roster.rings.neighbours():
+            return True
+        return (
+            peer in self._frames_at and now - self._frames_at[peer] < self._parameters.dealings_ns
+        )
+
+    def go_betweens(self, target: bytes, now: Instant) -> tuple[bytes, ...]:
+        """Return the members through which this peer may try to reach a silent one."""
+        return self._prober.go_betweens(target, now)
+
     def watch(self, peer: bytes, now: Instant) -> None:
-        """Start pinging a member rapidly, because there is reason to think that it has failed."""
-        if self._parameters.observers_rule:
+        """Start pinging a member rapidly on others' word, if this peer has dealings with it."""
+        if self._parameters.observers_rule and self.has_dealings(peer, now):
             self._watches.begin(peer, now)
+
+    def _begin_check(self, member: Member, now: Instant) -> None:
+        """Start pinging a suspect that has not refuted in time, with or without dealings."""
+        suspicion = member.suspicion
+        if suspicion is not None and suspicion.check_at <= now:
+            suspicion.check_at = NEVER
+            self.watch(member.peer, now)
+            if self._parameters.observers_rule:
+                self._watches.begin(member.peer, now, self._parameters.distant_stride)
 
     def link_lost(self, peer: bytes, refused: bool, now: Instant) -> None:
         """React to a broken connection by probing the member next.
@@ -611,7 +662,7 @@ class FailureDetector:
             self._prober.put_first(peer)
             return
         if peer not in self._watches:
-            self._prober.ask_helpers(peer, self._pinger.nonce())
+            self._prober.ask_helpers(peer, self._pinger.nonce(), now)
             self._watches.begin(peer, now)
 
     def probe_for(self, requester: bytes, nonce: int, target: bytes, now: Instant) -> None:
@@ -686,6 +737,11 @@ class FailureDetector:
             return
         self._rumours.add_accusation(member.peer, accuser, envelope, link, now)
         self.watch(member.peer, now)
+        is_confirmed = len(suspicion.by_observers) >= self._parameters.accusers_needed
+        if is_confirmed and member.peer not in self._watches and not suspicion.ended:
+            grace_ns = self.health.scale(self._parameters.refutation_grace_ns)
+            suspicion.check_at = max(now, suspicion.started_at + grace_ns)
+            self._begin_check(member, now)
         self._declare_dead_if_confirmed(member, now)
 
     def _set_timers(self) -> None:
@@ -782,8 +838,8 @@ class FailureDetector:
         if self._is_cut_off(now):
             suspicion.ends_at = now + self._parameters.probe_interval_ns
             return
-        suspicion.ended = True
-        self.watch(member.peer, now)
+        suspicion.ended, suspicion.check_at = True, now
+        self._begin_check(member, now)
         self._declare_dead_if_confirmed(member, now)
 
     def _declare_dead_if_confirmed(self, member: Member, now: Instant) -> None:
@@ -807,7 +863,9 @@ class FailureDetector:
 
     def _declare_dead(self, member: Member, confirmations: int, now: Instant) -> None:
         self._watches.end(member.peer)
-        retry_at = now + self._parameters.lost_retry_ns
+        is_accuser = member.suspicion is not None and self._me in member.suspicion.accusers
+        is_retried = is_accuser or member.peer in self._roster.rings.neighbours()
+        retry_at = now + self._parameters.lost_retry_ns if is_retried else NEVER
         self._roster.declare_dead(member, confirmations, retry_at, now)
         self._set_timers()
 

@@ -38,7 +38,7 @@ Invariants:
 """
 
 import random
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 
 import msgspec
 
@@ -66,6 +66,7 @@ from protocols.gossip.dissemination import Dissemination
 from protocols.gossip.drains import Drains
 from protocols.gossip.events import CredentialOffered
 from protocols.gossip.failure_detector import FailureDetector, Pinger
+from protocols.gossip.fetching import Fetches
 from protocols.gossip.listings import Listings
 from protocols.gossip.members import (
     ALIVE,
@@ -83,12 +84,14 @@ from protocols.gossip.messages import (
     Accusation,
     Ack,
     AskListing,
+    AskRecords,
     Digest,
     DrainedPeers,
     Listing,
     MemberRecord,
     Nack,
     NewCredential,
+    News,
     Ping,
     PingRequest,
 )
@@ -105,6 +108,7 @@ from protocols.gossip.statements import Statements
 from protocols.hosting import HostingLimit, limit_of
 from protocols.identity import Keyring
 from protocols.machine import MILLISECOND_NS, NEVER, Instant, Now
+from protocols.neighbours import Overlay
 from protocols.outbox import Outbox
 from protocols.signals import ClocksWanted, ContactResumed, JoinBegun, LoadChanged
 from protocols.statements import IssuerNamed, Revocation, RootSucceeded, Statement, decode_statement
@@ -125,21 +129,28 @@ class Gossip:
         parameters: GossipParameters,
         rng: random.Random,
         trust: Trust | None = None,
+        heard_at: Mapping[bytes, Instant] | None = None,
     ) -> None:
-        """Create the machine from the peer's keys, credential, boot number and trust store."""
+        """Create the machine from the peer's keys, credential, boot number and trust store.
+
+        `heard_at` says when the last frame came from each peer, whichever machine it was for.
+        """
         self.trust = trust = Trust(bytes(32)) if trust is None else trust
         self._me = keyring.peer
         self._parameters = parameters
         self._outbox = outbox = Outbox()
         self._contacts = Contacts(parameters, rng, outbox)
         self._roster = roster = Roster(self._me, parameters, self._contacts, outbox, trust)
-        self._rumours = Dissemination(parameters, rng, outbox, roster.alive)
+        self.overlay: Overlay = roster.rings
+        self._rumours = Dissemination(parameters, rng, outbox, roster)
         self._pinger = Pinger(rng, outbox, self._view)
         self._wall_offset_ms = 0
         """How far this peer's wall clock is ahead of its monotonic clock."""
         self._detector = FailureDetector(
-            keyring, parameters, rng, roster, self._rumours, self._pinger, outbox
-        )
+            keyring, parameters, rng, roster, self._rumours, self._pinger, outbox,
+            {} if heard_at is None else heard_at,
+        )  # fmt: skip
+        self._fetches = Fetches(parameters, self._detector.health, roster, outbox)
         self._own = OwnRecord(keyring, credential, boot, parameters, self._detector.health, outbox)
         self._statements = Statements(
             keyring, roster, self._own, self._contacts, self._detector, self._rumours, outbox
@@ -187,9 +198,21 @@ class Gossip:
         record = self.record_of(peer)
         return () if record is None else record.relays
 
-    def is_neighbour(self, peer: bytes) -> bool:
+    def is_alive(self, peer: bytes) -> bool:
+        """Return whether a peer is among those that `alive` returns."""
+        return self._roster.present(peer) is not None
+
+    def is_direct(self, peer: bytes) -> bool:
         """Return whether routine messages for a member need no relay."""
-        return self._roster.is_neighbour(peer)
+        return self._roster.is_direct(peer)
+
+    def has_dealings(self, peer: bytes, now: Instant) -> bool:
+        """Return whether a member is a neighbour, or has recently sent this peer anything."""
+        return self._detector.has_dealings(peer, now)
+
+    def go_betweens(self, target: bytes, now: Instant) -> tuple[bytes, ...]:
+        """Return the members through which this peer may try to reach a silent one."""
+        return self._detector.go_betweens(target, now)
 
     def may_hold_replicas(self, peer: bytes) -> bool | None:
         """Return whether a peer's newest credential lets it hold replicas, or None if unknown."""
@@ -259,7 +282,7 @@ class Gossip:
         at, limit = now.monotonic_ns, self._parameters.paused_after_ns
         jump = now.wall_ns - at - self._wall_offset_ms * MILLISECOND_NS
         is_late = at - self._begun_at > limit and at - self._soonest() > limit
-        return (is_late or jump > limit) and bool(self._roster.alive()) and not self._own.left
+        return (is_late or jump > limit) and not self._roster.is_alone and not self._own.left
 
     @property
     def local_health(self) -> int:
@@ -272,7 +295,7 @@ class Gossip:
         if mine is None or mine.leaving:
             return 0
         kept = sum(int.from_bytes(name[:VIEW_BYTES], "big") for name in self.trust.statements)
-        return (mark_of(mine) + self._roster.marks() + kept) % (1 << 8 * VIEW_BYTES)
+        return (mark_of(mine) + self._roster.marks + kept) % (1 << 8 * VIEW_BYTES)
 
     # Commands
 
@@ -300,7 +323,6 @@ class Gossip:
                 self._attempt_to_join(at)
             case Advertise():
                 if self._own.advertise(command):
-                    self._roster.set_relays(self.relays_of(self._me))
                     self._attempt_to_join(at)
             case SetLoad():
                 self._pinger.load = max(0, command.load)
@@ -308,7 +330,7 @@ class Gossip:
                 for peer in () if self._own.left else command.peers:
                     self._pinger.ping(peer, command.nonce, suspected=False)
             case Leave():
-                self._leave(command.for_good)
+                self._leave(command.for_good, at)
             case LinkLost():
                 if not self._own.left:
                     self._detector.link_lost(command.peer, command.refused, at)
@@ -346,7 +368,7 @@ class Gossip:
         for peer in self._contacts.attempt(at):
             self._anti_entropy.introduce(peer)
 
-    def _leave(self, for_good: bool) -> None:
+    def _leave(self, for_good: bool, at: Instant) -> None:
         if self._own.left:
             return
         self._own.leave(for_good)
@@ -355,7 +377,9 @@ class Gossip:
         self._contacts.wanted = False
         self._detector.stop()
         if self._own.envelope is not None:
-            self._outbox.broadcast(self._own.envelope)
+            for peer in self.alive():
+                if self.has_dealings(peer, at):
+                    self._outbox.send(peer, self._own.envelope)
 
     # Messages
 
@@ -367,7 +391,7 @@ class Gossip:
         if link == self._me:
             return self._end(None, at)
         self._pinger.wall_ms = max(0, now.wall_ns // MILLISECOND_NS)
-        if self._detector.hears_nobody(at) and self._roster.alive() and not self._own.left:
+        if self._detector.hears_nobody(at) and not self._roster.is_alone and not self._own.left:
             self._outbox.emit(ContactResumed())
         self._detector.heard(at)
         match message:
@@ -388,7 +412,13 @@ class Gossip:
             case PingRequest():
                 self._take_ping_request(link, message, at)
             case Digest():
-                self._anti_entropy.answer(link, message, at)
+                self._take_digest(link, message, at)
+            case News():
+                if self.is_alive(link):
+                    self._fetches.announced(link, message.members, at)
+            case AskRecords():
+                if self.is_alive(link):
+                    self._anti_entropy.show_records(link, message)
             case AskListing():
                 self._anti_entropy.show_listing(link, message.digest, at)
             case Listing():
@@ -409,7 +439,7 @@ class Gossip:
             return
         member = self._roster.members.get(link)
         if member is None:
-            self._anti_entropy.ask_stranger(link, at)
+            self._anti_entropy.ask_unknown(link, at)
             return
         if member.present:
             member.in_touch_at = at
@@ -430,6 +460,12 @@ class Gossip:
             if ack.view and ack.view != self._view():
                 self._anti_entropy.views_differ(link, at)
         self._detector.acked(link, ack.nonce, at)
+
+    def _take_digest(self, link: bytes, digest: Digest, at: Instant) -> None:
+        """Answer a digest. If it ends a reply, fetch the records for which that had no room."""
+        self._anti_entropy.answer(link, digest, at)
+        if not digest.reply_wanted and self.overlay.forwards and self.is_alive(link):
+            self._fetches.announced(link, (it for it in digest.members if it.state in PRESENT), at)
 
     def _take_load(self, member: Member, load: int) -> None:
         """Record a member's load, and emit `LoadChanged` if it has changed significantly."""
@@ -484,7 +520,9 @@ class Gossip:
                 before.stale_record = record
                 self._anti_entropy.answer_lost(before, at)
             return
-        self._rumours.add_record(record.peer, envelope, link, at)
+        self._rumours.add_record(
+            record.peer, envelope, (link, *self._fetches.arrived(record.peer)), at
+        )
         if record.listing:
             self._listings.ask(at)
         if record.leaving and record.for_good:
@@ -563,9 +601,11 @@ class Gossip:
                 self._each_interval(at)
             if self._listings.due <= at:
                 self._listings.ask(at)
+            if self._fetches.due <= at:
+                self._fetches.wake(at)
             if self._contacts.due <= at:
                 self._attempt_to_join(at)
-        return self._end(None, at)
+        return self._end(None, at, is_wake_up=True)
 
     def _each_interval(self, at: Instant) -> None:
         """Do the housekeeping once per probe interval, so that it needs no timers of its own.
@@ -575,12 +615,12 @@ class Gossip:
         if self._roster.lost():
             self._roster.forget_old(at)
             self._anti_entropy.retry_lost(at)
-        self._contacts.forget_unmet(self._roster.members, not self._roster.alive(), at)
+        self._contacts.forget_unmet(self._roster.members, self._roster.is_alone, at)
         if self._roster.suspects():
             self._anti_entropy.ask_about_suspects(at)
-        given = self._contacts.given
-        strangers = (peer for peer in given if self._roster.present(peer) is None)
-        self._anti_entropy.push_pull(strangers, at)
+        self._anti_entropy.meet_stranger(at)
+        absent = (peer for peer in self._contacts.given if self._roster.present(peer) is None)
+        self._anti_entropy.push_pull(absent, at)
         self._anti_entropy.forget_answers(at)
         if not self._roster.members:
             self._detector.stop()
@@ -598,6 +638,7 @@ class Gossip:
             return least
         if oneself.record is not None:
             least = min(least, self._contacts.due)
+        least = min(least, self._fetches.due, self._roster.report_due)
         return min(least, oneself.due, self._listings.due, self._detector.deadline())
 
     def _begin(self, now: Now) -> Instant:
@@ -617,16 +658,21 @@ class Gossip:
         self._is_deadline_stale = True
         return at
 
-    def _end(self, link: bytes | None, at: Instant) -> tuple[Effect, ...]:
+    def _end(self, link: bytes | None, at: Instant, is_wake_up: bool = False) -> tuple[Effect, ...]:
         """End a step: gossip this peer's record if it changed, send due rumours, return effects."""
         envelope = self._own.envelope
         if envelope is not None and envelope is not self._gossiped_envelope:
             self._gossiped_envelope = envelope
-            if not self._own.left:
-                self._rumours.add_record(self._me, envelope, self._me, at)
+            if not self._own.left and self._own.record is not None:
+                self._roster.take_own_record(self._own.record)
+                self._rumours.add_record(self._me, envelope, (self._me,), at)
                 if link is not None:
                     self._outbox.send(link, envelope)
-        if self._roster.alive():
+        if self._roster.rings.has_changed:
+            self._roster.plan_report(at)
+        if is_wake_up and self._roster.report_due <= at:
+            self._roster.report_neighbours(at)
+        if not self._roster.is_alone:
             self._contacts.due = NEVER
         else:
             self._contacts.settle(at)
@@ -678,6 +724,7 @@ class Gossip:
         self._own.check()
         self._detector.check()
         self._rumours.check()
+        self._fetches.check()
         self._anti_entropy.check()
         self._contacts.check()
         self._drains.check()

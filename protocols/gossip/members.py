@@ -7,6 +7,7 @@ until it is forgotten. `gossip.py` names these invariants, and `Roster.check` as
 
 import enum
 import hashlib
+from bisect import bisect_left, insort
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
@@ -25,8 +26,9 @@ from protocols.gossip.parameters import (
     VIEW_BYTES,
     GossipParameters,
 )
+from protocols.gossip.rings import Rings
 from protocols.hosting import allows_skill, limit_of
-from protocols.machine import Instant
+from protocols.machine import NEVER, Instant
 from protocols.outbox import Outbox
 from protocols.signals import (
     CredentialRenewed,
@@ -35,6 +37,7 @@ from protocols.signals import (
     MemberForgotten,
     MemberSuspected,
     MemberUp,
+    NeighboursChanged,
     SkillAdvert,
 )
 from protocols.trust import REVOKED, Trust
@@ -44,8 +47,8 @@ from protocols.wire import Signed
 def observers_of(suspect: bytes, members: Iterable[bytes], count: int) -> tuple[bytes, ...]:
     """Return the observers of `suspect`: the `count` other members that rank first by hash.
 
-    This is rendezvous hashing, so every peer can compute who observes whom, and no peer can choose
-    it.
+    This is rendezvous hashing, so every peer can compute who observes whom. It applies while all
+    members are neighbours.
     """
     ranked = sorted(
         (hashlib.blake2b(suspect + member, digest_size=8).digest(), member)
@@ -67,6 +70,8 @@ class Suspicion:
     ends_at: Instant
     ended: bool = False
     restarts: int = 0
+    check_at: Instant = NEVER
+    """When a peer that has no dealings with the suspect begins to ping it."""
     by_observers: dict[bytes, Signed] = field(default_factory=dict)
     by_others: dict[bytes, Signed] = field(default_factory=dict)
 
@@ -166,6 +171,7 @@ class Member:
     evidence: tuple[Signed, ...] = ()
     """The accusations for which a dead member was declared dead."""
     retry_at: Instant = 0
+    """When a dead member is pinged next, or `NEVER` if that is left to its former neighbours."""
     retry_after_ns: int = 0
     stale_record: MemberRecord | None = None
     """A record, no newer than `record`, that the member sent while it was dead or had left.
@@ -286,9 +292,19 @@ class Roster:
         self._parameters = parameters
         self._contacts = contacts
         self._outbox = outbox
+        self._sorted: list[bytes] = []
+        """The live members."""
         self._alive: tuple[bytes, ...] | None = ()
+        self._lost: dict[bytes, Member] = {}
+        self.rings = Rings(me, parameters.rings, self.alive)
+        self._reported: dict[bytes, bool] = {}
+        """The neighbours as last reported, each with whether it has had a `MemberUp` since."""
+        self._reported_at: Instant = -parameters.neighbours_interval_ns
+        self.report_due = NEVER
+        """When `report_neighbours` is due."""
         self._observers: dict[bytes, tuple[bytes, ...]] = {}
-        self._marks: int | None = 0
+        self.marks = 0
+        """The live members' part of the view checksum: the sum of their `mark_of` hashes."""
         self._relays: tuple[bytes, ...] = ()
         self._partners: tuple[Member, ...] | None = ()
 
@@ -297,18 +313,17 @@ class Roster:
     def alive(self) -> tuple[bytes, ...]:
         """Return the ids of the other members that are alive or suspect, sorted."""
         if self._alive is None:
-            self._alive = tuple(sorted(p for p, member in self.members.items() if member.present))
+            self._alive = tuple(self._sorted)
         return self._alive
 
-    def marks(self) -> int:
-        """Return the live members' part of the view checksum: the sum of their `mark_of` hashes."""
-        if self._marks is None:
-            self._marks = sum(self.members[peer].mark for peer in self.alive())
-        return self._marks
+    @property
+    def is_alone(self) -> bool:
+        """Whether no other member is live."""
+        return not self._sorted
 
     def population(self) -> int:
         """Return the number of alive and suspect members, including this peer."""
-        return len(self.alive()) + 1
+        return len(self._sorted) + 1
 
     def present(self, peer: bytes) -> Member | None:
         """Return the member with this id if it is alive or suspect, and otherwise None."""
@@ -318,15 +333,15 @@ class Roster:
     def partners(self) -> tuple[Member, ...]:
         """Return the live members that relay for this peer, or for which this peer relays."""
         if self._partners is None:
-            members = (self.members[peer] for peer in self.alive())
+            members = (self.members[peer] for peer in self.rings.neighbours())
             mine, me = self._relays, self.me
             self._partners = tuple(m for m in members if m.peer in mine or me in m.record.relays)
         return self._partners
 
-    def is_neighbour(self, peer: bytes) -> bool:
-        """Return whether this peer sends routine gossip to `peer`: only if that needs no relay.
+    def is_direct(self, peer: bytes) -> bool:
+        """Return whether messages for `peer` need no relay. Only such members get routine gossip.
 
-        An outbound-only peer whose relays are all down is everybody's neighbour again.
+        That holds again for an outbound-only peer whose relays are all down.
         """
         member = self.members.get(peer)
         theirs = () if member is None else member.record.relays
@@ -343,12 +358,15 @@ class Roster:
             return len(self._relays)
         return len(partner.record.relays) + 2
 
-    def set_relays(self, relays: tuple[bytes, ...]) -> None:
-        """Record which members relay for this peer, as its own member record lists them."""
-        self._relays, self._partners = relays, None
+    def take_own_record(self, record: MemberRecord) -> None:
+        """Take this peer's relays, credential and mesh version from its newest record."""
+        self._relays, self._partners = record.relays, None
+        self.rings.put(record)
 
     def observers(self, suspect: bytes) -> tuple[bytes, ...]:
         """Return the observers of `suspect` among the live members, which may include this peer."""
+        if self.rings.is_sparse:
+            return self.rings.around(suspect)
         known = self._observers.get(suspect)
         if known is None:
             everyone = (self.me, *self.alive())
@@ -362,9 +380,7 @@ class Roster:
 
     def lost(self) -> tuple[Member, ...]:
         """Return the members that are dead or have left."""
-        if len(self.alive()) == len(self.members):
-            return ()
-        return tuple(member for member in self.members.values() if not member.present)
+        return tuple(self._lost.values()) if self._lost else ()
 
     def unmet(self) -> list[bytes]:
         """Return the members that this peer knew before its restart, and has not heard of since."""
@@ -409,7 +425,7 @@ class Roster:
         member = Member(record, envelope, state, now)
         self._update_skills(member)
         self.members[record.peer] = member
-        self._clear_caches()
+        self._file(member)
         if state is ALIVE:
             self._contacts.remember(member.record, member.envelope)
             self._emit_up(member)
@@ -421,17 +437,17 @@ class Roster:
     def _update(self, member: Member, record: MemberRecord, envelope: Signed, now: Instant) -> None:
         assert record.incarnation >= member.incarnation, "gossip-incarnation-grows"
         before, was, skills = member.record, member.state, member.skills
+        self._unfile(member)
         member.record, member.envelope = record, envelope
         if record.boot != before.boot and record.listing != member.listing:
             member.skills, member.listing = (), b""
         self._update_skills(member)
-        self._marks = self._partners = None
         member.suspicion, member.evidence, member.stale_record = None, (), None
         self._suspects.pop(record.peer, None)
         member.state = LEFT if record.leaving else ALIVE
         if member.state is not was:
             member.changed_at = now
-            self._clear_caches()
+        self._file(member)
         if member.state is LEFT:
             self._contacts.left(record, envelope)
             if was in PRESENT:
@@ -487,10 +503,11 @@ class Roster:
         """Mark a suspect as dead, keep its accusations as evidence, and emit `MemberDown`."""
         assert member.suspicion is not None, "gossip-dead-was-suspect"
         member.evidence = member.suspicion.envelopes[:EVIDENCE_LIMIT]
+        self._unfile(member)
         member.state, member.suspicion, member.changed_at = DEAD, None, now
         del self._suspects[member.peer]
         member.retry_at, member.retry_after_ns = retry_at, self._parameters.lost_retry_ns
-        self._clear_caches()
+        self._file(member)
         record = member.record
         self._outbox.emit(
             MemberDown(record.peer, record.name, record.incarnation, "dead", confirmations)
@@ -500,7 +517,9 @@ class Roster:
         """Remove a revoked member from the roster, and emit `MemberDown` if it was live."""
         was_present = member.present
         self._suspects.pop(member.peer, None)
-        self._clear_caches()
+        self._unfile(member)
+        member.state = LEFT
+        self._file(member)
         if was_present:
             record = member.record
             self._outbox.emit(MemberDown(record.peer, record.name, record.incarnation, REVOKED))
@@ -523,6 +542,7 @@ class Roster:
 
     def _forget(self, peer: bytes) -> None:
         is_final = self.members.pop(peer).record.for_good or peer in self.trust.outcasts
+        del self._lost[peer]
         self._observers.pop(peer, None)
         if is_final:
             self._contacts.forget(peer)
@@ -530,12 +550,52 @@ class Roster:
             self._contacts.forget_member(peer)
         self._outbox.emit(MemberForgotten(peer, may_return=not is_final))
 
-    def _clear_caches(self) -> None:
-        self._alive = self._marks = self._partners = None
-        self._observers.clear()
+    def _unfile(self, member: Member) -> None:
+        """Prepare a change of a member's record or state, which `_file` completes."""
+        if member.present:
+            self.marks -= member.mark
+
+    def _file(self, member: Member) -> None:
+        """List a member as live or as lost."""
+        peer, live = member.peer, self._sorted
+        at = bisect_left(live, peer)
+        was_live = at < len(live) and live[at] == peer
+        if member.present:
+            self.marks += member.mark
+            self._lost.pop(peer, None)
+            if not was_live:
+                insort(live, peer, at)
+            self.rings.put(member.record)
+        else:
+            self._lost[peer] = member
+            if was_live:
+                del live[at]
+            self.rings.remove(peer)
+        self._partners = None
+        if was_live != member.present:
+            self._alive = None
+            self._observers.clear()
+
+    def plan_report(self, now: Instant) -> None:
+        """Schedule `report_neighbours`, so that one report covers a whole frame of records."""
+        self.rings.has_changed = False
+        pause_ns = self._parameters.neighbours_interval_ns if self.rings.is_sparse else 0
+        self.report_due = max(now, self._reported_at + pause_ns)
+
+    def report_neighbours(self, now: Instant) -> None:
+        """Emit `NeighboursChanged` if the neighbours differ from those last reported."""
+        before, self._reported = self._reported, dict.fromkeys(self.rings.neighbours(), False)
+        self.report_due = NEVER
+        added = tuple(peer for peer in self._reported if before.get(peer, True))
+        removed = tuple(peer for peer in before if peer not in self._reported)
+        if added or removed:
+            self._reported_at = now
+            self._outbox.emit(NeighboursChanged(added, removed))
 
     def _emit_up(self, member: Member) -> None:
         record = member.record
+        if record.peer in self._reported:
+            self._reported[record.peer] = self.rings.has_changed = True
         self._outbox.emit(
             MemberUp(
                 record.peer,
@@ -554,6 +614,7 @@ class Roster:
         """Assert the roster's invariants, which `gossip.py` lists."""
         assert self.me not in self.members, "gossip-not-a-member-of-oneself"
         assert len(self.members) <= MEMBERS_LIMIT, "gossip-members-bounded"
+        self.rings.check()
         for peer, member in self.members.items():
             suspected = member.state is SUSPECT
             assert suspected == (peer in self._suspects), "gossip-suspicion-while-suspect"

@@ -163,6 +163,21 @@ class Digest(Message, frozen=True, array_like=True, tag="gossip.digest"):
     """A checksum of the drained peers that the sender remembers; 0 if there are none."""
 
 
+NEWS = "gossip.news"
+
+
+class News(Message, frozen=True, array_like=True, tag=NEWS):
+    """The ids of member records that the sender has just learned; see `fetching.py`."""
+
+    members: Annotated[tuple[MemberVersion, ...], msgspec.Meta(max_length=DIGEST_LIMIT)]
+
+
+class AskRecords(Message, frozen=True, array_like=True, tag="gossip.ask-records"):
+    """Asks for the newest records of these members."""
+
+    members: Annotated[tuple[PeerIdField, ...], msgspec.Meta(max_length=DIGEST_LIMIT)]
+
+
 class DrainedPeer(msgspec.Struct, frozen=True, array_like=True):
     """A peer that handed over all its work in the given boot. Later drains have higher numbers."""
 
@@ -179,5 +194,5 @@ class DrainedPeers(Message, frozen=True, array_like=True, tag="gossip.drained"):
 
 KINDS = (
     MemberRecord, Accusation, Ping, Ack, PingRequest, Nack, Digest, DrainedPeers, AskListing,
-    Listing, NewCredential, *STATEMENTS,
+    Listing, NewCredential, News, AskRecords, *STATEMENTS,
 )  # fmt: skip

@@ -30,6 +30,8 @@ LINK_MEMORY_LIMIT = 1024
 """The most entries in the table that limits the rate of replies to digests and similar requests."""
 DELTA_BYTES_LIMIT = 256 * 1024
 """The most bytes of records in the reply to one digest. The rest follows the next digest."""
+FETCHED_BYTES_LIMIT = 2 * 1024 * 1024
+"""The most bytes of records that one member is sent on request in a probe interval."""
 CONFIRMATIONS_LIMIT = 16
 """The most revocations for which a peer records which members have confirmed them."""
 FAR_NS, DISTANCE_LIMIT_NS = 300 * MILLISECOND_NS, 2 * SECOND_NS
@@ -70,7 +72,20 @@ class GossipParameters(msgspec.Struct, frozen=True, kw_only=True):
     Fewer are needed if fewer members can still confirm. Suspects are not expected to.
     """
 
+    rings: int = 4
+    """Each ring gives a peer two neighbours, which are also its observers."""
+    neighbours_interval_ns: int = 250 * MILLISECOND_NS
+    """The least time between two reports of changed neighbours in a large mesh."""
+    stranger_interval_ns: int = 60 * SECOND_NS
+    dealings_ns: int = 10 * SECOND_NS
+    """A peer has dealings with a member for this long after a message from it."""
+    refutation_grace_ns: int = SECOND_NS
+    """The time that a suspect has to refute before peers without dealings ping it."""
+    distant_stride: int = 6
+    """Those peers ping it this many times more slowly, because they have to dial it first."""
+
     observers: int = 8
+    """The observers of a member while all members are neighbours."""
     accusers_needed: int = 3
     watch_pings: int = 16
     """The unanswered pings, spread over at least a second, after which an observer accuses."""
@@ -95,6 +110,8 @@ class GossipParameters(msgspec.Struct, frozen=True, kw_only=True):
     """The time between batches of rumours. It, the fan-out and the multiplier are memberlist's."""
     eager_interval_ns: int = 20 * MILLISECOND_NS
     """New rumours leave at once, but batches are at least this far apart."""
+    flood_interval_ns: int = 100 * MILLISECOND_NS
+    """The same in a large mesh, where each batch goes to all neighbours."""
 
     push_pull_interval_ns: int = 15 * SECOND_NS
     """The time between push-pulls in a small mesh. In memberlist it is 30 s."""
@@ -157,16 +174,12 @@ class GossipParameters(msgspec.Struct, frozen=True, kw_only=True):
         return max(least, int(most - (most - least) * share))
 
     def push_pull_ns(self, population: int) -> int:
-        """Return the time between push-pulls, which doubles at 33 members and triples at 65."""
-        return self.push_pull_interval_ns * _digests_scale(population)
+        """Return the time between push-pulls, which grows with the size of a digest."""
+        return self.push_pull_interval_ns * math.ceil(population / 32)
 
     def views_ns(self, population: int) -> int:
         """Return the least time between digests to peers whose view checksum differs.
 
-        It grows with the population as `push_pull_ns` does.
+        It doubles at 33 members, and triples at 65.
         """
-        return self.views_interval_ns * _digests_scale(population)
-
-
-def _digests_scale(population: int) -> int:
-    return 1 if population <= 32 else 1 + math.ceil(math.log2(population / 32))
+        return self.views_interval_ns * (1 + max(0, math.ceil(math.log2(population / 32))))

@@ -60,7 +60,7 @@ def test_a_silent_member_is_probed_through_its_observers() -> None:
     one = One(members=12)
     effects = until_helpers_are_asked(one)
     silent = next(n for n in range(1, 13) if sent(effects, Ping, to=n))
-    observers = observers_of(peer_id(silent), [peer_id(n) for n in range(13)], 8)
+    observers = one.gossip.overlay.around(peer_id(silent))
     helpers = asked(effects)
     assert len(helpers) == 3
     assert all(peer_id(n) in observers for n in helpers)

@@ -205,7 +205,7 @@ def test_a_description_too_large_to_sign_is_refused(command: Advertise, kind: st
 def test_a_leaving_peer_says_goodbye_to_all_and_then_rests() -> None:
     one = One(members=3)
     effects = one.submit(Leave())
-    assert any(not isinstance(effect, Send) for effect in effects)
+    assert {it.to for it in effects if isinstance(it, Send)} == {peer_id(n) for n in (1, 2, 3)}
     one.run(30)
     assert one.gossip.deadline() is None
     assert one.submit(Leave()) == ()

@@ -78,13 +78,13 @@ def test_peers_meet_when_their_contact_comes_last() -> None:
     mesh.run_until(mesh.converged, seconds=10)
 
 
-@pytest.mark.parametrize("count", [5, 20])
-def test_a_killed_peer_is_known_dead_to_all_in_seconds(count: int) -> None:
+@pytest.mark.parametrize(("count", "seconds"), [(5, 5), (9, 5), (20, 8), (64, 8)])
+def test_a_killed_peer_is_known_dead_to_all_in_seconds(count: int, seconds: int) -> None:
     mesh = mesh_of(count)
     mesh.run(3)
     dead, since = mesh.running()[2], mesh.now_ns
     mesh.kill(dead)
-    mesh.run_until(lambda: set(states_of(mesh, dead)) == {"dead"}, seconds=5)
+    mesh.run_until(lambda: set(states_of(mesh, dead)) == {"dead"}, seconds=seconds)
     assert len(mesh.known_dead_at(dead, since)) == count - 1
     mesh.check()
 

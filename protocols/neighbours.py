@@ -1,0 +1,32 @@
+"""The few members with which a peer exchanges what everybody must know.
+
+Gossip chooses them (`protocols/gossip/rings.py`), and the other protocols read them through
+`Overlay`. `protocols.signals.NeighboursChanged` reports changes.
+"""
+
+from typing import Protocol
+
+
+class Overlay(Protocol):
+    """A peer's neighbours, and its edges in the tree over which news is forwarded."""
+
+    @property
+    def forwards(self) -> bool:
+        """Whether news has to be forwarded. If not, its origin sends it to every member."""
+
+    @property
+    def stranger(self) -> bytes | None:
+        """A random live member, drawn anew about once a minute, or None if all are neighbours.
+
+        Digests go to it too, so that lying neighbours cannot cut a peer off.
+        """
+
+    def neighbours(self) -> tuple[bytes, ...]:
+        """Return the live neighbours, sorted. Two peers with the same view agree on being such."""
+
+    def branches(self) -> tuple[bytes, ...]:
+        """Return the neighbours that are adjacent to this peer in a tree that spans the mesh.
+
+        Peers with the same view compute the same tree. A silent peer cuts it, so whatever travels
+        over it needs digests as well.
+        """
