@@ -35,6 +35,7 @@ class Advertise(msgspec.Struct, frozen=True):
     data_port: int = 0
     software: Software = Software()
     relays: tuple[bytes, ...] = ()
+    retention_ms: int = 0
 
 
 class SetLoad(msgspec.Struct, frozen=True):

@@ -68,6 +68,8 @@ class MemberRecord(Message, frozen=True, array_like=True, tag="gossip.member"):
     """The members that relay messages to an outbound-only peer, which nobody can dial."""
     held: HeldKeys | None = None
     """The other secret keys in the peer's folder, or None if the peer does not report them."""
+    retention_ms: CountField = 0
+    """For how long the peer keeps ended runs, or 0 if its release does not report that."""
 
 
 class NewCredential(Message, frozen=True, array_like=True, tag="gossip.credential"):

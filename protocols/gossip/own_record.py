@@ -155,6 +155,7 @@ class OwnRecord:
             listing=listing,
             relays=command.relays,
             held=self._held,
+            retention_ms=command.retention_ms,
         )
 
     def _announce(self, record: MemberRecord) -> None:

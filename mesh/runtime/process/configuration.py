@@ -205,7 +205,7 @@ class SettingsListing:
 
     def may_lead(self, peer: bytes) -> bool:
         """Return whether a live peer can lead partitions."""
-        return peer in self._views.eligible_peers()
+        return self._views.is_eligible(peer)
 
     async def ask(self, peer: bytes) -> list[Setting] | None:
         """Ask a member once for its settings. Return None if it does not answer in time."""

@@ -1,9 +1,11 @@
 """Makes this peer keep ended runs for the longest retention that any possible leader has.
 
-Each leader deletes ended runs by itself, and leaders change. So a peer asks each member for its
-settings when that member comes up, and keeps the answers in a file: a peer that is down still
-counts, also after a restart here. It stops counting only once it is drained or revoked. A new
-leader deletes nothing for a minute, which is the time that a newcomer has to ask.
+Each leader deletes ended runs by itself, and leaders change. So a peer reads each member's
+retention from its record, and keeps these in a file: a peer that is down still counts, also after a
+restart here. It stops counting only once it is drained or revoked. A new leader deletes nothing for
+a minute, in which a newcomer's record reaches it.
+
+A member that speaks only mesh version 14 has no retention in its record, and is asked for it.
 """
 
 from pathlib import Path
@@ -25,6 +27,9 @@ from protocols.signals import DepartureLearned, MemberDown, MemberForgotten, Mem
 from protocols.tasks.commands import RetainRuns
 
 FILE = "retentions.json"
+STORE_PAUSE_S = 1.0
+"""The least time between two writes of the file, because a large mesh starts all at once."""
+ASK_PAUSE_S, ASK_PAUSE_LIMIT_S = 0.5, 16.0
 
 
 class Retentions:
@@ -51,18 +56,23 @@ class Retentions:
         self._changed = trio.Event()
 
     def notify(self, event: msgspec.Struct) -> None:
-        """Queue a member that has come up to be asked for its retention, or drop a departed one."""
+        """Take the retention of a member that has come up, or drop that of a departed one."""
         assert isinstance(
             event, MemberUp | MemberDown | DepartureLearned | MemberForgotten | PeerRevoked
         ), "it hears nothing else"
         peer = event.peer
+        record = self._core.gossip.record_of(peer)
         if not isinstance(event, MemberUp):
             self._boots.pop(peer, None)
-            record = self._core.gossip.record_of(peer)
             is_gone = isinstance(event, MemberForgotten) and not event.may_return
             if is_gone or isinstance(event, PeerRevoked) or (record and record.for_good):
                 self._kept.pop(text_id(peer), None)
-        elif peer != self._core.peer and self._boots.get(peer) != event.boot:
+        elif peer == self._core.peer or record is None:
+            return
+        elif record.retention_ms:
+            self._boots.pop(peer, None)
+            self._take(peer, record.retention_ms)
+        elif self._boots.get(peer) != event.boot:
             self._boots[peer] = event.boot
             self._unasked.append(peer)
         self._changed.set()
@@ -80,16 +90,25 @@ class Retentions:
                 await self._store()
                 await self._changed.wait()
 
+    def _take(self, peer: bytes, retention_ms: int) -> None:
+        if self._listing.may_lead(peer):
+            self._kept[text_id(peer)] = min(retention_ms, SECONDS_LIMIT * 1000)
+        else:
+            self._kept.pop(text_id(peer), None)
+
     async def _ask(self, peer: bytes) -> None:
+        pause_s = ASK_PAUSE_S
         boot, may_hold = self._boots.get(peer), self._core.gossip.may_hold_replicas
         while boot is not None and self._boots.get(peer) == boot and may_hold(self._core.peer):
             if not self._listing.may_lead(peer):
-                self._kept.pop(text_id(peer), None)
+                self._take(peer, 0)
             elif (settings := await self._listing.ask(peer)) is None:
+                await trio.sleep(pause_s)
+                pause_s = min(2 * pause_s, ASK_PAUSE_LIMIT_S)
                 continue
             elif self._boots.get(peer) == boot:
                 amounts = [each.amount or 0 for each in settings if each.name == "retention"]
-                self._kept[text_id(peer)] = min(max([0, *amounts]), SECONDS_LIMIT * 1000)
+                self._take(peer, max([0, *amounts]))
             self._changed.set()
             return
 
@@ -101,3 +120,4 @@ class Retentions:
                 self._stored = kept
             except (ConfigurationError, OSError) as error:
                 self._log.warning("retentions-not-stored", why=str(error))
+            await trio.sleep(STORE_PAUSE_S)

@@ -4,5 +4,11 @@ That release may also drop such a field when it writes the value again, so its d
 what that release does. Empty the table when you add a release.
 """
 
-IGNORED = {}
+from protocols.gossip.messages import MemberRecord
+
+IGNORED = {
+    "gossip.member:retention_ms": MemberRecord(
+        bytes(32), 1, False, "anna", "tcp://anna:7400", 1, (), b"", retention_ms=86_400_000
+    ),
+}
 """Each field, named as in `INTRODUCED`, with a value in which it is set."""

@@ -184,13 +184,13 @@ class Views:
 
     def eligible_peers(self) -> set[bytes]:
         """Return the live peers that may hold replicas, and either accept new ones or have some."""
+        return set(filter(self.is_eligible, self.alive_peers()))
+
+    def is_eligible(self, peer: bytes) -> bool:
+        """Return whether a live peer is among the `eligible_peers`."""
         partitions = self._core.partitions
-        return {
-            peer
-            for peer in self.alive_peers()
-            if self._core.gossip.may_hold_replicas(peer)
-            and (not partitions.declines(peer) or partitions.is_listed(peer))
-        }
+        takes_some = not partitions.declines(peer) or partitions.is_listed(peer)
+        return takes_some and bool(self._core.gossip.may_hold_replicas(peer))
 
     def _full_skills(self) -> dict[str, int]:
         """Return the slots of each skill that is full, in a version or a group of workers."""
