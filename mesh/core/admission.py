@@ -6,6 +6,7 @@ that triggered an assertion is isolated until this peer restarts.
 """
 
 import traceback
+from functools import lru_cache
 from typing import Any
 
 import msgspec
@@ -22,6 +23,7 @@ from protocols.errors import Malformed
 from protocols.event_search import KINDS as EVENT_KINDS
 from protocols.gossip.messages import KINDS as GOSSIP_KINDS
 from protocols.gossip.messages import Accusation, MemberRecord
+from protocols.gossip.parameters import MEMBERS_LIMIT
 from protocols.identity import Keyring
 from protocols.machine import SECOND_NS, Now
 from protocols.partitions.messages import KINDS as PARTITION_KINDS
@@ -81,6 +83,21 @@ class Admitted(msgspec.Struct, frozen=True, gc=False):
     author: bytes
     kind: type[msgspec.Struct]
     message: Any
+
+
+@lru_cache(2 * MEMBERS_LIMIT)
+def _opened(envelope: Signed) -> Verified[Any]:
+    """Decode a verified envelope. The peers of one process, as in a simulation, share the result.
+
+    Raises:
+        Malformed: Its body is not of the type as which it is signed.
+    """
+    body = _signed_codec.decode(envelope.body)
+    if body is None or tag_of(type(body)) != envelope.domain:
+        raise Malformed(
+            f"a message is signed as {envelope.domain}, but its body is not of that type"
+        )
+    return Verified(body, envelope)
 
 
 class Admission:
@@ -181,14 +198,10 @@ class Admission:
         keyring = self._keyring
         if not keyring.verify(envelope.domain, envelope.author, envelope.body, envelope.signature):
             raise Malformed(f"received a wrong signature on {envelope.domain}")
-        body = _signed_codec.decode(envelope.body)
-        if body is None or tag_of(type(body)) != envelope.domain:
-            raise Malformed(
-                f"a message is signed as {envelope.domain}, but its body is not of that type"
-            )
+        verified = _opened(envelope)
         if len(self._opened) >= OPENED_REMEMBERED_LIMIT:
             del self._opened[next(iter(self._opened))]
-        verified = self._opened[envelope.signature] = Verified(body, envelope)
+        self._opened[envelope.signature] = verified
         return verified
 
     def _check_credential(self, record: MemberRecord, now: Now) -> None:

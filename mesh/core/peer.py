@@ -195,6 +195,7 @@ class PeerCore:
         self.partitions, self.clock = machines.partitions, machines.clock
         self.trust = self.gossip.trust
         self._admission = Admission(self.trust, keyring)
+        self._retention_ms = settings.tasks.runs_age_ns // MILLISECOND_NS
         self._tasks_on_partitions = settings.tasks_on_partitions
         self._barrier = VersionBarrier(settings.software, self.version, self.gossip)
         self._backups, self._cut_barrier = machines.backups, CutBarrier()
@@ -301,8 +302,7 @@ class PeerCore:
             case MeasurePaths():
                 self._relay.measure(now.monotonic_ns)
             case LinkUnanswered():
-                self._relay.link_failed(command.peer)
-                self._relay.doubt(command.peer, b"", now.monotonic_ns)
+                self._relay.link_unanswered(command.peer, now.monotonic_ns)
             case TimeSkipped():
                 self._absorb(CLOCK, self.clock.submit(command, self._enter(CLOCK, now)))
                 if self.tasks.timers():
@@ -768,7 +768,7 @@ class PeerCore:
         if mine.door:
             said = Advertise(
                 mine.name, mine.door, self._skills, self.labels, mine.data_port, self.software,
-                self._shown_relays,
+                self._shown_relays, self._retention_ms,
             )  # fmt: skip
             self._enqueue([(GOSSIP, said)])
 

@@ -18,10 +18,12 @@ An outbound-only member to which no link is open has *standing* relays, those of
 detour to it begins with the first message, which waits for the first answer. It tries only those
 relays, rests while nothing is sent, and then ends.
 
-A searching peer probes the link and three other members every 250 ms, and takes a relay after
-500 ms without a direct answer. It then probes both paths every second, tries other members after
-1.5 s of silence, and gives up after 4 s. Each of the two peers chooses its own detour, and logs
-changes as `core.detour-changed`.
+A searching peer probes the link and three other members after 250 ms, and again at intervals that
+grow by half. In a large mesh those are neighbours of the member (`Gossip.go_betweens`). A link that
+was dialled only for a search starts no search itself, or one slow peer would set off all others.
+The peer takes a relay after 500 ms without a direct answer. It then probes both paths every second,
+tries other members after 1.5 s of silence, and gives up after 4 s. Each of the two peers chooses
+its own detour, and logs changes as `core.detour-changed`.
 
 A relay checks the signature, and passes the envelope on over its direct link. It accepts envelopes
 only from their origin, so there is never a second hop. The target treats the messages as if the
@@ -79,7 +81,7 @@ from protocols.machine import NEVER, SECOND_NS, Instant
 from protocols.wire import encode
 
 TICK_NS = SECOND_NS // 4
-"""Between probes while a relay is being looked for."""
+"""Between the first probes while a relay is being looked for."""
 SEARCH_NS = 2 * TICK_NS
 """The direct link has this long to answer before a relay is used."""
 PROBE_NS = SECOND_NS
@@ -156,6 +158,13 @@ class Detour:
         """Return the time since a relay's last answer, less the round trip that the next needs."""
         return now - self.answered_at - 2 * self.round_trip_ns
 
+    def pause_ns(self, now: Instant) -> int:
+        """Return the time between probes."""
+        if not self.needs_relay(now):
+            return PROBE_NS
+        silence_ns = self.probed_at - self.answered_at - (OVERDUE_NS if self.relay else 0)
+        return min(PROBE_NS, max(TICK_NS, silence_ns // 2))
+
     def needs_relay(self, now: Instant) -> bool:
         """Return whether it has no relay, or one that may have failed."""
         return not self.relay or self.is_broken or self.silence_ns(now) >= OVERDUE_NS
@@ -200,6 +209,8 @@ class Relay:
         self._detours: dict[bytes, Detour] = {}
         self._ended: dict[bytes, tuple[Instant, bytes]] = {}
         """When the last detour to a member ended, and its `DetourEnded` if it used a relay."""
+        self._sought: dict[bytes, None] = {}
+        """The members without a link that have last been sent something for another's sake."""
         self._sequence = 0
         self._outward: list[Outward] = []
         self.origins: dict[bytes, Origin] = {}
@@ -219,7 +230,7 @@ class Relay:
 
     def doubt(self, peer: bytes, candidate: bytes, now: Instant) -> None:
         """Test the direct link to a member. `candidate` seems to reach it, if it is given."""
-        if peer in self._detours or peer not in self._gossip.alive() or self._standing(peer):
+        if peer in self._detours or not self._gossip.is_alive(peer) or self._standing(peer):
             return
         self._detours[peer] = Detour(candidate, now, now, now)
         self._send(peer, encode(PathProbe(self._stamp(now))))
@@ -237,6 +248,7 @@ class Relay:
     def link_opened(self, peer: bytes, now: Instant) -> None:
         """Send over this link what has been waiting for a standing relay."""
         self.linked[peer] = None
+        self._sought.pop(peer, None)
         if (detour := self._detours.get(peer)) is not None and detour.held:
             self._end(peer, now)
 
@@ -245,6 +257,14 @@ class Relay:
         if peer in self.linked and peer in self.outbound_only:
             self.outbound_only[peer] = 0
         self.linked.pop(peer, None)
+
+    def link_unanswered(self, peer: bytes, now: Instant) -> None:
+        """Look for a relay to a member that cannot be dialled, unless only a search wanted it."""
+        self.link_failed(peer)
+        if peer in self._sought:
+            del self._sought[peer]
+        else:
+            self.doubt(peer, b"", now)
 
     def member_up(self, peer: bytes, is_outbound_only: bool) -> None:
         """Take note of whether a member has standing relays."""
@@ -255,7 +275,7 @@ class Relay:
 
     def forget(self, peer: bytes) -> None:
         """Drop what is kept about a member that gossip has forgotten."""
-        for known in (self.linked, self.outbound_only, self.paths):
+        for known in (self.linked, self.outbound_only, self.paths, self._sought):
             known.pop(peer, None)
 
     def link_closed(self, peer: bytes) -> None:
@@ -267,6 +287,7 @@ class Relay:
     def member_down(self, peer: bytes, now: Instant) -> None:
         """End the detour to a member that is down, and replace it as a relay."""
         self.link_closed(peer)
+        self._sought.pop(peer, None)
         if peer in self._detours:
             self._end(peer, now)
 
@@ -278,9 +299,9 @@ class Relay:
                     self._end(peer, now)
             elif detour.silence_ns(now) >= GIVE_UP_NS:
                 self._end(peer, now)
-            elif not detour.relay and peer not in self._gossip.alive():
+            elif not detour.relay and not self._gossip.is_alive(peer):
                 continue  # Every peer keeps trying the dead, so each time must cost little.
-            elif now - detour.probed_at >= (TICK_NS if detour.needs_relay(now) else PROBE_NS):
+            elif now - detour.probed_at >= detour.pause_ns(now):
                 self._probe(peer, detour, now)
         # The clocks of two peers may run at different rates, hence twice a ticket's time.
         self._ended = {p: end for p, end in self._ended.items() if now - end[0] < 2 * TICKET_NS}
@@ -297,11 +318,12 @@ class Relay:
             else:
                 self._outward.append(each)
         diverted, self._outward = self._outward, []
-        self.is_active = bool(self._detours or self._ended)
+        self.is_active = bool(self._detours or self._ended or self._sought)
         return sorted(diverted, key=lambda each: type(each) is not Transmit)
 
     def _reroute(self, transmit: Transmit, now: Instant) -> None:
         to, detour = transmit.to, self._detour_in_use(transmit.to, now)
+        self._sought.pop(to, None)
         if detour is not None and detour.ticket is not None:
             self._send_batches(to, detour.relay, detour.ticket, transmit.messages)
         elif detour is not None and (detour.held or self._standing(to)):
@@ -329,8 +351,8 @@ class Relay:
         """Return the live relays of an outbound-only member, unless a link to it is open."""
         if peer not in self.outbound_only or peer in self.linked:
             return []
-        alive = self._gossip.alive()
-        return [p for p in self._gossip.relays_of(peer) if p in alive and self._may_relay(p)]
+        is_alive = self._gossip.is_alive
+        return [p for p in self._gossip.relays_of(peer) if is_alive(p) and self._may_relay(p)]
 
     def _is_resting(self, peer: bytes, detour: Detour) -> bool:
         return detour.is_quiet and bool(self._standing(peer))
@@ -359,12 +381,13 @@ class Relay:
         relays = [first] if self._may_relay(first) else []
         if detour.needs_relay(now) and now > detour.begun_at:
             unfit = {peer, *relays, *filter(self.relay_for, self._detours), *self.outbound_only}
-            fit = [p for p in self._gossip.alive() if p not in unfit and self._may_relay(p)]
+            near = self._gossip.go_betweens(peer, now)
+            fit = [p for p in near if p not in unfit and self._may_relay(p)]
             others = [p for p in standing if p not in relays] if standing else fit
             relays += self._rng.sample(others, min(CANDIDATES - len(relays), len(others)))
         envelope = envelope_for(self._keyring, peer, probe)
         for relay in relays:
-            self._send(relay, envelope)
+            self._send_on_behalf(relay, envelope)
 
     def _takes_turn_to_dial(self, peer: bytes, now: Instant) -> bool:
         if now < max(self._dial_at, self.outbound_only[peer]):
@@ -383,7 +406,7 @@ class Relay:
             self._answered_directly(peer, answer, now)
         elif self._may_relay(there):
             self._answered_through(there, peer, answer, now)
-        is_in_use = there == self.relay_for(peer) and peer in self._gossip.alive()
+        is_in_use = there == self.relay_for(peer) and self._gossip.is_alive(peer)
         if is_in_use and self._is_mine(answer.echo, 0, now):
             self.paths[peer] = Path(answer.echo.at, now - answer.echo.at, there or back)
 
@@ -442,8 +465,8 @@ class Relay:
         """Pass on an authentic envelope, always over the direct link, so that it makes one hop."""
         target = envelope.target
         has_way = target not in self.outbound_only or target in self.linked
-        if target != envelope.origin and has_way and target in self._gossip.alive():
-            self._send(target, encode(envelope))
+        if target != envelope.origin and has_way and self._gossip.is_alive(target):
+            self._send_on_behalf(target, encode(envelope))
 
     # As a target.
 
@@ -527,10 +550,18 @@ class Relay:
         self._outward.append(Transmit(to, (message,)))
         self.is_active = True
 
+    def _send_on_behalf(self, to: bytes, envelope: bytes) -> None:
+        """Send an envelope that is from or for another member."""
+        if to not in self.linked and self._gossip.is_alive(to):
+            self._sought[to] = None
+        self._send(to, envelope)
+
     def _tick_soon(self, now: Instant) -> None:
         self.due = min(self.due, now + TICK_NS)
 
     def check(self) -> None:
         """Assert that what is kept about members is bounded."""
-        for kept in (self._detours, self._ended, self.origins, self.outbound_only, self.paths):
+        for kept in (
+            self._detours, self._ended, self.origins, self.outbound_only, self.paths, self._sought,
+        ):  # fmt: skip
             assert len(kept) <= MEMBERS_LIMIT, "relay-state-bounded"

@@ -129,12 +129,11 @@ class TwoWayLinks:
 
     def link_opened(self, peer: bytes, now: Instant) -> None:
         """Take note that this peer can dial another. Whether that can answer is still open."""
-        alive = self._gossip.alive()
         if peer in self.relays:
             self.doubt(peer, now, 0)
-        elif peer in self.silent or not alive:
+        elif peer in self.silent or not self._gossip.alive():
             self.doubt(peer, now)
-        elif peer not in alive:
+        elif not self._gossip.is_alive(peer):
             self.doubt(peer, now, STRANGER_NS)
 
     def heard(self, peer: bytes, now: Instant) -> None:
