@@ -105,10 +105,15 @@ def make_machines(
     )
     partitions.await_clocks()
     rows, standby = partitions.rows, partitions.standby_has
+
+    def credential_of(peer: bytes) -> bytes | None:
+        record = gossip.record_of(peer)
+        return None if record is None else record.credential
+
     board = Blackboard(
         keyring, credential, settings.board, four, trust, compile_schema, board_store,
         settings.disk_epoch, gossip.is_unaware, partitions.is_sole_voter, lags, gossip.is_direct,
-        partitions.is_leader,
+        partitions.is_leader, credential_of,
     )  # fmt: skip
     clock = MajorityClock(keyring.peer, boot, partitions.timekeepers, gossip.alive)
     log_clock = LogClock(keyring.peer, gossip.clock_offset_ns, clock.date, partitions.timekeepers)

@@ -124,6 +124,7 @@ class Blackboard:
         lags: Lags | None = None,
         is_neighbour: Callable[[bytes], bool] = lambda _: True,
         is_leader: Callable[[], bool] = lambda: False,
+        credential_of: Callable[[bytes], bytes | None] = lambda _: None,
     ) -> None:
         """Build the parts of the blackboard for the peer with this keyring and credential chain.
 
@@ -131,10 +132,11 @@ class Blackboard:
         Without a `disk`, the whole blackboard stays in memory and in the journal. `disk_epoch`
         changes whenever the journal may have lost writes, or is 0 if that is unknown. `is_unaware`
         and `is_neighbour` come from `Gossip`, and `is_sole_voter` and `is_leader` from
-        `Partitions`.
+        `Partitions`. `credential_of` gives the credential in a member's record.
         """
         lags = Lags() if lags is None else lags
         self._me = keyring.peer
+        self._credential_of = credential_of
         self._outbox = outbox = Outbox()
         self._members = members = dict[bytes, None]()
         """The live members, in the order in which they came up. The parts share this dict."""
@@ -147,8 +149,9 @@ class Blackboard:
         self.quota = quota = Quota(parameters, self.replica, self._write_behind)
         self._remote_writes = remote_writes = RemoteWrites(keyring, store, quota, writers, outbox)
         self._anti_entropy = anti_entropy = AntiEntropy(
-            parameters, rng, store, remote_writes, clock, members, outbox, lags, is_neighbour
-        )
+            parameters, rng, store, remote_writes, writers, clock, members, outbox, lags,
+            is_neighbour,
+        )  # fmt: skip
         self._collector = collector = GarbageCollector(
             keyring, parameters, store, writers, trust, clock, members, outbox
         )
@@ -268,7 +271,7 @@ class Blackboard:
     def _member_up(self, peer: bytes, now: Now) -> None:
         if peer == self._me or peer in self._members or len(self._members) >= MEMBERS_LIMIT:
             return
-        self._writers.introduce(peer)
+        self._writers.member_up(peer, self._credential_of(peer))
         self._members[peer] = None
         self._remote_writes.show_forks(peer)
         self._collector.member_up(peer, now)
@@ -278,6 +281,7 @@ class Blackboard:
     def _member_down(self, peer: bytes, now: Now, has_left: bool) -> None:
         self._members.pop(peer, None)
         self._clock.forget(peer)
+        self._writers.member_down(peer)
         self._local_writes.member_down(peer)
         self.pushes.member_down(peer)
         self._anti_entropy.member_down(peer)
@@ -395,7 +399,7 @@ class Blackboard:
     def _finish_input(self, now: Now) -> tuple[Effect, ...]:
         """After any input, settle omissions, expire ops, report changes, and return effects."""
         store, replica = self._store, self.replica
-        promoted = self._writers.take_promoted()
+        promoted = [it for it in self._writers.take_promoted() if it in store.chains.generations]
         for writer in promoted:
             store.reapply(writer)
         for (writer, generation), first, last in store.settle_omissions():

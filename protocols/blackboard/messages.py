@@ -107,6 +107,8 @@ class BoardDigest(Message, frozen=True, array_like=True, tag="board.digest"):
     ending_from: CountField = 0
     ending: LiveField = b""
     """The same checksum of the puts that expire from the span `ending_from` on (`expiries`)."""
+    roles: LiveField = b""
+    """A checksum of the roles of the writers in `vector` (`writers`)."""
 
 
 class AskDigest(Message, frozen=True, array_like=True, tag="board.ask-digest"):

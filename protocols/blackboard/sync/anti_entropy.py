@@ -50,6 +50,7 @@ from protocols.blackboard.records import GivenUp
 from protocols.blackboard.store import Store
 from protocols.blackboard.sync.shared_clock import SharedClock
 from protocols.blackboard.writes.remote_writes import RemoteWrites
+from protocols.blackboard.writes.writers import Writers
 from protocols.lags import Lags
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
 from protocols.outbox import Outbox
@@ -133,6 +134,7 @@ class AntiEntropy:
         rng: random.Random,
         store: Store,
         remote_writes: RemoteWrites,
+        writers: Writers,
         clock: SharedClock,
         members: Collection[bytes],
         outbox: Outbox,
@@ -145,6 +147,7 @@ class AntiEntropy:
         self._rng = rng
         self._store = store
         self._remote_writes = remote_writes
+        self._writers = writers
         self._clock = clock
         self._outbox = outbox
         self.members = members
@@ -162,14 +165,16 @@ class AntiEntropy:
         """Return this peer's digest: its version vector, floor, checksums of live ops and time."""
         store = self._store
         span = max(0, self._clock.shared(now).wall_ns) // MILLISECOND_NS >> SPAN_BITS
+        vector = reaches_of(store.chains.known())
         return BoardDigest(
-            reaches_of(store.chains.known()),
+            vector,
             vector_of(store.floor),
             store.live_digest(),
             is_reply_wanted,
             now.wall_ns // MILLISECOND_NS,
             span,
             store.ending_digest(span),
+            self._writers.checksum(each.writer for each in vector),
         )
 
     def member_up(self, peer: bytes, now: Now) -> None:
@@ -255,6 +260,10 @@ class AntiEntropy:
             self._outbox.send(link, self.digest(is_reply_wanted=False, now=now))
         if digest.vector != told:
             self.compare_soon(now.monotonic_ns)
+        elif digest.roles == self._writers.checksum(writers := [each.writer for each in told]):
+            self._writers.roles_agree(link)
+        else:
+            self._writers.roles_differ(link, writers, now.monotonic_ns)
 
     def _begin_session(
         self, link: bytes, mine: dict[Chain, IntervalSet], more: list[Reach], now: Instant

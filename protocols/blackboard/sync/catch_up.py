@@ -2,8 +2,8 @@
 
 Tasks, locks, reactions and posted chains pass a version vector to the peer that acts next, like a
 session in Bayou. The vector's ops have nearly always arrived by then. Otherwise that peer asks for
-them, without waiting for its next round of anti-entropy. It gives up after `WAIT_NS`, because the
-ops may have been lost with their writer.
+them, without waiting for its next round of anti-entropy, and then at growing intervals. It gives up
+after `WAIT_NS`, because the ops may have been lost with their writer.
 
 A lock's holder that has given up on some ops passes them on, marked as *missed*. Later holders do
 not wait for those ops again, but are stale as long as they lack them. Otherwise a holder that gives
@@ -172,6 +172,7 @@ class CatchUp:
             return
         if not self._waits:
             self._ask_at = now + FIRST_ASK_NS
+        self._ask_at = min(self._ask_at, now + ASK_NS)
         self._waits[vector] = (now + WAIT_NS, missing)
 
     def finish_input(self, now: Now) -> None:
@@ -187,7 +188,8 @@ class CatchUp:
             else:
                 self._waits[vector] = (ends, missing)
         if self._waits and self._ask_at <= at:
-            self._ask_at = at + ASK_NS
+            newest_began = next(reversed(self._waits.values()))[0] - WAIT_NS
+            self._ask_at = at + max(ASK_NS, at - newest_began)
             _, (writer, _, _) = next(iter(self._waits.values()))
             self._anti_entropy.hurry(writer, now)
 

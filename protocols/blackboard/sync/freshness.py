@@ -16,6 +16,10 @@ after 5 s. Without a witness, a starting peer also waits for the contacts that i
 If the peer has missed collected deletes, it reaches the target only once it has dropped those
 entries.
 
+A member is asked at growing intervals until it answers. One that was not current answers again once
+it is. Rounds that follow each other closely, as at an overloaded peer that keeps waking late, begin
+after a growing pause, which is in proportion to the number of members that they ask.
+
 A copy is also stale while half of the members or more are suspected or dead, except at the voter of
 a pair. After a stall, fewer than f + 1 witnesses may all be liars, so a peer that is not new then
 takes what f + 1 members hold.
@@ -28,6 +32,7 @@ Later writes do not move a target. If there is no witness, a dishonest member ca
 once for ops that do not exist.
 """
 
+import itertools
 from collections.abc import Callable, Iterable
 
 import msgspec
@@ -59,6 +64,13 @@ GRACE_NS = 500 * MILLISECOND_NS
 STALL_NS = 20 * SECOND_NS
 """How long readers wait without progress. It covers the timeouts of two members."""
 ASK_NS, STALE_ASK_NS = 250 * MILLISECOND_NS, 2 * SECOND_NS
+"""How often a round is looked at while readers wait, and otherwise. Its requests back off."""
+ASK_MOST_NS = 16 * SECOND_NS
+ROUND_PAUSE_NS, ROUND_PAUSE_MOST_NS = 20 * MILLISECOND_NS, 8 * SECOND_NS
+"""The first pause between rounds for each member that they ask, and the longest pause in all."""
+PROMPT_ROUNDS = 2
+CALM_NS = 30 * SECOND_NS
+"""After this long without a new round, `PROMPT_ROUNDS` may begin without a pause again."""
 FEW_OPS = 256
 """A request for at most this many ops is repeated early.
 
@@ -80,7 +92,10 @@ class Standing(msgspec.Struct, frozen=True):
 class _Round(msgspec.Struct):
     number: int
     began: Instant
+    """When it first asks the members, which may be in the future."""
+    look_at: Instant
     ask_at: Instant
+    pause_ns: int = ASK_NS
     witnesses: dict[bytes, tuple[Reach, ...]] = {}
     answers: dict[bytes, tuple[Reach, ...]] = {}
     target: list[tuple[Chain, int, int]] | None = None
@@ -89,6 +104,11 @@ class _Round(msgspec.Struct):
     missing: int = 0
     most_held: int = 0
     progressed_at: Instant = 0
+
+    def note_progress(self, now: Instant) -> None:
+        """Record that the round has moved on, so that it may ask promptly again."""
+        self.progressed_at = self.ask_at = now
+        self.pause_ns = ASK_NS
 
 
 class Freshness:
@@ -120,6 +140,11 @@ class Freshness:
         self.is_starting = False
         self._round: _Round | None = None
         self._number = self._rounds = 0
+        self._began: Instant = 0
+        self._close_rounds = 0
+        """When the latest round began, and how many have begun since the last `CALM_NS` without."""
+        self._askers: dict[bytes, int] = {}
+        """The rounds of the members that were told that this copy is not current."""
         self._waits_because = self._gave_up_because = self._reported = ""
         self._present: dict[bytes, None] = {}
         self._away: dict[bytes, None] = {}
@@ -190,7 +215,8 @@ class Freshness:
         self._present[peer] = None
         self._away.pop(peer, None)
         if self._round is not None and self._round.target is None and self._waits_because:
-            self._ask((peer,), self._round)
+            if self._round.began <= now.monotonic_ns:
+                self._ask((peer,), self._round)
         elif self._may_be_isolated or (self._has_majority and not had_majority):
             self.begin(RESUMED, now)
         self._may_be_isolated = False
@@ -208,6 +234,7 @@ class Freshness:
         That target may include ops that only this member has.
         """
         self.member_silent(down.peer)
+        self._askers.pop(down.peer, None)
         if down.reason in (LEFT, REVOKED):
             self._away.pop(down.peer, None)
         if not down.has_ended or self._awaited_contacts.get(down.peer):
@@ -247,7 +274,12 @@ class Freshness:
 
     def _new_round(self, at: Instant) -> None:
         self._number += 1
-        self._round = _Round(self._number, at, at)
+        if self._began <= at:  # Otherwise it replaces a round that has not asked yet.
+            self._close_rounds = self._close_rounds + 1 if at - self._began < CALM_NS else 1
+            doublings = min(self._close_rounds - PROMPT_ROUNDS - 1, 16)
+            pause_ns = ROUND_PAUSE_NS * len(self._members) << doublings if doublings >= 0 else 0
+            self._began = max(at, self._began + min(pause_ns, ROUND_PAUSE_MOST_NS))
+        self._round = _Round(self._number, self._began, self._began, self._began)
 
     def _ask(self, peers: Iterable[bytes], round_: _Round) -> None:
         for peer in peers:
@@ -257,8 +289,12 @@ class Freshness:
         """Answer `AskDigest` with this peer's digest, and with whether its copy is current."""
         if link in self._members:
             digest = self._anti_entropy.digest(is_reply_wanted=False, now=now)
-            is_current = not (self.must_wait(now) or self._stale_reason)
-            self._outbox.send(link, DigestShown(ask.number, digest, is_current))
+            self._outbox.send(link, DigestShown(ask.number, digest, self._is_current(now)))
+            if not self._is_current(now):
+                self._askers[link] = ask.number
+
+    def _is_current(self, now: Now) -> bool:
+        return not (self.must_wait(now) or self._stale_reason)
 
     def take_answer(self, link: bytes, shown: DigestShown) -> None:
         """Record a member's version vector, if it answers the current round.
@@ -284,16 +320,32 @@ class Freshness:
                 self._check_progress(self._round, now)
         if self._refused.reason and self._round is None:
             self._new_round(now.monotonic_ns)
-        if (round_ := self._round) is not None and round_.ask_at <= now.monotonic_ns:
-            round_.ask_at = now.monotonic_ns + (ASK_NS if self._waits_because else STALE_ASK_NS)
-            if round_.target is None:
-                self._ask((it for it in self._members if it not in round_.witnesses), round_)
-            elif self._may_hurry(round_, now.monotonic_ns):
-                self._anti_entropy.hurry(round_.target[0][0][0], now)
+        if (round_ := self._round) is not None and round_.look_at <= now.monotonic_ns:
+            round_.look_at = now.monotonic_ns + (ASK_NS if self._waits_because else STALE_ASK_NS)
+            if round_.ask_at <= now.monotonic_ns:
+                self._repeat(round_, now)
+        if self._askers and self._is_current(now):
+            digest = self._anti_entropy.digest(is_reply_wanted=False, now=now)
+            for peer, number in self._askers.items():
+                self._outbox.send(peer, DigestShown(number, digest, is_current=True))
+            self._askers = {}
         if (reason := self.why_stale) != self._reported:
             self._reported = reason
             if reason:
                 self._outbox.emit(CopyStale(reason))
+
+    def _repeat(self, round_: _Round, now: Now) -> None:
+        """Ask for the answers or the ops that a round lacks, and double the pause."""
+        if round_.target is None:
+            # Once the round has given up, it needs a witness, whose second answer may be lost.
+            done = round_.answers if self._waits_because else round_.witnesses
+            self._ask((it for it in self._members if it not in done), round_)
+        elif self._may_hurry(round_, now.monotonic_ns):
+            self._anti_entropy.hurry(round_.target[0][0][0], now)
+        else:
+            return
+        round_.ask_at = now.monotonic_ns + round_.pause_ns
+        round_.pause_ns = min(2 * round_.pause_ns, ASK_MOST_NS)
 
     def _may_hurry(self, round_: _Round, at: Instant) -> bool:
         if self._anti_entropy.is_asking(at):
@@ -305,7 +357,7 @@ class Freshness:
         waited = now.monotonic_ns - round_.began
         enough = tolerated(len(self._present) + len(self._away) + 1) + 1
         witnesses, answers = round_.witnesses, round_.answers
-        awaited = self._members if witnesses else (*self._members, *self._awaited_contacts)
+        awaited = itertools.chain(self._members, () if witnesses else self._awaited_contacts)
         is_complete = all(peer in answers for peer in awaited)
         if not is_complete and waited < (GRACE_NS if len(witnesses) >= enough else REACH_NS):
             return
@@ -323,7 +375,7 @@ class Freshness:
         count = min(enough, len(vectors)) if witnesses or has_stalled else 1
         round_.target = held_by(vectors, count)
         round_.total = round_.missing = self._count_missing(round_)
-        round_.progressed_at = now.monotonic_ns
+        round_.note_progress(now.monotonic_ns)
         self._awaited_contacts, self._may_be_isolated = {}, not answers
         if self._gave_up_because == ALONE:
             self._block_readers(RESUMED)
@@ -343,7 +395,7 @@ class Freshness:
         """Finish the round if its target has arrived, or release the readers if it has stalled."""
         at, missing, held = now.monotonic_ns, self._count_missing(round_), len(self._store.held)
         if missing < round_.missing or held > round_.most_held:
-            round_.progressed_at = at
+            round_.note_progress(at)
         round_.missing, round_.most_held = missing, max(held, round_.most_held)
         if not missing:
             self._round, self._gave_up_because, self._is_new = None, "", False
@@ -370,4 +422,4 @@ class Freshness:
     def deadline(self) -> Instant | None:
         """Return when `finish_input` must next run even without input, or None if it need not."""
         is_active = self._waits_because or self._members
-        return self._round.ask_at if self._round is not None and is_active else None
+        return self._round.look_at if self._round is not None and is_active else None

@@ -9,16 +9,21 @@ replicas that know the same credentials agree on what each op may do, in whateve
 of them. The credential that expires last is kept too, because it says whether the writer may return
 (`garbage_collection`).
 
-Every member sends its credential, because it may write. If it leaves or is revoked without having
-written, and has no special role, its credential is dropped when gossip forgets it. Should an op of
-that peer turn up later, the member that relays the op is asked for the credential.
+A member's credential comes from its record, because it may write. If it leaves or is revoked
+without having written, and has no special role, its credential is dropped when gossip forgets it.
+If an op of an unknown writer turns up, the member that relays the op is asked for the credential.
+
+A record shows only the newest credential, and only while its peer is a member. So digests carry a
+checksum of the writers' roles. A peer that has the same ops as a member, but another checksum,
+sends it the credentials that give roles, at growing intervals until the checksums agree.
 
 Invariant:
     board-writers-bounded: The number of writers whose credentials are kept is limited, and so is
         the number of credentials of each.
 """
 
-from collections.abc import Callable, Collection
+import hashlib
+from collections.abc import Callable, Collection, Iterable
 
 from protocols.blackboard.messages import WRITERS_PER_MESSAGE_LIMIT, AskWriters, WritersShown
 from protocols.blackboard.records import WriterKnown
@@ -33,14 +38,18 @@ from protocols.credentials import (
 from protocols.errors import Malformed
 from protocols.hosting import plain_roles
 from protocols.identity import Keyring
-from protocols.machine import SECOND_NS
+from protocols.machine import SECOND_NS, Instant
 from protocols.outbox import Outbox
 from protocols.succession import verify_founded
 from protocols.trust import Trust
+from protocols.wire import encode
 
 WRITERS_LIMIT = 4096
 ROLES_LIMIT = 16
 """The most roles of one writer. This bounds its credentials, since each one kept adds a role."""
+SHOW_NS, SHOW_MOST_NS = SECOND_NS, 1024 * SECOND_NS
+"""The first and the longest pause before a member whose roles differ gets credentials again."""
+ROLES_BYTES = 8
 
 
 class Writers:
@@ -68,6 +77,8 @@ class Writers:
         """The wall time at which the last of each writer's credentials expires."""
         self._absent: dict[bytes, None] = {}
         """The writers that were loaded from disk or forgotten by gossip, and have not returned."""
+        self._shown: dict[bytes, tuple[Instant, int]] = {}
+        """For each member whose roles differ, when it may get credentials, and the next pause."""
         self._merge_roles_and_expiry(credential)
 
     def roles_of(self, writer: bytes) -> tuple[str, ...]:
@@ -97,32 +108,54 @@ class Writers:
         self._promoted.clear()
         return promoted
 
-    def _has_special_role(self, writer: bytes) -> bool:
-        """Return whether a writer has a role that grants more than membership."""
-        return any(role not in (ROLE_PEER, ROLE_NO_REPLICAS) for role in self.roles_of(writer))
+    def _special_roles(self, writer: bytes) -> list[str]:
+        """Return a writer's roles that grant more than membership."""
+        return [role for role in self.roles_of(writer) if role not in (ROLE_PEER, ROLE_NO_REPLICAS)]
 
-    def introduce(self, peer: bytes) -> None:
-        """Send a new member this peer's credential, and those of absent privileged writers."""
+    def member_up(self, peer: bytes, credential: bytes | None) -> None:
+        """Store the credential in a member's record, which gossip has verified."""
         self._absent.pop(peer, None)
-        found = [self._own]
-        for writer, credentials in self.known.items():
-            if writer not in self._members and self._has_special_role(writer):
-                found += credentials
+        if credential is not None and self._is_news(credential):
+            self._keep(credential)
+
+    def member_down(self, peer: bytes) -> None:
+        """Forget that a member's roles differ."""
+        self._shown.pop(peer, None)
+
+    def checksum(self, writers: Iterable[bytes]) -> bytes:
+        """Return a checksum of the special roles of these writers, which may be repeated."""
+        hashed = hashlib.blake2b(digest_size=ROLES_BYTES)
+        for writer in sorted(set(writers)):
+            if roles := self._special_roles(writer):
+                hashed.update(encode((writer, sorted(roles))))
+        return hashed.digest()
+
+    def roles_agree(self, link: bytes) -> None:
+        """Record that a member gives the writers the same roles as this peer."""
+        self._shown.pop(link, None)
+
+    def roles_differ(self, link: bytes, writers: Iterable[bytes], now: Instant) -> None:
+        """Send a member the credentials that give these writers roles, unless that is too soon."""
+        due, pause_ns = self._shown.get(link, (now, SHOW_NS))
+        if due <= now and link in self._members:
+            self._shown[link] = now + pause_ns, min(2 * pause_ns, SHOW_MOST_NS)
+            self._show(link, filter(self._special_roles, dict.fromkeys(writers)))
+
+    def _show(self, link: bytes, writers: Iterable[bytes]) -> None:
+        found: list[bytes] = []
+        for writer in writers:
+            own = (self._own,) if writer == self._keyring.peer else ()
+            found += dict.fromkeys((*own, *self.known.get(writer, ())))
         for start in range(0, len(found), WRITERS_PER_MESSAGE_LIMIT):
             shown = tuple(found[start : start + WRITERS_PER_MESSAGE_LIMIT])
-            self._outbox.send(peer, WritersShown(shown))
+            self._outbox.send(link, WritersShown(shown))
 
     def answer(self, link: bytes, asked: AskWriters) -> None:
         """Answer `AskWriters` with the credentials that this peer has of the requested writers."""
-        known = self.known
-        found = [each for writer in asked.writers if writer in known for each in known[writer]]
-        if self._keyring.peer in asked.writers:
-            found.insert(0, self._own)
-        if found:
-            self._outbox.send(link, WritersShown(tuple(found[:WRITERS_PER_MESSAGE_LIMIT])))
+        self._show(link, dict.fromkeys(asked.writers))
 
     def renewed(self, encoded: bytes, wall_ns: int) -> None:
-        """Store a renewed credential. If it is this peer's own, send it to all members."""
+        """Store a renewed credential. Members learn of this peer's own from its record."""
         me = self._keyring.peer
         _, _, peer = decode_chain(encoded)
         if peer.subject != me:
@@ -132,8 +165,6 @@ class Writers:
         roles = self.own_roles()
         self._merge_roles_and_expiry(encoded)
         self._journal_credential(me, encoded, roles)
-        for member in self._members:
-            self._outbox.send(member, WritersShown((encoded,)))
 
     def take(self, link: bytes, shown: WritersShown, wall_ns: int) -> None:
         """Verify credentials from a member, and store those that add a writer, a role or time."""
@@ -144,28 +175,35 @@ class Writers:
                 self._outbox.blame(link, f"board: {error}")
                 return
 
-    def _learn(self, encoded: bytes, wall_ns: int) -> None:
-        chain, issuer, peer = decode_chain(encoded)
+    def _is_news(self, encoded: bytes) -> bool:
+        """Return whether a credential adds another writer, a role or time, and there is room."""
+        _, _, peer = decode_chain(encoded)
         writer = peer.subject
         if writer == self._keyring.peer:
-            return
+            return False
+        if writer not in self.known:
+            return len(self.known) < WRITERS_LIMIT
         roles = self.roles_of(writer)
-        if writer in self.known:
-            is_longer = _ends_s(encoded) > self._ends_s[writer]
-            if not is_longer and set(plain_roles(peer.roles)) <= set(roles):
-                return
-            if len(_union(roles, plain_roles(peer.roles))) > ROLES_LIMIT:
-                return
-        elif len(self.known) >= WRITERS_LIMIT:
+        more = _union(roles, plain_roles(peer.roles))
+        return len(more) <= ROLES_LIMIT and (
+            more != roles or _ends_s(encoded) > self._ends_s[writer]
+        )
+
+    def _learn(self, encoded: bytes, wall_ns: int) -> None:
+        if not self._is_news(encoded):
             return
+        chain, issuer, peer = decode_chain(encoded)
         try:
             self._verify(encoded, chain.issuer.signer, issuer, peer, wall_ns)
         except CredentialRefused as error:
             if error.kind in ("unknown-root", "root-retired", "not-yet-valid"):
                 return  # This peer's roots or clock may be behind, so the sender is not blamed.
             raise Malformed(f"a blackboard writer's credential is not valid: {error}") from None
-        self._add(encoded)
-        self._journal_credential(writer, encoded, roles)
+        self._keep(encoded)
+
+    def _keep(self, encoded: bytes) -> None:
+        roles = self.roles_of(decode_chain(encoded)[2].subject)
+        self._journal_credential(self._add(encoded), encoded, roles)
 
     def _journal_credential(self, writer: bytes, encoded: bytes, roles: tuple[str, ...]) -> None:
         """Journal a credential, and note a promotion if its writer now has more than `roles`."""
@@ -190,7 +228,7 @@ class Writers:
             writer
             for writer in dict.fromkeys((*self._absent, peer))
             if writer in self.known and writer != self._keyring.peer
-            if not self._has_special_role(writer) and not is_needed(writer)
+            if not self._special_roles(writer) and not is_needed(writer)
         ]
         self._absent = dict.fromkeys(unneeded[-1:])
         for writer in unneeded[:-1]:

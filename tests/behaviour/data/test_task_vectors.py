@@ -216,8 +216,11 @@ def test_a_task_that_waits_moves_to_a_peer_that_has_the_writes():
     first, second = Agent("look"), Agent("look")
     first.skill(look), second.skill(look)
     with lagging(100, {"peer-2": first, "peer-3": second}) as mesh:
-        mesh.pause("peer-2", 1)
-        (run := after_a_write(mesh, "look")).result(timeout=15)
+        mesh.kill("peer-2")
+        run = after_a_write(mesh, "look")
+        mesh.run(2)
+        mesh.restart("peer-2")
+        run.result(timeout=15)
         assert [it["peer"] for it in mesh.client.why(run.id)["history"]] == ["peer-3", "peer-2"]
     assert SEEN == [(1, False)]
 

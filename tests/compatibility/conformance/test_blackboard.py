@@ -81,7 +81,7 @@ def messages() -> list[msgspec.Struct]:
         Stored(GENERATION, 12),
         AskOwn(GENERATION),
         Own(GENERATION, 12),
-        BoardDigest((chain,), floor, b"l" * 16, True, WALL_MS, WALL_MS >> 12, b"e" * 16),
+        BoardDigest((chain,), floor, b"l" * 16, True, WALL_MS, WALL_MS >> 12, b"e" * 16, b"r" * 8),
         AskDelta(7, (chain,)),
         Delta(7, (pruned(),), (described,), True, (two.signed,)),
         ForkShown(one.signed, two.signed),
@@ -106,6 +106,9 @@ def older() -> dict[str, msgspec.Struct]:
         "board.delta without heads": Delta(7, (pruned(),), (described,), True),
         "board.digest without a clock": BoardDigest((chain,), floor, b"l" * 16, True),
         "board.digest without what ends": BoardDigest((chain,), floor, b"l" * 16, True, WALL_MS),
+        "board.digest without roles": BoardDigest(
+            (chain,), floor, b"l" * 16, True, WALL_MS, WALL_MS >> 12, b"e" * 16
+        ),
     }
 
 

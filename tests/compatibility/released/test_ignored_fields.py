@@ -18,7 +18,7 @@ for name, value in zip(sys.argv[1::2], sys.argv[2::2]):
 
 
 def test_the_last_release_skips_each_field_without_a_gate(tmp_path):
-    words = [(name.partition(":")[0], encode(value).hex()) for name, value in IGNORED.items()]
+    words = [(f"{it.__module__}.{type(it).__name__}", encode(it).hex()) for it in IGNORED.values()]
     ran = LATEST.at(tmp_path).run("-c", READER, *[word for pair in words for word in pair])
     assert ran.status == 0, ran.err
     for value, rewritten in zip(IGNORED.values(), ran.rows, strict=True):

@@ -64,6 +64,8 @@ class Peer:
         self.disk_epoch = 1
         self.told: list[msgspec.Struct] = []
         self.blamed: list[tuple[bytes, str]] = []
+        self.records: dict[bytes, bytes] = {}
+        """The credentials in the members' records."""
         self.board = self._blackboard()
 
     @property
@@ -82,6 +84,7 @@ class Peer:
             compile_schema,
             self.store if self.has_store else None,
             self.disk_epoch,
+            credential_of=self.records.get,
         )
 
     def absorb(self, effects: Iterable[Effect]) -> list[tuple[bytes, msgspec.Struct]]:
@@ -146,21 +149,30 @@ class Boards:
         for peer in peers:
             for other in peers:
                 if other is not peer:
+                    peer.records[other.peer] = other.credential
                     self.carry(peer, peer.board.submit(up(other.peer), self.clock(peer)))
 
     def renew(self, *peers: Peer, ends_s: int) -> None:
         """They get credentials that last longer, and whoever is a member of theirs hears of it."""
         for peer in peers:
             peer.ends_s = ends_s
-            self.carry(
-                peer,
-                peer.board.submit(CredentialRenewed(peer.peer, peer.credential), self.clock(peer)),
-            )
+            self.show_credential(peer, peer.credential)
+
+    def show_credential(self, peer: Peer, credential: bytes) -> None:
+        """A peer has a new credential, and its record brings that to the peers that it reaches."""
+        renewed = CredentialRenewed(peer.peer, credential)
+        for other in self.peers:
+            if other is peer or (
+                peer.peer in other.records and not self.loses(peer, other, renewed)
+            ):
+                self.carry(other, other.board.submit(renewed, self.clock(other)))
 
     def part(self, gone: Peer) -> None:
         """One is dead to the others, and they to it."""
         for peer in self.peers:
             if peer is not gone:
+                peer.records.pop(gone.peer, None)
+                gone.records.pop(peer.peer, None)
                 self.carry(peer, peer.board.submit(down(gone.peer), self.clock(peer)))
                 self.carry(gone, gone.board.submit(down(peer.peer), self.clock(gone)))
 

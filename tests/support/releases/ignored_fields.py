@@ -4,9 +4,11 @@ That release may also drop such a field when it writes the value again, so its d
 what that release does. Empty the table when you add a release.
 """
 
+from protocols.blackboard.messages import BoardDigest
 from protocols.gossip.messages import MemberRecord
 
 IGNORED = {
+    "board.digest:roles": BoardDigest((), (), b"", roles=b"r" * 8),
     "gossip.member:retention_ms": MemberRecord(
         bytes(32), 1, False, "anna", "tcp://anna:7400", 1, (), b"", retention_ms=86_400_000
     ),

@@ -117,8 +117,7 @@ def test_a_role_that_comes_later_gives_force_to_what_was_written() -> None:
     late = Liar(boards, boards.peers[1])
     boards.part(boards.peers[2])
     late.write(policy(history=4), to=boards.peers[:2])
-    newer = CredentialRenewed(late.peer.peer, chain_of(late.peer.peer, "policies"))
-    boards.carry(late.peer, late.peer.board.submit(newer, boards.now))
+    boards.show_credential(late.peer, chain_of(late.peer.peer, "policies"))
     assert readings(boards, POLICY)[:2] == [{"history": 4}] * 2
     assert readings(boards, POLICY)[2] == {"history": 3}
     boards.meet(*boards.peers)
@@ -133,11 +132,41 @@ def test_a_peer_that_missed_a_role_hears_of_it_from_others() -> None:
     late = Liar(boards, b)
     late.write(policy(history=4))
     boards.part(c)
-    newer = CredentialRenewed(b.peer, chain_of(b.peer, "policies"))
-    boards.carry(b, b.board.submit(newer, boards.now))
+    boards.show_credential(b, chain_of(b.peer, "policies"))
     boards.part(b)
     boards.meet(a, c)
     assert readings(boards, POLICY) == [{"history": 4}] * 3
+
+
+def test_a_newcomer_learns_of_a_role_that_the_writers_record_no_longer_shows() -> None:
+    boards = boards_with(("policies",), (), ())
+    a, b, c = boards.peers
+    boards.write(a, policy(history=4))
+    a.roles = ()
+    boards.renew(a, ends_s=a.ends_s + 1)
+    boards.part(c)
+    c.restart(boards.now, [])
+    boards.meet(a, b, c)
+    boards.wait(5)
+    assert readings(boards, POLICY) == [{"history": 4}] * 3
+
+
+def test_credentials_go_only_to_a_member_that_lacks_them_and_ever_more_rarely() -> None:
+    boards = boards_with(("policies",), ())
+    a, b = boards.peers
+    boards.write(a, policy(history=4))
+    boards.wait(60)
+    assert not any(isinstance(each, WritersShown) for each in boards.sent)
+    lost = []
+    boards.loses = lambda sender, _, message: (
+        isinstance(message, WritersShown | CredentialRenewed) and not lost.append(sender)
+    )
+    boards.show_credential(a, chain_of(a.peer, "curator"))
+    boards.wait(1000)
+    assert 3 < lost.count(a) <= 12
+    boards.loses = lambda *_: False
+    boards.wait(1100)
+    assert "curator" in b.board.roles_of(a.peer)
 
 
 @pytest.mark.parametrize("is_snapshot", [False, True])

@@ -1,7 +1,7 @@
 """Waiting for a version vector."""
 
 from protocols import board_vectors
-from protocols.blackboard.messages import Delta, Push
+from protocols.blackboard.messages import BoardDigest, Delta, Push
 from protocols.blackboard.sync import catch_up
 from protocols.blackboard.sync.catch_up import CatchUp
 from protocols.signals import VECTOR_BYTES_LIMIT, AwaitVector, VectorAwaited
@@ -37,6 +37,15 @@ def test_what_nobody_has_is_given_up_and_leaves_no_timer(monkeypatch):
     answers = [(each.vector, each.is_reached) for each in told(one, VectorAwaited)]
     assert answers == [(second, False), (b"no vector", True), (first, False)]
     assert one.board.catch_up.deadline() is None
+
+
+def test_ops_that_do_not_come_are_asked_for_ever_more_rarely():
+    boards = Boards(2)
+    boards.wait(30)
+    boards.sent.clear()
+    wait_for(boards, boards.peers[0], CatchUp.of_dots([(bytes(32), 1, 1)]))
+    boards.wait(6)
+    assert 4 <= sum(isinstance(each, BoardDigest) for each in boards.sent) <= 8
 
 
 def test_a_vector_fits_its_field_and_always_has_its_peers_own_writes(monkeypatch):

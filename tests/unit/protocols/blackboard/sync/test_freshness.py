@@ -103,6 +103,57 @@ def test_one_liar_cannot_raise_the_target():
         assert state(boards, one) == expected
 
 
+def requests(boards, asker, is_lost=lambda sender, receiver: False):
+    """Return a list that gathers when a peer asks whom for its digest."""
+    asked = []
+
+    def loses(sender, receiver, message):
+        if sender is asker and isinstance(message, AskDigest):
+            asked.append((boards.now.monotonic_ns / 1e9, receiver))
+        return isinstance(message, AskDigest) and is_lost(sender, receiver)
+
+    boards.loses = loses
+    return asked
+
+
+def test_a_member_is_asked_until_it_answers_and_ever_more_rarely():
+    boards = filled(3)
+    one, behind, silent = boards.peers
+    lose(boards, AskDigest)
+    tell(boards, behind, ContactResumed())
+    asked = requests(boards, one, lambda sender, receiver: receiver is silent or sender is behind)
+    tell(boards, one, ContactResumed())
+    boards.wait(4.9)
+    assert [peer for _, peer in asked].count(behind) == 1
+    times = [at - asked[0][0] for at, peer in asked if peer is silent]
+    assert times == [0, 0.25, 0.75, 1.75, 3.75]
+
+
+def test_a_member_that_becomes_current_says_so_without_being_asked_again():
+    boards = filled(2)
+    one, two = boards.peers
+    boards.loses = lambda sender, _, message: sender is two and isinstance(message, AskDigest)
+    tell(boards, two, ContactResumed())
+    tell(boards, one, JoinBegun((Peer(9).peer,)))
+    assert state(boards, one) == "catching-up"
+    asked = requests(boards, one)
+    boards.wait(0.3)
+    assert (state(boards, one), asked) == ("current", [])
+
+
+def test_a_peer_that_keeps_waking_late_asks_ever_more_rarely():
+    boards = filled(12)
+    one = boards.peers[0]
+    asked = requests(boards, one)
+    for _ in range(30):
+        tell(boards, one, ContactResumed())
+        boards.wait(2)
+    assert len({at for at, _ in asked}) <= 15
+    boards.wait(40)
+    tell(boards, one, ContactResumed())
+    assert state(boards, one) == "current"
+
+
 def test_contact_that_comes_and_goes_does_not_hold_readers_for_ever():
     boards = filled(3)
     lose(boards, DigestShown)

@@ -2,13 +2,13 @@
 
 import pytest
 
-from protocols.blackboard.messages import WritersShown
 from protocols.blackboard.records import WriterKnown
 from protocols.blackboard.writes import writers
 from protocols.credentials import ROLE_NO_REPLICAS
 from protocols.signals import LEFT, MemberDown, MemberForgotten
 from protocols.wire import encode
 from tests.support.protocols.boards import Boards, Peer
+from tests.support.protocols.members import up
 
 
 def join(boards, seed, *members):
@@ -101,12 +101,11 @@ def test_a_peer_that_left_before_a_restart_is_dropped_with_the_next_one():
     assert credentials(one) == [other.credential, Peer(9).credential]
 
 
-def test_a_writer_whose_introduction_was_lost_is_asked_for_its_credential():
+def test_a_writer_whose_record_is_unknown_is_asked_for_its_credential():
     boards = Boards(1)
-    (one,) = boards.peers
-    boards.loses = lambda sender, receiver, message: isinstance(message, WritersShown)
-    gone = join(boards, 9, one)
-    boards.loses = lambda sender, receiver, message: False
+    (one,), gone = boards.peers, Peer(9)
+    boards.by_id[gone.peer] = gone
+    tell(boards, gone, up(one.peer))
     boards.put(gone, "default/k", 1)
     depart(boards, gone, one)
     late = join(boards, 10, one)
