@@ -31,7 +31,7 @@ from tests.support.paths import ROOT
 
 SEED = 1
 """Fixed, because a budget is compared with one run."""
-REPEATS, REPEATS_OF_FOUR, STEPS = 24, 8, 8
+REPEATS, REPEATS_OF_FOUR, STEPS = 24, 16, 8
 SETTLE_S = 0.42
 """Replicas apply their committed entries within this time, also if a late write postpones that."""
 SOURCES = tuple(str(Path(package.__file__).parent) for package in (protocols, mesh.core))
