@@ -2,6 +2,7 @@
 
 import random
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import NamedTuple
 
 from mesh.core.routing import (
@@ -105,15 +106,10 @@ def make_machines(
     )
     partitions.await_clocks()
     rows, standby = partitions.rows, partitions.standby_has
-
-    def credential_of(peer: bytes) -> bytes | None:
-        record = gossip.record_of(peer)
-        return None if record is None else record.credential
-
     board = Blackboard(
         keyring, credential, settings.board, four, trust, compile_schema, board_store,
         settings.disk_epoch, gossip.is_unaware, partitions.is_sole_voter, lags, gossip.is_direct,
-        partitions.is_leader, credential_of,
+        partitions.is_leader, partial(_credential_of, gossip),
     )  # fmt: skip
     clock = MajorityClock(keyring.peer, boot, partitions.timekeepers, gossip.alive)
     log_clock = LogClock(keyring.peer, gossip.clock_offset_ns, clock.date, partitions.timekeepers)
@@ -145,3 +141,9 @@ def make_machines(
         EventSearch(),
         clock,
     )
+
+
+def _credential_of(gossip: Gossip, peer: bytes) -> bytes | None:
+    """It is no closure, because the flight recorder pickles the core."""
+    record = gossip.record_of(peer)
+    return None if record is None else record.credential
