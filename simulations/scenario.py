@@ -45,6 +45,7 @@ LIES = {
     "garbler": "bytes that are no frames, and messages that are cut or swollen",
     "ghosts": "members that do not exist",
     "slanderer": "accusations of everybody, and false ones in others' names",
+    "censor": "none of the rumours that it should pass on, or altered ones",
     "inflater": "incarnations beyond measure, its own and others'",
     "unrevealed": "bids that it never opens",
     "underbidder": "a better bid opened than was sealed",

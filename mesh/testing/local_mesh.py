@@ -34,7 +34,8 @@ from simulations.world.world import Layout, World
 
 SEEDS = 2**32
 READY_S = 3.0
-"""After so long every peer knows every other."""
+"""After so long every peer knows every other, unless the mesh is large."""
+MEETING_NS = 60 * SECOND_NS
 PATIENCE_S = 7200.0
 FOREVER_NS = 1 << 62
 POLL_NS = SECOND_NS // 4
@@ -173,12 +174,21 @@ class LocalMesh(Faults):
                 peer.labels = tuple(sorted({*peer.labels, *self._agents.labels[peer.name]}))
                 peer.start(self._agents.skills[peer.name])
             self._world.run(round(READY_S * SECOND_NS))
+            self._world.run_until(self._all_have_met, MEETING_NS, POLL_NS)
             self._ready_ns = self._world.now
             self._client = self.connect()
         except BaseException as error:
             self._failed(error)
             raise
         return self
+
+    def _all_have_met(self) -> bool:
+        world = self._world
+        honest = {peer.peer for peer in world.honest}
+        return all(
+            peer.core is None or honest <= {peer.peer, *peer.core.gossip.alive()}
+            for peer in world.honest
+        )
 
     def __exit__(
         self,

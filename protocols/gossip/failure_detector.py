@@ -531,7 +531,10 @@ class FailureDetector:
 
     def deadline(self) -> Instant:
         """Return when the next probe step, watch tick or suspicion timeout is due."""
-        least = min(self._prober.deadline(), self._watches.due)
+        return min(self._prober.deadline(), self._watches.due, self._timers_due())
+
+    def _timers_due(self) -> Instant:
+        least = NEVER
         for member in self._roster.suspects():
             suspicion = member.suspicion
             if suspicion is not None and not suspicion.ended:
@@ -586,16 +589,16 @@ class FailureDetector:
         if self._watches.tick(now):
             for peer in self._watches.peers():
                 self._review_watch(peer, now)
-        for member in self._roster.suspects():
-            self._begin_check(member, now)
-            self._expire_suspicion(member, now)
-        if not self._prober.interval_ended(now):
-            return False
-        failed = self._prober.next_probe(now)
-        if failed is not None:
-            self._probe_failed(failed, now)
-        self._watches.remind()
-        return True
+        if has_ended := self._prober.interval_ended(now):
+            failed = self._prober.next_probe(now)
+            if failed is not None:
+                self._probe_failed(failed, now)
+            self._watches.remind()
+        while self._timers_due() <= now:  # A death can shorten the timers of other suspects.
+            for member in self._roster.suspects():
+                self._begin_check(member, now)
+                self._expire_suspicion(member, now)
+        return has_ended
 
     def _is_observer_of(self, peer: bytes) -> bool:
         return self._parameters.observers_rule and self._me in self._roster.observers(peer)

@@ -11,6 +11,7 @@ from simulations.adversaries.board import (
     Repeater,
     Withholder,
 )
+from simulations.adversaries.censor import Censor
 from simulations.adversaries.counterfeiter import Counterfeiter
 from simulations.adversaries.flooder import Flooder
 from simulations.adversaries.garbler import Garbler
@@ -44,6 +45,7 @@ ADVERSARIES: dict[str, type[Adversary]] = {
     "garbler": Garbler,
     "ghosts": Ghosts,
     "slanderer": Slanderer,
+    "censor": Censor,
     "inflater": Inflater,
     "unrevealed": Unrevealed,
     "underbidder": Underbidder,

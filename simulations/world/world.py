@@ -63,7 +63,9 @@ from simulations.world.workflow_facts import WorkflowFacts
 
 STRETCH_NS = 10 * SECOND_NS
 EVENTS_LIMIT = 200_000
-"""Events in a stretch of ten seconds: several times what any scenario needs."""
+"""Events in a stretch of ten seconds: several times what any small scenario needs."""
+EVENTS_OF_A_PAIR = 8
+"""A mesh may have so many more for each pair of its peers, which all learn of each other."""
 CURATORS_ROLES = (ROLE_POLICIES, "curator")
 """Of peers that may set policies of the blackboard, and write where only curators may."""
 YEAR_S = 365 * 24 * 3600
@@ -357,13 +359,13 @@ class World:
 
     def _run_to(self, end: Instant) -> None:
         heap = self._heap
-        events = 0
+        events, limit = 0, EVENTS_LIMIT + EVENTS_OF_A_PAIR * len(self.peers) ** 2
         try:
             while heap and heap[0][0] <= end:
                 self.now, _, action, arguments = heappop(heap)
                 events += 1
                 action(*arguments)
-                if events > EVENTS_LIMIT:
+                if events > limit:
                     raise Violation(f"bounded-messages: {events} events within ten seconds")
         finally:
             self.events += events

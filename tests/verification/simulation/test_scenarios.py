@@ -13,6 +13,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from mesh.core.settings import CoreSettings
 from simulations.clients.tasks import Load
 from simulations.clients.voting import VotingLoad
 from simulations.outcome import prepare
@@ -33,6 +34,11 @@ PARTS = 36
 BRIEF_S = 4
 BRIEF_SUBMISSIONS = 25
 BRIEF_VOTES = 12
+FORWARDING = (
+    "board", "byzantine-censor", "churn", "crash-storm", "cut-links", "everyday", "failover", "nat",
+    "operators", "partition-heal", "reactions", "revoked", "upgrade", "voting",
+)  # fmt: skip
+"""Scenarios that also run with one ring, so that their small meshes have to forward."""
 
 
 def brief(name: str, seed: int) -> Plan:
@@ -66,9 +72,21 @@ def test_a_scenario_holds_in_a_brief_run(name: str, run_seed: int, tmp_path: Pat
     assert held(brief(name, run_seed), tmp_path) > 0
 
 
+@pytest.mark.sweep(3)
+@pytest.mark.parametrize("name", FORWARDING)
+def test_a_scenario_holds_with_two_neighbours(name: str, run_seed: int, tmp_path: Path) -> None:
+    plan = brief(name, run_seed)
+    settings = plan.scenario.settings or CoreSettings()
+    gossip = msgspec.structs.replace(settings.gossip, rings=1)
+    settings = msgspec.structs.replace(settings, gossip=gossip)
+    scenario = msgspec.structs.replace(plan.scenario, settings=settings)
+    assert held(draw(scenario, run_seed), tmp_path) > 0
+
+
 @pytest.mark.slow
-def test_a_hundred_peers_hold(run_seed: int, tmp_path: Path) -> None:
-    assert held(draw(SCENARIOS["hundred-peers"], run_seed), tmp_path) > 0
+@pytest.mark.parametrize("name", sorted(it for it in SCENARIOS if SCENARIOS[it].sweep_every > 1))
+def test_a_large_mesh_holds(name: str, run_seed: int, tmp_path: Path) -> None:
+    assert held(draw(SCENARIOS[name], run_seed), tmp_path) > 0
 
 
 @pytest.mark.parametrize(
