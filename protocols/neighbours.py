@@ -4,7 +4,24 @@ Gossip chooses them (`protocols/gossip/rings.py`), and the other protocols read 
 `Overlay`. `protocols.signals.NeighboursChanged` reports changes.
 """
 
+from collections.abc import Collection
 from typing import Protocol
+
+
+class Everybody:
+    """The `Overlay` of a machine that runs without gossip: each of its members is a neighbour."""
+
+    forwards = is_sparse = False
+    stranger = None
+
+    def __init__(self, members: Collection[bytes]) -> None:
+        self._members = members
+
+    def neighbours(self) -> tuple[bytes, ...]:
+        """Return all members, sorted."""
+        return tuple(sorted(self._members))
+
+    branches = neighbours
 
 
 class Overlay(Protocol):

@@ -21,6 +21,7 @@ It writes the oldest version meanwhile. If it showed that, it would finalise an 
 INTRODUCED: dict[str, int] = {
     "gossip.news": 15,
     "gossip.ask-records": 15,
+    "board.recipients": 15,
 }
 """The formats that are newer than `OLDEST_VERSION`, each with the version that introduced it.
 

@@ -109,7 +109,7 @@ def make_machines(
     board = Blackboard(
         keyring, credential, settings.board, four, trust, compile_schema, board_store,
         settings.disk_epoch, gossip.is_unaware, partitions.is_sole_voter, lags, gossip.is_direct,
-        partitions.is_leader, partial(_credential_of, gossip),
+        partitions.is_leader, partial(_credential_of, gossip), gossip.overlay, version,
     )  # fmt: skip
     clock = MajorityClock(keyring.peer, boot, partitions.timekeepers, gossip.alive)
     log_clock = LogClock(keyring.peer, gossip.clock_offset_ns, clock.date, partitions.timekeepers)

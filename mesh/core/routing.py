@@ -220,6 +220,7 @@ def _committed(event: partition_events.Committed) -> list[Routed]:
 
 TAKERS: dict[type[msgspec.Struct], tuple[str, ...]] = {
     MemberSuspected: (TASKS, BOARD),
+    NeighboursChanged: (BOARD,),
     JoinBegun: (BOARD,),
     ContactResumed: (BOARD,),
     MemberUp: (TASKS, AUCTION, BLOBS, BOARD, VOTING, LOG, PARTITIONS, CLOCK),
@@ -321,7 +322,6 @@ INTERNAL = frozenset(
         KeysChanged,
         LoadChanged,
         MembersRemembered,
-        NeighboursChanged,
         SlotsRecalled,
         SlotsWanted,
         SlotsReturned,

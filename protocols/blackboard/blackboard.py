@@ -82,6 +82,7 @@ from protocols.blackboard.writes.local_writes import LocalWrites
 from protocols.blackboard.writes.pushes import Pushes
 from protocols.blackboard.writes.quota import Quota
 from protocols.blackboard.writes.remote_writes import RemoteWrites
+from protocols.blackboard.writes.restart_check import RestartCheck
 from protocols.blackboard.writes.writers import Writers
 from protocols.board_view import KeysChanged
 from protocols.effects import Effect
@@ -89,6 +90,7 @@ from protocols.errors import Malformed
 from protocols.identity import Keyring
 from protocols.lags import Lags
 from protocols.machine import MILLISECOND_NS, Instant, Now
+from protocols.neighbours import Everybody, Overlay
 from protocols.outbox import Outbox
 from protocols.signals import (
     LEFT,
@@ -102,8 +104,10 @@ from protocols.signals import (
     MemberForgotten,
     MemberSuspected,
     MemberUp,
+    NeighboursChanged,
 )
 from protocols.trust import Trust
+from protocols.versions import NEWEST_VERSION, ActiveVersion
 
 
 class Blackboard:
@@ -125,6 +129,8 @@ class Blackboard:
         is_neighbour: Callable[[bytes], bool] = lambda _: True,
         is_leader: Callable[[], bool] = lambda: False,
         credential_of: Callable[[bytes], bytes | None] = lambda _: None,
+        overlay: Overlay | None = None,
+        version: ActiveVersion | None = None,
     ) -> None:
         """Build the parts of the blackboard for the peer with this keyring and credential chain.
 
@@ -132,7 +138,8 @@ class Blackboard:
         Without a `disk`, the whole blackboard stays in memory and in the journal. `disk_epoch`
         changes whenever the journal may have lost writes, or is 0 if that is unknown. `is_unaware`
         and `is_neighbour` come from `Gossip`, and `is_sole_voter` and `is_leader` from
-        `Partitions`. `credential_of` gives the credential in a member's record.
+        `Partitions`. `credential_of` gives the credential in a member's record. Without an
+        `overlay` all members are neighbours, and without a `version` the newest one is active.
         """
         lags = Lags() if lags is None else lags
         self._me = keyring.peer
@@ -140,6 +147,8 @@ class Blackboard:
         self._outbox = outbox = Outbox()
         self._members = members = dict[bytes, None]()
         """The live members, in the order in which they came up. The parts share this dict."""
+        overlay = Everybody(members) if overlay is None else overlay
+        version = ActiveVersion(NEWEST_VERSION) if version is None else version
         self._clock = clock = SharedClock()
         self._writers = writers = Writers(keyring, credential, trust, members, outbox)
         self.replica = Replica(Rights(writers.roles_of))
@@ -169,9 +178,10 @@ class Blackboard:
         self._feed = ChangeFeed(store, place)
         self.key_versions = KeyVersions(store, clock, anti_entropy, self.catch_up, self.freshness)
         self.pushes = Pushes(rng, members, outbox, is_leader)
+        self._restart = RestartCheck(parameters, members, overlay, version, outbox, disk_epoch != 0)
         self._local_writes = LocalWrites(
             keyring, parameters, rng, store, quota, policies, members, outbox, disk_epoch,
-            self.key_versions.must_yield, self.pushes,
+            self.key_versions.must_yield, self.pushes, self._restart,
         )  # fmt: skip
         self._position = 0
         self.unread: list[tuple[msgspec.Struct, str]] = []
@@ -243,6 +253,8 @@ class Blackboard:
                 self.pushes.end_batches(command.peer)  # It may have restarted unnoticed.
                 self._member_up(command.peer, now)
                 self.freshness.member_up(command.peer, now)
+            case NeighboursChanged():
+                self._local_writes.neighbours_changed(command.added)
             case JoinBegun():
                 self.freshness.start(command, now)
             case ContactResumed():
@@ -574,6 +586,7 @@ class Blackboard:
                 yield records.WriterKnown(credential)
         if self._local_writes.generation:
             yield self._local_writes.record()
+        yield from self._restart.snapshot()
         for fork in self._remote_writes.forks.values():
             yield records.ForkKept(fork.one, fork.other)
         yield from self._collector.snapshot()
@@ -602,6 +615,8 @@ class Blackboard:
                 match record:
                     case records.GenerationKept():
                         generation = record
+                    case records.RecipientsKept():
+                        self._restart.restore(record)
                     case records.WriterKnown():
                         self._writers.restore(record.credential)
                     case records.ForkKept():

@@ -75,6 +75,7 @@ class CaughtUp(msgspec.Struct, frozen=True, tag="board.caught-up"):
 NO_ROOM = "its disk has had no room for other members' writes"
 DISK_BEHIND = "its disk has not kept up with other members' writes"
 WRITER_OVER_QUOTA = "another member has written more than twice this peer's quota"
+TOO_MANY_CHAINS = "another member has begun more generations of writes than a peer can keep"
 """The reasons for which a copy refuses writes, and is stale until it has fetched them."""
 
 

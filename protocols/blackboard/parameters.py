@@ -24,6 +24,8 @@ FORKS_LIMIT = 256
 """The most forked writers whose evidence is kept."""
 GENERATIONS_LIMIT = 1024
 """The most generations of one writer. Ops of further generations are not accepted."""
+WRITERS_BEGUN_LIMIT = 3072
+"""The most peers that begin to write, so that their credentials fit beside those of the members."""
 COLLECTED_LIMIT = 256
 """The most ops that garbage collection examines in one step."""
 COLLECT_PAUSE_NS = 20 * MILLISECOND_NS

@@ -24,6 +24,12 @@ class GenerationInEpoch(GenerationKept, frozen=True, tag="board.generation-in-ep
     disk_epoch: int
 
 
+class RecipientsKept(msgspec.Struct, frozen=True, array_like=True, tag="board.recipients"):
+    """Records the neighbours that get this peer's writes, which it asks after a restart."""
+
+    peers: tuple[bytes, ...]
+
+
 class SegmentKept(msgspec.Struct, frozen=True, array_like=True, tag="board.segment"):
     """Records newly stored ops, within their signed segment."""
 
@@ -132,5 +138,5 @@ OF_STORE = frozenset((SegmentKept, SpanPassed, HeadSeen, GivenUp, ChainKept, Flo
 RECORDS: tuple[type[msgspec.Struct], ...] = (
     WriterKnown, GenerationKept, SegmentKept, SpanPassed, ChainKept, ForkKept, FloorKept,
     OpsDropped, FrontierHeard, FrontierForgotten, HeadSeen, GivenUp, MemberMet, WriteBegun,
-    StoreHolds, GenerationInEpoch, MemberStopped,
+    StoreHolds, GenerationInEpoch, MemberStopped, RecipientsKept,
 )  # fmt: skip

@@ -220,6 +220,7 @@ class SimulatedPeer:
         if self.disk.version is not None:
             assert self.disk.version <= software.newest, "a real peer would refuse to start"
             software = msgspec.structs.replace(software, active=self.disk.version)
+        self._host_boots += self.disk.is_store_a_copy  # A real copy gets a new epoch too.
         core = self.core = PeerCore(
             msgspec.structs.replace(world.settings, disk_epoch=self._host_boots, software=software),
             self.keyring,

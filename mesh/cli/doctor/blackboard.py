@@ -6,7 +6,7 @@ from mesh.cli.doctor.finding import Finding
 from mesh.cli.doctor.peers import Seen
 from mesh.cli.doctor.troubles import MAKE_ROOM
 from mesh.local.requests.board_requests import BoardStatus
-from protocols.blackboard.events import DISK_BEHIND, NO_ROOM, WRITER_OVER_QUOTA
+from protocols.blackboard.events import DISK_BEHIND, NO_ROOM, TOO_MANY_CHAINS, WRITER_OVER_QUOTA
 
 ADVICE = {
     "catching-up": (
@@ -23,6 +23,7 @@ REFUSING = {
     NO_ROOM: MAKE_ROOM,
     DISK_BEHIND: "wait for its disk, or write less to the blackboard",
     WRITER_OVER_QUOTA: "give all peers the same --board-quota",
+    TOO_MANY_CHAINS: "back up the peer that has those writes, and restore it as a new mesh",
 }
 """The remedies for a copy that is stale because it refuses others' writes."""
 

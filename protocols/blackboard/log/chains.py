@@ -8,6 +8,10 @@ An honest writer signs only one header for each sequence number, and each header
 of the previous one. So two headers of one chain prove a *fork* (equivocation) if their ranges
 overlap, or if they are adjacent and the later one lacks the hash of the earlier one.
 
+The number of chains is limited. A writer begins none in the last eighth of a limit, which is left
+for chains that it has not heard of, such as those that others begin at the same time. A peer that
+has no room for a chain nevertheless says that its copy is stale (`refused_writes`).
+
 Invariants:
     board-one-segment-per-number: The stored segments of a chain do not overlap, unless its writer
         has forked. If several segments of a forked writer contain the same op, only one of them
@@ -32,9 +36,14 @@ from protocols.blackboard.log.segments import (
     header_hash,
 )
 from protocols.blackboard.log.version_vectors import CHAINS_LIMIT, Chain, IntervalSet
-from protocols.blackboard.parameters import GENERATIONS_LIMIT
+from protocols.blackboard.parameters import GENERATIONS_LIMIT, WRITERS_BEGUN_LIMIT
 from protocols.blackboard.storage.rows import Rows
 from protocols.errors import Malformed
+
+
+def usable(limit: int) -> int:
+    """Return how much of a limit on chains the writers may knowingly use."""
+    return limit - limit // 8
 
 
 class ChainState:
@@ -143,6 +152,27 @@ class Chains:
         """Return whether the limits on chains allow one more generation of this writer."""
         return (
             len(self.states) < CHAINS_LIMIT and self.generations.get(writer, 0) < GENERATIONS_LIMIT
+        )
+
+    def reason_against_new(self, writer: bytes) -> str:
+        """Return which limit forbids a writer to begin another chain, and what to do, or ""."""
+        own = self.generations.get(writer, 0)
+        if own >= usable(GENERATIONS_LIMIT):
+            return (
+                "this peer cannot write to the blackboard, because it has reached the limit of "
+                f"{usable(GENERATIONS_LIMIT):,} generations of writes, which restarts of its host "
+                "use up: write at another peer, and replace this one with a new peer"
+            )
+        if len(self.states) >= usable(CHAINS_LIMIT):
+            limit = f"{usable(CHAINS_LIMIT):,} generations of writes of all peers"
+        elif not own and len(self.generations) >= WRITERS_BEGUN_LIMIT:
+            limit = f"{WRITERS_BEGUN_LIMIT:,} peers that have ever written"
+        else:
+            return ""
+        return (
+            f"this peer cannot begin to write to the blackboard, which has reached the limit of "
+            f"{limit}: write at a peer that has written since it started, or restore a backup "
+            "into a new mesh"
         )
 
     def known(self) -> dict[Chain, IntervalSet]:

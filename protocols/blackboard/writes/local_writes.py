@@ -1,17 +1,17 @@
 """Local writes: this peer numbers, signs and journals them, and pushes them to all members.
 
-    starting --it has never written, or all peers confirm that its disk is current--> writing
-        '--a member has seen more, or `starting_ns` passes first--> writing, in a new generation
+    starting --it has never written, or its disk proves current--> writing
+        '--a member has seen more, or one that may have stays silent--> writing, in a new generation
 
 A peer that starts from an old copy of its disk would reuse the sequence numbers that it used after
-the copy was made, and the members would treat that as a fork. So after a restart, it asks the
-members which of its ops they have seen, and refuses writes as `Starting` for up to two seconds. If
-it cannot be sure that its disk is current, it begins a new *generation* of sequence numbers, which
-is always safe.
+the copy was made, and the members would treat that as a fork. So after a restart, it asks a few
+members which of its ops they have seen (`restart_check`), and refuses writes as `Starting` for up
+to two seconds. If it cannot be sure that its disk is current, it begins a new *generation* of
+sequence numbers, which is always safe. It also does so if its store was lost, and on Linux if its
+host has rebooted or its folder is a copy.
 
-It does so if a member has seen more or does not answer, if its store was lost, and on Linux also if
-its host has rebooted or its folder is a copy. It can still fork if its lost ops reached only a peer
-that it does not know of.
+The first write of a generation begins a chain. It is refused if the members might have no room for
+that chain (`chains`).
 
 Ops are pushed before they are synced to disk. After a power cut, a lost op may survive where no
 member can report it, such as in a backup. That is why a generation also ends when the disk's epoch
@@ -46,7 +46,7 @@ from protocols.blackboard.log.segments import (
     header_hash,
     write_segment,
 )
-from protocols.blackboard.messages import AskOwn, Own
+from protocols.blackboard.messages import Own
 from protocols.blackboard.parameters import WRITES_WAITING_LIMIT, BoardParameters
 from protocols.blackboard.store import Store
 from protocols.blackboard.values.policies import Policies
@@ -58,6 +58,7 @@ from protocols.blackboard.writes.edits import OpBuilder, make_ops
 from protocols.blackboard.writes.open_segment import OpenSegment, Share
 from protocols.blackboard.writes.pushes import Pushes
 from protocols.blackboard.writes.quota import Quota
+from protocols.blackboard.writes.restart_check import RestartCheck
 from protocols.board_view import SeenVersion
 from protocols.errors import Refused
 from protocols.identity import Keyring
@@ -100,7 +101,9 @@ class LocalWrites:
         disk_epoch: int,
         must_yield: Callable[[tuple[Edit, ...], SeenVersion, int], bool],
         pushes: Pushes,
+        restart: RestartCheck,
     ) -> None:
+        self._restart = restart
         self._pushes = pushes
         self._must_yield = must_yield
         self._disk_epoch = disk_epoch
@@ -115,10 +118,6 @@ class LocalWrites:
         self._members = members
         self._previous = NO_HEADER
         self._next = 1
-        self._is_ready = True
-        self._ready_at: Instant | None = None
-        self._expected: dict[bytes, None] = {}
-        self._answered: dict[bytes, None] = {}
         self.open: OpenSegment | None = None
         self._waiting: dict[tuple[int, int], UnreplicatedSegment] = {}
         """The unreplicated segments by generation and last sequence number, oldest first."""
@@ -127,20 +126,24 @@ class LocalWrites:
 
     # Starting.
 
+    @property
+    def _is_ready(self) -> bool:
+        return self._restart.ends is None
+
     def resume(self, kept: records.GenerationKept, others: list[bytes], now: Now) -> None:
         """Resume writing after a restart, in the journalled generation if that proves safe.
 
-        The disk may be an old copy. So unless this peer is the only writer, it refuses writes until
-        the members and the `others` that have written say which of its ops they have seen.
+        The disk may be an old copy. So unless this peer remembers no `others`, it refuses writes
+        until enough members have said which of its ops they have seen.
         """
         self._resume_numbering(kept.generation)
         is_sole_writer = isinstance(kept, records.GenerationInEpoch) and not others
-        if kept.generation and kept != self.record():
+        may_go_on = not kept.generation or (
+            kept == self.record()
+            and (is_sole_writer or self._restart.begin(kept.generation, others, now.monotonic_ns))
+        )
+        if not may_go_on:
             self.begin_generation(0, now)
-        elif kept.generation and not is_sole_writer:
-            self._is_ready = False
-            self._expected = dict.fromkeys(others)
-            self._ready_at = now.monotonic_ns + self._parameters.starting_ns
 
     def record(self) -> records.GenerationKept:
         """Return the journal record of the current generation, for `resume` after a restart."""
@@ -157,10 +160,15 @@ class LocalWrites:
             self._next = state.head_header.last + 1
 
     def member_up(self, peer: bytes) -> None:
-        """While this peer is starting, ask a new member which of this peer's ops it has seen."""
+        """Note a new member, which a starting peer may have to ask for its own ops."""
         self._members_respond = True
-        if not self._is_ready:
-            self._outbox.send(peer, AskOwn(self.generation))
+        self._restart.member_up(peer)
+
+    def neighbours_changed(self, added: Collection[bytes]) -> None:
+        """Ask new neighbours while this peer is starting, and later journal them as recipients."""
+        self._restart.neighbours_added(added)
+        if self.generation:
+            self._restart.note_recipients()
 
     def member_down(self, peer: bytes) -> None:
         """Complete all waiting writes as not replicated, if no live member is left."""
@@ -178,11 +186,8 @@ class LocalWrites:
             return
         if own.last >= self._next:
             self.begin_generation(own.last, now)
-        elif not self._is_ready:
-            self._answered[link] = None
-            awaited = [*self._expected, *self._members]
-            if all(peer in self._answered for peer in awaited):
-                self._become_ready()
+        elif self._restart.answered(link):
+            self._become_ready()
 
     def begin_generation(self, after: int, now: Now) -> None:
         """Switch to a new generation, whose sequence numbers no peer can have seen.
@@ -192,8 +197,9 @@ class LocalWrites:
         bits = GENERATION_RANDOM_BITS
         fresh = (now.wall_ns // MILLISECOND_NS << bits) + self._rng.getrandbits(bits)
         self._resume_numbering(max(fresh, self.generation + 1))
-        self._become_ready()
+        # A crash between the records must not leave the old generation with fewer recipients.
         self._outbox.persist(self.record())
+        self._become_ready()
         self._outbox.emit(GenerationBegun(self.generation, after))
 
     def avoid_used_numbers(self, now: Now) -> None:
@@ -205,10 +211,8 @@ class LocalWrites:
                 self.begin_generation(last, now)
 
     def _become_ready(self) -> None:
-        self._expected = {}
-        self._is_ready = True
-        self._ready_at = None
-        self._answered.clear()
+        self._restart.end()
+        self._restart.note_recipients()
 
     # Writing.
 
@@ -227,13 +231,12 @@ class LocalWrites:
             Refused: The write is not possible, and nothing has changed.
         """
         assert not (self.open and self.must_close_for(command, now)), "board-shared-is-independent"
-        if not self._is_ready:
-            assert self._ready_at is not None, "board-number-once: unsure without an end"
+        if (ready_at := self._restart.ends) is not None:
             raise Refused(
                 "Starting",
                 "this peer has just started, and is still asking other peers for its own earlier "
                 "writes: try again shortly",
-                retry_after_ns=max(1, self._ready_at - now.monotonic_ns),
+                retry_after_ns=max(1, ready_at - now.monotonic_ns),
             )
         if not 0 < len(command.edits) <= EDITS_LIMIT:
             raise Refused("TooLarge", f"one request must make 1 to {EDITS_LIMIT} changes")
@@ -322,6 +325,8 @@ class LocalWrites:
         self._admit(ops)
 
     def _admit(self, ops: list[EncodedOp]) -> None:
+        if reason := self._reason_against_chain():
+            raise Refused("OverQuota", reason)
         if sum(len(encoded) for _, encoded in ops) > SEGMENT_BYTES_LIMIT:
             raise Refused(
                 "TooLarge",
@@ -330,6 +335,12 @@ class LocalWrites:
                 "time",
             )
         self._quota.admit_local(ops)
+
+    def _reason_against_chain(self) -> str:
+        """Return why this peer cannot begin the chain that its next write needs, or ""."""
+        if self._next > 1 or self.open is not None:
+            return ""
+        return self._store.chains.reason_against_new(self._keyring.peer)
 
     def _earlier_try(self, command: WriteBoard, once: Once, wall_ms: int) -> Op | None:
         """Return one receipt of an earlier try of a write, if all its receipts are here, or None.
@@ -431,7 +442,7 @@ class LocalWrites:
 
     def _publish(self, generation: int, ops: list[EncodedOp], now: Now) -> None:
         """Sign and push ops of the blackboard's own, for which no client waits."""
-        if ops:
+        if ops and not self._reason_against_chain():
             _, part = self._sign(generation, ops, sync=True)
             self._pushes.push(part, now.monotonic_ns, is_ack_wanted=False)
 
@@ -447,6 +458,7 @@ class LocalWrites:
         if self.generation == 0:
             self.generation = generation
             self._outbox.persist(self.record())
+        self._restart.note_recipients()
         segment = write_segment(
             self._keyring, generation, self._next, self._previous, [each for _, each in ops]
         )
@@ -491,11 +503,15 @@ class LocalWrites:
     def wake(self, now: Now) -> None:
         """Complete as not replicated the writes whose wait for an acknowledgement has timed out.
 
-        After a restart, also begin a new generation if not all peers have answered in time.
+        After a restart, also begin a new generation if a required answer has not come in time.
         """
-        if self._ready_at is not None and self._ready_at <= now.monotonic_ns:
-            # A silent peer, perhaps across a network split, may have ops that this disk lacks.
-            self.begin_generation(0, now)
+        self._restart.wake(now.monotonic_ns)
+        if (ready_at := self._restart.ends) is not None and ready_at <= now.monotonic_ns:
+            if self._restart.is_passed:
+                self._become_ready()
+            else:
+                # A silent peer, perhaps across a network split, may have ops that this disk lacks.
+                self.begin_generation(0, now)
         while self._waiting and self._replication_deadline() <= now.monotonic_ns:
             self._complete(*next(iter(self._waiting)), is_replicated=False)
             # A peer learns late that it is cut off, so its next writes get a shorter timeout.
@@ -513,7 +529,7 @@ class LocalWrites:
         """Return when `wake` must next be called, or None if nothing is pending."""
         if self.open is not None:
             return self.open.began
-        dues = [self._ready_at] if self._ready_at is not None else []
+        dues = [due] if (due := self._restart.deadline()) is not None else []
         if self._waiting:
             dues.append(self._replication_deadline())
         return min(dues, default=None)

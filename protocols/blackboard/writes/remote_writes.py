@@ -8,7 +8,7 @@ every replica.
 The two conflicting headers are the evidence of a fork, and all members store them.
 """
 
-from protocols.blackboard.events import WRITER_OVER_QUOTA, WriterForked
+from protocols.blackboard.events import TOO_MANY_CHAINS, WRITER_OVER_QUOTA, WriterForked
 from protocols.blackboard.log.chains import ChainState, is_linked, read_fork
 from protocols.blackboard.log.ops import EncodedOp, decode_ops
 from protocols.blackboard.log.segments import (
@@ -215,6 +215,7 @@ class RemoteWrites:
             return False
         state = self._store.chains.get(header.chain)
         if state is None and not self._store.chains.has_room_for(header.writer):
+            self.refused.note(header.chain, [header.first, header.last], TOO_MANY_CHAINS)
             return False
         self._look_for_fork(state, header, segment.signed)
         is_forked = header.writer in self.forks

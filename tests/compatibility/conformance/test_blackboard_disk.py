@@ -100,7 +100,9 @@ def test_every_kind_of_record_is_frozen(frozen: list[str]) -> None:
     assert encode_entries([("board", records.GenerationInEpoch(5, 7))]).hex() == in_epoch
     stopped = "9192a5626f61726494ad626f6172642e73746f70706564c401709007"
     assert encode_entries([("board", records.MemberStopped(b"p", (), 7))]).hex() == stopped
-    both = [*frozen, *STORED["journal"], in_epoch, stopped]
+    recipients = "9192a5626f61726492b0626f6172642e726563697069656e747391c40170"
+    assert encode_entries([("board", records.RecipientsKept((b"p",)))]).hex() == recipients
+    both = [*frozen, *STORED["journal"], in_epoch, stopped, recipients]
     found = decode_records(map(bytes.fromhex, both), {"board": records.RECORDS})["board"]
     assert {type(each) for each in found} == set(records.RECORDS)
 

@@ -19,9 +19,10 @@ from protocols.blackboard.records import RECORDS
 from protocols.effects import Blame, Effect, Emit, Perform, Persist, Send
 from protocols.identity import Ed25519Keyring
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
-from protocols.signals import CredentialRenewed
+from protocols.signals import CredentialRenewed, NeighboursChanged
 from protocols.statements import Revocation
 from protocols.trust import Trust, Verdict
+from protocols.versions import NEWEST_VERSION, ActiveVersion
 from protocols.wire import encode, seal
 from simulations.world.store import SimulatedStore
 from tests.support.protocols.chains import make_chain
@@ -62,6 +63,9 @@ class Peer:
         self.has_store = has_store
         self.is_store_stuck = False
         self.disk_epoch = 1
+        self.overlay = None
+        """Its neighbours from its next start on, if not all members are."""
+        self.version = ActiveVersion(NEWEST_VERSION)
         self.told: list[msgspec.Struct] = []
         self.blamed: list[tuple[bytes, str]] = []
         self.records: dict[bytes, bytes] = {}
@@ -85,6 +89,8 @@ class Peer:
             self.store if self.has_store else None,
             self.disk_epoch,
             credential_of=self.records.get,
+            overlay=self.overlay,
+            version=self.version,
         )
 
     def absorb(self, effects: Iterable[Effect]) -> list[tuple[bytes, msgspec.Struct]]:
@@ -151,6 +157,12 @@ class Boards:
                 if other is not peer:
                     peer.records[other.peer] = other.credential
                     self.carry(peer, peer.board.submit(up(other.peer), self.clock(peer)))
+                    if peer.overlay is None or other.peer in peer.overlay.neighbours():
+                        self.tell(peer, NeighboursChanged((other.peer,)))
+
+    def tell(self, peer: Peer, signal: msgspec.Struct) -> None:
+        """Gossip tells a peer's blackboard something."""
+        self.carry(peer, peer.board.submit(signal, self.clock(peer)))
 
     def renew(self, *peers: Peer, ends_s: int) -> None:
         """They get credentials that last longer, and whoever is a member of theirs hears of it."""
@@ -175,6 +187,8 @@ class Boards:
                 gone.records.pop(peer.peer, None)
                 self.carry(peer, peer.board.submit(down(gone.peer), self.clock(peer)))
                 self.carry(gone, gone.board.submit(down(peer.peer), self.clock(gone)))
+                self.tell(peer, NeighboursChanged((), (gone.peer,)))
+                self.tell(gone, NeighboursChanged((), (peer.peer,)))
 
     def carry(self, sender: Peer, effects: Iterable[Effect]) -> None:
         """Takes effects to where they go, and theirs in turn."""
