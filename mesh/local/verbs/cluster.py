@@ -19,6 +19,7 @@ VERBS = (
         "`path`), `starved` (whether it sheds new tasks), `full_skills` (the slots of each skill "
         "that uses all of them), `suspects` (peers that signed contradictory messages), "
         "`standing` (whether this peer votes as an elector), `blobs_lacking_copies`, "
+        "`links` (how many are `open`, and the `dials` and `messages` since its start), "
         "`blobs` (`used` and `limit` in bytes, `count` and `count_limit`) and "
         "`electorate`. Its `blackboard` has `keys`, `used` and `limit` in bytes, a `level` (`ok`, "
         "`short` or `full`), `limited_by` (`quota` or `disk`) and a `remedy`. Its "

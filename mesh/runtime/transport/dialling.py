@@ -34,6 +34,7 @@ from mesh.runtime.transport.sockets import (
     resolve,
     until_readable,
 )
+from mesh.runtime.transport.tcp_statistics import LOOK_EVERY_S, QUIET_BYTES, QUIET_LOOK_S
 from protocols.credentials import NO_CURVE, CredentialRefused, decode_chain
 from protocols.gossip.commands import Contact
 
@@ -55,7 +56,6 @@ ANSWERS_PER_S_LIMIT = 1024
 """Bytes that may come back in each second besides: heartbeats."""
 UNHEARD_LIMIT = 32 * 1024 * 1024
 """Bytes of a two-way link that may wait to be heard, or be an unfinished message."""
-LOOK_EVERY_S = 0.2
 CREDENTIALS_LIMIT = 4096
 """Peers whose credentials are remembered; the one that was asked first makes room."""
 KEYS_AT_A_TIME = 16
@@ -117,7 +117,7 @@ class Connection:
             DialFailed: This process has reached its limit of sockets or descriptors.
         """
         self._sockets = sockets
-        self._port = 0
+        self._port = self._received = 0
         self.heard: int | None = None
         self._since = trio.current_time()
         try:
@@ -169,21 +169,26 @@ class Connection:
         while await self.monitor.next() is LinkEvent.READY:
             pass
 
-    def end_if_it_says_too_much(self, now: float) -> None:
+    def end_if_it_says_too_much(self, now: float) -> int:
         """Shut the connection down if more bytes have come back than an honest peer would send.
 
         Over a two-way link, the limit is on unread bytes. The monitor reports an ordinary break.
+
+        Returns:
+            The bytes that have come since the last call.
         """
         tcp = self.monitor.tcp
+        if tcp is None:
+            return 0
+        before, self._received = self._received, tcp.received()
         allowed = ANSWERS_LIMIT + ANSWERS_PER_S_LIMIT * (now - self._since)
-        if tcp is not None and self.heard is not None:
-            self.heard = min(self.heard, tcp.received())
+        if self.heard is not None:
+            self.heard = min(self.heard, self._received)
             allowed = self.heard + UNHEARD_LIMIT
-        if tcp is None or tcp.received() <= allowed:
-            return
         # A descriptor that was told late may be another connection's by now.
-        if tcp.port(remote=True) == self._port:
+        if self._received > allowed and tcp.port(remote=True) == self._port:
             tcp.end()
+        return max(0, self._received - before)
 
     def close(self, linger_ms: int = 0) -> None:
         """Close the socket and its monitor. Queued frames have `linger_ms` to be sent."""
@@ -204,11 +209,12 @@ class Watch:
 
     async def run(self) -> None:
         """Check the received bytes of all open connections regularly, until cancelled."""
+        period_s = LOOK_EVERY_S
         while True:
-            await next_tick(LOOK_EVERY_S)
+            await next_tick(period_s)
             now = trio.current_time()
-            for connection in self.connections:
-                connection.end_if_it_says_too_much(now)
+            came = [each.end_if_it_says_too_much(now) for each in self.connections]
+            period_s = QUIET_LOOK_S if came and sum(came) < QUIET_BYTES else LOOK_EVERY_S
 
 
 async def why_unreachable(address: Address) -> DialFailed:

@@ -28,7 +28,13 @@ from mesh.local.ipc.descriptors import is_reserved, share_of_descriptors
 from mesh.runtime.ticks import next_tick
 from mesh.runtime.transport.crowd import Crowd
 from mesh.runtime.transport.sockets import Socket, Sockets
-from mesh.runtime.transport.tcp_statistics import TcpConnection, TcpConnections
+from mesh.runtime.transport.tcp_statistics import (
+    LOOK_EVERY_S,
+    QUIET_BYTES,
+    QUIET_LOOK_S,
+    TcpConnection,
+    TcpConnections,
+)
 
 UNFINISHED_TOTAL_LIMIT = 64 * 1024 * 1024
 """Bytes of unfinished messages over all connections; the largest goes first."""
@@ -44,7 +50,6 @@ SILENT_CONNECTIONS_LIMIT = 16
 SILENT_LOOKS = 50
 """Looks after which a connection counts as silent: ten seconds, without those in which the
 whole process stood still."""
-LOOK_EVERY_S = 0.2
 LONGEST_SHORT = 222
 """The longest message that ZeroMQ sends with a short header, under CURVE."""
 _SHORT_ENVELOPE, _LONG_ENVELOPE = 35, 42
@@ -107,6 +112,7 @@ class InboundLimits:
         self._taken_before = 0
         self._unheard: dict[str, int] = {}
         self._was_too_much = False
+        self._is_quiet = False
         # What happened since the last look.
         self._senders: dict[object, str] = {}
         self._heard: defaultdict[str, int] = defaultdict(int)
@@ -191,7 +197,8 @@ class InboundLimits:
         while True:
             await self._somebody.wait()
             # The second look may dismiss a sender, so a whole period has to lie before it.
-            await (trio.sleep if self._was_too_much else next_tick)(LOOK_EVERY_S)
+            period_s = QUIET_LOOK_S if self._is_quiet else LOOK_EVERY_S
+            await (trio.sleep if self._was_too_much else next_tick)(period_s)
             is_in_doubt = self._measure()
             self._end_the_superfluous()
             self._end_the_unheard()
@@ -209,9 +216,12 @@ class InboundLimits:
             if number in self._senders:
                 account.whole = taken
             account.pending = taken - account.whole
+        pending = [account.pending for account in self._accounts.values()]
+        came = sum(self._came.values()) + sum(self._unheard.values()) + max(pending, default=0)
+        are_known = all(account.sender for account in self._accounts.values())
+        self._is_quiet = bool(pending) and are_known and came < QUIET_BYTES
         self._settle()
         self._senders.clear()
-        pending = [account.pending for account in self._accounts.values()]
         return max(pending, default=0) > self._limit or sum(pending) > UNFINISHED_TOTAL_LIMIT
 
     def _count(self, number: int, account: _Account, taken: int) -> None:

@@ -86,6 +86,7 @@ class LinkCounters(msgspec.Struct):
     refused: int = 0
     failed: int = 0
     """Attempts to dial that came to nothing, refused ones included."""
+    messages: int = 0
     frames: int = 0
     bytes: int = 0
     dropped: int = 0
@@ -208,6 +209,7 @@ class Links:
 
     def transmit(self, peer: bytes, messages: tuple[bytes, ...]) -> None:
         """Sends messages to a peer at most once, in order, opening a link where there is none."""
+        self.counters.messages += len(messages)
         link = self._links.get(peer)
         if link is None:
             if self._stopping or peer in self._revoked or len(self._links) >= LINKS_LIMIT:

@@ -28,6 +28,9 @@ from mesh.runtime.transport.sockets import Socket, Sockets, events, until_readab
 _EVENTS = zmq.EVENT_ACCEPTED | zmq.EVENT_DISCONNECTED
 EVENTS_PER_TURN = 512
 """ZeroMQ accepts in a thread of its own, so one event for each turn of a busy loop is too slow."""
+LOOK_EVERY_S, QUIET_LOOK_S = 0.2, 1.0
+QUIET_BYTES = 16 * 1024
+"""Connections are measured less often while they bring less than this between two looks."""
 _RECEIVED_AT = 128
 """Where Linux's `struct tcp_info` holds `tcpi_bytes_received`."""
 

@@ -3,6 +3,7 @@
 import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, closing
+from unittest.mock import patch
 
 import pytest
 import trio
@@ -40,6 +41,14 @@ async def test_a_neighbours_message_without_an_end_ends_its_connection() -> None
         assert anna.transport.counters().inbound.ended == 1
         await still_serves(anna, bert)
         assert anna.transport.counters().inbound.ended == 1
+
+
+async def test_a_quiet_connection_is_still_watched() -> None:
+    async with pair() as (anna, _), admitted(anna) as mallory:
+        await say(mallory, anna, "first in order")
+        await trio.sleep(3 * inbound_limits.LOOK_EVERY_S)
+        mallory.begin_without_end(ENDLESS_BYTES)
+        assert await mallory.next_event() is LinkEvent.LOST
 
 
 async def test_it_needs_no_message_before_it() -> None:
@@ -86,7 +95,10 @@ async def kept(
     wake: Callable[[], None] = lambda: None,
     dismiss: Callable[[str], None] = lambda sender: None,
 ) -> AsyncIterator[tuple[InboundLimits, Socket, Stranger]]:
-    """A bound socket with its limits, that nobody receives from, and one connection to it."""
+    """A bound socket with its limits, that nobody receives from, and one connection to it.
+
+    It is looked at in every period, however quiet it is.
+    """
     ours, theirs = Sockets(new_curve_keys()), Sockets(new_curve_keys())
     zap = ZapHandler(ours, AdmittedPeers(SystemClock().now), lambda key: True)
     bound = ours.server(SOCKET_MESSAGE_LIMIT)
@@ -97,7 +109,10 @@ async def kept(
             nursery.start_soon(zap.run)
             nursery.start_soon(watching.run, port)
             address = str(Address(HOST, port))
-            with closing(Stranger(theirs, ours.keys.public, address, zmq.PUSH)) as visitor:
+            with (
+                patch.object(inbound_limits, "QUIET_BYTES", 0),
+                closing(Stranger(theirs, ours.keys.public, address, zmq.PUSH)) as visitor,
+            ):
                 assert await visitor.handshake() is LinkEvent.READY
                 yield watching, bound, visitor
             nursery.cancel_scope.cancel()
