@@ -13,7 +13,8 @@ from mesh.gateway.problems import json_response, response_for
 from mesh.gateway.state import gateway_of
 from mesh.local.errors import MeshError, Refused
 from mesh.local.ipc.discovery import member_sockets
-from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
+from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused
+from mesh.local.requests.statuses import ask_brief_status
 
 FRESH_S = 1.0
 """How long a result is reused. The route needs no token, so it must not make work for a peer."""
@@ -58,6 +59,6 @@ async def any_peer_serves(folder: Path) -> bool:
 
 def _serves(socket: Path) -> bool:
     try:
-        return ask(socket, "status", timeout_s=CHECK_S)["state"] not in ("draining", "left")
+        return ask_brief_status(socket, CHECK_S)["state"] not in ("draining", "left")
     except (NoAnswer, QuestionRefused, MeshError):
         return False

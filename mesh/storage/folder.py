@@ -412,6 +412,21 @@ class MeshFolder:
                 self._write(msgspec.structs.replace(mesh, peers=peers))
         return new
 
+    def give_doors(self, doors: Mapping[str, str]) -> None:
+        """Enter the handshake addresses of peers that have none yet, in one write.
+
+        Raises:
+            ConfigurationError: The folder is not writable.
+        """
+        with self.locked():
+            mesh = self.read()
+            peers = [
+                msgspec.structs.replace(each, door=each.door or doors.get(each.name, ""))
+                for each in mesh.peers
+            ]
+            if peers != mesh.peers:
+                self._write(msgspec.structs.replace(mesh, peers=peers))
+
     def update_peers(self, **changes: Any) -> None:
         """Call `update_peer` for every peer."""
         for entry in self.peers():

@@ -5,6 +5,7 @@ peer is a founder, so one that loses its store joins with new replicas like any 
 """
 
 from collections.abc import Sequence
+from functools import lru_cache
 from hashlib import blake2b
 
 from protocols.errors import ConfigurationError
@@ -64,18 +65,9 @@ def found(
         raise ConfigurationError("the founders must be distinct peers, and include this one")
     digest = blake2b(encode(sorted(founders)), digest_size=DIGEST_BYTES).digest()
     changes = [Change(FOUNDING_KEY, encode(Founding(digest, partitions, replication)))]
-    preferences = preferences_for([Holder(site) for site in founders], replication, {})
-    for partition in range(partitions):
+    configurations = _configurations(tuple(founders), tuple(peers), partitions, replication)
+    for partition, configuration in enumerate(configurations):
         nonce = partition.to_bytes(NONCE_BYTES, "big")
-        count = voters_for(len(peers), replication)
-        if count == 1:
-            voters, learners = peers[:1], peers[1:]
-        else:
-            chosen = choose(partition, count, founders, preferences=preferences)
-            voters, learners = [site.peer for site in chosen], []
-        configuration = Configuration.of(
-            [peer + nonce for peer in voters], [peer + nonce for peer in learners]
-        )
         if me + nonce in configuration.members:
             record = ReplicaRecord(
                 partition,
@@ -89,3 +81,22 @@ def found(
             )
             changes.append(Change(REPLICA_PREFIX + record.replica, encode(record)))
     return Write((ChangeRows(PEER_SPACE, tuple(changes)),), sync=True)
+
+
+@lru_cache(maxsize=1)
+def _configurations(
+    founders: tuple[Site, ...], peers: tuple[bytes, ...], partitions: int, replication: int
+) -> tuple[Configuration, ...]:
+    """Place each partition's replicas. The result is kept, because every founder needs it."""
+    preferences = preferences_for([Holder(site) for site in founders], replication, {})
+    count, placed = voters_for(len(peers), replication), []
+    for partition in range(partitions):
+        nonce = partition.to_bytes(NONCE_BYTES, "big")
+        voters, learners = peers[:1], peers[1:]
+        if count > 1:
+            chosen = choose(partition, count, founders, preferences=preferences)
+            voters, learners = tuple(site.peer for site in chosen), ()
+        placed.append(
+            Configuration.of([peer + nonce for peer in voters], [peer + nonce for peer in learners])
+        )
+    return tuple(placed)

@@ -165,7 +165,8 @@ def settle(folder: Any, workers: dict[str, Any], given: Sequence[str]) -> None:
     from mesh.local.options import labels
     from protocols.errors import ConfigurationError
 
-    folder.update_peers(**set_by(BY_OPTION, **workers))
+    if any(value is not None for value in workers.values()):
+        folder.update_peers(**set_by(BY_OPTION, **workers))
     names = [entry.name for entry in folder.peers()]
     placed: dict[str, list[str]] = {}
     for text in given:

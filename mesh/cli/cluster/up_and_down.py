@@ -44,10 +44,14 @@ from mesh.cli.terminal.output import (
     print_json,
     print_table,
     say,
+    showing_progress,
 )
+from mesh.local.errors import counted
+from mesh.local.wording.peer_names import FEW, peer_names
 
 PeerArgument = Annotated[str, typer.Argument(metavar="PEER", help="A peer's name.")]
 CONVERGE_S = 60.0
+"""How long a start may make no progress."""
 PATHS_S = 5.0
 """For the measurement of the paths, which takes up to three seconds."""
 SILENT_S = 1.0
@@ -137,6 +141,11 @@ def up(
         replicas. It waits only for partitions in which the folder's peers hold a majority of the
         replicas. `up` also recovers a copied folder that holds the whole mesh.
 
+        `up` waits for as long as the peers make progress, which it shows on stderr. After a minute
+        without any, it exits with status 4 and leaves them running. It refuses to start more than
+        nine peers if the machine lacks the memory or the file descriptors for them. A peer needs
+        about 48 MB, and each of its agent files at least 20 MB more.
+
         If a peer ends while it starts, `up` exits with status 2 and stops the peers that it
         started. The exception is a peer that ends on damaged data: the status is 2 too, but the
         other peers keep running, with or without --detach.
@@ -158,9 +167,11 @@ def up(
     # It imports while keys are made, and ends with this process at the latest.
     prefork = launcher.Prefork()
     had_electors = MeshFolder(path).exists()
-    folder = launcher.prepare(
-        path, count, agents or [], recording_mb=recording, founding=founding, electors=electors
-    )
+    with showing_progress() as progress:
+        progress("making the peers' keys")
+        folder = launcher.prepare(
+            path, count, agents or [], recording_mb=recording, founding=founding, electors=electors
+        )
     if electors and had_electors and pending_enlargement(folder) is None:
         say("--electors has no effect on an existing mesh: use `mesh electors add` or `remove`")
     if (partitions or replicas) and not folder.founding.exists():
@@ -179,7 +190,9 @@ def up(
     }  # fmt: skip
     _tell_kept(runs, [option for option, value in given.items() if value is not None])
     try:
-        prefork.start(folder, missing, variables) if missing else prefork.close()
+        with showing_progress() as progress:
+            progress(f"starting {counted(len(missing), 'peer')}")
+            prefork.start(folder, missing, variables) if missing else prefork.close()
         try:
             _converge(folder, missing, begin, as_json)
         except ConfigurationError as error:
@@ -202,7 +215,7 @@ def _tell_kept(runs: dict[str, int], given: list[str]) -> None:
         return
     are = "is" if len(given) == 1 else "are"
     say(
-        f"{', '.join(given)} {are} not applied to running peers ({', '.join(runs)}) until they "
+        f"{', '.join(given)} {are} not applied to running peers ({peer_names(runs)}) until they "
         "restart: run `mesh down`, then `mesh up`. To restart one peer, run `mesh drain PEER "
         "--wait`, then `mesh up`"
     )
@@ -219,7 +232,7 @@ def _undo(folder: Any, missing: list[str]) -> str:
 
     if not missing:
         return ""
-    launcher.stop(folder, missing)
+    _stop(folder, missing)
     undone = "\nthe peers that this command started have been stopped"
     if folder.is_new and not launcher.running(folder):
         launcher.discard(folder.path)
@@ -270,9 +283,13 @@ def _converge(folder: Any, started: list[str], begin: float, as_json: bool) -> N
     from mesh.local.ipc.discovery import read_note
     from mesh.runtime.process import converging, launcher
 
-    convergence = converging.wait_converged(folder, CONVERGE_S, expected=started)
+    def wait() -> converging.Convergence:
+        with showing_progress() as progress:
+            return converging.wait_converged(folder, CONVERGE_S, progress, expected=started)
+
+    convergence = wait()
     if convergence.converged and convergence.statuses and appoint_new_peers(folder, say):
-        convergence = converging.wait_converged(folder, CONVERGE_S, expected=started)
+        convergence = wait()
     if convergence.damaged:
         ended = [f"{name} ended: {why}" for name, why in sorted(convergence.damaged.items())]
         fail("\n".join([*ended, "the other peers keep running; `mesh down` stops them"]), USAGE)
@@ -283,8 +300,8 @@ def _converge(folder: Any, started: list[str], begin: float, as_json: bool) -> N
     # A revoked peer answers for a moment before it stops.
     statuses = {name: each for name, each in convergence.statuses.items() if name not in revoked}
     convergence = msgspec.structs.replace(convergence, statuses=statuses)
-    for name in statuses if convergence.converged else ():
-        if not await_subscriptions(folder.peer(name)):
+    for entry in folder.peers() if convergence.converged else ():
+        if entry.name in statuses and not await_subscriptions(entry):
             break
     if convergence.converged and statuses and not folder.is_new:
         report_new_reactions(Path(folder.peer(min(statuses)).socket))
@@ -312,20 +329,23 @@ def _converge(folder: Any, started: list[str], begin: float, as_json: bool) -> N
             say(f"{name} is running but does not answer: if it is paused, run `mesh resume {name}`")
     if not convergence.converged:
         fail(
-            f"not converged after {CONVERGE_S:g} s, still waiting for {convergence.waiting_for}; "
-            f"the peers keep running, and their logs are in {folder.path}/peers",
+            f"not converged, and no progress for {CONVERGE_S:g} s: still waiting for "
+            f"{convergence.waiting_for}; the peers keep running, and their logs are in "
+            f"{folder.path}/peers",
             TIMED_OUT,
         )
 
 
 def _say_up(summary: dict[str, Any], folder: Any) -> None:
     count = len(summary["peers"])
-    for peer in summary["peers"]:
+    for peer in summary["peers"] if count <= FEW else ():
         print(f"  {peer['name']:10} {peer['id'][:ID_SHOWN]}  {peer['address']}  pid {peer['pid']}")
     are = "1 peer is up" if count == 1 else f"{count} peers are up"
     if summary["converged"] and count > 1:
         are = f"{count} peers see each other"
     print(f"{are} after {summary['seconds']:.2f} s in {summary['dir']}")
+    if count > FEW:
+        print("`mesh peers` lists them")
     if folder.read().seeds:
         print("`mesh peers` shows the other peers of the mesh as they are met")
     elif summary["tolerates"]:
@@ -362,8 +382,19 @@ def _drain(folder: Any) -> None:
     from mesh.runtime.process import launcher
 
     say("draining… (press Ctrl-C again to stop without waiting for running tasks)")
-    for name in launcher.stop(folder, list(launcher.running(folder))):
-        say(f"{name} did not stop in time and was killed")
+    _say_killed(_stop(folder, list(launcher.running(folder))))
+
+
+def _stop(folder: Any, names: list[str]) -> list[str]:
+    from mesh.runtime.process import launcher
+
+    with showing_progress() as progress:
+        return launcher.stop(folder, names, progress=progress)
+
+
+def _say_killed(names: list[str]) -> None:
+    if names:
+        say(f"{peer_names(names)} did not stop in time and {'were' if names[1:] else 'was'} killed")
 
 
 def down(
@@ -388,7 +419,7 @@ def down(
     folder = open_folder(at)
     wanted = {folder.peer(name).name for name in peers or ()}
     names = [name for name in launcher.running(folder) if not wanted or name in wanted]
-    killed = launcher.stop(folder, names)
+    killed = _stop(folder, names)
     for name in wanted or [entry.name for entry in folder.peers()]:
         note_restart(folder.peer_folder(name).path, is_expected=False)
     if as_json:
@@ -396,9 +427,8 @@ def down(
     elif not names:
         print("no peer runs")
     else:
-        print(f"stopped {', '.join(names)}")
-        for name in killed:
-            say(f"{name} did not stop in time and was killed")
+        print(f"stopped {peer_names(names)}")
+        _say_killed(killed)
 
 
 STANDINGS = {

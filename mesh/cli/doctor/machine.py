@@ -14,13 +14,12 @@ from pathlib import Path
 
 from mesh.cli.doctor.finding import MIB, Finding, Level
 from mesh.definitions.quantities import size_text
+from mesh.runtime.process.capacity import descriptors_for
 
 FREE_LEAST, FREE_LITTLE = 256 * MIB, 2048 * MIB
 FSYNC_SLOW_S, FSYNC_TOO_SLOW_S = 0.020, 0.5
 FSYNC_TRIES, FSYNC_BYTES = 7, 4096
 CLOCK_SAMPLES, CLOCK_STEP_S = 2000, 0.010
-DESCRIPTORS_A_LINK = 4
-DESCRIPTORS_OF_ITS_OWN = 128
 CLIENTS = 256
 """Clients and workers of one peer that there should be descriptors for."""
 NETWORKED = ("nfs", "nfs4", "cifs", "smb3", "smbfs", "9p", "fuse.sshfs", "afs", "ceph", "glusterfs")
@@ -258,7 +257,7 @@ def file_system(path: str, mounts: str) -> str:
 
 def descriptors(peers: int, limit: int) -> Finding:
     """Check that a peer may open as many descriptors as a mesh of this size needs."""
-    need = DESCRIPTORS_OF_ITS_OWN + CLIENTS + DESCRIPTORS_A_LINK * max(0, peers - 1)
+    need = descriptors_for(peers) + CLIENTS
     text = "no limit" if limit == resource.RLIM_INFINITY else str(limit)
     found = f"up to {text}; each peer in a mesh of {peers} needs about {need}"
     if limit == resource.RLIM_INFINITY or limit >= need:

@@ -7,11 +7,13 @@ results only.
 import json
 import os
 import shlex
+import shutil
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import Any, NoReturn
@@ -19,6 +21,8 @@ from typing import Any, NoReturn
 REFRESH_S = 0.1
 SLOW_S = 3.0
 """How long a command may wait before it says what it is waiting for."""
+LIVE_EVERY_S, LOGGED_EVERY_S = 1.0, 10.0
+"""How often a long command shows its progress, on a terminal and elsewhere."""
 DONE = 0
 FAILED = 1
 USAGE = 2
@@ -99,6 +103,39 @@ def say_if_slow(text: str) -> Iterator[None]:
         yield
     finally:
         timer.cancel()
+
+
+@contextmanager
+def showing_progress() -> Iterator[Callable[[str], None]]:
+    """Yield a function that takes the latest progress of a block, and show that on stderr.
+
+    A terminal gets one line that changes, and anything else a line now and then. A block that ends
+    soon shows nothing.
+    """
+    is_live, latest, ended = sys.stderr.isatty(), [""], threading.Event()
+    began = time.monotonic()
+
+    def show() -> None:
+        is_shown = False
+        while not ended.wait(LIVE_EVERY_S if is_live else LOGGED_EVERY_S):
+            text = f"{time.monotonic() - began:.0f} s: {line_of(latest[0])}"
+            if latest[0] and is_live:
+                sys.stderr.write(f"\r\x1b[K{text[: shutil.get_terminal_size().columns - 1]}\r")
+                sys.stderr.flush()
+                is_shown = True
+            elif latest[0]:
+                say(text)
+        if is_shown:
+            sys.stderr.write("\x1b[K")
+            sys.stderr.flush()
+
+    thread = threading.Thread(target=show, daemon=True)
+    thread.start()
+    try:
+        yield partial(latest.__setitem__, 0)
+    finally:
+        ended.set()
+        thread.join()
 
 
 def dir_words(folder: Path) -> str:

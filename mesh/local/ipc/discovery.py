@@ -13,6 +13,7 @@ import re
 import shlex
 import time
 from collections.abc import Callable, Mapping
+from functools import cache, lru_cache, partial
 from pathlib import Path
 from typing import Any
 
@@ -43,6 +44,7 @@ SOCKET_PATH_LIMIT = 103
 """Bytes in a Unix socket's path: 107 on Linux, 103 on macOS."""
 PLACE_CHARACTERS = 12
 MESH_FILE_LIMIT = 16 * 1024 * 1024
+NAMES_KEPT = 1024
 RECORDING_MB = 128
 """MiB that a peer's flight recording may take, where nothing else is said."""
 BLOB_QUOTA = 4 * 1024**3
@@ -141,6 +143,7 @@ class MeshFile(msgspec.Struct, frozen=True, kw_only=True):
 _decoder = msgspec.json.Decoder(MeshFile)
 
 
+@lru_cache(maxsize=NAMES_KEPT)
 def natural_key(name: str) -> tuple[tuple[int, int, str], ...]:
     """Sorts names as people count: peer-2 before peer-10."""
     parts = re.findall(r"[0-9]+|[^0-9]+", name)
@@ -176,22 +179,28 @@ def read_mesh(folder: Path, *, as_stored: bool = False) -> MeshFile:
         )
     peers = sorted(found.peers, key=lambda peer: natural_key(peer.name))
     if not as_stored:
-        peers = [_with_own_socket(folder, peer) for peer in peers]
+        is_linked = cache(partial(_is_linked, folder))  # The peers mostly share one place.
+        peers = [_with_own_socket(folder, peer, is_linked) for peer in peers]
     return msgspec.structs.replace(found, peers=peers)
 
 
-def _with_own_socket(folder: Path, peer: PeerEntry) -> PeerEntry:
-    place, name = os.path.split(peer.socket)
-    root, link = os.path.dirname(place), os.path.join(place, FOLDER_LINK)
+def _is_linked(folder: Path, place: str) -> bool:
+    link = os.path.join(place, FOLDER_LINK)
+    return os.path.samefile(link, folder) or os.path.samefile(os.path.dirname(place), folder)
+
+
+def _with_own_socket(folder: Path, peer: PeerEntry, is_linked: Callable[[str], bool]) -> PeerEntry:
+    place, _, name = peer.socket.rpartition(os.sep)
     try:
-        is_own = os.path.samefile(link, folder) or os.path.samefile(root, folder)
+        is_own = is_linked(place)
     except OSError:
         # The folder may have been renamed while it runs, or have another path in this container.
-        home = (folder / peer.pid_file).parent
+        home, link = (folder / peer.pid_file).parent, os.path.join(place, FOLDER_LINK)
         is_own = not os.path.islink(link) or running_pid(home) is not None
     if is_own:
         return peer
-    return msgspec.structs.replace(peer, socket=str(runtime_place(folder, Path(root)) / name))
+    own = runtime_place(folder, Path(place).parent)
+    return msgspec.structs.replace(peer, socket=str(own / name))
 
 
 def sockets(folder: Path) -> list[tuple[str, Path]]:

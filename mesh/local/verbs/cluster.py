@@ -27,7 +27,10 @@ VERBS = (
         "space](../operate/manage-data.md#limit-disk-space) in bytes, and `short_of_space` lists "
         "the same, with `name` and `id`, for the other members whose level is not `ok`. "
         "`troubles` has the `name`, `id`, `kind` and `detail` of each "
-        "[trouble](../design/replication.md#troubles) of any member.",
+        "[trouble](../design/replication.md#troubles) of any member. `members` lists the other "
+        'members. The argument `"members": "none"` leaves that list empty, and `"all"` adds this '
+        "peer to it. Peers with the same `view` list the same members, apart from their loads and "
+        "clocks.",
         senders=Sender.ALL_RUNS,
         writes=False,
         repeats=ALWAYS,

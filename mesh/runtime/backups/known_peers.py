@@ -17,6 +17,8 @@ from protocols.wire import encode
 
 KNOWN_LIMIT = 4096
 """The most peers that are remembered. Those that were met first make room."""
+PAUSE_EACH_S = 0.02
+"""A look at the peers costs in proportion to their number, so the pause after it does too."""
 
 
 class KnownPeers:
@@ -49,13 +51,21 @@ class KnownPeers:
 
     async def run(self) -> None:
         """Write the known peers to the file whenever they change, until cancelled."""
-        while True:
-            self._has_changed = trio.Event()
+        try:
+            while True:
+                self._has_changed = trio.Event()
+                if (boots := self.refresh()) != self._stored:
+                    await trio.to_thread.run_sync(self._store, boots)
+                await trio.sleep(PAUSE_EACH_S * len(self._boots))
+                await self._has_changed.wait()
+        finally:
             if (boots := self.refresh()) != self._stored:
-                with contextlib.suppress(ConfigurationError, OSError):
-                    await trio.to_thread.run_sync(write_atomically, self._path, encode(boots))
-                    self._stored = boots
-            await self._has_changed.wait()
+                self._store(boots)
+
+    def _store(self, boots: Boots) -> None:
+        with contextlib.suppress(ConfigurationError, OSError):
+            write_atomically(self._path, encode(boots))
+            self._stored = boots
 
 
 def not_departed(core: PeerCore, boots: Boots) -> Boots:

@@ -26,7 +26,9 @@ from protocols.gossip.events import CredentialOffered
 from protocols.gossip.parameters import MEMBERS_LIMIT
 from protocols.identity import text_id
 
-ASK_AGAIN_S = 0.3
+ASK_AGAIN_S = (0.3, 3.0)
+"""The pauses between rounds of offers and pings: the first, and the longest."""
+LOOK_S = 0.1
 Ids = Annotated[list[str], msgspec.Meta(max_length=4 * MEMBERS_LIMIT)]
 
 
@@ -86,18 +88,22 @@ class Reissuing:
             raise Refused("NotAnIssuer", "this peer cannot sign credentials: ask an issuer")
         self._register.report()
         lacking, unaware = wanted.peers, list[str]()
+        (pause_s, longest_s), due = ASK_AGAIN_S, 0.0
         with trio.move_on_after(wanted.timeout_s):
             while True:
-                lacking = self._offer(wanted.peers, signer[0].peer)
+                is_due = trio.current_time() >= due
+                lacking = self._offer(wanted.peers, signer[0].peer, is_due)
                 unaware = sorted(set(map(text_id, gossip.with_other_view())) - {*wanted.excused})
                 if not (lacking or unaware):
                     break
-                self._driver.submit(CompareViews())
-                await trio.sleep(ASK_AGAIN_S)
+                if is_due:
+                    self._driver.submit(CompareViews())  # It pings those whose view differs.
+                    due, pause_s = trio.current_time() + pause_s, min(pause_s * 1.5, longest_s)
+                await trio.sleep(LOOK_S)
         return {"not_renewed": lacking, "unaware": unaware}
 
-    def _offer(self, peers: list[str], signer: bytes) -> list[str]:
-        """Offer a credential to each of the peers that shows another signer's, and return those."""
+    def _offer(self, peers: list[str], signer: bytes, is_due: bool) -> list[str]:
+        """Return the peers that show another signer's credential, and offer new ones if due."""
         core, lacking = self._core, dict.fromkeys(peers)
         for peer in (core.peer, *core.gossip.alive()):
             record = core.gossip.record_of(peer)
@@ -107,6 +113,8 @@ class Reissuing:
             try:
                 if by.subject == signer:
                     del lacking[text_id(peer)]
+                elif not is_due:
+                    continue
                 elif peer == core.peer:
                     self._take(self._issuer.renew(shown))
                 else:

@@ -2,14 +2,17 @@
 
 import time
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
 from mesh.local.ipc.discovery import DAMAGED_FILE, PeerEntry, read_note
-from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
-from mesh.runtime.process.launcher import ANSWER_S, POLL_S, running
+from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused
+from mesh.local.requests.statuses import Statuses, ask_brief_status
+from mesh.local.wording.peer_names import peer_names
+from mesh.runtime.process.launcher import poll_s, running
 from mesh.runtime.process.readiness import are_leaders_final, awaited_of_partitions
 from mesh.runtime.process_table import is_paused
 from mesh.runtime.replication import Replication, ask_replication
@@ -18,6 +21,8 @@ from protocols.errors import ConfigurationError
 from protocols.quorum import tolerated
 
 LOG_TAIL_LINES = 6
+ANSWER_S = 5.0
+"""Peers that start together are slow, and a question that is given up has cost them as much."""
 HANDOVERS_S = 3.0
 """How long a mesh that has just started, and is otherwise ready, has to spread its leaders."""
 
@@ -38,13 +43,14 @@ class Convergence(msgspec.Struct, frozen=True):
 
 def wait_converged(
     folder: MeshFolder,
-    timeout_s: float,
-    progress: Callable[[str], None] | None = None,
+    patience_s: float,
+    progress: Callable[[str], None] = lambda text: None,
     expected: Sequence[str] = (),
 ) -> Convergence:
     """Wait until every running peer sees all of them alive, with all their skills.
 
-    After `timeout_s`, it returns a result that is not `converged` and says what is lacking.
+    It waits for as long as they make progress. After `patience_s` without any, it returns a result
+    that is not `converged` and says what is lacking.
 
     It also waits until the partitions of which they hold a majority have leaders and replicas.
 
@@ -56,7 +62,6 @@ def wait_converged(
     Raises:
         ConfigurationError: a peer ended, and what it logged last; or all are paused or left.
     """
-    ends = time.monotonic() + timeout_s
     runs = running(folder)
     paused = {name for name, pid in runs.items() if is_paused(pid)}
     were_there = [entry for entry in folder.peers() if entry.name in {*runs} - {*expected} - paused]
@@ -72,15 +77,15 @@ def wait_converged(
             f"{', '.join(sorted(paused))} are paused: run `mesh resume PEER` to resume one"
         )
     entries = [entry for entry in folder.peers() if entry.name not in away]
-    asked = list(entries)
+    watch = _Watch()
     damaged: dict[str, str] = {}
     while True:
-        statuses, waiting_for = _look(entries, asked, started)
+        statuses, waiting_for = watch.look(entries, started)
         if not waiting_for:
             if started <= {*expected}:
-                _wait_for_handovers(entries, statuses, min(ends, time.monotonic() + HANDOVERS_S))
+                _wait_for_handovers(entries, statuses, time.monotonic() + HANDOVERS_S)
             return Convergence(True, statuses, "", tuple(sorted(left)), damaged)
-        if time.monotonic() > ends:
+        if time.monotonic() > watch.advanced_at + patience_s:
             return Convergence(False, _statuses(entries), waiting_for, tuple(sorted(left)), damaged)
         alive = set(running(folder)) - away
         # A peer notes its revocation before it ends, so this must be read after `alive`.
@@ -91,35 +96,59 @@ def wait_converged(
         # A peer that starts with another $XDG_RUNTIME_DIR than the last time moves its socket.
         now = {entry.name: entry for entry in folder.peers()}
         entries = [now.get(it.name, it) for it in entries if it.name not in revoked]
-        asked = [now.get(it.name, it) for it in asked]
         for name in sorted(started - alive):
             damage = read_note(folder.peer_folder(name).path / DAMAGED_FILE)
             if not damage or not alive:
                 raise ConfigurationError(f"{name} ended: {log_tail(folder, name)}")
             damaged[name] = damage
         started = alive
-        if progress is not None:
-            progress(waiting_for)
-        time.sleep(POLL_S)
+        ready = len(started & watch.ready.keys())
+        progress(f"{ready} of {len(started)} peers know all members; waiting for {waiting_for}")
+        time.sleep(poll_s(len(started)))
 
 
-def _look(
-    entries: list[PeerEntry], asked: list[PeerEntry], started: set[str]
-) -> tuple[dict[str, Status], str]:
-    """What the peers say, and who is missing what; asks no further than the first such peer.
+class _Watch:
+    """Follows a start with few questions, which would take the processor that the peers need.
 
-    That peer is asked first the next time (`asked` is the order): questions to all of them,
-    again and again, would take from a small machine what they need to find each other.
+    Attributes:
+        ready: The status of each peer that has its agents and knows all members. It is not asked
+            again until all are so far.
+        advanced_at: When a peer or a partition last got further than it had ever been.
     """
-    for index, entry in enumerate(asked):
-        if entry.name in started:
+
+    def __init__(self) -> None:
+        self.ready: dict[str, Status] = {}
+        self.advanced_at = time.monotonic()
+        self._asked_at: dict[str, float] = {}
+        self._furthest: dict[str, tuple[bool, int]] = {}
+        self._lacks: set[str] = set()
+
+    def look(
+        self, entries: Sequence[PeerEntry], started: set[str]
+    ) -> tuple[dict[str, Status], str]:
+        """Return what is still awaited, or "" with the statuses of all."""
+        pending = [it for it in entries if it.name in started and it.name not in self.ready]
+        # Each look ends at the first peer that is not ready, so the peers take turns.
+        for entry in sorted(pending, key=lambda it: self._asked_at.get(it.name, 0.0)):
+            self._asked_at[entry.name] = time.monotonic()
             status = _statuses([entry])
-            waiting_for = _not_yet(status, {entry.name}, len(started))
-            if waiting_for:
-                asked.insert(0, asked.pop(index))
-                return status, waiting_for
-    statuses = _statuses(entries)
-    return statuses, _not_yet(statuses, started, len(started)) or _partitions(entries, statuses)
+            self._note(status)
+            if waiting_for := _not_yet(status, {entry.name}, len(started)):
+                return {}, waiting_for
+            self.ready |= status
+        if lack := _partitions(entries, {n: s for n, s in self.ready.items() if n in started}):
+            if lack not in self._lacks:
+                self._lacks.add(lack)
+                self.advanced_at = time.monotonic()
+            return {}, lack
+        statuses = _statuses(entries, with_members=True)
+        return statuses, _not_yet(statuses, started, len(started))
+
+    def _note(self, statuses: dict[str, Status]) -> None:
+        for name, status in statuses.items():
+            reached = status["ready"], status["alive"]
+            if reached > self._furthest.get(name, (False, 0)):
+                self._furthest[name], self.advanced_at = reached, time.monotonic()
 
 
 def _partitions(entries: Sequence[PeerEntry], statuses: dict[str, Status]) -> str:
@@ -136,7 +165,7 @@ def _wait_for_handovers(
         peers = _replication(entries, statuses)
         if not isinstance(peers, str) and are_leaders_final(peers):
             return
-        time.sleep(POLL_S)
+        time.sleep(poll_s(len(entries)))
 
 
 def _replication(
@@ -163,11 +192,12 @@ def log_tail(folder: MeshFolder, name: str) -> str:
     return "\n".join(lines[-LOG_TAIL_LINES:]) or f"it logged nothing in {log}"
 
 
-def _statuses(entries: Sequence[PeerEntry]) -> dict[str, Status]:
+def _statuses(entries: Sequence[PeerEntry], with_members: bool = False) -> dict[str, Status]:
     statuses: dict[str, Status] = {}
+    ask = Statuses(ANSWER_S).ask if with_members else partial(ask_brief_status, timeout_s=ANSWER_S)
     for entry in entries:
         try:
-            statuses[entry.name] = ask(Path(entry.socket), "status", timeout_s=1.0)
+            statuses[entry.name] = ask(Path(entry.socket))
         except (NoAnswer, QuestionRefused):
             continue
     return statuses
@@ -177,7 +207,7 @@ def _not_yet(statuses: dict[str, Status], started: set[str], count: int) -> str:
     """What the peers `started` still lack of seeing `count` of them, skills included."""
     silent = sorted(started - set(statuses))
     if silent or not statuses:
-        return f"{', '.join(silent) or 'the peers'} to start"
+        return f"{peer_names(silent) or 'the peers'} to start"
     skills = {status["id"]: status["skills"] for status in statuses.values()}
     for name, status in statuses.items():
         if not status["ready"]:

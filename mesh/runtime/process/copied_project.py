@@ -29,10 +29,15 @@ def use_own_files(folder: MeshFolder) -> None:
             said[f"there is no {copy}, so this copy of the mesh still uses {target}"] = None
         return target
 
-    for entry in read_mesh(folder.path, as_stored=True).peers:
-        sockets = Path(entry.socket).parent
-        if _belongs_to(sockets, here) or folder.peer_folder(entry.name).running_pid() is not None:
+    entries = read_mesh(folder.path, as_stored=True).peers
+    places = {os.path.dirname(entry.socket) for entry in entries}
+    foreign = {place for place in places if not _belongs_to(Path(place), here)}
+    for entry in entries:
+        if (place := os.path.dirname(entry.socket)) not in foreign:
             continue
+        if folder.peer_folder(entry.name).running_pid() is not None:
+            continue
+        sockets = Path(place)
         folder.update_peer(
             entry.name,
             socket=folder.socket_path(entry.name),

@@ -22,6 +22,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from mesh.local.errors import counted
 from mesh.local.ipc.discovery import BY_OPTION, PeerEntry, set_by
 from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
 from mesh.local.workers.agent_files import BadAgentFile, targets_of
@@ -41,6 +42,12 @@ STOP_S = 15.0
 """How long a peer may take to drain and leave before it is killed."""
 ANSWER_S = 1.0
 PEERS_LIMIT = 256
+FEW_PEERS = 9
+"""A start of more is checked against the machine's size, and its peers join together."""
+POLL_EACH_S = 0.002
+"""Many peers are polled more rarely, so that the polling leaves the processor to them."""
+LAST_STOP_S = 10.0
+"""While many peers end one after the other, none is killed before this long after the last."""
 LOCK = "launcher.lock"
 SETTINGS = (
     "agents", "recording_mb", "worker_memory", "blob_quota", "python", "labels", "secrets",
@@ -132,6 +139,7 @@ def _prepare(
     default_agents: Sequence[str],
     electors: int | None,
 ) -> MeshFolder:
+    from mesh.runtime.process.capacity import refuse_too_many
     from mesh.runtime.process.development_folder import note_enlargement
     from mesh.storage.authority import create_mesh, enrol
     from mesh.storage.electorate import DEFAULT_ELECTORS, found_electorate
@@ -158,15 +166,21 @@ def _prepare(
     usable = (peer for peer in unused if not folder.peer_folder(peer).revoked.exists())
     fresh = list(itertools.islice(usable, wanted - len(present)))
     placed = place_agents(agents, [*(entry.name for entry in present), *fresh])
+    shared, runs = _shared(present), running(folder)
+    hosted = {entry.name: entry.agents for entry in present}
+    hosted |= dict.fromkeys(fresh, shared.get("agents", default_agents))
+    starting = [each for peer, each in (placed if agents else hosted).items() if peer not in runs]
+    if len(starting) > FEW_PEERS:
+        refuse_too_many([len({*each} - {PROBE}) for each in starting], len(runs))
     for entry in present:
         if agents:
             folder.update_peer(entry.name, **set_by(BY_OPTION, agents=placed[entry.name]))
     note_enlargement(folder, grows=bool(present and fresh), electors=electors)
-    shared = _shared(present)
     for peer in fresh:
-        enrol(folder, peer, agents=default_agents)
-        folder.update_peer(peer, **shared)
-        if agents:
+        enrol(folder, peer, agents=placed[peer] if agents else default_agents)
+        if shared:
+            folder.update_peer(peer, **shared)
+        if agents and (shared or not placed[peer]):  # Its origin is noted in any case.
             folder.update_peer(peer, **set_by(BY_OPTION, agents=placed[peer]))
     found_electorate(folder, electors or DEFAULT_ELECTORS)
     return folder
@@ -207,6 +221,11 @@ def place_agents(agents: Sequence[str], names: Sequence[str]) -> dict[str, list[
                 )
             placed[name] += targets
     return placed
+
+
+def poll_s(peers: int) -> float:
+    """Return the pause between two looks at so many peers."""
+    return max(POLL_S, POLL_EACH_S * peers)
 
 
 def running(folder: MeshFolder) -> dict[str, int]:
@@ -303,19 +322,17 @@ def _reserve_doors(folder: MeshFolder, names: Sequence[str]) -> None:
     One that is taken by the time its peer binds it costs that peer a new port,
     which gossip spreads.
     """
-    held: list[socket.socket] = []
-    try:
-        for name in names:
-            # Read anew each time: somebody else may start them at this moment.
-            if folder.peer(name).door:
-                continue
-            probe = socket.socket()
-            held.append(probe)
-            probe.bind((LOOPBACK, 0))
-            folder.update_peer(name, door=f"tcp://{LOOPBACK}:{probe.getsockname()[1]}")
-    finally:
-        for probe in held:
-            probe.close()
+    from mesh.runtime.process.capacity import raise_descriptor_limit
+
+    raise_descriptor_limit()
+    doors = {}
+    with contextlib.ExitStack() as held:
+        for entry in folder.peers():
+            if entry.name in names and not entry.door:
+                probe = held.enter_context(socket.socket())
+                probe.bind((LOOPBACK, 0))
+                doors[entry.name] = f"tcp://{LOOPBACK}:{probe.getsockname()[1]}"
+        folder.give_doors(doors)
 
 
 def send_signal(folder: MeshFolder, name: str, number: signal.Signals) -> int:
@@ -332,7 +349,12 @@ def send_signal(folder: MeshFolder, name: str, number: signal.Signals) -> int:
     return pid
 
 
-def stop(folder: MeshFolder, names: Sequence[str], timeout_s: float = STOP_S) -> list[str]:
+def stop(
+    folder: MeshFolder,
+    names: Sequence[str],
+    timeout_s: float = STOP_S,
+    progress: Callable[[str], None] = lambda text: None,
+) -> list[str]:
     """Stops these peers: each drains and leaves; one that does not in time is killed.
 
     Several leave together, when all have drained: they hold each other's replicas, and a task that
@@ -354,21 +376,34 @@ def stop(folder: MeshFolder, names: Sequence[str], timeout_s: float = STOP_S) ->
     with _at_ctrl_c(hasten):
         _signal_all(folder, names, signal.SIGCONT)
         # A request, unlike SIGTERM, also tells a peer that no restart follows.
-        told = {name: _is_idle(folder, name) for name in running(folder) if name in names}
+        sockets = {entry.name: Path(entry.socket) for entry in folder.peers()}
+        told: dict[str, bool | None] = {}
+        for name in [name for name in running(folder) if name in names]:
+            progress(f"{len(told)} of {len(names)} peers have been told to stop")
+            told[name] = _is_idle(sockets[name])
         staying = [name for name, is_idle in told.items() if is_idle is not None]
         _ask_to_stop(folder, [name for name in names if name not in staying])
         ends = time.monotonic() + timeout_s
         busy = [name for name in staying if not told[name]]
         while busy and not is_hastened and time.monotonic() < ends:
-            time.sleep(POLL_S)
+            progress(f"waiting for the tasks of {counted(len(busy), 'peer')}")
+            time.sleep(poll_s(len(busy)))
             # A peer that misses an answer may only be slow, and a signal would end its work.
-            busy = [name for name in running(folder) if name in busy and not _is_idle(folder, name)]
+            busy = [
+                name for name in running(folder) if name in busy and not _is_idle(sockets[name])
+            ]
         _ask_to_stop(folder, staying)
+        if len(names) > FEW_PEERS:
+            ends = max(ends, time.monotonic() + LAST_STOP_S)
         while True:
+            before = len(left)
             left = [name for name in left if folder.peer_folder(name).running_pid() is not None]
+            if len(left) < before and len(names) > FEW_PEERS:
+                ends = max(ends, time.monotonic() + LAST_STOP_S)
             if not left or time.monotonic() >= ends:
                 break
-            time.sleep(POLL_S)
+            progress(f"{len(names) - len(left)} of {len(names)} peers have stopped")
+            time.sleep(poll_s(len(left)))
     _signal_all(folder, left, signal.SIGKILL)
     return left
 
@@ -386,10 +421,10 @@ def _at_ctrl_c(act: Callable[[], None]) -> Iterator[None]:
         signal.signal(signal.SIGINT, before)
 
 
-def _is_idle(folder: MeshFolder, name: str) -> bool | None:
+def _is_idle(address: Path) -> bool | None:
     """Has a peer drain and stay; whether it is through. None where it does not say."""
     try:
-        return bool(ask(Path(folder.peer(name).socket), "stop", timeout_s=ANSWER_S)["idle"])
+        return bool(ask(address, "stop", timeout_s=ANSWER_S)["idle"])
     except (NoAnswer, QuestionRefused):
         return None  # it does not run, hangs, or is of an older release
 

@@ -46,8 +46,9 @@ from mesh.local.ipc.discovery import running_pid
 from mesh.local.workers.dev_channel import dev_setup
 from mesh.runtime import builtin_agent
 from mesh.runtime.installed import installed_version
-from mesh.runtime.process.launcher import PROBE
+from mesh.runtime.process.launcher import FEW_PEERS, PROBE, poll_s
 from mesh.runtime.process.peer import run_peer
+from mesh.runtime.process.start_barrier import StartBarrier
 from mesh.runtime.workers.forked_worker import preload_workers
 from mesh.storage.folder import MeshFolder
 from protocols.credentials import NO_CURVE, Credential, encode_chain, issue
@@ -57,7 +58,7 @@ from protocols.partitions.storage.store import Row
 
 MAY_FORK = sys.platform == "linux"
 BEGUN_S = 10.0
-"""How long a peer may take to hold its folder."""
+"""How long the next peer may take to hold its folder."""
 POLL_S = 0.01
 COLLECT_AFTER = 20_000
 """Objects made and not freed before the collector looks for cycles among them. A peer makes few
@@ -154,6 +155,7 @@ def start(
         preload_workers()
     calm_collector()
     sys.stdout.flush()
+    barrier = StartBarrier(len(names)) if MAY_FORK and len(names) > FEW_PEERS else None
     for name in names:
         if not MAY_FORK:
             command = [sys.executable, "-P", "-m", f"{__package__}.prefork", str(folder), name]
@@ -162,15 +164,17 @@ def start(
             pids[name] = pid
         else:
             in_child()
-            _become_peer(folder, name)
+            _become_peer(folder, name, barrier)
+    if barrier is not None:
+        barrier.close()
     return pids
 
 
-def _become_peer(folder: Path, name: str) -> NoReturn:
+def _become_peer(folder: Path, name: str, barrier: StartBarrier | None = None) -> NoReturn:
     status = 1
     try:
         _detach(folder / "peers" / name / "peer.log")
-        status = run_peer(folder, name)
+        status = run_peer(folder, name, barrier=barrier)
     except BaseException:  # noqa: BLE001  # what ends here never reaches the interpreter
         traceback.print_exc()
     finally:
@@ -180,7 +184,7 @@ def _become_peer(folder: Path, name: str) -> NoReturn:
 
 
 def wait_begun(folder: Path, pids: dict[str, int]) -> None:
-    """Wait until each child holds its peer's folder or has ended, but at most `BEGUN_S`."""
+    """Wait until each child holds its peer's folder or has ended, while any gets so far."""
     ends = time.monotonic() + BEGUN_S
     left = dict(pids)
     while left and time.monotonic() < ends:
@@ -188,7 +192,8 @@ def wait_begun(folder: Path, pids: dict[str, int]) -> None:
             ended, _ = os.waitpid(pid, os.WNOHANG)
             if ended or running_pid(folder / "peers" / name) == pid:
                 del left[name]
-        time.sleep(POLL_S)
+                ends = time.monotonic() + BEGUN_S
+        time.sleep(poll_s(len(left)) if len(left) > FEW_PEERS else POLL_S)
 
 
 def main() -> None:

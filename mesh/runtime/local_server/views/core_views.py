@@ -7,8 +7,9 @@ added, and none is ever renamed.
 import platform
 import re
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import cached_property, lru_cache
+from hashlib import blake2b
 from typing import Any
 
 import msgspec
@@ -25,6 +26,7 @@ from mesh.runtime.local_server.views.step_masks import decoded, masked, without_
 from protocols.auction.events import LotCleared
 from protocols.credentials import decode_chain
 from protocols.errors import Malformed
+from protocols.gossip.members import MemberView
 from protocols.identity import peer_of_text, text_id
 from protocols.machine import SECOND_NS
 from protocols.tasks.bounds import NOTHING, BidLimits, LedgerLine, minus, plus, total
@@ -36,9 +38,10 @@ from protocols.tasks.skill_specs import version_order
 from protocols.tasks.state.steps import is_undo
 
 FORKED = "signed two different blackboard writes with the same sequence number"
-CREDENTIALS_KEPT = 256
+CREDENTIALS_KEPT = 1024
+VIEW_BYTES = 12
 NAMES_S = 0.1
-"""How long members' names are taken as they were: a list of tasks asks for thousands."""
+"""How long absent members' names are taken as they were: a list of tasks asks for thousands."""
 TOKEN_MARK = " (token "  # noqa: S105
 """Stands between a person's name and the id of the token with which that person has acted."""
 BOOKKEEPING = "bookkeeping"
@@ -67,6 +70,7 @@ def _roles_of(credential: bytes) -> list[str] | None:
         return None
 
 
+@lru_cache(maxsize=CREDENTIALS_KEPT)
 def ends_of(credential: bytes) -> int | None:
     """Return when a credential or its issuer's credential expires, in wall-clock seconds."""
     try:
@@ -74,6 +78,15 @@ def ends_of(credential: bytes) -> int | None:
     except Malformed:
         return None
     return min(issuer.not_after_s, peer.not_after_s)
+
+
+def _digest(members: Iterable[MemberView]) -> str:
+    """Return a digest that is equal at peers that list these members alike, loads and clocks aside.
+
+    Any change of a record raises its incarnation, but a long list of skills arrives after it.
+    """
+    seen = sorted((it.peer, it.state, it.incarnation, len(it.skills)) for it in members)
+    return blake2b(msgspec.msgpack.encode(seen), digest_size=VIEW_BYTES).hexdigest()
 
 
 class _SkillWanted(msgspec.Struct):
@@ -88,7 +101,7 @@ class Views:
         """`name`, `door` (the handshake address) and `pid` describe this peer's process."""
         self._core = core
         self._name = name
-        self._door = door
+        self.door = door
         self._pid = pid
         self._names: dict[bytes, str] = {}
         self._names_until = 0.0
@@ -103,24 +116,29 @@ class Views:
             return ""
         if peer == self._core.peer:
             return self._name
+        if (record := self._core.gossip.record_of(peer)) is not None:
+            return record.name or text_id(peer)
         if peer not in self._names or time.monotonic() > self._names_until:
-            gossip = self._core.gossip
             # After a restart, a member that is still away is known only from the journal.
-            self._names = gossip.remembered_names()
-            self._names |= {member.peer: member.name for member in gossip.members()}
+            self._names = self._core.gossip.remembered_names()
             self._names_until = time.monotonic() + NAMES_S
         return self._names.get(peer) or text_id(peer)
 
-    def status(self) -> dict[str, Any]:
-        """Return the status of this peer and of every member that it knows."""
+    def status(self, arguments: Any = None) -> dict[str, Any]:
+        """Return the status of this peer, and of the other members unless `members` says otherwise.
+
+        With ``"none"`` it lists no members, and with ``"all"`` this peer too.
+        """
         mine = self._core.hosted_skills()
-        members = self.members()
-        alive = sum(1 for member in members if member["state"] in ("alive", "suspect"))
-        myself = self._core.gossip.myself()
+        myself, others = self._core.gossip.myself(), self._core.gossip.members()
+        everybody = (myself, *others) if myself else others
+        wanted = arguments.get("members") if isinstance(arguments, dict) else None
+        listed = () if wanted == "none" else everybody if wanted == "all" else others
+        alive = sum(member.state in ("alive", "suspect") for member in others)
         return {
             "name": self._name,
             "id": text_id(self._core.peer),
-            "address": self._door,
+            "address": self.door,
             "pid": self._pid,
             "state": "alive",
             "alive": alive + 1,
@@ -135,7 +153,9 @@ class Views:
             "relays": self._relays_of(self._core.peer),
             "breakers": self.breakers(),
             "last_attempts": self._core.tasks.waiting_last_attempts(),
-            "members": members,
+            "members": self._rows(listed),
+            "view": _digest(everybody),
+            "load_ms": myself.load if myself else 0,
             "work": self._work(),
             "full_skills": self._full_skills(),
             "suspects": self.suspects(),
@@ -299,6 +319,9 @@ class Views:
 
     def members(self) -> list[dict[str, Any]]:
         """List every other member, sorted by name."""
+        return self._rows(self._core.gossip.members())
+
+    def _rows(self, members: Iterable[MemberView]) -> list[dict[str, Any]]:
         rows = [
             {
                 "name": member.name,
@@ -317,7 +340,7 @@ class Views:
                 "hosting_limit": self._core.gossip.hosting_limit(member.peer) or None,
                 **software_fields(self._core.gossip.record_of(member.peer)),
             }
-            for member in self._core.gossip.members()
+            for member in members
         ]
         return sorted(rows, key=lambda row: str(row["name"]))
 

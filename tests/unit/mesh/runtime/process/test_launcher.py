@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from mesh.local.ipc.discovery import PeerEntry
 from mesh.runtime.process import converging, launcher
 from mesh.storage.authority import create_mesh
 from mesh.storage.folder import MeshFolder
@@ -79,33 +78,10 @@ def test_peers_that_run_different_agents_leave_a_new_one_the_built_in_one(tmp_pa
     assert launcher.prepare(tmp_path / ".mesh", 3, []).peers()[2].agents == [launcher.PROBE]
 
 
-def test_peers_are_told_in_their_order_whichever_was_waited_for(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    folder = launcher.prepare(tmp_path / ".mesh", 3, [])
-    names = [entry.name for entry in folder.peers()]
-    asked: list[str] = []
-
-    def status(entries: list[PeerEntry]) -> dict[str, converging.Status]:
-        asked.extend(entry.name for entry in entries)
-        ready = asked[-1:] != ["peer-2"] or asked.count("peer-2") > 1
-        said = {"ready": ready, "agents": [], "alive": 3, "members": []}
-        return {entry.name: {"id": entry.name, "skills": [], **said} for entry in entries}
-
-    monkeypatch.setattr(converging, "_statuses", status)
-    monkeypatch.setattr(converging, "running", lambda folder: dict.fromkeys(names, 0))
-    monkeypatch.setattr(converging, "is_paused", lambda pid: False)
-    monkeypatch.setattr(converging, "_replication", lambda entries, statuses: [])
-    found = converging.wait_converged(folder, 30.0, expected=names)
-    assert found.converged
-    assert asked[:4] == ["peer-1", "peer-2", "peer-2", "peer-1"]
-    assert list(found.statuses) == names
-
-
 def test_a_peer_is_found_although_its_socket_moves_as_it_starts(tmp_path, monkeypatch):
     folder, moved = launcher.prepare(tmp_path / "mesh", 1, []), tmp_path / "moved.sock"
 
-    def status(entries):
+    def status(entries, with_members=False):
         folder.update_peer("peer-1", socket=moved)
         said = {"id": "1", "skills": [], "ready": True, "agents": [], "alive": 1, "members": []}
         return {entry.name: said for entry in entries if entry.socket == str(moved)}

@@ -32,7 +32,7 @@ def start_and_wait(folder: Path) -> int:
 def test_a_peer_that_ends_by_a_bug_leaves_a_traceback(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def run_peer(folder: Path, name: str) -> NoReturn:
+    def run_peer(folder: Path, name: str, barrier: None) -> NoReturn:
         raise KeyError("nobody thought of this")
 
     monkeypatch.setattr(prefork, "run_peer", run_peer)
@@ -51,7 +51,7 @@ def test_a_peer_that_ends_by_a_bug_leaves_a_traceback(
 def test_a_long_log_is_set_aside_when_its_peer_starts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(prefork, "run_peer", lambda folder, name: 0)
+    monkeypatch.setattr(prefork, "run_peer", lambda folder, name, barrier: 0)
     monkeypatch.setattr(prefork, "LOG_LIMIT", 10)
     log = tmp_path / "peers" / "peer-1" / "peer.log"
     log.parent.mkdir(parents=True)
