@@ -58,9 +58,10 @@ BENCHMARKS = (
     "page",
     "rivals",
 )
-SOAKS = ("steady", "idle_actors", "swarm_history", "swarm_soak")
+SOAKS = ("steady", "idle_actors", "swarm_history", "swarm_soak", "simulated_crowd")
 """These take up to an hour, and run only when they are named."""
 COMPARISONS = (
+    "crowd",
     "first_result",
     "interfaces",
     "rival_starts",
@@ -74,8 +75,8 @@ OPTIONS = (
     (
         "beside",
         Path,
-        "replication, scaling, streams, swarm, takers, real_text: a checkout with a .venv, to "
-        "compare with",
+        "crowd, replication, scaling, streams, swarm, takers, real_text: a checkout with a .venv, "
+        "to compare with",
     ),
     ("rounds", int, "how often each row is measured, in the benchmarks that repeat theirs"),
     ("rivals", Path, "rivals, rival_workers: the folder of a harness for JetStream and Ray"),
@@ -94,6 +95,7 @@ OPTIONS = (
     ("rate", float, "swarm_soak: chains a second, else 4"),
     ("turn", float, "swarm, rival_swarm: for how many seconds a turn starts chains, else 5"),
     ("stretch", float, "interfaces, scaling: a factor for the length of all turns, else 1"),
+    ("sizes", str, "crowd, simulated_crowd: the numbers of peers, with commas"),
     ("scenarios", str, "crew_queue: which of them, with commas, else all"),
     ("chains", int, "swarm_history: how many the shorter history has, else 400"),
 )

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+import psutil
 
 from mesh.client import Client
 
@@ -113,6 +114,14 @@ def check_replicated(client: Client, count: int) -> None:
             f"expected {count} replicated workflows, but {replicated} of {len(copies)} are; "
             "a replica may have fallen behind, so run the benchmark again on a quiet machine"
         )
+
+
+def percent_each(processes: Sequence[psutil.Process], seconds: float) -> float:
+    """Return the mean share of a core that each process takes in the next seconds."""
+    before = sum(sum(each.cpu_times()[:2]) for each in processes)
+    time.sleep(seconds)
+    used_s = sum(sum(each.cpu_times()[:2]) for each in processes) - before
+    return 100 * used_s / seconds / len(processes)
 
 
 def median(values: Sequence[float]) -> float:
