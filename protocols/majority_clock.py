@@ -18,6 +18,9 @@ A peer pings the replicas of its partitions after it starts, when its own clock 
 seconds, and when an ordinary ack shows that another clock has moved by over two seconds since the
 last pings, or that a wrong one has come right. Only answers that arrive within ten seconds count.
 
+In a mesh that forwards, gossip brings no ordinary acks from the voters. So a peer with replicas
+pings them every 20 s, over the links that Raft has open, and any other peer every ten minutes.
+
 A clock that is only seconds ahead would take every lease of an exclusive task for expired. So the
 date is held back to the latest time that the majority's clocks can show, which counts the whole
 round trip as their lead. A slow network therefore never sets a right date back. This needs answers
@@ -39,8 +42,9 @@ import msgspec
 
 from protocols.effects import Effect
 from protocols.machine import MILLISECOND_NS, NEVER, SECOND_NS, Instant, Now
+from protocols.neighbours import NO_FORWARDING, Overlay
 from protocols.outbox import Outbox
-from protocols.signals import OUTVOTING_CLOCKS, ClocksJudged, ClocksWanted, ReplicaPeers
+from protocols.signals import OUTVOTING_CLOCKS, ClocksJudged, ClocksWanted, MemberUp, ReplicaPeers
 
 TOLERANCE_NS = 60 * SECOND_NS
 """Two clocks agree if they differ by no more."""
@@ -54,6 +58,8 @@ DISPUTE_NS = 10 * SECOND_NS
 """How long a peer that has just started waits for a further clock to settle a disagreement."""
 DOUBT_NS = 3600 * SECOND_NS
 """How long a mesh of one or two waits for a jump to be taken back."""
+POLL_NS, GUEST_POLL_NS = 20 * SECOND_NS, 600 * SECOND_NS
+"""How often a peer with and without replicas pings the voters, in a mesh that forwards."""
 FIRST_NONCE = 1 << 56
 """Gossip's own pings have lower numbers."""
 
@@ -94,12 +100,14 @@ class MajorityClock:
         me: bytes,
         boot: int,
         holders: Callable[[], Sequence[ReplicaPeers]],
-        alive: Callable[[], Sequence[bytes]],
+        is_alive: Callable[[bytes], bool],
+        overlay: Overlay = NO_FORWARDING,
     ) -> None:
         """Take views of the partitions whose voters count, and of the live members."""
         self._me = me
         self._holders = holders
-        self._alive = alive
+        self._is_alive = is_alive
+        self._overlay = overlay
         self._outbox = Outbox()
         self.verdict = ClocksJudged(is_confirmed=False)
         self._has_started = self.is_plain = False
@@ -120,7 +128,7 @@ class MajorityClock:
         self._asked: tuple[Sequence[ReplicaPeers], list[bytes]] = ((), [])
         self._noted: DateNoted | None = None
         self._note_at: Instant = 0
-        self._due = NEVER
+        self._due = self._poll_at = NEVER
 
     # What the core calls in every step.
 
@@ -170,6 +178,9 @@ class MajorityClock:
     def submit(self, command: msgspec.Struct, now: Now) -> tuple[Effect, ...]:
         """Take a reading or a skip. Any other command says that members or voters have changed."""
         at, holders = now.monotonic_ns, self._holders()
+        if isinstance(command, MemberUp) and not _is_among(command.peer, holders):
+            return ()
+        self._plan_poll(holders, at)
         if isinstance(command, TimeSkipped):
             self._used += command.duration_ns
             self._own += command.duration_ns
@@ -177,8 +188,10 @@ class MajorityClock:
             self._doubted_until -= command.duration_ns
             self._round_at, self._readings, self._highest, self._note_at = None, {}, {}, at
         elif isinstance(command, ClockHeard):
-            if not any(command.peer in (*each.voters, *each.learners) for each in holders):
-                return ()
+            if not _is_among(command.peer, holders):
+                # The voters may have been chosen since the last input, without a new route.
+                is_idle = not self.verdict.is_confirmed and self._due == NEVER
+                return self._look(holders, at, False) if is_idle and _can_vote(holders) else ()
             if FIRST_NONCE <= command.nonce != self._nonce:
                 return ()  # It answers an earlier round.
             offset = command.wall_ns - at
@@ -202,11 +215,19 @@ class MajorityClock:
 
     def wake(self, now: Now) -> tuple[Effect, ...]:
         """Ask again, or stop waiting."""
-        return self._look(self._holders(), now.monotonic_ns, is_surprised=False)
+        at, holders = now.monotonic_ns, self._holders()
+        if self._poll_at <= at:
+            self._poll_at = NEVER
+            self._plan_poll(holders, at)
+            self._outbox.emit(ClocksWanted(tuple(self._others(holders)), 0))
+            if at < self._due:
+                return self._outbox.take()
+        return self._look(holders, at, is_surprised=False)
 
     def deadline(self) -> Instant | None:
         """Return when to call `wake`."""
-        return self._due if self._due < NEVER else None
+        due = min(self._due, self._poll_at)
+        return due if due < NEVER else None
 
     def snapshot(self) -> Iterable[msgspec.Struct]:
         """Return the last note of the date, if there is one."""
@@ -234,6 +255,12 @@ class MajorityClock:
         assert not self._is_in_holdover() or self._due < NEVER, "the holdover would never end"
 
     # Rounds.
+
+    def _plan_poll(self, holders: Sequence[ReplicaPeers], at: Instant) -> None:
+        if self._overlay.forwards:
+            pause_ns = POLL_NS if _is_among(self._me, holders) else GUEST_POLL_NS
+            # Peers that have started together must not all dial the voters at the same time.
+            self._poll_at = min(self._poll_at, at + pause_ns - pause_ns * self._me[0] // 512)
 
     def _is_in_holdover(self) -> bool:
         """Return whether this peer's clock is far from its date, or has jumped since it asked.
@@ -279,7 +306,7 @@ class MajorityClock:
 
     def _others(self, holders: Sequence[ReplicaPeers]) -> list[bytes]:
         wanted = {peer for each in holders for peer in (*each.voters, *each.learners)}
-        return [peer for peer in self._alive() if peer in wanted]
+        return list(filter(self._is_alive, sorted(wanted)))
 
     # Judging.
 
@@ -378,6 +405,10 @@ class MajorityClock:
 
 def _agree(one: int, other: int, within_ns: int = TOLERANCE_NS) -> bool:
     return abs(one - other) <= within_ns
+
+
+def _is_among(peer: bytes, holders: Sequence[ReplicaPeers]) -> bool:
+    return any(peer in each.voters or peer in each.learners for each in holders)
 
 
 def _can_vote(holders: Sequence[ReplicaPeers]) -> bool:

@@ -32,6 +32,10 @@ class Overlay(Protocol):
         """Whether news has to be forwarded. If not, its origin sends it to every member."""
 
     @property
+    def is_sparse(self) -> bool:
+        """Whether the mesh forwards, or will once this newcomer has learned the mesh's version."""
+
+    @property
     def stranger(self) -> bytes | None:
         """A random live member, drawn anew about once a minute, or None if all are neighbours.
 
@@ -47,3 +51,17 @@ class Overlay(Protocol):
         Peers with the same view compute the same tree. A silent peer cuts it, so whatever travels
         over it needs digests as well.
         """
+
+
+class _NoForwarding:
+    forwards = is_sparse = False
+    stranger = None
+
+    def neighbours(self) -> tuple[bytes, ...]:
+        return ()
+
+    branches = neighbours
+
+
+NO_FORWARDING: Overlay = _NoForwarding()
+"""For a machine that runs without gossip, and sends everything to the members directly."""

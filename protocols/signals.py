@@ -230,7 +230,10 @@ class MemberForgotten(msgspec.Struct, frozen=True, tag="gossip.member-forgotten"
 
 
 class LoadChanged(msgspec.Struct, frozen=True, tag="gossip.load-changed"):
-    """How much work a member has queued, milliseconds, as it said last; a hint."""
+    """How much work a member has queued, milliseconds, as it said last; a hint.
+
+    Only neighbours are probed, so any other member counts as having none.
+    """
 
     peer: bytes
     load: int

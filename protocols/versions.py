@@ -22,6 +22,12 @@ INTRODUCED: dict[str, int] = {
     "gossip.news": 15,
     "gossip.ask-records": 15,
     "board.recipients": 15,
+    "partitions.bulletin": 15,
+    "protocols.partitions.messages.Bulletin": 15,
+    "protocols.partitions.messages.Edition": 15,
+    "partitions.bulletin-digest": 15,
+    "partitions.bulletin-list": 15,
+    "partitions.absences": 15,
 }
 """The formats that are newer than `OLDEST_VERSION`, each with the version that introduced it.
 

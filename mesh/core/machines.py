@@ -102,8 +102,9 @@ def make_machines(
     trust = Trust(root)
     gossip = Gossip(keyring, credential, boot, settings.gossip, one, trust, heard_at)
     partitions = Partitions(
-        keyring.peer, settings.partitions, store, five, trust.outcasts, gossip.may_hold_replicas
-    )
+        keyring, settings.partitions, store, five, trust.outcasts, gossip.may_hold_replicas,
+        gossip.overlay, version,
+    )  # fmt: skip
     partitions.await_clocks()
     rows, standby = partitions.rows, partitions.standby_has
     board = Blackboard(
@@ -111,8 +112,12 @@ def make_machines(
         settings.disk_epoch, gossip.is_unaware, partitions.is_sole_voter, lags, gossip.is_direct,
         partitions.is_leader, partial(_credential_of, gossip), gossip.overlay, version,
     )  # fmt: skip
-    clock = MajorityClock(keyring.peer, boot, partitions.timekeepers, gossip.alive)
-    log_clock = LogClock(keyring.peer, gossip.clock_offset_ns, clock.date, partitions.timekeepers)
+    clock = MajorityClock(
+        keyring.peer, boot, partitions.timekeepers, gossip.is_alive, gossip.overlay
+    )
+    log_clock = LogClock(
+        keyring.peer, gossip.clock_offset_ns, clock.date, partitions.timekeepers, gossip.overlay
+    )
     return Machines(
         gossip,
         Auction(keyring.peer, settings.auction, two, entropy, boot),
@@ -129,9 +134,10 @@ def make_machines(
             board.catch_up,
             board.key_versions,
             lags,
+            gossip.overlay,
         ),
         board,
-        Ballots(keyring, root, boot),
+        Ballots(keyring, root, boot, gossip.overlay),
         Log(keyring, credential, root, boot, log_clock),
         Invitations(root, keyring),
         Blobs(keyring.peer, settings.blobs, gossip.may_hold_replicas, partitions.majority, lags),

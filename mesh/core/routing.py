@@ -220,7 +220,7 @@ def _committed(event: partition_events.Committed) -> list[Routed]:
 
 TAKERS: dict[type[msgspec.Struct], tuple[str, ...]] = {
     MemberSuspected: (TASKS, BOARD),
-    NeighboursChanged: (BOARD,),
+    NeighboursChanged: (BOARD, PARTITIONS, VOTING, LOG, CLOCK),
     JoinBegun: (BOARD,),
     ContactResumed: (BOARD,),
     MemberUp: (TASKS, AUCTION, BLOBS, BOARD, VOTING, LOG, PARTITIONS, CLOCK),

@@ -469,9 +469,11 @@ class Gossip:
 
     def _take_load(self, member: Member, load: int) -> None:
         """Record a member's load, and emit `LoadChanged` if it has changed significantly."""
-        if member.load == load:
-            return
         member.load = load
+        # No later ack would correct what a member says that is not probed.
+        is_distant = self.overlay.is_sparse and not self._roster.is_reported(member.peer)
+        if is_distant or load == member.told_load:
+            return
         step = max(self._parameters.load_step_ms, member.told_load // 4)
         emptied_or_filled = (load == 0) != (member.told_load == 0)
         if emptied_or_filled or abs(load - member.told_load) >= step:

@@ -33,6 +33,7 @@ from protocols.outbox import Outbox
 from protocols.signals import (
     CredentialRenewed,
     DepartureLearned,
+    LoadChanged,
     MemberDown,
     MemberForgotten,
     MemberSuspected,
@@ -591,6 +592,14 @@ class Roster:
         if added or removed:
             self._reported_at = now
             self._outbox.emit(NeighboursChanged(added, removed))
+        for member in filter(None, map(self.present, removed)):
+            if member.told_load:
+                member.told_load = 0
+                self._outbox.emit(LoadChanged(member.peer, 0))
+
+    def is_reported(self, peer: bytes) -> bool:
+        """Return whether the other machines have been told that a member is a neighbour."""
+        return peer in self._reported
 
     def _emit_up(self, member: Member) -> None:
         record = member.record

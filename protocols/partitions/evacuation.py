@@ -4,6 +4,8 @@ A leader that stops hearing of an evacuation forgets it, and may give the peer a
 confirmations count only if all of them answer one request, within one election timeout.
 """
 
+from collections.abc import Collection
+
 import msgspec
 
 from protocols.errors import Refused
@@ -12,6 +14,7 @@ from protocols.partitions.events import Evacuated
 from protocols.partitions.membership.members import EVACUATIONS_LIMIT
 from protocols.partitions.messages import EvacuationDone, EvacuationWanted
 from protocols.partitions.replica.replica_context import ReplicaContext
+from protocols.partitions.routes import Route, peers_of
 
 
 class Evacuation(msgspec.Struct):
@@ -55,8 +58,8 @@ class Evacuations:
         """Give up all evacuations. The leaders forget them soon."""
         self._by_peer.clear()
 
-    def tick(self, now: Instant) -> None:
-        """Tell all leaders again, this peer included."""
+    def tick(self, routes: Collection[Route], now: Instant) -> None:
+        """Tell all peers that may lead again, this peer included."""
         context = self._context
         for peer in list(self._by_peer):
             evacuation = self._by_peer[peer]
@@ -68,7 +71,7 @@ class Evacuations:
             member = context.members.up.get(peer)
             if evacuation.remaining or (member is not None and member.boot == evacuation.boot):
                 wanted = EvacuationWanted(peer, evacuation.request)
-                context.outbox.broadcast(wanted)
+                context.tell((peer, *peers_of(routes)), wanted)
                 context.outbox.send(context.me, wanted)
             else:
                 del self._by_peer[peer]

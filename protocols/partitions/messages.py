@@ -1,7 +1,7 @@
 """What peers say to each other about partitions.
 
 A message names replicas by their nonces. The peer's half of each id comes from the authenticated
-link, so no peer can speak for another peer's replica.
+link, or from the signature of a bulletin, so no peer can speak for another peer's replica.
 """
 
 from typing import Annotated
@@ -9,7 +9,7 @@ from typing import Annotated
 import msgspec
 
 from protocols.partitions.membership.lost_majority import HeldReplica
-from protocols.partitions.parameters import PARTITIONS_LIMIT
+from protocols.partitions.parameters import PARTITIONS_LIMIT, REPLICAS_LIMIT
 from protocols.partitions.reports import ComparisonWanted, Report
 from protocols.partitions.routes import NONCE_BYTES, PartitionField, Route
 from protocols.partitions.storage.checksum import CHECKSUM_BYTES
@@ -18,7 +18,7 @@ from protocols.partitions.storage.store import Change
 from protocols.raft.messages import RaftMessage
 from protocols.raft.storage import Snapshot
 from protocols.signals import SpaceUse
-from protocols.wire import CountField, Message, PeerIdField
+from protocols.wire import CountField, Message, PeerIdField, SignatureField
 
 ENVELOPES_LIMIT = 256
 ROUND_TRIPS_LIMIT = 4 * PARTITIONS_LIMIT
@@ -26,9 +26,15 @@ ROUND_TRIPS_LIMIT = 4 * PARTITIONS_LIMIT
 SURVEYED_LIMIT = 3 * PARTITIONS_LIMIT
 """Of each partition, a peer reports its running replica, and a sound and a damaged retired one."""
 TROUBLES_LIMIT, DETAIL_LIMIT = 16, 512
+BULLETIN_LIMIT = 256 * 1024
+"""The bytes of a bulletin. The routes of all partitions fit, each with the most replicas."""
+EDITIONS_LIMIT = 4096
+"""More than a mesh has members."""
+HASH_BYTES = 16
 
 _Kind = Annotated[str, msgspec.Meta(max_length=32)]
 _Detail = Annotated[str, msgspec.Meta(max_length=DETAIL_LIMIT)]
+_Troubles = Annotated[tuple[tuple[_Kind, _Detail], ...], msgspec.Meta(max_length=TROUBLES_LIMIT)]
 NonceField = Annotated[bytes, msgspec.Meta(min_length=NONCE_BYTES, max_length=NONCE_BYTES)]
 
 
@@ -93,7 +99,58 @@ class SpaceReport(Message, frozen=True, array_like=True, tag="partitions.space-r
 class TroubleReport(Message, frozen=True, array_like=True, tag="partitions.trouble-report"):
     """The kind and the detail of each trouble that the sender has; see `replica/troubles.py`."""
 
-    troubles: Annotated[tuple[tuple[_Kind, _Detail], ...], msgspec.Meta(max_length=TROUBLES_LIMIT)]
+    troubles: _Troubles
+
+
+class Bulletin(msgspec.Struct, frozen=True, array_like=True):
+    """What one peer has to tell all members of a mesh that forwards; see `bulletins.py`.
+
+    Attributes:
+        announcement: The partitions that it leads, if there are any.
+        use: Its disk space, if it is short of that.
+    """
+
+    announcement: Announcement | None = None
+    use: SpaceUse | None = None
+    troubles: _Troubles = ()
+
+
+class Edition(msgspec.Struct, frozen=True, array_like=True, order=True, gc=False):
+    """Names a bulletin. Within one boot of its author, a higher serial replaces a lower one."""
+
+    author: PeerIdField
+    boot: CountField
+    serial: CountField
+
+
+class SignedBulletin(Message, frozen=True, array_like=True, tag="partitions.bulletin"):
+    """An encoded `Bulletin`. Its author has signed the array of `edition` and `body`."""
+
+    edition: Edition
+    body: Annotated[bytes, msgspec.Meta(max_length=BULLETIN_LIMIT)]
+    signature: SignatureField
+
+
+class BulletinDigest(Message, frozen=True, array_like=True, tag="partitions.bulletin-digest"):
+    """The hash of the sorted editions that the sender holds."""
+
+    editions: Annotated[bytes, msgspec.Meta(min_length=HASH_BYTES, max_length=HASH_BYTES)]
+
+
+class BulletinList(Message, frozen=True, array_like=True, tag="partitions.bulletin-list"):
+    """The editions that the sender has. It `is_final` if it answers another list."""
+
+    editions: Annotated[tuple[Edition, ...], msgspec.Meta(max_length=EDITIONS_LIMIT)]
+    is_final: bool
+
+
+class Absences(Message, frozen=True, array_like=True, tag="partitions.absences"):
+    """Tells a leader for how many milliseconds the peers of some of its replicas have been down."""
+
+    peers: Annotated[
+        tuple[tuple[PeerIdField, CountField], ...],
+        msgspec.Meta(max_length=PARTITIONS_LIMIT * REPLICAS_LIMIT),
+    ]
 
 
 class ReplicaWanted(Message, frozen=True, array_like=True, tag="partitions.replica-wanted"):
@@ -280,11 +337,16 @@ KINDS = (
     EchoWanted,
     Echo,
     TroubleReport,
+    SignedBulletin,
+    BulletinDigest,
+    BulletinList,
+    Absences,
 )
 FROM_ANY_MEMBER = (
     Available, AvailableForNow, ReplicaMissing, SpaceReport, SurveyWanted, ReportsWanted,
-    EchoWanted, Echo, TroubleReport,
+    EchoWanted, Echo, TroubleReport, SignedBulletin, BulletinDigest, BulletinList,
 )  # fmt: skip
-"""These ask a question, or say something about the sender alone."""
+"""These ask a question, or say something about the sender alone. Any member passes bulletins on,
+and their routes count only if their author may hold replicas."""
 FROM_REPLICAS = tuple(kind for kind in KINDS if kind not in FROM_ANY_MEMBER)
 """These are taken only from peers that may hold replicas; see `mesh/core/replica_rights.py`."""

@@ -3,6 +3,9 @@
 The machine takes commands and messages to the replica that they concern, keeps the routes, and
 gives all replicas one heartbeat. It persists no journal records: all its state is in the store.
 
+In a small mesh, a leader repeats its routes to all members. In one that forwards, they spread in
+its bulletin (`bulletins.py`), which each peer reads again whenever a repeat would have been due.
+
 It relies on its peer to withhold `messages.FROM_REPLICAS` unless their sender may hold replicas.
 """
 
@@ -16,8 +19,11 @@ import msgspec
 
 from protocols.effects import Effect
 from protocols.errors import Refused
-from protocols.machine import NEVER, SECOND_NS, Instant, Now, until_next_tick
+from protocols.identity import Keyring
+from protocols.machine import MILLISECOND_NS, NEVER, SECOND_NS, Instant, Now, until_next_tick
+from protocols.neighbours import NO_FORWARDING, Overlay
 from protocols.partitions import commands, messages
+from protocols.partitions.bulletins import NOTHING, Bulletins
 from protocols.partitions.evacuation import Evacuations
 from protocols.partitions.events import (
     LeaderReported,
@@ -51,7 +57,7 @@ from protocols.partitions.replica.replica_context import ReplicaContext
 from protocols.partitions.replica.running_replica import RunningReplica
 from protocols.partitions.replica.status import ReplicaStatus, held_replica, status_of
 from protocols.partitions.reports import Report
-from protocols.partitions.routes import Generation, Route, nonce_of, peer_of
+from protocols.partitions.routes import Generation, Route, nonce_of, peer_of, peers_of
 from protocols.partitions.storage.layout import (
     DIGEST_BYTES,
     FOUNDING_KEY,
@@ -69,10 +75,12 @@ from protocols.signals import (
     DamageMet,
     MemberDown,
     MemberUp,
+    NeighboursChanged,
     ReplicaPeers,
     TroubleNoted,
 )
-from protocols.wire import encode
+from protocols.versions import NEWEST_VERSION, ActiveVersion
+from protocols.wire import encode, tag_of
 
 EVACUATION_ELECTIONS = 3
 """A leader forgets an evacuation that has not been repeated for this many election timeouts."""
@@ -94,23 +102,28 @@ class Partitions:
 
     def __init__(
         self,
-        me: bytes,
+        keyring: Keyring,
         parameters: PartitionParameters,
         store: Store,
         rng: random.Random,
         revoked: Container[bytes] = (),
         rights: Rights = all_have_right,
+        overlay: Overlay = NO_FORWARDING,
+        version: ActiveVersion | None = None,
     ) -> None:
-        """Take the peer's id, its store, and views of who is revoked and who may hold replicas."""
-        self._me = me
+        """Take the peer's key, its store, and views of who is revoked and who may hold replicas."""
+        self._me = me = keyring.peer
+        self._overlay = overlay
+        self._version = version or ActiveVersion(NEWEST_VERSION)
         self._parameters = parameters
-        self._members = Members(revoked, rights)
+        self._members = Members(revoked, rights, overlay)
         self._context = ReplicaContext.of(me, parameters, store, rng, self._members)
         self._outbox = self._context.outbox
         self.space = self._context.space
         self.troubles = self._context.troubles
         self._speed = DiskSpeed(self.troubles, self._context.writes)
         self._evacuations = Evacuations(self._context)
+        self._bulletins = Bulletins(keyring, self._members, self._outbox, self._repeat_ns)
         self._tenure = Tenure(self._context.writes)
         self._members_seen = 0
         self._replicas: LocalReplicas | None = None
@@ -128,6 +141,8 @@ class Partitions:
         self._answers: dict[bytes, tuple[messages.Available, int, Instant]] = {}
         """The answer for each leader that is up, and for how many announcements it has held."""
         self._is_stopping = False
+        self._announcements = 0
+        """How often an announcement has been due since the start."""
 
     # Queries.
 
@@ -233,7 +248,8 @@ class Partitions:
         running = () if self._replicas is None else self._replicas.running.values()
         groups = [(it.raft.configuration.voters, it.raft.configuration.members) for it in running]
         groups = [group for group in groups if group[0]]
-        groups = groups or [(route.voters, route.replicas) for route in self._routes.values()][:1]
+        if not groups and (route := self._timekeeping_route()) is not None:
+            groups = [(route.voters, route.replicas)]
         found = [
             ReplicaPeers(
                 tuple(sorted(map(peer_of, voters))),
@@ -242,6 +258,20 @@ class Partitions:
             for voters, members in groups
         ]
         return list(dict.fromkeys(found))
+
+    def _timekeeping_route(self) -> Route | None:
+        """Return the partition whose clocks this peer reads if it has no replica.
+
+        In a large mesh, the peers share out the partitions by their ids. Each waits for the route
+        of its own for a while, or all would ask the voters of the first one to elect a leader.
+        """
+        routes = self._routes
+        if not routes or not self._overlay.forwards:
+            return next(iter(routes.values()), None)
+        own = int.from_bytes(self._me) % self.count
+        if own in routes or self._announcements <= PATIENT_ANNOUNCEMENTS:
+            return routes.get(own)
+        return routes[sorted(routes)[own % len(routes)]]
 
     def route(self, partition: int) -> Route | None:
         """Return the latest route of a partition that this peer has heard."""
@@ -344,13 +374,17 @@ class Partitions:
                     replica.checksum_computed(command.request, command.digest)
             case commands.SpaceMeasured():
                 self._on_measured(command, at)
+                self._publish(now)
             case TroubleNoted():
                 self.troubles.note(command.kind, command.detail, at)
                 self.troubles.review(self._routes.values(), at)
+                self._publish(now)
             case DamageMet():
                 self._find_damage(at)
             case MemberUp():
-                self._on_member_up(command, at)
+                self._on_member_up(command, now)
+            case NeighboursChanged():
+                self._bulletins.neighbours_added(command.added, at)
             case ClocksJudged():
                 if self._me in command.wrong and self._me not in self._members.clocks.wrong:
                     self._tenure.note_date_corrected()
@@ -360,7 +394,8 @@ class Partitions:
                 self._members.note_renewed()
                 self._retire_without_right()
             case MemberDown():
-                self._members.note_down(command.peer, at + self._parameters.replace_ns)
+                self._members.note_down(command.peer, at, at + self._parameters.replace_ns)
+                self._bulletins.drop(command.peer)
                 self.space.forget(command.peer)
                 self.troubles.forget(command.peer, at)
                 self._separate.discard(command.peer)
@@ -376,7 +411,7 @@ class Partitions:
     def receive(
         self, link: bytes, author: bytes, message: msgspec.Struct, now: Now
     ) -> tuple[Effect, ...]:
-        """Take a message from another peer. None of them is signed, so `author` is `link`."""
+        """Take a message from another peer. `author` is `link`, also for a bulletin."""
         at = now.monotonic_ns
         match message:
             case messages.RaftMessages():
@@ -398,6 +433,15 @@ class Partitions:
             case messages.Available():
                 self._separate.discard(link)
                 self._note_available(link, message)
+            case messages.SignedBulletin():
+                if (bulletin := self._bulletins.take(link, message, at)) is not None:
+                    self._read(message.edition.author, bulletin, now)
+            case messages.BulletinDigest():
+                self._bulletins.compare(link, message, at)
+            case messages.BulletinList():
+                self._bulletins.repair(link, message, at)
+            case messages.Absences():
+                self._on_absences(link, message, at)
             case messages.EchoWanted():
                 self._context.round_trips.asked(link, message)
             case messages.Echo():
@@ -426,28 +470,48 @@ class Partitions:
     def wake(self, now: Now) -> tuple[Effect, ...]:
         """Do all that is due."""
         at, replicas = now.monotonic_ns, self._replicas
+        if self._bulletins.deadline() <= at:
+            self._bulletins.wake(at)
+            self._publish(now)
         if replicas is None:
-            return ()
+            return self._outbox.take()
         replicas.wake(at)
         if self._tick_at <= at:
             self._tick_at = at + until_next_tick(now.wall_ns, self._parameters.heartbeat_ns)
             self._members.expire(at)
             self._observe_sites(now)
-            self._evacuations.tick(at)
+            self._evacuations.tick(self._routes.values(), at)
             if self._speed.probe_at <= at:
                 self._speed.probe(at)
             self.troubles.review(self._routes.values(), at)
             replicas.tick(at, self._is_stopping)
+            self._publish(now, is_routine=self._announce_at <= at)
             if self._announce_at <= at:
-                self._announce_at = at + self._parameters.announce_ns
-                self.troubles.announce(at)
-                self.space.announce(at)
-                if routes := self._own_routes():
-                    self._repeat(messages.Announcement(replicas.founding, routes))
+                self._announce(now)
         return self._end_step(at, should_propose=True)
+
+    def _announce(self, now: Now) -> None:
+        """Repeat what this peer has to say, and renew what the members' bulletins say."""
+        at = now.monotonic_ns
+        self._announce_at = at + self._parameters.announce_ns
+        self._announcements += 1
+        for author, bulletin in self._bulletins.of_members():
+            if bulletin != NOTHING:
+                self._read(author, bulletin, now)
+        self.troubles.announce(at)
+        self.space.announce(at)
+        if routes := self._own_routes():
+            self._repeat(messages.Announcement(self._known().founding, routes))
+        if self._overlay.forwards:
+            answer = self._tenure.answer(now)
+            for leader in [peer for peer, last in self._answers.items() if last[0] != answer]:
+                self._answer(leader, (), True, now)
 
     def _repeat(self, announcement: messages.Announcement) -> None:
         """Repeat this leader's routes, but seldom to bystanders, whose lines may be metered."""
+        if self._overlay.forwards:
+            self._context.tell(peers_of(announcement.routes), announcement)
+            return
         self._repeats += 1
         routes, members = announcement.routes, self._members.up
         is_for_all = self._repeats <= EAGER_REPEATS or not self._repeats % BYSTANDER_REPEATS
@@ -464,11 +528,14 @@ class Partitions:
 
     def deadline(self) -> Instant | None:
         """Return when `wake` is wanted."""
-        due = NEVER if self._replicas is None else min(self._tick_at, self._replicas.deadline())
+        due = self._bulletins.deadline()
+        if self._replicas is not None:
+            due = min(due, self._tick_at, self._replicas.deadline())
         return due if due < NEVER else None
 
     def check(self) -> None:
         """Assert the invariants that the modules of this package state."""
+        self._bulletins.check()
         if self._replicas is not None:
             self._replicas.check()
 
@@ -497,6 +564,10 @@ class Partitions:
             if self.space.own.level == "full":
                 self.troubles.review(self._routes.values(), now)
             self.space.report()
+            if self._overlay.forwards:
+                own = [it for it in self._routes.values() if _holds_any(self._me, (it,))]
+                leaders = [peer_of(route.leader) for route in own]
+                self._context.tell(leaders, messages.SpaceReport(self.space.own))
 
     def _on_operator(self, command: msgspec.Struct, clock: Now) -> None:
         now = clock.monotonic_ns
@@ -507,7 +578,7 @@ class Partitions:
                 self._known().touch(command.partition)
             case commands.RequestReports():
                 wanted = messages.ReportsWanted(command.request, command.comparisons)
-                self._outbox.broadcast(wanted)
+                self._context.tell([peer_of(it.leader) for it in self._routes.values()], wanted)
                 self._outbox.emit(LeaderReported(command.request, self._reports(wanted, now)))
             case commands.TransferLeaderships():
                 self._is_stopping = True
@@ -585,8 +656,8 @@ class Partitions:
         has_rows = replicas.recover(partition, generation, is_empty)
         self._outbox.emit(PartitionRecovered(partition, is_empty=not has_rows))
 
-    def _on_member_up(self, member: MemberUp, now: Instant) -> None:
-        is_new = member.peer not in self._members.up
+    def _on_member_up(self, member: MemberUp, clock: Now) -> None:
+        now, is_new = clock.monotonic_ns, member.peer not in self._members.up
         has_restarted = self._members.note_up(member, now)
         if member.peer == self._me:
             self.space.named(member.peer)
@@ -596,8 +667,15 @@ class Partitions:
         self._answers.pop(member.peer, None)
         if has_restarted:
             self.troubles.forget(member.peer, now)
-        self.troubles.greet(member.peer)
-        self.space.greet(member.peer)
+            if self._bulletins.drop(member.peer):
+                self.space.forget(member.peer)
+        if (bulletin := self._bulletins.member_up(member.peer, now)) is not None:
+            self._read(member.peer, bulletin, clock)
+        if not self._overlay.is_sparse:
+            self.troubles.greet(member.peer)
+            self.space.greet(member.peer)
+        elif not self._shares_partition_with(member.peer):
+            return
         if self._replicas is None:
             return
         if has_restarted:
@@ -608,6 +686,13 @@ class Partitions:
             voting = map(peer_of, replica.raft.configuration.voters)
             if replica.raft.leader is None and member.peer in voting and not self._is_stopping:
                 replica.hurry_election(now)
+
+    def _shares_partition_with(self, peer: bytes) -> bool:
+        for replica in () if self._replicas is None else self._replicas.running.values():
+            raft = replica.raft
+            if peer in map(peer_of, (*raft.configuration.members, raft.leader or b"")):
+                return True
+        return False
 
     def _stop_streaming_to(self, peer: bytes) -> None:
         for replica in self._touch_all():
@@ -660,6 +745,7 @@ class Partitions:
         if self._on_routes(link, message.founding, message.routes, now):
             if not self._is_bystander(self._me, message.routes):
                 self._answer(link, message.routes, is_repeat, now)
+            self._report_absences(link, message.routes, now.monotonic_ns)
         elif link in self._separate and message.routes and not self.lacks_right(self._me):
             # A peer that leads nothing announces nothing, so the sender might never see the split.
             self._outbox.send(link, messages.Announcement(self._known().founding, ()))
@@ -679,10 +765,29 @@ class Partitions:
             has_turn = (count + sum(self._me)) % math.ceil(len(up) / ANSWERS_PER_REPEAT) == 0
             prompt_answers = PATIENT_ANNOUNCEMENTS if _holds_any(self._me, routes) else 1
             is_due = has_turn if is_repeat else at >= answered_at + self._parameters.announce_ns
-            if count > prompt_answers and not is_due:
+            if count > prompt_answers and not (is_due or self._overlay.forwards):
                 return
             self._answers[leader] = answer, count, at
         self._outbox.send(leader, answer)
+
+    def _report_absences(self, leader: bytes, routes: Sequence[Route], now: Instant) -> None:
+        """Tell a leader since when fellow replicas are down, which it may have started after."""
+        shared = [route for route in routes if _holds_any(self._me, (route,))]
+        absent = [
+            (peer, max(0, now - since) // MILLISECOND_NS)
+            for peer in peers_of(shared)
+            if (since := self._members.down_since(peer)) != NEVER
+        ]
+        is_allowed = self._version.allows(tag_of(messages.Absences))
+        if absent and is_allowed and not self.lacks_right(self._me):
+            self._outbox.send(leader, messages.Absences(tuple(absent)))
+
+    def _on_absences(self, link: bytes, absences: messages.Absences, now: Instant) -> None:
+        fellows = set(peers_of(it for it in self._own_routes() if _holds_any(link, (it,))))
+        for peer, for_ms in absences.peers:
+            if peer in fellows:
+                since_ns = min(for_ms * MILLISECOND_NS, self._parameters.replace_ns)
+                self._members.note_absent(peer, now - since_ns)
 
     def _on_routes(
         self, link: bytes, founding: Founding, routes: Sequence[Route], clock: Now
@@ -783,6 +888,41 @@ class Partitions:
                 link, messages.EvacuationDone(wanted.peer, wanted.request, tuple(done))
             )
 
+    # Bulletins.
+
+    def _publish(self, now: Now, is_routine: bool = False) -> None:
+        """Bring this peer's bulletin up to date. A trouble's new wording waits for the routine."""
+        bulletins, last = self._bulletins, self._bulletins.own
+        if not self._overlay.forwards:
+            if last is not NOTHING or bulletins.publish_at != NEVER:
+                bulletins.publish(NOTHING, (), now)
+            return
+        routes, troubles = self._own_routes(), self.troubles.of(self._me)
+        is_reworded = not is_routine and troubles.keys() == dict(last.troubles).keys()
+        bulletin = messages.Bulletin(
+            messages.Announcement(self._known().founding, routes) if routes else None,
+            self.space.to_publish(last.use),
+            last.troubles if is_reworded else tuple(troubles.items()),
+        )
+        bulletins.publish(bulletin, peers_of(routes), now)
+
+    def _read(self, author: bytes, bulletin: messages.Bulletin, now: Now) -> None:
+        """Take a member's bulletin as if the member had just sent what it says."""
+        at, report = now.monotonic_ns, messages.TroubleReport(bulletin.troubles)
+        # A withdrawal comes before the full store, and the return after it, or work is refused.
+        if bulletin.use is not None and bulletin.use.level == "full":
+            self.troubles.reported(author, report, at)
+            self.space.published(author, bulletin.use, at)
+        else:
+            self.space.published(author, bulletin.use, at)
+            self.troubles.reported(author, report, at)
+        if (announced := bulletin.announcement) is None:
+            return
+        if self.lacks_right(author):
+            self._outbox.blame(author, "it may not hold replicas, and its bulletin has routes")
+        else:
+            self._on_routes(author, announced.founding, announced.routes, now)
+
     # Reports.
 
     def _reports(self, wanted: messages.ReportsWanted, now: Instant) -> tuple[Report, ...]:
@@ -845,9 +985,13 @@ class Partitions:
         return tuple([each.route for each in leaderships if each.route is not None])
 
     def _overdue_at(self, now: Instant) -> Instant:
-        is_bystander = self._members.declines(self._me) and not self._known().stored
-        repeats = BYSTANDER_REPEATS if is_bystander else 1
-        return now + repeats * self._parameters.announce_ns + self._parameters.election_ns
+        return now + self._repeat_ns() + self._parameters.election_ns
+
+    def _repeat_ns(self) -> int:
+        """Return how often this peer hears of the routes while they do not change."""
+        has_replicas = self._replicas is not None and self._replicas.stored
+        is_bystander = self._members.declines(self._me) and not has_replicas
+        return (BYSTANDER_REPEATS if is_bystander else 1) * self._parameters.announce_ns
 
     def _generation_of(self, partition: int) -> Generation:
         held, route = self._known().generation_of(partition), self._routes.get(partition)
@@ -889,6 +1033,9 @@ class Partitions:
                 for route in changed:
                     replicas.follow(route, now)
                 self._repeats = 0
-                self._outbox.broadcast(messages.Announcement(replicas.founding, changed))
+                announcement = messages.Announcement(replicas.founding, changed)
+                self._context.tell(peers_of(changed), announcement)
+                if self._overlay.forwards:
+                    self._bulletins.publish_at = now
             replicas.write(now, expects_more)
         return self._outbox.take()

@@ -3,6 +3,7 @@
 A route is a hint. Acting on an outdated one costs a redirect, and never a wrong answer.
 """
 
+from collections.abc import Iterable
 from typing import Annotated
 
 import msgspec
@@ -67,6 +68,11 @@ class Route(msgspec.Struct, frozen=True, array_like=True, gc=False):
 def peer_of(replica: bytes) -> bytes:
     """Return the id of the peer that holds a replica."""
     return replica[:PEER_BYTES]
+
+
+def peers_of(routes: Iterable[Route]) -> list[bytes]:
+    """Return the peers that hold any replica of these routes, each once."""
+    return list(dict.fromkeys([peer_of(each) for route in routes for each in route.replicas]))
 
 
 def nonce_of(replica: bytes) -> bytes:

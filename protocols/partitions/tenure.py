@@ -8,6 +8,9 @@ peers, they take turns to answer the repeats, so that a leader gets about 16 ans
 new route, a changed answer and a leader's first announcement are always answered, and the peers
 that hold its replicas answer the second one too. A peer that is down counts for another 60 s, and
 for as long as it is a voter, so a restart moves nothing.
+
+In a mesh that forwards, a leader announces only to the peers that hold its replicas and to those on
+its shortlist. They always answer, and tell it unasked when their answer changes.
 """
 
 import msgspec

@@ -19,6 +19,7 @@ from protocols.errors import Refused
 from protocols.identity import Keyring
 from protocols.lags import Lags
 from protocols.machine import Instant, Now
+from protocols.neighbours import NO_FORWARDING, Overlay
 from protocols.quotes import QuotesAsked, QuotesOpened
 from protocols.signals import (
     BoardCopy,
@@ -135,6 +136,7 @@ class Tasks:
         copy: BoardCopy | None = None,
         board: BoardView | None = None,
         lags: Lags | None = None,
+        overlay: Overlay = NO_FORWARDING,
     ) -> None:
         """Create the machine of one peer.
 
@@ -152,12 +154,13 @@ class Tasks:
             copy: says how far this peer's copy of the blackboard is.
             board: reads that copy for reactions.
             lags: says how far the data for and from each peer is behind.
+            overlay: says whether the mesh is so large that a peer talks to few of its members.
         """
         version = version or ActiveVersion(NEWEST_VERSION)
         self._me = me = keyring.peer
         self._outbox = outbox = TaskOutbox(boot, lags)
         self._catalogue = catalogue = Catalogue(me, parameters, compile_schema, outbox, trust)
-        self._leaders = leaders = Leaders(me, boot, catalogue)
+        self._leaders = leaders = Leaders(me, boot, catalogue, overlay)
         self._watches = watches = ResultWatches(parameters, catalogue, leaders, outbox)
         self._step_client = StepClient(boot, parameters, outbox, watches, board)
         self._agent_breakers = AgentBreakers(catalogue, outbox)
@@ -192,7 +195,7 @@ class Tasks:
             me, catalogue, self._worker, store, leader.partitions, outbox, watches
         )
         self._board_claims = BoardClaims(me, parameters, catalogue, self._worker, outbox, rng)
-        self._late_costs = LateCosts(catalogue, outbox)
+        self._late_costs = LateCosts(catalogue, leaders, outbox)
         self._chain_waits = ChainWaits(clients, leader.open_steps)
         leader.open_steps.await_chain = self._chain_waits.await_step
         leader.consequences.cancel_chains = self._chain_waits.cancel_posts

@@ -14,6 +14,10 @@ within one step.
 A reply to one peer about one ballot (a `Want`, a question or a certificate) is sent at most once in
 `RETRY_NS`, so that no exchange of messages amplifies itself.
 
+In a small mesh, the first f + 1 live electors show the roll to every member. In one that forwards,
+they show it to the electors, and every peer shows it and any evidence to its neighbours. Both carry
+their own proof. Once a minute a peer also compares with a stranger, in case its neighbours all lie.
+
 The protocol is on docs/design/voting.md.
 
 After a change of the roll, the former electors of a ballot have 30 s more, or until 30 s after its
@@ -40,8 +44,9 @@ from protocols.effects import Effect
 from protocols.errors import Refused
 from protocols.identity import Keyring
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
+from protocols.neighbours import NO_FORWARDING, Overlay
 from protocols.outbox import Outbox
-from protocols.signals import MemberDown, MemberForgotten, MemberUp
+from protocols.signals import MemberDown, MemberForgotten, MemberUp, NeighboursChanged
 from protocols.voting import commands, events, messages
 from protocols.voting.answers import Answered, AnswerSet, is_signed
 from protocols.voting.ballot import (
@@ -88,19 +93,26 @@ EARLY_LIMIT = 1024
 """The most answers that are buffered because they arrived before their question."""
 AGAIN_NS, AGAIN_MOST_NS = SECOND_NS, 64 * SECOND_NS
 """The first and the longest pause before a roll is sent again to a peer that has not confirmed."""
+STRANGER_NS = 60 * SECOND_NS
+"""How often a peer compares its roll with a stranger's, in a mesh that forwards."""
 
 
 class Ballots:
     """The state machine that opens, answers and decides all ballots at one peer."""
 
-    def __init__(self, keyring: Keyring, mesh: bytes, boot: int) -> None:
+    def __init__(
+        self, keyring: Keyring, mesh: bytes, boot: int, overlay: Overlay = NO_FORWARDING
+    ) -> None:
         """Create the machine, with no electorate yet.
 
         Args:
             keyring: signs as this peer.
             mesh: the mesh's id, its root's public key.
             boot: how often this peer has started; makes its requests' numbers grow.
+            overlay: the neighbours through which rolls and evidence spread.
         """
+        self._overlay = overlay
+        self._stranger_at: Instant | None = None
         self._keyring = keyring
         self._me = keyring.peer
         self._mesh = mesh
@@ -206,6 +218,8 @@ class Ballots:
                 self._take_lot(command, now)
             case MemberUp():
                 self._peer_up(command.peer, now)
+            case NeighboursChanged():
+                self._neighbours_changed(command, now)
             case MemberDown():
                 self._peer_down(command.peer, now)
             case MemberForgotten():
@@ -255,6 +269,8 @@ class Ballots:
             case messages.RollKnown():
                 if self._roll is not None and message.epoch >= self._roll.epoch:
                     self._roll_resends.pop(link, None)
+                elif self._overlay.forwards and link in self._up and link not in self._roll_resends:
+                    self._send_roll(link, now)
             case messages.Enquiry():
                 self._on_enquiry(link, message, now)
             case messages.Seen():
@@ -286,11 +302,15 @@ class Ballots:
                 untold.pause = min(2 * untold.pause, AGAIN_MOST_NS)
                 untold.at = now.monotonic_ns + untold.pause
                 self._out.send(peer, messages.RollShown(self._bundle))
+        if self._stranger_at is not None and self._stranger_at <= now.monotonic_ns:
+            self._compare_with_stranger(now)
         return self._end_step(now)
 
     def deadline(self) -> Instant | None:
         """Return when `wake` must next be called, or None if no timer is set."""
         due = [untold.at for untold in self._roll_resends.values()]
+        if self._stranger_at is not None:
+            due.append(self._stranger_at)
         for ballot in self._open.values():
             due.append(ballot.due())
             instant = None if ballot.instance is None else ballot.instance.simplex.deadline()
@@ -627,8 +647,44 @@ class Ballots:
         self._up[peer] = None
         if was_down:
             self._go_on_all(now)
-        self._readmission.ask_soon()
-        self._announce_roll(peer, self._roll, now)
+        is_elector = self._roll is not None and peer in self._roll.electors
+        if is_elector:
+            self._readmission.ask_soon()
+        if not self._overlay.is_sparse or (is_elector and self._own_roll is not None):
+            self._announce_roll(peer, self._roll, now)
+            self._show_evidence(peer)
+
+    def _neighbours_changed(self, change: NeighboursChanged, now: Now) -> None:
+        if not self._overlay.is_sparse:
+            return
+        if self._stranger_at is None:
+            self._stranger_at = now.monotonic_ns + STRANGER_NS
+        for peer in change.removed:
+            if self._roll is not None and peer not in self._roll.electors:
+                self._roll_resends.pop(peer, None)
+        for peer in filter(self._up.__contains__, change.added):
+            self._send_roll(peer, now)
+            self._show_evidence(peer)
+
+    def _compare_with_stranger(self, now: Now) -> None:
+        self._stranger_at = now.monotonic_ns + STRANGER_NS if self._overlay.is_sparse else None
+        if (stranger := self._overlay.stranger) is not None:
+            self._out.send(stranger, messages.RollKnown(self._roll.epoch if self._roll else 0))
+            self._show_evidence(stranger)
+
+    def _audience(self, *rolls: Roll | None) -> list[bytes]:
+        """Return the live members, or in a mesh that forwards those that these rolls name."""
+        if not self._overlay.forwards:
+            return list(self._up)
+        electors = [peer for roll in rolls if roll is not None for peer in roll.electors]
+        return [peer for peer in dict.fromkeys(electors) if peer in self._up]
+
+    def _neighbours(self) -> list[bytes]:
+        """Return the peers to which this one passes on what all must know."""
+        neighbours = self._overlay.neighbours() if self._overlay.forwards else ()
+        return [peer for peer in neighbours if peer in self._up]
+
+    def _show_evidence(self, peer: bytes) -> None:
         for shown in self._evidence.shown():
             self._out.send(peer, shown)
 
@@ -645,7 +701,7 @@ class Ballots:
         self._up.pop(peer, None)
         self._roll_resends.pop(peer, None)
         if not was_teller and self._is_announcer(self._roll):
-            for other in self._up:  # The elector that is gone may not have told them.
+            for other in self._audience(self._roll):  # The one that is gone may not have told them.
                 self._send_roll(other, now)
         self._go_on_all(now)
         for ballot in self._open.values():
@@ -658,7 +714,7 @@ class Ballots:
     # Evidence of equivocation.
 
     def _keep_evidence(self, elector: bytes, evidence: bytes, link: bytes, now: Now) -> None:
-        """Verify evidence against an elector. If it is new, store it and send it to all members."""
+        """Verify evidence against an elector. If it is new, store it and pass it on."""
         if self._roll is None or elector not in self._roll.electors:
             return
         is_proof, is_new = self._evidence.take(elector, evidence, now.wall_ns)
@@ -667,7 +723,7 @@ class Ballots:
         if is_new:
             self._out.persist(EvidenceRecord(elector, evidence, now.wall_ns), sync=True)
             self._out.emit(events.SuspectKnown(elector, offence_of(evidence)))
-            for peer in self._up:
+            for peer in dict.fromkeys((*self._audience(self._own_roll), *self._neighbours())):
                 if peer not in (link, self._me):
                     self._out.send(peer, messages.EvidenceShown(elector, evidence))
 
@@ -704,8 +760,9 @@ class Ballots:
 
     def _send_roll(self, peer: bytes, now: Now) -> None:
         """Send the current roll to a peer, and schedule resends until the peer confirms it."""
-        self._out.send(peer, messages.RollShown(self._bundle))
-        self._roll_resends[peer] = Untold(now.monotonic_ns + AGAIN_NS)
+        if self._bundle:
+            self._out.send(peer, messages.RollShown(self._bundle))
+            self._roll_resends[peer] = Untold(now.monotonic_ns + AGAIN_NS)
 
     def _adopt(self, bundle: bytes, roll: Roll, now: Now) -> None:
         """Adopt and store a roll if its epoch is later than the current one, and announce it."""
@@ -724,12 +781,13 @@ class Ballots:
             self._readmission.electorate_changed()
         self._out.persist(ElectorateRecord(bundle), sync=True)
         self._out.emit(events.ElectorateChanged(roll.epoch, roll.electors))
-        if is_recovery:  # The former electors, which would announce it, may be gone.
-            for peer in self._up:
-                self._send_roll(peer, now)
-        elif before is not None:
-            for peer in self._up:  # This includes the peers that the log has not reached.
-                self._announce_roll(peer, before, now)
+        told = self._neighbours()
+        # After a recovery, the former electors that would announce it may be gone.
+        is_teller = is_recovery and (not self._overlay.forwards or self._me in roll.electors)
+        if is_teller or self._is_announcer(before):
+            told += self._audience(before, roll)  # The log may not have reached them.
+        for peer in dict.fromkeys(told):
+            self._send_roll(peer, now)
 
     def _on_roll(self, link: bytes, bundle: bytes, now: Now) -> None:
         """Handle a `RollShown`: adopt a first or a recovery roll, and pass any new one to the log.
@@ -737,7 +795,8 @@ class Ballots:
         Any other roll is adopted only once the log has finalised it, because the root may have
         signed a roll that never took effect.
         """
-        roll = open_bundle(bundle, self._mesh, self._keyring)
+        is_known = bundle == self._bundle
+        roll = self._roll if is_known else open_bundle(bundle, self._mesh, self._keyring)
         if roll is None:
             self._out.blame(link, "shows electors that the root never signed")
             return

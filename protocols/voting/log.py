@@ -30,10 +30,10 @@ import msgspec
 
 from protocols.effects import Effect
 from protocols.identity import Keyring
-from protocols.log_clock import LogClock
+from protocols.log_clock import READ_NS, LogClock
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
 from protocols.outbox import Outbox
-from protocols.signals import ClocksWanted, MemberDown, MemberForgotten, MemberUp
+from protocols.signals import ClocksWanted, MemberDown, MemberForgotten, MemberUp, NeighboursChanged
 from protocols.voting import commands, events, messages
 from protocols.voting.blocks import Block, instance_of
 from protocols.voting.chain import BLOCKS_KEPT, Applied, Chain, Electorates
@@ -88,6 +88,8 @@ class Log:
             clock: gives the date for blocks.
         """
         self._clock = clock
+        self._read_at: Instant | None = None
+        """When this elector next reads the others' clocks, if gossip does not do that."""
         self._keyring = keyring
         self._me = keyring.peer
         self._mesh = mesh
@@ -191,8 +193,13 @@ class Log:
                 self._draws.want(command, now)
             case MemberUp():
                 self._down.pop(command.peer, None)
+                roll = self._electorates.roll
+                if roll is None or command.peer not in roll.electors:
+                    return ()
                 self._catch_up.ask(command.peer, now)
                 self._readmission.ask_soon()
+            case NeighboursChanged():
+                pass  # The mesh may have begun to forward.
             case MemberDown():
                 self._down[command.peer] = None
             case MemberForgotten():
@@ -244,7 +251,7 @@ class Log:
     def deadline(self) -> Instant | None:
         """Return when `wake` must next be called, or None if no timer is set."""
         parts = (self._orders, self._catch_up, self._draws, self.instance)
-        due = [None if part is None else part.deadline() for part in parts]
+        due = [self._read_at, *(None if part is None else part.deadline() for part in parts)]
         if self._own_roll is not None:
             due.append(self._readmission.due(self._chain.height))
         return min((instant for instant in due if instant is not None), default=None)
@@ -337,7 +344,7 @@ class Log:
         if roll is None or roll.epoch != self._chain.epoch:
             return None  # The electors of a future roll must not decide earlier heights.
         if self.instance is None:
-            # In a large mesh, gossip takes minutes to probe every elector by itself.
+            # In a large mesh, gossip may not have probed every elector.
             if unread := [
                 peer for peer in self._clock.unread(roll.electors) if not self._is_down(peer)
             ]:
@@ -391,7 +398,21 @@ class Log:
                 break
             self._add(LogBlock(*self._final, self._electorates.bundle), now)
         self._leasing.settle()
+        if self._read_at is not None or self._clock.overlay.forwards:
+            self._read_clocks(now.monotonic_ns)
         return self._out.take()
+
+    def _read_clocks(self, now: Instant) -> None:
+        roll = self._own_roll
+        if roll is None or not self._clock.overlay.forwards:
+            self._read_at = None
+        elif self._read_at is None:
+            self._read_at = now + READ_NS
+        elif self._read_at <= now:
+            self._read_at = now + READ_NS
+            witnesses = self._clock.witnesses(roll.electors)
+            others = [peer for peer in witnesses if peer != self._me and not self._is_down(peer)]
+            self._out.emit(ClocksWanted(tuple(others), 0))
 
     def _add(self, shown: LogBlock, now: Now) -> None:
         """Store and apply the next finalised block, and drop the instance of its height."""

@@ -254,7 +254,7 @@ class RollShown(Message, frozen=True, array_like=True, tag="voting.roll-shown"):
 
 
 class RollKnown(Message, frozen=True, array_like=True, tag="voting.roll-known"):
-    """The acknowledgement of a `RollShown`, with the epoch of the roll that was received."""
+    """The epoch of a `RollShown` that was received, or for a stranger that of the sender's roll."""
 
     epoch: CountField
 

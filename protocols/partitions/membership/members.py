@@ -7,7 +7,8 @@ from collections.abc import Callable, Container, Iterable
 
 import msgspec
 
-from protocols.machine import Instant
+from protocols.machine import NEVER, SECOND_NS, Instant
+from protocols.neighbours import NO_FORWARDING, Overlay
 from protocols.partitions.membership.placement import Preferences, Site
 from protocols.partitions.membership.sites import Holder, preferences_for
 from protocols.partitions.routes import Route, peer_of
@@ -21,6 +22,8 @@ from protocols.signals import (
 )
 
 EVACUATIONS_LIMIT = 256
+ASK_AGAIN_NS, ASK_AGAIN_MOST_NS = SECOND_NS, 600 * SECOND_NS
+"""The first and the longest pause before a member that has not answered is asked again."""
 
 Rights = Callable[[bytes], bool | None]
 """Says whether a peer's credential lets it hold replicas, or None if that is not known."""
@@ -42,6 +45,8 @@ class Member(msgspec.Struct):
     Attributes:
         is_available: It has answered an announcement, so it has a store.
         home, joined_ms, has_slept: As in `Holder`.
+        asked_at, ask_at: In a mesh that forwards, when it was first asked for that answer, and
+            when it may be asked again.
     """
 
     name: str
@@ -54,6 +59,8 @@ class Member(msgspec.Struct):
     home: str = ""
     joined_ms: int = 0
     has_slept: bool = False
+    asked_at: Instant = NEVER
+    ask_at: Instant = 0
 
 
 class Members:
@@ -62,6 +69,7 @@ class Members:
     Attributes:
         up: The peers that are up, by id.
         revoked: The peers that have been revoked.
+        overlay: This peer's neighbours, and whether the mesh forwards.
         clocks: Whose clocks are fit for leading.
         unfit: The peers that should not lead, because they have a trouble, and how bad it is.
         voters: The peers that vote in each partition, in the order of their ids.
@@ -69,7 +77,13 @@ class Members:
         changes: Grows whenever something here changes that placement may depend on.
     """
 
-    def __init__(self, revoked: Container[bytes], rights: Rights = all_have_right) -> None:
+    def __init__(
+        self,
+        revoked: Container[bytes],
+        rights: Rights = all_have_right,
+        overlay: Overlay = NO_FORWARDING,
+    ) -> None:
+        self.overlay = overlay
         self.up: dict[bytes, Member] = {}
         self.revoked = revoked
         self._rights = rights
@@ -86,7 +100,9 @@ class Members:
         self.voter_changes = 0
         self._votes: dict[bytes, int] = {}
         """In how many partitions each peer votes."""
-        self._preferred: tuple[int, Preferences] | None = None
+        self._preferred: dict[bool, tuple[int, Preferences]] = {}
+        self._down_since: dict[bytes, Instant] = {}
+        """Since when the peers that are away, or that hold replicas, are known to be down."""
 
     def note_up(self, member: MemberUp, now: Instant) -> bool:
         """Note that a peer is up. Return whether it has restarted without being seen down."""
@@ -102,17 +118,43 @@ class Members:
                 known.joined_ms, known.has_slept = before.joined_ms, before.has_slept
             self.up[member.peer] = known
             self._away.pop(member.peer, None)
+            self._down_since.pop(member.peer, None)
         known.name, known.site = member.name, site
         known.home = zone_of(member.labels, HOME_ZONE_LABEL)
         known.is_outbound_only = member.is_outbound_only
         known.takes_replicas = takes_replicas(member)
         return has_restarted
 
-    def note_down(self, peer: bytes, counts_until: Instant) -> None:
+    def note_down(self, peer: bytes, now: Instant, counts_until: Instant) -> None:
         """Note that a peer is no longer up."""
         self.changes += 1
         if (member := self.up.pop(peer, None)) is not None:
             self._away[peer] = member, counts_until
+            self._down_since[peer] = now
+
+    def note_absent(self, peer: bytes, since: Instant) -> None:
+        """Take another replica's word for when a peer went down, unless it is up here."""
+        if peer not in self.up:
+            self._down_since[peer] = min(since, self.down_since(peer))
+
+    def down_since(self, peer: bytes) -> Instant:
+        """Return since when a peer is known to be down, or `NEVER`."""
+        return self._down_since.get(peer, NEVER)
+
+    def ask(self, peer: bytes, now: Instant) -> bool:
+        """Return whether to ask a member for its answer now, and if so, plan the next request."""
+        member = self.up[peer]
+        if member.is_available or now < member.ask_at:
+            return False
+        if member.asked_at == NEVER:
+            self.changes += 1
+            member.asked_at = now
+        member.ask_at = now + min(ASK_AGAIN_NS + now - member.asked_at, ASK_AGAIN_MOST_NS)
+        return True
+
+    def votes(self, peer: bytes) -> bool:
+        """Return whether a peer is a voter of any partition."""
+        return peer in self._votes
 
     def note_available(self, peer: bytes, joined_ms: int = 0, has_slept: bool = False) -> None:
         """Note that a peer has a store and can be asked for replicas."""
@@ -187,18 +229,26 @@ class Members:
         fellows = dict.fromkeys(each for voters in groups for each in voters)
         return [each for each in fellows if self.site_of(each).host != self.site_of(peer).host]
 
-    def preferences(self, replication: int) -> Preferences:
+    def preferences(self, replication: int, heeds_age: bool = True) -> Preferences:
         """Return whom placement should prefer."""
-        if self._preferred is None or self._preferred[0] != self.changes:
+        if heeds_age not in self._preferred or self._preferred[heeds_age][0] != self.changes:
             known = self.up | {peer: member for peer, (member, _) in self._away.items()}
             holders = [
-                Holder(member.site, member.home, member.joined_ms, member.has_slept)
+                Holder(
+                    member.site, member.home, heeds_age * self._joined_ms(member), member.has_slept
+                )
                 for peer, member in known.items()
                 if (member.takes_replicas or peer in self._votes)
                 and not (peer in self.revoked or self.is_evacuated(peer))
             ]
-            self._preferred = self.changes, preferences_for(holders, replication, self._votes)
-        return self._preferred[1]
+            preferences = preferences_for(holders, replication, self._votes)
+            self._preferred[heeds_age] = self.changes, preferences
+        return self._preferred[heeds_age][1]
+
+    def _joined_ms(self, member: Member) -> int:
+        """Return when a member joined. One that will not say so unasked counts as the newest."""
+        is_unasked = not member.is_available and member.asked_at == NEVER
+        return NEVER if is_unasked and self.overlay.forwards else member.joined_ms
 
     def site_of(self, peer: bytes) -> Site:
         """Return where a peer runs. One that is not known counts as a host of its own."""
@@ -228,6 +278,8 @@ class Members:
             if until <= now and peer not in self._votes:
                 self.changes += 1
                 del self._away[peer]
+        for peer in [it for it in self._down_since if not (it in self._away or it in self._votes)]:
+            del self._down_since[peer]
         for peer in [peer for peer, until in self._evacuated_until.items() if until <= now]:
             self._forget_evacuation(peer)
 

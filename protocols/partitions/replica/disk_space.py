@@ -7,6 +7,8 @@ A peer is told its store's use and limit, and derives a level from them:
 It reports each change of its level to all members, and repeats the report for as long as the level
 is not ``ok``. A report that is not repeated lapses, so a lost message corrects itself. Meanwhile it
 also reports every measurement, because leaders delete history and start tasks according to its use.
+In a mesh that forwards, only the leaders of its replicas get those reports, and the other members
+learn the level from the peer's bulletin.
 
 This follows etcd's NOSPACE alarm, with three differences. The level is not committed to a log,
 because no safety rule depends on it. It concerns only the partitions that have a replica at that
@@ -55,6 +57,11 @@ def level_of(used_bytes: int, limit_bytes: int, before: SpaceLevel) -> SpaceLeve
     return "short" if 100 * used_bytes >= short_percent * limit_bytes else "ok"
 
 
+def _is_alike(one: SpaceUse, other: SpaceUse) -> bool:
+    is_same_limit = (one.is_quota, one.is_exhausted) == (other.is_quota, other.is_exhausted)
+    return is_same_limit and one.level == other.level
+
+
 class Space:
     """The use of disk space at this peer, and at the members that are short of it.
 
@@ -96,8 +103,20 @@ class Space:
         return self.own.level != "ok" or before.level != "ok"
 
     def report(self) -> None:
-        """Tell all members of this peer's use."""
-        self._outbox.broadcast(SpaceReport(self.own))
+        """Tell all members of this peer's use, unless its bulletin does that."""
+        if not self._members.overlay.forwards:
+            self._outbox.broadcast(SpaceReport(self.own))
+
+    def to_publish(self, published: SpaceUse | None) -> SpaceUse | None:
+        """Return the use for this peer's bulletin, which changes only when its meaning does."""
+        if self.own.level == "ok":
+            return None
+        return published if published is not None and _is_alike(published, self.own) else self.own
+
+    def published(self, peer: bytes, use: SpaceUse | None, now: Instant) -> None:
+        """Take the use in a peer's bulletin. A report may have brought later figures."""
+        known, use = self.scarce.get(peer, UNMEASURED), use or UNMEASURED
+        self.reported(peer, known if _is_alike(known, use) else use, now)
 
     def reported(self, peer: bytes, use: SpaceUse, now: Instant) -> None:
         """Take another peer's report."""

@@ -2,12 +2,15 @@
 
 At each step, the leader:
 
-1. describes the peers to `membership/placement.py`, which says which of them should hold replicas;
+1. describes the peers to `membership/placement.py`, which says which of them should hold replicas.
+   In a mesh that forwards, these are only the peers of `membership/shortlist.py`;
 2. asks those that have none for a replica. A peer draws the id, stores it, and offers it;
 3. describes the replicas to `membership/reconfiguration.py`, which says which change is next;
 4. makes that change once the replicas that it relies on have confirmed that they are alive.
 
-Nothing of this is stored. A new leader looks at the configuration and goes on from there.
+Nothing of this is stored. A new leader looks at the configuration and goes on from there. It
+counts a replica's silence from when gossip or another replica saw its peer go down, so a change of
+the leader delays no replacement. But a replica that answers the new leader is never replaced.
 """
 
 from collections.abc import Iterable
@@ -22,7 +25,8 @@ from protocols.partitions.membership.placement import (
     place,
 )
 from protocols.partitions.membership.reconfiguration import Replicas, next_configuration
-from protocols.partitions.messages import ReplicaOffered, ReplicaWanted
+from protocols.partitions.membership.shortlist import shortlist
+from protocols.partitions.messages import Announcement, ReplicaOffered, ReplicaWanted
 from protocols.partitions.replica.replica_context import ReplicaContext
 from protocols.partitions.routes import Route, peer_of
 from protocols.partitions.storage.layout import Founding
@@ -159,7 +163,7 @@ class Replacement:
         for learner in self._raft.configuration.learners:
             if learner not in self._lost and self._has_failed(learner, now):
                 self._pass_over(peer_of(learner), now)
-        situation = self._situation(now)
+        situation = self._situation(self._considered(route, now), now)
         if self._awaits_answers(situation):
             return None
         placement = place(route.partition, self._founding.replication, situation)
@@ -225,7 +229,38 @@ class Replacement:
         members = self._context.members
         return peer not in members.revoked and not members.is_evacuated(peer)
 
-    def _situation(self, now: Instant) -> Situation:
+    def _considered(self, route: Route, now: Instant) -> dict[bytes, bool]:
+        """Return the members that placement considers, each with whether its answer is awaited."""
+        context, members = self._context, self._context.members
+        if not members.overlay.forwards:
+            since = now - self._patience_ns
+            return {
+                peer: since < max(it.since, self._started_at) for peer, it in members.up.items()
+            }
+        configuration, replication = self._raft.configuration, self._founding.replication
+        kept = [it for it in configuration.voters if self._may_hold(peer_of(it))]
+        is_whole = sum([not self._has_failed(each, now) for each in kept]) >= replication
+
+        def is_awaited(peer: bytes) -> bool:
+            return now - self._patience_ns < members.up[peer].asked_at
+
+        def is_usable(peer: bytes) -> bool:
+            if members.declines(peer) or not self._may_hold(peer):
+                return False
+            # Unless a replica is needed, a slow answer is no reason to dial further members.
+            is_silent = not (members.up[peer].is_available or is_awaited(peer))
+            is_slow = is_silent or peer in self._passed_over_until
+            return (is_whole or not is_slow) and context.space.level_at(peer) != "full"
+
+        holders = set(map(peer_of, configuration.members))
+        peers = shortlist(route.partition, replication, holders, members, is_usable)
+        silent = [peer for peer in members.up if not is_awaited(peer)]
+        for peer in dict.fromkeys((*peers, *silent)):
+            if peer != context.me and members.ask(peer, now):
+                context.outbox.send(peer, Announcement(self._founding, (route,)))
+        return {peer: is_awaited(peer) for peer in peers}
+
+    def _situation(self, considered: dict[bytes, bool], now: Instant) -> Situation:
         members, configuration = self._context.members, self._raft.configuration
         voters = [each for each in configuration.voters if not members.is_evacuated(peer_of(each))]
         learners = [
@@ -235,7 +270,7 @@ class Replacement:
         ]
         failed = {each for each in (*voters, *learners) if self._has_failed(each, now)}
         working = [each for each in voters if each not in failed]
-        candidates = self._candidates(now)
+        candidates = self._candidates(considered, now)
         return Situation(
             voters=len(configuration.voters),
             healthy=self._sites(each for each in working if self.is_healthy(each, now)),
@@ -246,32 +281,32 @@ class Replacement:
             slow=[members.site_of(peer) for peer, is_free in candidates.items() if not is_free],
             learners=self._sites(each for each in learners if each not in failed),
             failed_learners=self._sites(each for each in learners if each in failed),
-            settled=self._settled(now),
+            settled=self._settled(considered, now),
             revoked=frozenset([peer for peer in map(peer_of, voters) if peer in members.revoked]),
             preferences=members.preferences(self._founding.replication),
         )
 
-    def _settled(self, now: Instant) -> frozenset[bytes]:
+    def _settled(self, considered: Iterable[bytes], now: Instant) -> frozenset[bytes]:
         """Return the peers that may keep or get replicas which are healthy where they are."""
         members, space = self._context.members, self._context.space
         since = now - self._context.parameters.balance_ns
         # A move that has begun goes on. Taking it back would free the space for the same move.
         holders = set(map(peer_of, self._raft.configuration.members))
-        with_room = [peer for peer in members.up if peer in holders or peer not in space.scarce]
+        with_room = [peer for peer in considered if peer in holders or peer not in space.scarce]
         return frozenset([peer for peer in with_room if members.is_up_since(peer, since)])
 
     def _sites(self, replicas: Iterable[bytes]) -> list[Site]:
         return [self._context.members.site_of(peer_of(each)) for each in replicas]
 
-    def _candidates(self, now: Instant) -> dict[bytes, bool]:
+    def _candidates(self, considered: dict[bytes, bool], now: Instant) -> dict[bytes, bool]:
         """Return the peers that could get a voter, each with whether it is known to be able to."""
         members, configuration = self._context.members, self._raft.configuration
         peers = {
-            peer: member.is_available
+            peer: members.up[peer].is_available
             and peer not in self._passed_over_until
             and self._context.space.level_at(peer) != "full"
-            for peer, member in members.up.items()
-            if member.is_available or now < max(member.since, self._started_at) + self._patience_ns
+            for peer, is_awaited in considered.items()
+            if is_awaited or members.up[peer].is_available
         }
         holding = set(map(peer_of, configuration.members))
         peers = {
@@ -312,8 +347,12 @@ class Replacement:
         if replica in self._lost or peer_of(replica) in self._context.members.revoked:
             return True
         heard = self.paused_since.get(replica, self._raft.followers[replica].last_heard_ns)
-        since = self._watched_since[replica] if heard is None else heard
-        return now - since >= self._context.parameters.replace_ns
+        parameters = self._context.parameters
+        if heard is None:
+            heard = self._watched_since[replica]
+            if now - heard >= parameters.election_ns:  # It has had time to answer this leader.
+                heard = min(heard, self._context.members.down_since(peer_of(replica)))
+        return now - heard >= parameters.replace_ns
 
     def _has_majority(self, now: Instant) -> bool:
         voters = self._raft.configuration.voters

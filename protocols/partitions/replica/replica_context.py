@@ -1,7 +1,7 @@
 """What all replicas at one peer share."""
 
 import random
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 import msgspec
 
@@ -59,6 +59,15 @@ class ReplicaContext(msgspec.Struct, frozen=True):
             troubles,
             LeaderPlan(members),
         )
+
+    def tell(self, concerned: Iterable[bytes], message: msgspec.Struct) -> None:
+        """Send a message to all members, or in a mesh that forwards only to those concerned."""
+        if not self.members.overlay.forwards:
+            self.outbox.broadcast(message)
+            return
+        for peer in dict.fromkeys(concerned):
+            if peer != self.me and peer in self.members.up:
+                self.outbox.send(peer, message)
 
     def suitable_leaders(
         self, partition: int, count: int, voters: Sequence[bytes], leader: bytes

@@ -2,8 +2,9 @@
 
 A *trouble* is a kind, and a sentence for operators. Whatever part of a peer finds one submits
 `TroubleNoted`. The peer reports each change to all members, and repeats the report while it has any
-trouble. A report that is not repeated lapses, so a lost message corrects itself. No safety rule
-depends on these reports. Kinds that a peer does not know are shown, and have no other effect.
+trouble. A report that is not repeated lapses, so a lost message corrects itself. In a mesh that
+forwards, the peer's bulletin takes the place of the reports. No safety rule depends on either.
+Kinds that a peer does not know are shown, and have no other effect.
 
 A peer whose disk has no room *withdraws* while each of its partitions has a majority of other
 voters that are up and have room. It reports that as the trouble `WITHDRAWN`.
@@ -117,7 +118,8 @@ class Troubles:
         return has_room and peer in self._members.up
 
     def _report(self) -> None:
-        self._outbox.broadcast(TroubleReport(tuple(self.of(self._me).items())))
+        if not self._members.overlay.forwards:
+            self._outbox.broadcast(TroubleReport(tuple(self.of(self._me).items())))
 
     def greet(self, peer: bytes) -> None:
         """Report to a member that has come up."""

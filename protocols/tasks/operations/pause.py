@@ -4,7 +4,8 @@
    expects. So a repeated or late request changes nothing.
 2. After the commit, that leader sends the table to itself. A peer that receives a newer table
    applies it, and stores it in its journal and in every partition that it leads.
-3. Leaders send their table to each member until that member has stored it.
+3. Leaders send their table to each member until that member has stored it. In a large mesh, the
+   leaders tell each other, and share out the other members (`Leaders.serving`).
 4. The operator's peer waits until every partition has committed the table.
 
 A new leader finds the table in its partition, before it starts any task. The copy in the journal
@@ -46,6 +47,8 @@ HOME = 0
 """The partition that orders the changes of the table."""
 REGISTER = "pauses"
 PACE = Pace(250 * MILLISECOND_NS, 4 * SECOND_NS)
+STAND_IN_NS = 2 * SECOND_NS
+"""How long a leader waits before it tells the members of a partition that has no leader."""
 
 
 class ReadPauses(msgspec.Struct, frozen=True, array_like=True, tag="pauses.read"):
@@ -103,6 +106,7 @@ class PauseReplication(Part):
         self._me = context.me
         self._portion = context.parameters.portion_tasks
         self._catalogue = context.catalogue
+        self._leaders = context.leaders
         self._partitions = context.partitions
         self._gate = gate
         self._pauses = gate.pauses
@@ -146,13 +150,18 @@ class PauseReplication(Part):
     def leadership_started(self, partition: int, now: Now) -> None:
         """Adopt a newly led partition's table of pauses if it is newer, or else store this one."""
         self._adopt(_table_of(self._partitions.by_number[partition]), now)
-        self._spread()
+        self._spread(now)
+
+    def leaders_changed(self, peer: bytes, partition: int, now: Now) -> None:
+        """Tell the members that this leader now looks after, as another has come or gone."""
+        if self._leaders.asks_few and not self._catalogue.is_here(peer):
+            self._spread(now)
 
     def member_up(self, member: MemberUp, now: Now) -> None:
         """Send the table to a member, which may have missed it or lost its disk."""
         self._drop(member.peer)
         if self._pauses.table.revision:
-            self._send_soon(member.peer)
+            self._send_soon(member.peer, self._leaders.every(), now)
 
     def member_down(self, member: MemberDown, now: Now) -> None:
         """Stop sending the table of pauses to a member that is gone."""
@@ -168,8 +177,17 @@ class PauseReplication(Part):
         self._outbox.send(peer, message)
         self._outbox.rests_on(mark)
 
-    def _send_soon(self, peer: bytes) -> None:
-        self._resender.schedule(self._members.setdefault(peer, _Member(peer)))
+    def _send_soon(self, peer: bytes, leaders: list[bytes], now: Now) -> None:
+        if (wait_ns := self._wait_for(peer, leaders)) is not None:
+            member = self._members.setdefault(peer, _Member(peer))
+            self._resender.schedule(member, wait_ns and now.monotonic_ns + wait_ns)
+
+    def _wait_for(self, peer: bytes, leaders: list[bytes]) -> int | None:
+        """Return how long to wait before telling a member, or None if another leader does that."""
+        if not self._leaders.asks_few or peer in leaders:
+            return 0
+        leader, stands_in = self._leaders.serving(peer)
+        return STAND_IN_NS * stands_in if leader == self._me else None
 
     def apply(self, table: PauseTable, wall_ns: int = 0) -> None:
         """Put a table's pauses and current versions into effect at this peer.
@@ -186,17 +204,18 @@ class PauseReplication(Part):
             self._gate.recheck_all()
             for follower in self._followers:
                 follower.hosts_changed(now)
-            self._spread()
+            self._spread(now)
 
-    def _spread(self) -> None:
+    def _spread(self, now: Now) -> None:
         table = self._pauses.table
         if not table.revision:
             return
         for number, led in self._partitions.by_number.items():
             if _table_of(led).revision < table.revision:
                 self._partitions.change(number).set_register(REGISTER, encode(table))
-        for peer in self._catalogue.members:
-            self._send_soon(peer)
+        leaders = self._leaders.every()
+        for peer in self._catalogue.members if self._partitions.by_number else ():
+            self._send_soon(peer, leaders, now)
 
     def work_lists(self) -> WorkLists:
         """Return the tasks to check again, and the members that lack the table."""
@@ -213,7 +232,8 @@ class PauseReplication(Part):
             self._gate.recheck([task for task in portion if not isinstance(task.window, Overflow)])
         table = self._pauses.table
         for member in self._resender.due_requests(now.monotonic_ns):
-            if self._partitions.by_number and member.revision < table.revision:
+            is_behind = self._partitions.by_number and member.revision < table.revision
+            if is_behind and self._wait_for(member.peer, self._leaders.every()) is not None:
                 self._send(member.peer, PausesTold(table))
                 self._resender.await_answer(member, now.monotonic_ns)
             else:

@@ -6,6 +6,7 @@ What is known here is a hint. Asking the wrong peer costs a redirect, and never 
 from collections.abc import Iterable
 
 from protocols.machine import SECOND_NS, Now
+from protocols.neighbours import NO_FORWARDING, Overlay
 from protocols.signals import MemberUp, PartitionLed, PartitionRouted, SpaceReported
 from protocols.tasks.ids import (
     HINT_LENGTH,
@@ -23,7 +24,7 @@ from protocols.tasks.ids import (
     tags_in,
     was_drawn_for_local_store,
 )
-from protocols.tasks.parameters import MEMBERS_LIMIT, TERM
+from protocols.tasks.parameters import MEMBERS_LIMIT, NEVER, TERM
 from protocols.tasks.parts import Part
 from protocols.tasks.routing.space import Shortage, in_need_of_room, no_space
 from protocols.tasks.skills.catalogue import Catalogue
@@ -45,7 +46,10 @@ class Leaders(Part):
         terms: The partitions that this peer leads, with the term that their attempts carry.
     """
 
-    def __init__(self, me: bytes, boot: int, catalogue: Catalogue) -> None:
+    def __init__(
+        self, me: bytes, boot: int, catalogue: Catalogue, overlay: Overlay = NO_FORWARDING
+    ) -> None:
+        self._overlay = overlay
         self._me = me
         self._boot = boot
         self._drained: dict[str, tuple[bytes, int]] = {}
@@ -168,6 +172,27 @@ class Leaders(Part):
         if route is None or now < self._denied_until.get(partition, 0):
             return b""
         return route.leader if route.leader in self._catalogue.members else b""
+
+    @property
+    def asks_few(self) -> bool:
+        """Whether the mesh is so large that a message to a member may cost a new link."""
+        return self._overlay.forwards
+
+    def every(self) -> list[bytes]:
+        """Return the live leaders of all partitions, each once, also those that are avoided."""
+        found = dict.fromkeys([self.of(partition, NEVER) for partition in range(self.count)])
+        return [leader for leader in found if leader]
+
+    def serving(self, member: bytes) -> tuple[bytes, bool]:
+        """Return the one leader that looks after a member, and whether it only stands in.
+
+        The members are shared out over the partitions by their ids. The next partition that has a
+        leader stands in for one that has none.
+        """
+        for step in range(self.count):
+            if leader := self.of((int.from_bytes(member) + step) % self.count, NEVER):
+                return leader, step > 0
+        return b"", False
 
     def why_unavailable(self, partition: int) -> str:
         """Return why a request for a partition got no answer, and what to try."""

@@ -1,6 +1,7 @@
 """Tells the leaders what a remote worker's refused attempt has spent, until one has stored that.
 
-The worker does not know the attempt's leader, so all members are told. Repeating a report charges
+The worker does not know the attempt's leader, so all members are told. In a large mesh, most
+repeats go only to the leaders and to the peers that the task's id names. Repeating a report charges
 nothing twice, because it has the attempt's totals. Reports are kept in memory only.
 """
 
@@ -11,10 +12,13 @@ from protocols.tasks.messages import JobKey, SpentLate
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, REQUESTS_LIMIT
 from protocols.tasks.parts import TimedPart
+from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.skills.catalogue import Catalogue
 
 FIRST_NS, MOST_NS = SECOND_NS, 30 * SECOND_NS
 """The first and the longest pause between two reports."""
+WIDEN_NS = 8 * SECOND_NS
+"""A large mesh is told as a whole when a report is this old, and then at eight times the age."""
 KEPT_NS = 3600 * SECOND_NS
 """After this long, the attempt's task is taken to be gone."""
 
@@ -23,6 +27,7 @@ class _Owed(msgspec.Struct):
     report: SpentLate
     since: int
     due: int
+    widen_after_ns: int = WIDEN_NS
 
 
 class LateCosts(TimedPart):
@@ -31,16 +36,18 @@ class LateCosts(TimedPart):
     Beyond `REQUESTS_LIMIT` unacknowledged reports, a new one is sent only once.
     """
 
-    def __init__(self, catalogue: Catalogue, outbox: TaskOutbox) -> None:
+    def __init__(self, catalogue: Catalogue, leaders: Leaders, outbox: TaskOutbox) -> None:
+        self._leaders = leaders
         self._catalogue = catalogue
         self._outbox = outbox
         self._owed: dict[JobKey, _Owed] = {}
         self.due = NEVER
 
     def report(self, report: SpentLate, now: int) -> None:
-        """Send an attempt's spending to all members, and repeat that until it is acknowledged."""
-        self._send(report)
-        if len(self._owed) < REQUESTS_LIMIT:
+        """Send an attempt's spending, and repeat that until it is acknowledged."""
+        has_room = len(self._owed) < REQUESTS_LIMIT
+        self._send(report, is_for_all=not has_room)
+        if has_room:
             key = JobKey(report.job.task, report.job.attempt)
             self._owed[key] = _Owed(report, now, now + FIRST_NS)
             self.due = min(self.due, now + FIRST_NS)
@@ -62,9 +69,14 @@ class LateCosts(TimedPart):
         for owed in self._owed.values():
             if owed.due <= mono:
                 owed.due = mono + min(mono - owed.since, MOST_NS)
-                self._send(owed.report)
+                if is_for_all := mono - owed.since >= owed.widen_after_ns:
+                    owed.widen_after_ns *= 8
+                self._send(owed.report, is_for_all)
         self.due = min([owed.due for owed in self._owed.values()], default=NEVER)
 
-    def _send(self, report: SpentLate) -> None:
-        for peer in self._catalogue.everybody():
+    def _send(self, report: SpentLate, is_for_all: bool) -> None:
+        leaders, peers = self._leaders, self._catalogue.everybody()
+        if leaders.asks_few and not is_for_all:
+            peers = (*leaders.every(), *leaders.keepers(report.job.task))
+        for peer in dict.fromkeys(peers):
             self._outbox.send(peer, report)

@@ -32,6 +32,7 @@ ROUTE = Route(
     voters=(REPLICA,),
     learners=(),
 )
+EDITION = messages.Edition(author=PEER, boot=2, serial=3)
 FROZEN = [
     (FOUNDING, "93c410 {D} 1003"),
     (ENTRY, "940a03c40178c0"),
@@ -216,6 +217,31 @@ FROZEN = [
         ),
         "93b2706172746974696f6e732e7265706f727473 01 9194"
         "970192020304c428 {P}{N} 0591c428 {P}{N} 90 0908 9194c428 {P}{N} 07c3c410 {D}",
+    ),
+    (
+        messages.Bulletin(
+            announcement=messages.Announcement(FOUNDING, ()),
+            use=SpaceUse("full", 1, 2, is_quota=True),
+            troubles=(("k", "d"),),
+        ),
+        "93 93b7706172746974696f6e732e616e6e6f756e63656d656e7493c410 {D} 100390 "
+        "94a466756c6c0102c3 9192a16ba164",
+    ),
+    (
+        messages.SignedBulletin(edition=EDITION, body=b"b", signature=PEER * 2),
+        "94b3706172746974696f6e732e62756c6c6574696e 93c420 {P} 0203 c40162 c440 {P}{P}",
+    ),
+    (
+        messages.BulletinDigest(editions=b"d" * 16),
+        "92ba706172746974696f6e732e62756c6c6574696e2d646967657374 c410 {D}",
+    ),
+    (
+        messages.BulletinList(editions=(EDITION,), is_final=True),
+        "93b8706172746974696f6e732e62756c6c6574696e2d6c697374 9193c420 {P} 0203 c3",
+    ),
+    (
+        messages.Absences(peers=((PEER, 7),)),
+        "92b3706172746974696f6e732e616273656e636573 9192c420 {P} 07",
     ),
 ]
 

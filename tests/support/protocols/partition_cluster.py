@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from protocols.effects import Blame, Broadcast, Emit, Perform, Send
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.neighbours import NO_FORWARDING
 from protocols.partitions.commands import Commit
 from protocols.partitions.events import Committed, LeadershipEnded, LeadershipStarted
 from protocols.partitions.founding import found
@@ -16,11 +17,13 @@ from protocols.partitions.messages import KINDS
 from protocols.partitions.parameters import PartitionParameters
 from protocols.partitions.partitions import Partitions
 from protocols.partitions.routes import peer_of
-from protocols.partitions.storage.layout import read_replicas
+from protocols.partitions.storage.layout import read_founding, read_replicas
 from protocols.partitions.storage.store import LAST_KEY, Change, Written
-from protocols.signals import PROCESS_GONE, MemberDown, MemberUp
+from protocols.signals import PROCESS_GONE, MemberDown, MemberUp, NeighboursChanged
 from protocols.wire import BULK_LIMIT, Codec, encode
 from simulations.world.store import SimulatedStore
+from tests.support.protocols.gossip_mesh import HashKeyring
+from tests.support.protocols.ring_overlay import RingOverlay
 
 HOUR_NS = 3600 * SECOND_NS
 CODEC = Codec(KINDS)
@@ -105,14 +108,18 @@ class Cluster:
         peer.boot += 1
         rng = random.Random(self.rng.getrandbits(64))
         peer.machine = Partitions(
-            peer.id, self.parameters, peer.store, rng, self.revoked, self._has_right
-        )
+            HashKeyring(peer.id), self.parameters, peer.store, rng, self.revoked, self._has_right,
+            self.overlay_of(peer),
+        )  # fmt: skip
         peer.machine.restore((), self._clock(peer))
         for command in first_commands:
             self.submit(name, command)
         for other in self.running():
             self.submit(name, other.up())
             self.submit(other.name, peer.up())
+
+    def overlay_of(self, peer):
+        return NO_FORWARDING
 
     def announce(self, name, **attributes):
         """Change a peer's zone, labels or the like, and let all peers know."""
@@ -143,6 +150,9 @@ class Cluster:
         leaders = [peer for peer in self.running() if partition in peer.leads]
         newest = max(leaders, key=lambda peer: peer.machine.route(partition).term, default=None)
         return newest and newest.name
+
+    def founding(self):
+        return read_founding(self[self.leader()].store)
 
     def followers(self, partition=0):
         return sorted(set(self.voters(partition)) - {self.leader(partition)})
@@ -261,3 +271,22 @@ class Cluster:
                 self.submit(peer.name, answer)
             while peer.store.is_collecting:
                 peer.store.collect()
+
+
+class ForwardingCluster(Cluster):
+    """A cluster in which each peer has two neighbours, by the order of the names."""
+
+    def __init__(self, founders, **arguments):
+        self.overlays = {}
+        super().__init__(founders, **arguments)
+
+    def overlay_of(self, peer):
+        self.overlays[peer.name] = RingOverlay(peer.id, lambda: peer.machine.members_up)
+        return self.overlays[peer.name]
+
+    def start(self, name, *first_commands, **place):
+        super().start(name, *first_commands, **place)
+        neighbours = self.overlays[name].neighbours()
+        self.submit(name, NeighboursChanged(neighbours))
+        for other in map(name_of, neighbours):
+            self.submit(other, NeighboursChanged((id_of(name),)))

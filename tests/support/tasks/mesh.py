@@ -22,6 +22,7 @@ from mesh.definitions.limits import DRAWN_MARK
 from protocols.effects import Blame, Broadcast, Effect, Emit, Perform, Persist, Send
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.neighbours import NO_FORWARDING
 from protocols.partitions import messages as partition_messages
 from protocols.partitions.commands import Evacuate, ProposeCommits
 from protocols.partitions.events import LeadershipEnded, LeadershipStarted
@@ -57,6 +58,7 @@ from protocols.voting.ledger import Acquire, Action, Ledger, Release, Renew
 from protocols.wire import BULK_LIMIT, Codec, encode
 from simulations.world.store import SimulatedStore
 from tests.support.protocols.members import down, up
+from tests.support.protocols.ring_overlay import RingOverlay
 from tests.support.tasks.keys import MESH, KeyOf
 
 WALL = 1_700_000_000 * SECOND_NS
@@ -307,7 +309,9 @@ class Mesh:
         loss: float = 0.0,
         duplication: float = 0.0,
         delay_ns: int = MILLISECOND_NS,
+        forwards: bool = False,
     ) -> None:
+        self.forwards = forwards
         self.rng = random.Random(seed)
         self.parameters = parameters or TaskParameters()
         self.loss = loss
@@ -450,11 +454,14 @@ class Mesh:
     def machine_of(self, peer: Peer) -> Tasks:
         peer.store.open()
         one, other = (random.Random(self.rng.random()) for _ in range(2))
-        peer.partitions = Partitions(peer.id, self.settings, peer.store, one, (), self._may_hold)
+        peer.partitions = Partitions(
+            KeyOf(peer.id), self.settings, peer.store, one, (), self._may_hold
+        )
         peer.partitions.restore((), self.clock())
         return Tasks(
             KeyOf(peer.id), peer.boot, self.parameters, other, compile_schema, Trust(MESH),
             rows=peer.partitions.rows, standby_has=peer.partitions.standby_has,
+            overlay=RingOverlay(peer.id, self.by_id.keys) if self.forwards else NO_FORWARDING,
         )  # fmt: skip
 
     def _found(self, peer: Peer) -> None:

@@ -4,8 +4,17 @@ import pytest
 
 from protocols.effects import Emit, Persist
 from protocols.machine import SECOND_NS, Now
-from protocols.majority_clock import DOUBT_NS, ROUND_NS, ClockHeard, MajorityClock
+from protocols.majority_clock import (
+    DOUBT_NS,
+    GUEST_POLL_NS,
+    POLL_NS,
+    ROUND_NS,
+    ClockHeard,
+    MajorityClock,
+)
+from protocols.neighbours import NO_FORWARDING
 from protocols.signals import ClocksWanted, ReplicaPeers
+from tests.support.protocols.ring_overlay import RingOverlay
 
 DAY = 86400
 EPOCH_NS = 20_000 * DAY * SECOND_NS
@@ -14,11 +23,11 @@ EPOCH_NS = 20_000 * DAY * SECOND_NS
 class Peer:
     """The peer ``a``. All clocks are given as their errors in seconds."""
 
-    def __init__(self, voters="abc", error=0, records=(), down=""):
+    def __init__(self, voters="abc", error=0, records=(), down="", overlay=NO_FORWARDING):
         """Take the voters of each partition as one word."""
         holders = [ReplicaPeers(tuple(map(str.encode, word))) for word in voters.split()]
         alive = [name.encode() for name in sorted(set(voters) - {"a", " ", *down})]
-        self.clock = MajorityClock(b"a", 1, lambda: holders, lambda: alive)
+        self.clock = MajorityClock(b"a", 1, lambda: holders, alive.__contains__, overlay)
         self.at, self.drift_ns, self.error, self.records = 0, 0, error, []
         self.clock.restore(records, self.now(error))
         self.wake()
@@ -194,3 +203,15 @@ def test_retention_counts_from_the_later_clock_until_a_third_one_answers(error):
     assert peer.clock.is_news(ClockHeard(b"c", 1, peer.now(0).wall_ns), peer.now(0))
     peer.hear(c=0)
     assert (peer.off(), peer.off("latest_wall_ns")) == (0, 0)
+
+
+@pytest.mark.parametrize(("voters", "pause_ns"), [("abc", POLL_NS), ("bcd", GUEST_POLL_NS)])
+def test_in_a_mesh_that_forwards_a_peer_pings_its_voters_now_and_then(voters, pause_ns):
+    peer = Peer(voters, overlay=RingOverlay(b"a", list))
+    peer.hear(b=0, c=0)
+    peer.wake(11 * SECOND_NS)
+    for _ in range(2):
+        due, peer.nonce = peer.clock.deadline(), None
+        assert pause_ns // 5 < due - peer.at <= pause_ns
+        peer.wake(due - peer.at)
+        assert peer.nonce == 0

@@ -426,3 +426,17 @@ def test_a_record_is_not_passed_on_to_whoever_has_brought_it() -> None:
     effects = one.run(1)
     passed_on = [said for to in range(2, 6) for said in sent(effects, Signed, to)]
     assert not any(said.author == peer_id(1) for said in passed_on)
+
+
+def test_only_the_load_of_a_neighbour_counts_and_only_while_it_is_one() -> None:
+    one = One(members=12)
+    one.run(0.3)
+    effects = [each for number in range(1, 13) for each in one.plain(number, Ping(1, 500))]
+    loaded = {event.peer for event in events(effects, LoadChanged)}
+    assert loaded == set(one.gossip.overlay.neighbours())
+    assert len(loaded) < 12
+    effects = [each for number in range(13, 60) for each in one.hear(number, record(number))]
+    effects += one.run(0.3)
+    former = loaded - set(one.gossip.overlay.neighbours())
+    assert former
+    assert set(events(effects, LoadChanged)) == {LoadChanged(peer, 0) for peer in former}

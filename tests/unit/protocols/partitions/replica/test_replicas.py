@@ -16,6 +16,7 @@ from protocols.partitions.events import Evacuated, LeaderReported, ReplicaRetire
 from protocols.partitions.founding import found
 from protocols.partitions.membership.placement import Site
 from protocols.partitions.messages import (
+    Absences,
     Announcement,
     ChunkId,
     RaftMessages,
@@ -27,7 +28,7 @@ from protocols.partitions.storage.layout import PEER_SPACE, read_founding, read_
 from protocols.partitions.storage.store import LAST_KEY
 from protocols.raft.configuration import Configuration
 from protocols.raft.storage import Snapshot
-from protocols.signals import LEFT, REVOKED
+from protocols.signals import DEAD, LEFT, REVOKED, MemberDown
 from simulations.world.store import StoreImage
 from tests.support.protocols.partition_cluster import HOUR_NS, SMALL, Cluster, Peer, id_of
 
@@ -128,6 +129,35 @@ def test_a_replica_that_stays_away_is_replaced_and_deletes_itself_when_it_return
     assert cluster[away].store.spaces() == [PEER_SPACE]
     assert read_replicas(cluster[away].store) == []
     assert cluster.route().term == term
+
+
+@pytest.mark.parametrize("change", ["hand-over", "restarts in turn"])
+def test_a_lost_replica_is_replaced_after_a_minute_although_its_leader_changes(change):
+    cluster = Cluster("abcd")
+    cluster.run(20)
+    leader, (lost, other) = cluster.leader(), cluster.followers()
+    cluster.kill(lost)
+    cluster.run(35)
+    if change == "hand-over":
+        cluster.submit(leader, TransferLeaderships())
+    for name in () if change == "hand-over" else (leader, other):
+        cluster.kill(name)
+        cluster.start(name)
+        cluster.run(10 * (name == leader))
+    cluster.run(20 if change == "hand-over" else 10)
+    assert lost in cluster.voters()
+    cluster.run(10)
+    assert lost not in cluster.voters()
+
+
+def test_no_word_of_an_absence_replaces_a_replica_that_answers():
+    cluster = Cluster("abcd")
+    cluster.run(20)
+    before, leader, (accused, liar) = cluster.voters(), cluster.leader(), cluster.followers()
+    cluster.submit(leader, MemberDown(id_of(accused), accused, 0, DEAD))
+    cluster.receive(leader, liar, Absences(((id_of(accused), 10**9),)))
+    cluster.run(90)
+    assert cluster.voters() == before
 
 
 def test_a_revoked_peer_is_replaced_without_the_delay():
