@@ -11,8 +11,7 @@ from typing import Annotated
 import msgspec
 
 from protocols.effects import Effect, Emit, Send
-from protocols.machine import Now
-from protocols.stateless import Stateless
+from protocols.machine import Now, Stateless
 from protocols.wire import CountField, Message
 
 IDS_LIMIT = 2048

@@ -102,3 +102,25 @@ def until_next_tick(wall_ns: int, period_ns: int) -> int:
     """
     early_ns = period_ns // 8  # A tick that comes this much too early is not repeated.
     return period_ns + early_ns - (wall_ns + early_ns) % period_ns
+
+
+class Stateless:
+    """The timers and stored state of a `Machine` that only carries messages between runtimes."""
+
+    def wake(self, now: Now) -> tuple[Effect, ...]:
+        """Do nothing."""
+        return ()
+
+    def deadline(self) -> Instant | None:
+        """Return None, because there are no timers."""
+        return None
+
+    def snapshot(self) -> Iterable[msgspec.Struct]:
+        """Return no records."""
+        return ()
+
+    def restore(self, records: Iterable[msgspec.Struct], now: Now) -> None:
+        """Do nothing."""
+
+    def check(self) -> None:
+        """Do nothing."""

@@ -9,8 +9,7 @@ from typing import Annotated, Literal
 import msgspec
 
 from protocols.effects import Effect, Emit, Send
-from protocols.machine import Now
-from protocols.stateless import Stateless
+from protocols.machine import Now, Stateless
 from protocols.wire import CountField, Message, TextField
 
 FILES_LIMIT = 256
