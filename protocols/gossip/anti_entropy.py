@@ -12,7 +12,15 @@ import msgspec
 from protocols.gossip.drains import Drains
 from protocols.gossip.failure_detector import FailureDetector, Pinger
 from protocols.gossip.members import ALIVE, DEAD, LEFT, SUSPECT, Member, Roster
-from protocols.gossip.messages import AskRecords, Digest, DrainedPeers, Listing, MemberVersion
+from protocols.gossip.messages import (
+    NEWS,
+    AskRecords,
+    Digest,
+    DrainedPeers,
+    Listing,
+    MemberVersion,
+    News,
+)
 from protocols.gossip.own_record import OwnRecord
 from protocols.gossip.parameters import (
     DELTA_BYTES_LIMIT,
@@ -22,6 +30,7 @@ from protocols.gossip.parameters import (
 )
 from protocols.machine import Instant
 from protocols.outbox import Outbox
+from protocols.versions import ActiveVersion
 from protocols.wire import Signed, encode
 
 JITTER_PERCENT = 20
@@ -253,6 +262,7 @@ class AntiEntropy:
             budget -= len(envelope.body)
             self._outbox.send(link, envelope)
         members = list(self._roster.members.values())
+        takes_ids, ids = self._takes_ids(link), []
         start = self._rng.randrange(len(members)) if members else 0
         for member in members[start:] + members[:start]:
             if member.peer == link:
@@ -261,13 +271,26 @@ class AntiEntropy:
                     # raise its incarnation.
                     self._outbox.send(link, member.envelope)
                 continue
-            for envelope in self._lacking(member, theirs.get(member.peer), now):
+            lacking = self._lacking(member, theirs.get(member.peer), now)
+            if takes_ids and lacking and member.state is ALIVE:
+                ids.append(MemberVersion(member.peer, member.incarnation, int(ALIVE)))
+                continue
+            for envelope in lacking:
                 if budget <= 0:
                     break
                 budget -= len(envelope.body)
                 self._outbox.send(link, envelope)
+        if ids:
+            self._outbox.send(link, News(tuple(ids)))
         if digest.reply_wanted:
             self._outbox.send(link, self.digest(reply_wanted=False))
+
+    def _takes_ids(self, link: bytes) -> bool:
+        """Return whether a peer fetches records, so that several answers bring each only once."""
+        member = self._roster.present(link)
+        if member is None or not self._roster.rings.forwards:
+            return False
+        return ActiveVersion(member.record.software.written).allows(NEWS)
 
     def _reconcile_own_version(
         self, link: bytes, version: MemberVersion | None, now: Instant

@@ -5,7 +5,7 @@ Plumtree's lazy push without its tree (Leitão et al. 2007), because records cha
 from which peers compute the tree.
 
 A neighbour that does not deliver is passed over for the next that has announced the record, after a
-pause that doubles. When none is left, differing view checksums bring the record by push-pull.
+pause that grows. When none is left, differing view checksums bring the record by push-pull.
 
 Invariants:
     gossip-fetches-bounded: the records that are being fetched have a limit.
@@ -23,15 +23,17 @@ from protocols.outbox import Outbox
 
 SOURCES_LIMIT = 8
 """The most neighbours that are remembered as having one record."""
+ATTEMPTS_LEAST = 4
+"""How often a record is asked for, even if fewer neighbours have announced it."""
 
 
 @dataclass(slots=True)
 class Fetch:
-    """A missing record. `sources` have announced it, and the first `asked` have been asked."""
+    """A missing record. `sources` has the incarnation that each neighbour has announced."""
 
-    incarnation: int
-    sources: list[bytes]
+    sources: dict[bytes, int]
     asked: int = 0
+    asked_at: Instant = 0
     again_at: Instant = 0
 
 
@@ -49,41 +51,47 @@ class Fetches:
         self.due = NEVER
 
     def announced(self, link: bytes, versions: Iterable[MemberVersion], now: Instant) -> None:
-        """Ask `link` for those of its records that are newer, unless another is being asked."""
-        new = []
+        """Ask `link` for those of its records that are newer, unless another has just been."""
+        new, overdue = [], []
         for version in versions:
             peer = version.peer
             if not self._lacks(peer, version.incarnation):
                 continue
             fetch = self._fetches.get(peer)
-            if fetch is not None and not self._lacks(peer, fetch.incarnation):
-                del self._fetches[peer]
-                fetch = None
             if fetch is None:
                 if len(self._fetches) < MEMBERS_LIMIT:
-                    self._fetches[peer] = Fetch(version.incarnation, [link])
+                    self._fetches[peer] = Fetch({link: version.incarnation})
                     new.append(peer)
-            elif link not in fetch.sources and len(fetch.sources) < SOURCES_LIMIT:
-                fetch.sources.append(link)
+            elif link in fetch.sources or len(fetch.sources) < SOURCES_LIMIT:
+                fetch.sources[link] = version.incarnation
+                if now - fetch.asked_at >= self._timeout_ns():
+                    fetch.asked_at = now  # The other sources keep their turns, if this one lies.
+                    overdue.append(peer)
         self._ask(new, now)
+        if overdue:
+            self._outbox.send(link, AskRecords(tuple(overdue)))
 
-    def arrived(self, peer: bytes) -> list[bytes]:
-        """End the fetch of a member's record, and return the neighbours that have it already."""
-        fetch = self._fetches.get(peer)
-        if fetch is None or self._lacks(peer, fetch.incarnation):
+    def arrived(self, peer: bytes, incarnation: int, now: Instant) -> list[bytes]:
+        """Take note of a member's new record, and return the neighbours that have it already.
+
+        If a still newer one has been announced, that is asked for next.
+        """
+        fetch = self._fetches.pop(peer, None)
+        if fetch is None:
             return []
-        del self._fetches[peer]
-        if not self._fetches:
+        if newer := {link: it for link, it in fetch.sources.items() if it > incarnation}:
+            self._fetches[peer] = Fetch(newer)
+            self._ask([peer], now)
+        elif not self._fetches:
             self.due = NEVER
-        is_announced = self._roster.members[peer].incarnation == fetch.incarnation
-        return fetch.sources if is_announced else []
+        return [link for link, it in fetch.sources.items() if it == incarnation]
 
     def wake(self, now: Instant) -> None:
         """Ask the next source for each record that is overdue, or give it up."""
         self._fetches = {
             peer: fetch
             for peer, fetch in self._fetches.items()
-            if fetch.again_at > now or fetch.asked < len(fetch.sources)
+            if fetch.again_at > now or fetch.asked < max(ATTEMPTS_LEAST, len(fetch.sources))
         }
         self._ask([peer for peer, fetch in self._fetches.items() if fetch.again_at <= now], now)
         self.due = min([fetch.again_at for fetch in self._fetches.values()], default=NEVER)
@@ -94,14 +102,18 @@ class Fetches:
             return member.record.incarnation < incarnation
         return peer != self._roster.me and peer not in self._roster.trust.outcasts
 
+    def _timeout_ns(self) -> int:
+        return self._health.scale(self._parameters.probe_timeout_ns)
+
     def _ask(self, peers: list[bytes], now: Instant) -> None:
-        timeout_ns = self._health.scale(self._parameters.probe_timeout_ns)
+        timeout_ns = self._timeout_ns()
         by_source: dict[bytes, list[bytes]] = {}
         for peer in peers:
             fetch = self._fetches[peer]
-            by_source.setdefault(fetch.sources[fetch.asked], []).append(peer)
-            fetch.again_at = now + (timeout_ns << min(fetch.asked, 3))
-            fetch.asked += 1
+            source = list(fetch.sources)[fetch.asked % len(fetch.sources)]
+            by_source.setdefault(source, []).append(peer)
+            fetch.again_at = now + (timeout_ns << min(fetch.asked // ATTEMPTS_LEAST, 3))
+            fetch.asked, fetch.asked_at = fetch.asked + 1, now
             self.due = min(self.due, fetch.again_at)
         for source, wanted in by_source.items():
             self._outbox.send(source, AskRecords(tuple(wanted)))

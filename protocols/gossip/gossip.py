@@ -412,7 +412,7 @@ class Gossip:
             case PingRequest():
                 self._take_ping_request(link, message, at)
             case Digest():
-                self._take_digest(link, message, at)
+                self._anti_entropy.answer(link, message, at)
             case News():
                 if self.is_alive(link):
                     self._fetches.announced(link, message.members, at)
@@ -460,12 +460,6 @@ class Gossip:
             if ack.view and ack.view != self._view():
                 self._anti_entropy.views_differ(link, at)
         self._detector.acked(link, ack.nonce, at)
-
-    def _take_digest(self, link: bytes, digest: Digest, at: Instant) -> None:
-        """Answer a digest. If it ends a reply, fetch the records for which that had no room."""
-        self._anti_entropy.answer(link, digest, at)
-        if not digest.reply_wanted and self.overlay.forwards and self.is_alive(link):
-            self._fetches.announced(link, (it for it in digest.members if it.state in PRESENT), at)
 
     def _take_load(self, member: Member, load: int) -> None:
         """Record a member's load, and emit `LoadChanged` if it has changed significantly."""
@@ -522,9 +516,8 @@ class Gossip:
                 before.stale_record = record
                 self._anti_entropy.answer_lost(before, at)
             return
-        self._rumours.add_record(
-            record.peer, envelope, (link, *self._fetches.arrived(record.peer)), at
-        )
+        others = self._fetches.arrived(record.peer, record.incarnation, at)
+        self._rumours.add_record(record.peer, envelope, (link, *others), at)
         if record.listing:
             self._listings.ask(at)
         if record.leaving and record.for_good:

@@ -166,8 +166,16 @@ def test_a_record_is_asked_of_one_neighbour_and_then_of_the_next():
     assert sent(one.plain(first, news(50)), AskRecords, to=first) == [AskRecords((peer_id(50),))]
     assert sent(one.plain(second, news(50)), AskRecords, to=second) == []
     assert len(sent(answering(one, 0.6), AskRecords, to=second)) == 1
-    later = answering(one, 10)
-    assert sent(later, AskRecords, to=first) == sent(later, AskRecords, to=second) == []
+    later = answering(one, 30)
+    assert [len(sent(later, AskRecords, to=each)) for each in (first, second)] == [1, 1]
+
+
+def test_a_newer_record_that_is_announced_during_a_fetch_is_fetched_next():
+    one = One(members=20)
+    first, second = neighbours(one)[:2]
+    one.plain(first, news(50))
+    one.plain(second, news(50, 2))
+    assert sent(one.hear(50, record(50), link=first), AskRecords, to=second)
 
 
 def test_a_false_announcement_does_not_keep_the_true_record_from_spreading():
