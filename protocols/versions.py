@@ -28,6 +28,14 @@ INTRODUCED: dict[str, int] = {
     "partitions.bulletin-digest": 15,
     "partitions.bulletin-list": 15,
     "partitions.absences": 15,
+    "board.absent": 15,
+    "board.signed": 15,
+    "board.ask-statement": 15,
+    "board.proposal": 15,
+    "board.proposal-shown": 15,
+    "board.signatures": 15,
+    "protocols.blackboard.messages.Signature": 15,
+    "board.ask-signatures": 15,
 }
 """The formats that are newer than `OLDEST_VERSION`, each with the version that introduced it.
 

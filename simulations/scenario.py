@@ -65,6 +65,7 @@ LIES = {
     "futurist": "that what it writes is of years to come",
     "withholder": "that what others wrote is superseded by what is not",
     "overstater": "that it has, and has collected, what nobody ever wrote",
+    "muffler": "for garbage collection, none of the signatures of others, or altered ones",
     "eraser": "on the blackboard that it supersedes what it never saw",
     "trespasser": "on the blackboard what its role does not allow",
     "counterfeiter": "that other bytes are a blob's",

@@ -9,7 +9,7 @@ All of that is stored in `rows`, which `write_behind` moves to disk. The other p
 
 - `anti_entropy` fetches the ops that this peer lacks, and `repair` fixes the differences that
   version vectors cannot show.
-- `garbage_collection` drops the tombstones that every member has.
+- `garbage_collection` drops the tombstones that every member has, as `proposals` show.
 - `change_feed` tells readers what has changed.
 - `receipts` make a write count once although it was tried at several peers, `resets` keep a deleted
   sum deleted, and `turns` keep an abandoned write from replacing a newer one.
@@ -46,7 +46,9 @@ from protocols.blackboard.messages import (
     AskHashes,
     AskOps,
     AskOwn,
+    AskSignatures,
     AskSketch,
+    AskStatement,
     AskWriters,
     BoardDigest,
     Delta,
@@ -55,7 +57,9 @@ from protocols.blackboard.messages import (
     FrontierShown,
     Hashes,
     Own,
+    ProposalShown,
     Push,
+    SignaturesShown,
     Sketch,
     Stored,
     WritersShown,
@@ -71,8 +75,12 @@ from protocols.blackboard.sync.anti_entropy import AntiEntropy
 from protocols.blackboard.sync.catch_up import CatchUp
 from protocols.blackboard.sync.freshness import RESUMED, Freshness
 from protocols.blackboard.sync.garbage_collection import GarbageCollector
+from protocols.blackboard.sync.proposals import Proposals
 from protocols.blackboard.sync.repair import Repair
+from protocols.blackboard.sync.roster import Roster
 from protocols.blackboard.sync.shared_clock import SharedClock
+from protocols.blackboard.sync.statement_exchange import StatementExchange
+from protocols.blackboard.sync.statements import Statements
 from protocols.blackboard.values.attempts import REMOVING
 from protocols.blackboard.values.crdts import Entry
 from protocols.blackboard.values.policies import CompileSchema, Policies, Policy
@@ -161,12 +169,25 @@ class Blackboard:
             parameters, rng, store, remote_writes, writers, clock, members, outbox, lags,
             is_neighbour,
         )  # fmt: skip
+        self._roster = roster = Roster(
+            self._me, parameters, writers, trust, members, version, outbox
+        )
+        self._exchange = exchange = StatementExchange(
+            keyring, store, roster, members, version, outbox
+        )
+        self._proposals = Proposals(
+            keyring, parameters, rng, store, clock, members, roster.met, overlay, outbox
+        )
+        self._statements = Statements(
+            keyring, parameters, rng, store, roster, members, overlay, outbox, exchange.of_members
+        )
         self._collector = collector = GarbageCollector(
-            keyring, parameters, store, writers, trust, clock, members, outbox
+            parameters, store, roster, self._proposals, exchange, clock, members, outbox
         )
         self._repair = Repair(
-            self._me, parameters, rng, store, remote_writes, anti_entropy, collector, outbox
-        )
+            self._me, parameters, rng, store, remote_writes, anti_entropy, collector,
+            self._statements, outbox,
+        )  # fmt: skip
         self.freshness = Freshness(
             store, anti_entropy, self._repair, remote_writes.refused, outbox, is_unaware,
             is_sole_voter,
@@ -262,7 +283,7 @@ class Blackboard:
             case MemberSuspected():
                 self.freshness.member_silent(command.peer)
             case DrainsKnown():
-                self._collector.drained(peer for peer, _ in command.boots)
+                self._roster.drained(peer for peer, _ in command.boots)
                 for peer, _ in command.boots:
                     self.freshness.member_left(peer)
             case MemberDown():
@@ -273,7 +294,11 @@ class Blackboard:
                 self.freshness.member_left(command.peer)
             case MemberForgotten():
                 self.freshness.member_forgotten(command.peer, command.may_return)
-                self._collector.forget_revoked()
+                self._roster.forget_revoked()
+                self._exchange.forget_departed()
+                self._statements.forget(command.peer)
+                if command.peer not in self._roster.met:
+                    self._proposals.forget(command.peer)
                 self._remote_writes.forget_link(command.peer)
                 self._writers.forget(command.peer, self._needs_credentials_of)
             case _:
@@ -286,7 +311,9 @@ class Blackboard:
         self._writers.member_up(peer, self._credential_of(peer))
         self._members[peer] = None
         self._remote_writes.show_forks(peer)
-        self._collector.member_up(peer, now)
+        self._roster.member_up(peer, now)
+        self._proposals.member_up()
+        self._exchange.member_up(peer, now)
         self._local_writes.member_up(peer)
         self._anti_entropy.member_up(peer, now)
 
@@ -298,13 +325,16 @@ class Blackboard:
         self.pushes.member_down(peer)
         self._anti_entropy.member_down(peer)
         if has_left:
-            self._collector.member_left(peer, now)
+            self._roster.member_left(peer, self._exchange.vector_of(peer), now)
+            self._exchange.forget_departed()
+        else:
+            self._roster.member_down(peer, now)
         self._repair.member_down(peer)
 
     def _needs_credentials_of(self, peer: bytes) -> bool:
         """Return whether a peer is a member, has ever written, or still delays collection."""
         has_written = peer in self._store.chains.generations
-        return peer in self._members or has_written or self._collector.waits_for(peer)
+        return peer in self._members or has_written or peer in self._roster.met
 
     def receive(
         self, link: bytes, author: bytes, message: msgspec.Struct, now: Now
@@ -352,8 +382,16 @@ class Blackboard:
             case ForkShown():
                 self._remote_writes.take_fork(link, message)
             case FrontierShown():
-                if self._collector.take_statement(link, message, now):
-                    self._anti_entropy.compare_again(link, now)
+                self._take_statement(link, message, now)
+            case AskStatement():
+                self._statements.answer(link, now)
+            case ProposalShown():
+                self._proposals.take_proposal(link, message, now)
+            case SignaturesShown():
+                if self._proposals.take_signatures(link, message, now):
+                    self._collector.look_at(at)
+            case AskSignatures():
+                self._proposals.answer(link, message, now)
             case AskSketch():
                 self._repair.answer_sketch(link, message)
             case Sketch():
@@ -377,6 +415,16 @@ class Blackboard:
         may_ask = self._repair.check_digest(link, digest, now)
         self._anti_entropy.take_digest(link, digest, now, may_ask)
 
+    def _take_statement(self, link: bytes, shown: FrontierShown, now: Now) -> None:
+        if self._exchange.is_in_use:
+            if self._exchange.take(link, shown, now):
+                self._anti_entropy.compare_again(link, now)
+        elif (said := self._statements.take(link, shown, now)) is not None:
+            # It may be the last one that a reset needs, so do not wait for the next digest.
+            digest = BoardDigest(said.vector, said.floor, said.live)
+            if self._repair.check_digest(link, digest, now) and self._repair.is_reset_to(link):
+                self._anti_entropy.take_digest(link, digest, now, may_ask=True)
+
     def wake(self, now: Now) -> tuple[Effect, ...]:
         """Run the timers that are due in all parts, and return their effects."""
         self._clock.step(now)  # The wall clock may have been set.
@@ -385,6 +433,8 @@ class Blackboard:
         if self.pushes.due is not None and self.pushes.due <= now.monotonic_ns:
             self.pushes.send_batch()
         self._anti_entropy.wake(now)
+        self._proposals.wake(now.monotonic_ns)
+        self._statements.wake(now.monotonic_ns)
         if (due := self._collector.deadline()) is not None and due <= now.monotonic_ns:
             self._local_writes.correct_surplus(self._clock.shared(now))
         with self.replica.rows:
@@ -400,6 +450,7 @@ class Blackboard:
             self.pushes.due,
             self._anti_entropy.deadline(),
             self._collector.deadline(),
+            self._proposals.deadline(),
             self._repair.deadline(),
             self.catch_up.deadline(),
             self.freshness.deadline(),
@@ -589,7 +640,8 @@ class Blackboard:
         yield from self._restart.snapshot()
         for fork in self._remote_writes.forks.values():
             yield records.ForkKept(fork.one, fork.other)
-        yield from self._collector.snapshot()
+        yield from self._roster.snapshot()
+        yield from self._exchange.snapshot()
 
     def export(self, snapshot: RowStore | None = None) -> Iterator[msgspec.Struct]:
         """Return records that rebuild the whole blackboard as it is now, for a backup.
@@ -621,15 +673,18 @@ class Blackboard:
                         self._writers.restore(record.credential)
                     case records.ForkKept():
                         self._remote_writes.restore_fork(record)
+                    case records.FrontierHeard():
+                        self._exchange.restore(record)
                     case (
-                        records.FrontierHeard()
-                        | records.MemberMet()
+                        records.MemberMet()
+                        | records.MemberAbsent()
                         | records.MemberStopped()
                         | records.FrontierForgotten()
                     ):
-                        self._collector.restore(record)
+                        self._roster.restore(record)
             except Malformed as error:
                 self.unread.append((record, f"on the blackboard: {error}"))
+        self._exchange.forget_departed()
         self._replay(journal)
         self._store.restored()
         self._policies.take_remasked(
@@ -639,7 +694,8 @@ class Blackboard:
             self.replica.touch_under(prefix)
         self.replica.take_changed()
         self._position = self.replica.position
-        others = [writer for writer in self._writers.known if writer != self._me]
+        remembered = dict.fromkeys((*self._writers.known, *self._roster.met))
+        others = [peer for peer in remembered if peer != self._me]
         self._local_writes.resume(generation, others, now)
         if self.unread and self._local_writes.generation == generation.generation > 0:
             self._local_writes.begin_generation(0, now)  # A backup may have the ops that are lost.
@@ -665,6 +721,9 @@ class Blackboard:
         self._store.check()
         self._writers.check()
         self._collector.check()
+        self._roster.check()
+        self._proposals.check()
+        self._exchange.check()
         self._repair.check()
         self._local_writes.check()
         self.pushes.check()

@@ -11,7 +11,7 @@ from protocols.blackboard.log.segments import (
     SignedHeader,
 )
 from protocols.blackboard.log.version_vectors import CHAINS_LIMIT, Vector
-from protocols.blackboard.parameters import DELTA_PARTS_LIMIT, OMISSIONS_LIMIT
+from protocols.blackboard.parameters import DELTA_PARTS_LIMIT, MEMBERS_LIMIT, OMISSIONS_LIMIT
 from protocols.credentials import CHAIN_LIMIT
 from protocols.wire import CountField, Message, PeerIdField, SignatureField
 
@@ -21,6 +21,11 @@ SALT_BYTES = 16
 FRONTIER_BODY_LIMIT = 1024 * 1024
 SKETCH_BYTES_LIMIT = 256 * 1024
 HASHES_BYTES_LIMIT = 1024 * 1024
+PROPOSAL_ID_BYTES = 16
+SIGNER_PREFIX_BYTES = 4
+DIFFERENCES_LIMIT = 32
+"""The most chains in which a member's vector may differ from a proposed one that it signs."""
+SIGNATURES_PER_MESSAGE_LIMIT = 128
 
 LiveField = Annotated[bytes, msgspec.Meta(max_length=LIVE_DIGEST_BYTES)]
 SaltField = Annotated[bytes, msgspec.Meta(min_length=SALT_BYTES, max_length=SALT_BYTES)]
@@ -29,6 +34,7 @@ ChainsOfCredentials = Annotated[
     msgspec.Meta(max_length=WRITERS_PER_MESSAGE_LIMIT),
 ]
 Parts = Annotated[tuple[SegmentPart, ...], msgspec.Meta(max_length=DELTA_PARTS_LIMIT)]
+ProposalIdField = Annotated[bytes, msgspec.Meta(max_length=PROPOSAL_ID_BYTES)]
 HashesField = Annotated[bytes, msgspec.Meta(max_length=HASHES_BYTES_LIMIT)]
 
 
@@ -180,7 +186,7 @@ class ForkShown(Message, frozen=True, array_like=True, tag="board.fork"):
 class Frontier(msgspec.Struct, frozen=True, array_like=True, tag="board.frontier"):
     """A peer's statement of the ops that it has on disk, and of how far it has collected.
 
-    Its author signs it, and members use it to decide which tombstones are causally stable.
+    Its author signs it, and a member that may need a reset counts it (`statements`).
     """
 
     author: PeerIdField
@@ -197,6 +203,56 @@ class FrontierShown(Message, frozen=True, array_like=True, tag="board.frontier-s
 
     body: Annotated[bytes, msgspec.Meta(max_length=FRONTIER_BODY_LIMIT)]
     signature: SignatureField
+
+
+class AskStatement(Message, frozen=True, array_like=True, tag="board.ask-statement"):
+    """Asks a member for its `FrontierShown`, because the sender may need a reset."""
+
+
+class Proposal(msgspec.Struct, frozen=True, array_like=True, tag="board.proposal"):
+    """A version vector that all members are to sign, so that they can collect garbage within it."""
+
+    author: PeerIdField
+    number: CountField
+    """Higher than that of any proposal that the author knew, and at least its time in ms."""
+    vector: Vector
+
+
+class ProposalShown(Message, frozen=True, array_like=True, tag="board.proposal-shown"):
+    """Carries an encoded `Proposal` with its author's signature. Any member may forward it."""
+
+    body: Annotated[bytes, msgspec.Meta(max_length=FRONTIER_BODY_LIMIT)]
+    signature: SignatureField
+
+
+class Signature(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A member's word that it has the ops of a proposal on disk, apart from the `differences`."""
+
+    signer: PeerIdField
+    differences: Annotated[
+        tuple[tuple[PeerIdField, GenerationField, CountField], ...],
+        msgspec.Meta(max_length=DIFFERENCES_LIMIT),
+    ]
+    """The signer's prefix of each chain in which it has less, and of its own if it has more."""
+    signature: SignatureField
+
+
+class SignaturesShown(Message, frozen=True, array_like=True, tag="board.signatures"):
+    """Carries some members' signatures for the proposal with this id."""
+
+    proposal: ProposalIdField
+    signatures: Annotated[
+        tuple[Signature, ...], msgspec.Meta(max_length=SIGNATURES_PER_MESSAGE_LIMIT)
+    ]
+
+
+class AskSignatures(Message, frozen=True, array_like=True, tag="board.ask-signatures"):
+    """Names the sender's newest proposal, if any, and asks for the signatures that it lacks."""
+
+    number: CountField
+    proposal: ProposalIdField
+    signers: Annotated[bytes, msgspec.Meta(max_length=MEMBERS_LIMIT * SIGNER_PREFIX_BYTES)]
+    """The first bytes of each missing signer's id, concatenated."""
 
 
 class AskSketch(Message, frozen=True, array_like=True, tag="board.ask-sketch"):
@@ -243,5 +299,6 @@ class AskOps(Message, frozen=True, array_like=True, tag="board.want-hashes"):
 KINDS = (
     WritersShown, AskWriters, Push, Stored, AskOwn, Own, BoardDigest, AskDelta, Delta, ForkShown,
     FrontierShown, AskSketch, Sketch, AskHashes, Hashes, AskOps, AskDigest, DigestShown,
+    AskStatement, ProposalShown, SignaturesShown, AskSignatures,
     AskBatches,
 )  # fmt: skip

@@ -56,9 +56,9 @@ class BoardParameters(msgspec.Struct, frozen=True):
     """The shortest time between two comparisons of live ops with the same member."""
     compare_timeout_ns: int = 30 * SECOND_NS
     frontier_interval_ns: int = 10 * SECOND_NS
-    """How often a peer collects garbage, and signs its version vector if that has changed."""
+    """How often a peer looks for garbage, and in a small mesh the least time between proposals."""
     horizon_ms: int = 7 * 24 * 3600 * 1000
-    """A member that is silent for longer no longer delays collection, and is reset on return."""
+    """A member that is absent for longer no longer delays collection, and is reset on return."""
     reunion_ns: int = 60 * SECOND_NS
     """How long a peer that was alone counts all remembered peers in the quorum for a reset."""
     total_bytes: int = BOARD_QUOTA

@@ -94,7 +94,7 @@ class OpsDropped(msgspec.Struct, frozen=True, array_like=True, tag="board.droppe
 
 
 class FrontierHeard(msgspec.Struct, frozen=True, array_like=True, tag="board.frontier"):
-    """Records the newest signed `Frontier` of a member, or of this peer."""
+    """Records the newest signed `Frontier` of a member, or of this peer, until mesh version 14."""
 
     body: bytes
     signature: bytes
@@ -102,9 +102,22 @@ class FrontierHeard(msgspec.Struct, frozen=True, array_like=True, tag="board.fro
 
 
 class MemberMet(msgspec.Struct, frozen=True, array_like=True, tag="board.met"):
-    """Records a member without a statement. It may lack any op until it sends one or leaves."""
+    """Records that garbage collection waits for a member, which is new or has come back."""
 
     peer: bytes
+
+
+class MemberAbsent(msgspec.Struct, frozen=True, array_like=True, tag="board.absent"):
+    """Records since when a peer that may return has been no member."""
+
+    peer: bytes
+    wall_ms: int
+
+
+class ProposalSigned(msgspec.Struct, frozen=True, array_like=True, tag="board.signed"):
+    """Marks that this peer has signed a proposal. It is synced, and with it all earlier records."""
+
+    number: int
 
 
 class FrontierForgotten(msgspec.Struct, frozen=True, array_like=True, tag="board.left"):
@@ -138,5 +151,5 @@ OF_STORE = frozenset((SegmentKept, SpanPassed, HeadSeen, GivenUp, ChainKept, Flo
 RECORDS: tuple[type[msgspec.Struct], ...] = (
     WriterKnown, GenerationKept, SegmentKept, SpanPassed, ChainKept, ForkKept, FloorKept,
     OpsDropped, FrontierHeard, FrontierForgotten, HeadSeen, GivenUp, MemberMet, WriteBegun,
-    StoreHolds, GenerationInEpoch, MemberStopped, RecipientsKept,
+    StoreHolds, GenerationInEpoch, MemberStopped, RecipientsKept, MemberAbsent, ProposalSigned,
 )  # fmt: skip

@@ -8,6 +8,7 @@ from simulations.adversaries.board import (
     Forger,
     Forker,
     Futurist,
+    Muffler,
     Repeater,
     Withholder,
 )
@@ -66,6 +67,7 @@ ADVERSARIES: dict[str, type[Adversary]] = {
     "futurist": Futurist,
     "withholder": Withholder,
     "overstater": Dropper,
+    "muffler": Muffler,
     "eraser": Eraser,
     "trespasser": Trespasser,
     "counterfeiter": Counterfeiter,

@@ -21,9 +21,13 @@ from protocols.blackboard.messages import (
     Frontier,
     FrontierShown,
     Omitted,
+    Proposal,
+    ProposalShown,
     Push,
+    SignaturesShown,
 )
-from protocols.blackboard.sync.garbage_collection import FRONTIER_DOMAIN
+from protocols.blackboard.sync.proposals import PROPOSAL_DOMAIN
+from protocols.blackboard.sync.statements import FRONTIER_DOMAIN
 from protocols.errors import Malformed
 from protocols.machine import MILLISECOND_NS
 from protocols.wire import decode_frame, encode, tag_of
@@ -37,7 +41,7 @@ _decoders = {tag_of(kind): msgspec.msgpack.Decoder(kind) for kind in (Push, Delt
 def read(data: bytes) -> msgspec.Struct | None:
     """A message of the blackboard that a liar bends; None for others."""
     for tag, decoder in _decoders.items():
-        if data[2 : 2 + len(tag)] == tag.encode():
+        if data.startswith(encode(tag), 1):
             return decoder.decode(data)
     return None
 
@@ -382,7 +386,7 @@ class Dropper(Adversary):
         self._number = 1 << 60
 
     def act(self, world: World, peer: SimulatedPeer) -> None:
-        """A frontier of everybody's future."""
+        """A statement and a proposal of everybody's future."""
         self._number += 1
         ahead = []
         for other in world.peers:
@@ -396,9 +400,49 @@ class Dropper(Adversary):
         body = encode(said)
         shown = FrontierShown(body, peer.keyring.sign(FRONTIER_DOMAIN, body))
         digest = BoardDigest(vector, vector, bytes(16), True)
+        body = encode(Proposal(peer.peer, max(0, peer.clock().wall_ns // MILLISECOND_NS), vector))
+        proposal = ProposalShown(body, peer.keyring.sign(PROPOSAL_DOMAIN, body))
         for other in world.honest:
-            world.inject(peer, other.peer, (encode(shown), encode(digest)))
+            world.inject(peer, other.peer, (encode(digest), encode(shown), encode(proposal)))
         world.coverage["a liar states what is not"] += 1
+
+
+class Muffler(Adversary):
+    """Signs proposals for garbage collection, but drops or alters what it should forward."""
+
+    _kinds = (ProposalShown, SignaturesShown)
+    _starts = tuple(encode(tag_of(kind)) for kind in _kinds)
+    _decode = msgspec.msgpack.Decoder(ProposalShown | SignaturesShown).decode
+
+    def sending(
+        self, world: World, peer: SimulatedPeer, to: bytes, messages: tuple[bytes, ...]
+    ) -> tuple[bytes, ...]:
+        """Half of what it should pass on is dropped, and the rest is altered."""
+        sent = []
+        for data in messages:
+            bent = (
+                self._bent(peer, self._decode(data)) if data.startswith(self._starts, 1) else None
+            )
+            if bent is None:
+                sent.append(data)
+                continue
+            world.coverage["a liar muffles garbage collection"] += 1
+            if world.faults_rng.random() < 0.5:
+                sent.append(encode(bent))
+        return tuple(sent)
+
+    def _bent(
+        self, peer: SimulatedPeer, message: ProposalShown | SignaturesShown
+    ) -> msgspec.Struct | None:
+        if isinstance(message, ProposalShown):
+            said = msgspec.msgpack.decode(message.body, type=Proposal)
+            body = encode(msgspec.structs.replace(said, number=said.number + 1))
+            return None if said.author == peer.peer else ProposalShown(body, message.signature)
+        if all(each.signer == peer.peer for each in message.signatures):
+            return None
+        lacking = ((peer.peer, 1, 0),)
+        altered = (msgspec.structs.replace(it, differences=lacking) for it in message.signatures)
+        return SignaturesShown(message.proposal, tuple(altered))
 
 
 def _other_value(raw: msgspec.Raw) -> msgspec.Raw:

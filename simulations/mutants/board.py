@@ -9,6 +9,7 @@ from protocols.blackboard.sync.anti_entropy import AntiEntropy
 from protocols.blackboard.sync.freshness import Freshness
 from protocols.blackboard.sync.garbage_collection import GarbageCollector
 from protocols.blackboard.sync.repair import Repair
+from protocols.blackboard.sync.roster import Roster
 from protocols.blackboard.values.receipts import Receipts
 from protocols.blackboard.values.replica import Rights
 from protocols.blackboard.write_behind import WriteBehind
@@ -78,7 +79,7 @@ BOARD_MUTANTS: tuple[Mutant, ...] = (
     ),
     Mutant(
         "tombstones are collected at once",
-        lambda: patch.object(GarbageCollector, "_quorum", lambda *_: []),
+        lambda: patch.object(Roster, "quorum", lambda *_: []),
         ("board", "board-away"),
     ),
     Mutant(

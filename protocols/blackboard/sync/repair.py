@@ -16,8 +16,8 @@ In two cases a peer cannot work out by itself which ops were removed:
   and they outnumber the peers that share its checksum.
 
 The peer is then *reset*: it adopts one member's set of live ops, but only within the version vector
-that those f + 1 members have signed. It keeps its ops beyond that vector, which the others lack.
-Those are mainly its own writes.
+that those f + 1 members have signed (`statements`). It keeps its ops beyond that vector, which the
+others lack. Those are mainly its own writes.
 
 Invariants:
     board-comparisons-bounded: The number of comparisons in progress is limited.
@@ -35,10 +35,8 @@ from protocols.blackboard.events import PeerReset
 from protocols.blackboard.log.kept_segments import DOT_BYTES
 from protocols.blackboard.log.version_vectors import (
     Chain,
-    Reach,
     covers,
     is_all_told,
-    least,
     prefixes_of,
     reaches_of,
 )
@@ -65,11 +63,11 @@ from protocols.blackboard.sync.reconciliation import (
     grown,
     item_of,
 )
+from protocols.blackboard.sync.statements import Agreement, Statements
 from protocols.blackboard.writes.remote_writes import RemoteWrites
 from protocols.errors import Malformed
 from protocols.machine import MILLISECOND_NS, Instant, Now
 from protocols.outbox import Outbox
-from protocols.quorum import tolerated
 
 SLICE = 512
 """The most ops that are hashed in one step."""
@@ -149,8 +147,8 @@ class Comparison(msgspec.Struct):
     """A comparison of live ops that this peer has begun with a member.
 
     Attributes:
-        within: In a reset, the version vector within which this peer drops the ops that the member
-            lacks. None if the two peers only send each other their missing ops.
+        agreed: In a reset, who supports it. This peer drops the ops within their version vector
+            that the member lacks. None if the two peers only send each other their missing ops.
         left_out: The ranges that the member has omitted, which count as known after the reset.
     """
 
@@ -159,8 +157,7 @@ class Comparison(msgspec.Struct):
     salt: bytes
     ends: Instant
     count: int
-    within: dict[Chain, int] | None
-    agreed_by: tuple[bytes, ...]
+    agreed: Agreement | None
     left_out: Sequence[tuple[Chain, int, int]]
     theirs: bytes = b""
     is_by_hashes: bool = False
@@ -188,6 +185,7 @@ class Repair:
         remote_writes: RemoteWrites,
         anti_entropy: AntiEntropy,
         collector: GarbageCollector,
+        statements: Statements,
         outbox: Outbox,
     ) -> None:
         self._me = me
@@ -197,6 +195,7 @@ class Repair:
         self._remote_writes = remote_writes
         self._anti_entropy = anti_entropy
         self._collector = collector
+        self._statements = statements
         self._outbox = outbox
         self._number = rng.getrandbits(32)
         self._comparison: Comparison | None = None
@@ -209,7 +208,7 @@ class Repair:
         self._compared_at: dict[bytes, Instant] = {}
         self._reset_source = b""
         """The member of the last reset, whose ops are accepted even if their numbers are known."""
-        self._resetting: tuple[bytes, tuple[bytes, ...], dict[Chain, int]] | None = None
+        self._resetting: tuple[bytes, Agreement] | None = None
 
     # Detecting a difference.
 
@@ -220,17 +219,11 @@ class Repair:
         """
         if self._dropping is not None:
             return False
-        collector = self._collector
         if not self._anti_entropy.is_asking(now.monotonic_ns):
             self._resetting = None  # It was interrupted.
         mine = self._store.chains.prefixes()
         if not covers(mine, prefixes_of(digest.floor)):
-            above = collector.floors_above(mine)
-            return (
-                link in above
-                and len(above) >= self._f_plus_one(now)
-                and self._begin_reset(link, above, now.monotonic_ns)
-            )
+            return self._begin_reset(link, now)
         live = self._store.live_digest()
         spans = self._store.chains.known()
         known = reaches_of(spans)
@@ -238,7 +231,7 @@ class Repair:
             return True
         differs = bool(digest.live and live) and digest.live != live
         if differs and is_all_told(spans):
-            self._compare_or_reset(link, known, live, now)
+            self._compare_or_reset(link, digest.live, now)
         elif differs or self._expiring_differ(digest):
             # One peer may just know more than its vector can list, or differ only in expiring ops.
             # Neither justifies a reset.
@@ -250,18 +243,21 @@ class Repair:
         mine = self._store.ending_digest(digest.ending_from)
         return bool(digest.ending and mine) and digest.ending != mine
 
-    def _begin_reset(self, link: bytes, above: list[bytes], now: Instant) -> bool:
-        """Begin to reset this peer from a member if nothing prevents it, and return whether so."""
-        if self.is_resetting or self._anti_entropy.is_asking(now) or not self._turns.has(link, now):
+    def _begin_reset(self, link: bytes, now: Now) -> bool:
+        """Begin to reset this peer from a member if enough agree, and return whether it has."""
+        at = now.monotonic_ns
+        if self.is_resetting or self._resetting is not None:
             return False
-        vectors = [self._collector.statements[peer].vector for peer in above]
-        self._resetting = (link, tuple(above), least(vectors))
+        agreed = self._statements.floors_above(link, now)
+        if agreed is None or self._anti_entropy.is_asking(at) or not self._turns.has(link, at):
+            return False
+        self._resetting = (link, agreed)
         return True
 
     @property
     def is_resetting(self) -> bool:
         """Whether a reset has fetched the new ops, and is finding or dropping the removed ones."""
-        is_compared = self._comparison is not None and self._comparison.within is not None
+        is_compared = self._comparison is not None and self._comparison.agreed is not None
         return is_compared or self._dropping is not None
 
     @property
@@ -273,29 +269,9 @@ class Repair:
         """Return whether this peer is in a reset's first phase, pulling ops from this member."""
         return self._resetting is not None and self._resetting[0] == link
 
-    def _f_plus_one(self, now: Now) -> int:
-        """Return how many members must agree so that at least one of them is honest."""
-        return tolerated(len(self._collector.electorate(now)) + 1) + 1
-
-    def _compare_or_reset(
-        self, link: bytes, known: tuple[Reach, ...], live: bytes, now: Now
-    ) -> None:
-        statements = self._collector.statements
-        same = [
-            peer
-            for peer in self._anti_entropy.members
-            if peer in statements and statements[peer].known == known and statements[peer].live
-        ]
-        others = (
-            [peer for peer in same if statements[peer].live == statements[link].live]
-            if (link in same and statements[link].live != live)
-            else []
-        )
-        with_me = 1 + sum(statements[peer].live == live for peer in same)
-        if len(others) >= self._f_plus_one(now) and len(others) > with_me:
-            self._compare(link, now.monotonic_ns, prefixes_of(known), tuple(others))
-        else:
-            self._compare(link, now.monotonic_ns)
+    def _compare_or_reset(self, link: bytes, theirs: bytes, now: Now) -> None:
+        if not self.is_resetting:
+            self._compare(link, now.monotonic_ns, self._statements.outvoting(link, theirs, now))
 
     # Comparing.
 
@@ -303,20 +279,19 @@ class Repair:
         self,
         link: bytes,
         now: Instant,
-        within: dict[Chain, int] | None = None,
-        by: tuple[bytes, ...] = (),
+        agreed: Agreement | None = None,
         left_out: Sequence[tuple[Chain, int, int]] = (),
     ) -> None:
         last = self._compared_at.get(link)
         is_soon = last is not None and now - last < self._parameters.compare_interval_ns
-        if self._comparison is not None or (is_soon and within is None):
+        if self._comparison is not None or (is_soon and agreed is None):
             return
         self._compared_at[link] = now
         self._number += 1
         salt = self._rng.randbytes(16)
         ends = now + self.timeout_ns
         self._comparison = Comparison(
-            link, self._number, salt, ends, FIRST_SYMBOLS, within, by, left_out
+            link, self._number, salt, ends, FIRST_SYMBOLS, agreed, left_out
         )
         self._outbox.send(link, AskSketch(self._number, salt, 0, FIRST_SYMBOLS))
 
@@ -439,7 +414,7 @@ class Repair:
             )
             self._outbox.send(comparison.peer, AskOps(comparison.number, comparison.salt, wanted))
         mine = [job.by_item[item] for item in only_mine if item in job.by_item]
-        if comparison.within is None:
+        if comparison.agreed is None:
             self._push_ops(comparison.peer, mine)
             return
         self._reset_source = comparison.peer
@@ -453,7 +428,8 @@ class Repair:
 
     def _drop_some(self, reset: Comparison) -> None:
         """Drop a slice of the ops that the member lacks, and finish the reset after the last."""
-        assert reset.within is not None, "board-reset-is-agreed"
+        assert reset.agreed is not None, "board-reset-is-agreed"
+        agreed_by, within, floor = reset.agreed
         ids = reset.only_mine[-COLLECTED_LIMIT:]
         del reset.only_mine[-COLLECTED_LIMIT:]
         # Mark the omitted ranges as known only with the last slice, so that an interrupted reset
@@ -464,15 +440,16 @@ class Repair:
         gone = []
         for op_id in ids:
             writer, generation, sequence = self._store.chains.dot_of(op_id)
-            if sequence <= reset.within.get((writer, generation), 0):
+            if sequence <= within.get((writer, generation), 0):
                 gone.append((writer, generation, sequence, op_id[DOT_BYTES:]))
         if gone:
             self._store.drop(tuple(gone))
             self._outbox.persist(OpsDropped(tuple(gone)))
         if not reset.only_mine:
             self._dropping = None
-            self._collector.adopt_floors(reset.agreed_by)
-            self._outbox.emit(PeerReset(reset.agreed_by, self._count_own(reset.within)))
+            self._collector.adopt_floor(floor)
+            self._statements.reset_done()
+            self._outbox.emit(PeerReset(agreed_by, self._count_own(within)))
 
     def _count_own(self, within: dict[Chain, int]) -> int:
         """Count this peer's own stored ops beyond a version vector, up to `COUNTED_LIMIT`."""
@@ -517,10 +494,10 @@ class Repair:
     ) -> None:
         """Begin a reset's second phase, which compares live ops once all new ops have arrived."""
         assert self._resetting is not None, "a reset is under way"
-        _, agreed_by, within = self._resetting
+        _, agreed = self._resetting
         self._resetting = None
         self._comparison = None
-        self._compare(link, now.monotonic_ns, within, agreed_by, left_out)
+        self._compare(link, now.monotonic_ns, agreed, left_out)
 
     def member_down(self, peer: bytes) -> None:
         """Abandon any comparison, reset or job that involves a member that is gone."""

@@ -7,7 +7,7 @@ agree. Admission still refuses everything that comes over a revoked peer's own l
 A writer has every role that any of its credentials ever gave it. That is a grow-only set, so
 replicas that know the same credentials agree on what each op may do, in whatever order they learned
 of them. The credential that expires last is kept too, because it says whether the writer may return
-(`garbage_collection`).
+(`roster`).
 
 A member's credential comes from its record, because it may write. If it leaves or is revoked
 without having written, and has no special role, its credential is dropped when gossip forgets it.

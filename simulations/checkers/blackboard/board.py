@@ -91,6 +91,8 @@ class BoardConverges:
         }
         first = _without(restless, lasting(running[0]))
         world.coverage["board: live ops at the end"] += len(first)
+        floors = [peer.core.board.digest().floor for peer in running if peer.core is not None]
+        world.coverage["board: every peer has collected garbage"] += all(floors)
         for peer in running[1:]:
             mine = _without(restless, lasting(peer))
             if mine != first:

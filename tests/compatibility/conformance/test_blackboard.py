@@ -28,7 +28,9 @@ from protocols.blackboard.messages import (
     AskHashes,
     AskOps,
     AskOwn,
+    AskSignatures,
     AskSketch,
+    AskStatement,
     AskWriters,
     BoardDigest,
     Delta,
@@ -41,12 +43,22 @@ from protocols.blackboard.messages import (
     Hashes,
     Omitted,
     Own,
+    Proposal,
+    ProposalShown,
     Push,
+    Signature,
+    SignaturesShown,
     Sketch,
     Stored,
     WritersShown,
 )
-from protocols.blackboard.sync.garbage_collection import FRONTIER_DOMAIN
+from protocols.blackboard.sync.proposals import (
+    PROPOSAL_DOMAIN,
+    SIGNATURE_DOMAIN,
+    proposal_id,
+    signed_bytes,
+)
+from protocols.blackboard.sync.statements import FRONTIER_DOMAIN
 from protocols.wire import Codec, encode, tag_of
 from tests.support.protocols.board_segments import (
     GENERATION,
@@ -70,6 +82,9 @@ def messages() -> list[msgspec.Struct]:
     chain = Reach(WRITER.peer, GENERATION, 12)
     floor = (Reach(WRITER.peer, GENERATION, 3),)
     frontier = encode(Frontier(READER.peer, 4, (chain,), (), b"l" * 16))
+    proposal = encode(Proposal(READER.peer, WALL_MS, (chain,)))
+    differences = ((WRITER.peer, GENERATION, 13),)
+    signed = WRITER.sign(SIGNATURE_DOMAIN, signed_bytes(proposal_id(proposal), differences))
     described = Described(
         WRITER.peer, GENERATION, 1, 11,
         (Omitted(1, 1, Dot(WRITER.peer, GENERATION, 10)), Omitted(4, 5)),
@@ -93,6 +108,10 @@ def messages() -> list[msgspec.Struct]:
         AskOps(10, b"s" * 16, b"h" * 16),
         AskDigest(11),
         DigestShown(11, BoardDigest((chain,), floor, b"l" * 16), True),
+        AskStatement(),
+        ProposalShown(proposal, READER.sign(PROPOSAL_DOMAIN, proposal)),
+        SignaturesShown(proposal_id(proposal), (Signature(WRITER.peer, differences, signed),)),
+        AskSignatures(WALL_MS, proposal_id(proposal), WRITER.peer[:4]),
         AskBatches(True),
     ]
 

@@ -20,7 +20,7 @@ from protocols.blackboard.log.segments import NO_HEADER, op_hash, write_segment
 from protocols.blackboard.log.version_vectors import Reach
 from protocols.blackboard.messages import Frontier
 from protocols.blackboard.parameters import BoardParameters
-from protocols.blackboard.sync.garbage_collection import FRONTIER_DOMAIN
+from protocols.blackboard.sync.statements import FRONTIER_DOMAIN
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.trust import Trust
 from protocols.wire import encode
@@ -102,7 +102,11 @@ def test_every_kind_of_record_is_frozen(frozen: list[str]) -> None:
     assert encode_entries([("board", records.MemberStopped(b"p", (), 7))]).hex() == stopped
     recipients = "9192a5626f61726492b0626f6172642e726563697069656e747391c40170"
     assert encode_entries([("board", records.RecipientsKept((b"p",)))]).hex() == recipients
-    both = [*frozen, *STORED["journal"], in_epoch, stopped, recipients]
+    absent = "9192a5626f61726493ac626f6172642e616273656e74c4017007"
+    assert encode_entries([("board", records.MemberAbsent(b"p", 7))]).hex() == absent
+    signed = "9192a5626f61726492ac626f6172642e7369676e656407"
+    assert encode_entries([("board", records.ProposalSigned(7))]).hex() == signed
+    both = [*frozen, *STORED["journal"], in_epoch, stopped, recipients, absent, signed]
     found = decode_records(map(bytes.fromhex, both), {"board": records.RECORDS})["board"]
     assert {type(each) for each in found} == set(records.RECORDS)
 

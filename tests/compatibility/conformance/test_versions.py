@@ -15,6 +15,7 @@ import mesh.core
 import protocols
 from mesh.storage.journal import JOURNAL
 from mesh.storage.store.tables import STORE
+from protocols.blackboard.messages import Frontier
 from protocols.tasks.messages import StepsWanted
 from protocols.versions import INTRODUCED, NEWEST_VERSION, OLDEST_VERSION
 from tests.support.releases.ignored_fields import IGNORED
@@ -34,7 +35,8 @@ def formats():
             for kind in vars(importlib.import_module(module.name)).values():
                 if isinstance(kind, type(msgspec.Struct)) and kind.__struct_config__.array_like:
                     tag = str(kind.__struct_config__.tag)
-                    is_telling = "." in tag and kind is not StepsWanted  # A record has its tag.
+                    # Records have the tags of these two.
+                    is_telling = "." in tag and kind not in (StepsWanted, Frontier)
                     name = tag if is_telling else f"{kind.__module__}.{kind.__name__}"
                     found[name] = list(kind.__struct_fields__)
     return found

@@ -17,7 +17,7 @@ IDLE_S, AFTERMATH_S = 5, 0.2
 APART_MS = 80
 BACKGROUND = (
     b"gossip.", b"partitions.announcement", b"partitions.available", b"partitions.echo",
-    b"raft.heartbeat", b"board.digest", b"board.frontier",
+    b"raft.heartbeat", b"board.digest", b"board.proposal", b"board.signatures",
 )  # fmt: skip
 """Messages with these tags are sent while nothing happens too, and count for no operation."""
 

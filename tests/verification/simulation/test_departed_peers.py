@@ -59,14 +59,14 @@ KEPT_OF_THE_LOST = {
     # Dials to that address are refused, so the peer is known to be down.
     *("Ballots._down", "Log._down"),
     # It counts in the majority that may discard tombstones, until its credential ends.
-    *("Blackboard._collector", "journal MemberMet", "journal FrontierHeard", *CREDENTIALS),
+    *("Blackboard._roster", "journal MemberMet", "journal MemberAbsent", *CREDENTIALS),
 }
 """The places that may mention a peer that could still return."""
 DRAINS = {
     "Gossip._drains",
     "Leaders._drained",
     "Placement.drained",
-    "GarbageCollector._drained",
+    "Roster._drained",
     "journal DrainsKept",
 }
 """The table of the latest drained peers. `gossip/test_drains.py` shows that it is bounded."""

@@ -89,6 +89,12 @@ def test_a_large_mesh_holds(name: str, run_seed: int, tmp_path: Path) -> None:
     assert held(draw(SCENARIOS[name], run_seed), tmp_path) > 0
 
 
+def test_forty_peers_collect_garbage_under_churn_splits_and_liars(run_seed: int) -> None:
+    coverage = prepare(draw(SCENARIOS["board-collection"], run_seed)).execute().coverage
+    assert coverage["a liar muffles garbage collection"]
+    assert coverage["board: every peer has collected garbage"]
+
+
 @pytest.mark.parametrize(
     "part", [0, *(pytest.param(part, marks=pytest.mark.slow) for part in range(1, PARTS))]
 )

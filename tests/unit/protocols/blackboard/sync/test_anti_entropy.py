@@ -14,7 +14,7 @@ from protocols.blackboard.messages import (
     Push,
 )
 from protocols.blackboard.sync.anti_entropy import Turns
-from protocols.blackboard.sync.garbage_collection import FRONTIER_DOMAIN
+from protocols.blackboard.sync.statements import FRONTIER_DOMAIN
 from protocols.machine import SECOND_NS
 from protocols.wire import encode
 from tests.support.protocols.boards import Boards, Peer
@@ -81,8 +81,9 @@ def test_who_begins_resets_and_never_ends_them_keeps_nobody_from_being_reset() -
     floor = one.board.digest().floor
     far = (*one.board.digest().vector, Reach(liar.peer, 1, 1 << 40))
     body = encode(Frontier(liar.peer, 1 << 50, far, floor, bytes(16)))
-    hanging.say(late, FrontierShown(body, liar.keyring.sign(FRONTIER_DOMAIN, body)))
     digest = BoardDigest(far, floor, bytes(16))
+    hanging.say(late, digest)
+    hanging.say(late, FrontierShown(body, liar.keyring.sign(FRONTIER_DOMAIN, body)))
     hanging.hang(late, 3, digest, pieces=1)
     boards.meet(late, one)
     hanging.hang(late, 3, digest, pieces=1)

@@ -15,17 +15,24 @@ from protocols.blackboard.messages import (
     Frontier,
     FrontierShown,
     Push,
+    SignaturesShown,
     Sketch,
 )
 from protocols.blackboard.parameters import BoardParameters
-from protocols.blackboard.records import FrontierHeard
+from protocols.blackboard.records import FrontierHeard, ProposalSigned
 from protocols.blackboard.sync import anti_entropy, garbage_collection, repair
-from protocols.blackboard.sync.garbage_collection import FRONTIER_DOMAIN
+from protocols.blackboard.sync.statements import FRONTIER_DOMAIN
 from protocols.effects import Effect, Persist, Send
 from protocols.machine import SECOND_NS
 from protocols.wire import encode
 from tests.support.protocols.boards import WALL_S, Boards, Peer, pushed, revoke, told
 from tests.support.protocols.members import down, up
+
+
+@pytest.fixture(autouse=True, params=[14, 15])
+def version(request, monkeypatch):
+    monkeypatch.setattr("tests.support.protocols.boards.NEWEST_VERSION", request.param)
+    return request.param
 
 
 def test_a_put_that_a_delete_did_not_know_reads_the_same_whoever_has_collected_the_delete() -> None:
@@ -49,14 +56,14 @@ def test_a_put_that_a_delete_did_not_know_reads_the_same_whoever_has_collected_t
     assert all(len(list(peer.board.replica.live())) == 1 for peer in boards.peers)
 
 
-def test_nobody_states_anything_of_a_board_before_somebody_writes() -> None:
+def test_nobody_states_anything_of_a_board_before_somebody_writes(version) -> None:
     boards = Boards(3)
     boards.wait(5)
     assert not any(isinstance(message, FrontierShown) for message in boards.sent)
     boards.put(boards.peers[0], "a", 1)
     boards.wait(5)
     stated = {message.body for message in boards.sent if isinstance(message, FrontierShown)}
-    assert len(stated) >= 3
+    assert len(stated) >= 3 if version == 14 else not stated
 
 
 def test_a_put_by_a_late_clock_after_a_delete_was_collected_shows_everywhere() -> None:
@@ -66,7 +73,7 @@ def test_a_put_by_a_late_clock_after_a_delete_was_collected_shows_everywhere() -
     boards.wait(5)
     boards.write(one, Edit("default/a", "delete"))
     boards.loses = lambda _, receiver, message: (
-        receiver is three and isinstance(message, FrontierShown)
+        receiver is three and isinstance(message, FrontierShown | SignaturesShown)
     )
     boards.wait(5)
     assert [len(list(peer.board.replica.live())) for peer in boards.peers] == [0, 0, 1]
@@ -159,7 +166,9 @@ def test_who_restarts_with_an_earlier_clock_holds_no_tombstone_up() -> None:
 def test_who_is_left_alone_before_the_others_stated_anything_collects_nothing(disk: str) -> None:
     boards = Boards(3)
     one, two, three = boards.peers
-    boards.loses = lambda sender, receiver, message: isinstance(message, FrontierShown)
+    boards.loses = lambda sender, receiver, message: isinstance(
+        message, FrontierShown | SignaturesShown
+    )
     boards.put(one, "a", 1)
     boards.write(one, Edit("default/a", "delete"))
     boards.part(two)
@@ -184,6 +193,9 @@ def test_a_peer_that_was_away_beyond_the_horizon_is_reset_and_keeps_what_only_it
     boards.write(two, Edit("default/a", "delete"))
     boards.wait(40)
     assert list(one.board.replica.live()) != []
+    boards.loses = lambda sender, _, message: (
+        sender is four and isinstance(message, Delta) and not told(four, PeerReset)
+    )
     boards.meet(*boards.peers)
     boards.wait(40)
     (reset,) = told(four, PeerReset)
@@ -322,9 +334,10 @@ def test_who_returns_after_the_horizon_is_not_reset_by_the_first_that_it_meets()
 
     far = tuple(msgspec.structs.replace(x, prefix=1 << 40) for x in one.board.digest().vector)
     body = encode(Frontier(liar.peer, 1 << 50, far, far, bytes(16)))
-    say(FrontierShown(body, liar.keyring.sign(FRONTIER_DOMAIN, body)))
     # It says that all was collected, and then that it has nothing.
-    for want in say(BoardDigest(far, far, bytes(16), False)):
+    lie = BoardDigest(far, far, bytes(16), False)
+    shown = FrontierShown(body, liar.keyring.sign(FRONTIER_DOMAIN, body))
+    for want in (*say(lie), *say(shown), *say(lie)):
         if isinstance(want, AskDelta):
             for ask in say(Delta(want.session, (), (), False, ())):
                 if isinstance(ask, AskSketch):
@@ -362,11 +375,16 @@ def test_what_others_collect_by_is_on_the_disk_for_good_before_it_is_said(
                 synced.setdefault(effect.record.body, effect.sync)
             if isinstance(effect, Send) and isinstance(effect.message, FrontierShown):
                 assert synced[effect.message.body]
+            if isinstance(effect, Persist) and isinstance(effect.record, ProposalSigned):
+                synced[peer.peer] = effect.sync
+            if isinstance(effect, Send) and isinstance(effect.message, SignaturesShown):
+                assert all(synced[each.signer] for each in effect.message.signatures)
         return absorb(peer, step)
 
     monkeypatch.setattr(Peer, "absorb", look)
     boards = Boards(2)
     boards.put(boards.peers[0], "a", 1)
+    boards.write(boards.peers[0], Edit("default/a", "delete"))
     boards.wait(5)
     assert len(synced) >= 2
 
@@ -375,12 +393,10 @@ def test_a_statement_that_its_author_did_not_sign_is_blamed() -> None:
     boards = Boards(2)
     one, two = boards.peers
     boards.put(one, "a", 1)
-    boards.wait(5)
-    shown = next(each for each in boards.sent if isinstance(each, FrontierShown))
-    bent = msgspec.structs.replace(shown, signature=bytes(64), body=shown.body)
-    fresh = Boards(2)
-    one, two = fresh.peers
-    two.absorb(two.board.receive(one.peer, one.peer, bent, fresh.now))
+    far = tuple(msgspec.structs.replace(each, prefix=9) for each in one.board.digest().vector)
+    bent = FrontierShown(encode(Frontier(one.peer, 1, far, far, bytes(16))), bytes(64))
+    for message in (BoardDigest(far, far, bytes(16)), bent):
+        two.absorb(two.board.receive(one.peer, one.peer, message, boards.now))
     assert two.blamed == [(one.peer, "a frontier with a wrong signature")]
 
 
