@@ -68,6 +68,8 @@ class QuoteTerms(msgspec.Struct, frozen=True, array_like=True):
 
 SKILLS_LIMIT = AGENTS_LIMIT = 1024
 """The most skills, and the most agents, of one peer together with its workers."""
+SHARED_ADVERTS_LIMIT = 256
+"""Members with equal adverts share what a machine derives from them, for so many different ones."""
 PAUSED, AVOIDED, FAILING = "paused", "avoided", "failing"
 """The states of an agent in trouble; see `protocols/tasks/worker/agent_breakers.py`."""
 

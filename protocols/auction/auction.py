@@ -27,7 +27,7 @@ import msgspec
 
 from protocols.auction import commands, messages
 from protocols.auction.bidder import Bidder
-from protocols.auction.candidates import Candidates
+from protocols.auction.candidates import Candidates, skills_in
 from protocols.auction.events import LotCleared
 from protocols.auction.issuer import Issuer
 from protocols.auction.parameters import AuctionParameters
@@ -273,11 +273,7 @@ class Auction:
             if gained:
                 self._issuer.retry(now, tuple(skill.key for skill in command.skills))
             return
-        skills = {
-            each.key: each.label_sets or (command.labels,)
-            for each in command.skills
-            if not each.sick
-        }
+        skills = skills_in(command.skills, command.labels)
         boot = self._candidates.boot(peer)
         if boot is not None and command.boot < boot:
             return

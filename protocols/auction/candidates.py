@@ -1,14 +1,22 @@
 """The peers that host each skill, and the issuer's choice of which to invite to a lot."""
 
 import random
+from collections.abc import Mapping
+from functools import lru_cache
 
 from protocols.auction.parameters import BARRED_LIMIT, CANDIDATES_LIMIT
 from protocols.auction.reputation import Reputations
 from protocols.machine import Instant
-from protocols.signals import Labels
+from protocols.signals import SHARED_ADVERTS_LIMIT, Labels, SkillAdvert
 
-Skills = dict[tuple[str, str], tuple[Labels, ...]]
+Skills = Mapping[tuple[str, str], tuple[Labels, ...]]
 """By skill and version, the labels of each group that runs it at a member."""
+
+
+@lru_cache(SHARED_ADVERTS_LIMIT)
+def skills_in(adverts: tuple[SkillAdvert, ...], labels: Labels) -> Skills:
+    """Return the healthy skills of a member with these adverts and labels."""
+    return {each.key: each.label_sets or (labels,) for each in adverts if not each.sick}
 
 
 class Member:

@@ -190,7 +190,7 @@ class Issuer:
 
     def retry(self, now: Now, skills: tuple[tuple[str, str], ...]) -> None:
         """End the back-off of the demands for these skills, because a host has become available."""
-        for skill, version in skills:
+        for skill, version in skills if self._demands else ():
             for wanted in dict.fromkeys((version, "")):
                 for demand in self._demands_for((skill, wanted)):
                     demand.retry_at = None

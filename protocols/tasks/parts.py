@@ -50,9 +50,12 @@ class Part:
 
     Attributes:
         work: What `work_lists` returned at the registration. `any(work)` says if there is work.
+        ignores_twins: Its `hosts_changed` is not called for a new member that only offers what
+            others do (`Catalogue.is_twin`). In the start of a large mesh, that is nearly every one.
     """
 
     work: WorkLists
+    ignores_twins = False
 
     def work_lists(self) -> WorkLists:
         """Return containers that are all empty while this part has no work and no deadline.
@@ -172,11 +175,13 @@ class Parts:
                 due = part.due if isinstance(part, TimedPart) else NEVER
                 assert part.deadline() >= due, f"no-wake-up-is-lost: {type(part).__name__}"
 
-    def member_up(self, member: MemberUp, now: Now) -> None:
+    def member_up(self, member: MemberUp, now: Now, is_twin: bool = False) -> None:
         """Tell all components that a member is alive, and that skills' hosts may have changed."""
         for part in self._with["member_up"]:
             part.member_up(member, now)
-        self.hosts_changed(now)
+        for part in self._with["hosts_changed"]:
+            if not (is_twin and part.ignores_twins):
+                part.hosts_changed(now)
 
     def member_down(self, member: MemberDown, now: Now) -> None:
         """Tell all components that a member is gone, and that skills' hosts may have changed."""

@@ -764,9 +764,10 @@ class Tasks:
         # A liar can make a member refute suspicions without end, and that moves no task.
         may_have_moved = known is None or known.boot != command.boot
         self._outbox.forsaken.pop(peer, None)
+        is_twin = self._catalogue.is_twin(command)
         self._catalogue.up(command, mono)
         self._catalogue.remote.see(peer, command.skills, mono + RECONNECT_NS)
-        self._parts.member_up(command, now)
+        self._parts.member_up(command, now, is_twin)
         if may_have_moved:
             self._leaders_changed(now, peer)
         else:

@@ -79,6 +79,8 @@ class Feeder(TimedPart, ABC, Generic[S]):
         due: 0 while `follow` has work to do, and otherwise `NEVER`.
     """
 
+    ignores_twins = True
+
     def __init__(
         self,
         context: LeaderContext,

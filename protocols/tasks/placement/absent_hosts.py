@@ -1,7 +1,16 @@
 """Tracks the hosts and agents of a skill that are only briefly away, so that its tasks can wait."""
 
+from functools import lru_cache
+
 from protocols.machine import NEVER, SECOND_NS, Now
-from protocols.signals import AgentAdvert, Labels, MemberDown, MemberUp
+from protocols.signals import (
+    SHARED_ADVERTS_LIMIT,
+    AgentAdvert,
+    Labels,
+    MemberDown,
+    MemberUp,
+    SkillAdvert,
+)
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.parts import Part
 
@@ -12,6 +21,21 @@ GONE_LIMIT = 4096
 Skill = tuple[str, str]
 Agent = tuple[Skill, str, Labels]
 """A healthy agent without a quote handler: its skill, its name and its labels."""
+
+
+def _agents_in(by_skill: dict[Skill, tuple[AgentAdvert, ...]]) -> tuple[Agent, ...]:
+    return tuple(
+        (skill, it.name, it.labels)
+        for skill, adverts in by_skill.items()
+        for it in adverts
+        if not (it.is_sick or it.quotes)
+    )
+
+
+@lru_cache(SHARED_ADVERTS_LIMIT)
+def _offered_in(adverts: tuple[SkillAdvert, ...]) -> tuple[frozenset[Skill], tuple[Agent, ...]]:
+    by_skill = {it.key: it.agents for it in adverts}
+    return frozenset(by_skill), _agents_in(by_skill)
 
 
 class AbsentHosts(Part):
@@ -27,34 +51,28 @@ class AbsentHosts(Part):
         self._awaited: dict[bytes, tuple[int, frozenset[Skill]]] = {}
         """Until when a peer may still be about to offer these skills again."""
         self._starting_until: int | None = None
-        self._agents: dict[bytes, list[Agent]] = {}
+        self._agents: dict[bytes, tuple[Agent, ...]] = {}
         self._gone: dict[Agent, int] = {}
         """The agents of each live peer, and until when those that have gone may be back."""
 
     def member_up(self, member: MemberUp, now: Now) -> None:
         """Record the skills and agents that a member hosts, to notice later which have gone."""
-        self._see(member.peer, member.boot, frozenset([it.key for it in member.skills]), now)
-        self._see_agents(member.peer, {it.key: it.agents for it in member.skills if it.agents}, now)
+        skills, agents = _offered_in(member.skills)
+        self._see(member.peer, member.boot, skills, now)
+        self._see_agents(member.peer, agents, now)
 
     def member_down(self, member: MemberDown, now: Now) -> None:
         """Record that the agents of a member that is down may return within `RETURN_NS`."""
-        self._see_agents(member.peer, {}, now)
+        self._see_agents(member.peer, (), now)
 
     def specs_changed(self, now: Now) -> None:
         """Record the skills and agents that this peer hosts, to notice later which have gone."""
         own, agents_at = self._catalogue.own_skills(), self._catalogue.agents_at
         self._see(self._me, self._boot, own, now)
-        self._see_agents(self._me, {key: agents_at(self._me, key) for key in sorted(own)}, now)
+        agents = _agents_in({key: agents_at(self._me, key) for key in sorted(own)})
+        self._see_agents(self._me, agents, now)
 
-    def _see_agents(
-        self, peer: bytes, by_skill: dict[Skill, tuple[AgentAdvert, ...]], now: Now
-    ) -> None:
-        agents = [
-            (skill, it.name, it.labels)
-            for skill, adverts in by_skill.items()
-            for it in adverts
-            if not (it.is_sick or it.quotes)
-        ]
+    def _see_agents(self, peer: bytes, agents: tuple[Agent, ...], now: Now) -> None:
         present = frozenset(agents)
         for agent in self._agents.pop(peer, ()):
             if agent not in present:

@@ -11,6 +11,7 @@ such as an actor type or a subscription, is checked here before the spec is stor
 
 import difflib
 from collections.abc import Iterable, Mapping
+from functools import lru_cache
 
 import msgspec
 
@@ -19,7 +20,15 @@ from protocols.hosting import HostingLimit, allows_skill
 from protocols.identity import text_id
 from protocols.machine import Now
 from protocols.quotes import agent_of, is_own
-from protocols.signals import AgentAdvert, Labels, LoadChanged, MemberUp, QuoteTerms, SkillAdvert
+from protocols.signals import (
+    SHARED_ADVERTS_LIMIT,
+    AgentAdvert,
+    Labels,
+    LoadChanged,
+    MemberUp,
+    QuoteTerms,
+    SkillAdvert,
+)
 from protocols.tasks.bounds import ActorTerms, ReactionTerms, SubscriptionTerms
 from protocols.tasks.commands import HostSkills
 from protocols.tasks.events import WaitingDeclared
@@ -64,6 +73,11 @@ class _Wanted:
         self.asked = 0
 
 
+@lru_cache(SHARED_ADVERTS_LIMIT)
+def _by_key(adverts: tuple[SkillAdvert, ...]) -> Mapping[tuple[str, str], SkillAdvert]:
+    return {advert.key: advert for advert in adverts}
+
+
 def _is_allowed(member: MemberUp, advert: SkillAdvert, spec: SkillSpec) -> bool:
     is_as_advertised = advert.key == (spec.name, spec.version)
     return is_as_advertised and not forbidden_part(member.hosting_limit, spec)
@@ -98,7 +112,9 @@ class Catalogue(Part):
         self._departed: set[bytes] = set()
         """The peers that have left in an orderly way, and have not come back."""
         self._hosts: dict[tuple[str, str], dict[bytes, bytes]] = {}
-        self._hosts_of_digest: dict[bytes, dict[tuple[bytes, tuple[str, str]], None]] = {}
+        self._digests: dict[tuple[str, str], dict[bytes, int]] = {}
+        """By skill, how many of its hosts have each spec."""
+        self._keys_of_digest: dict[bytes, dict[tuple[str, str], None]] = {}
         self._versions: dict[str, dict[str, None]] = {}
         """The keys of `_hosts`, by skill."""
         self._own: dict[tuple[str, str], SkillSpec] = {}
@@ -109,9 +125,9 @@ class Catalogue(Part):
         """The latest skills that this peer has hosted, up to `SPECS_LIMIT`."""
         self.recorded_own: frozenset[str] = frozenset()
         """Those that the journal names."""
-        self._labels: dict[tuple[bytes, tuple[str, str]], tuple[Labels, ...]] = {}
-        """By host and skill, the labels of each group that runs it there."""
-        self._agents: dict[tuple[bytes, tuple[str, str]], tuple[AgentAdvert, ...]] = {}
+        self._adverts: dict[bytes, Mapping[tuple[str, str], SkillAdvert]] = {}
+        """By host and skill. Hosts with equal adverts share one mapping."""
+        self._labels: dict[bytes, Labels] = {}
         self.troubled: dict[bytes, None] = {}
         """The live peers at which some agent is paused, avoided or failing."""
         self.quoted: dict[tuple[str, str], dict[bytes, QuoteTerms]] = {}
@@ -151,6 +167,18 @@ class Catalogue(Part):
 
     # Members.
 
+    def is_twin(self, member: MemberUp) -> bool:
+        """Return whether a member is new, and only offers what others offer in the same way."""
+        if member.peer in self.members or member.hosting_limit:
+            return False
+        for advert in member.skills:
+            if len(self._digests.get(key := advert.key, ())) != 1:
+                return False
+            host = next(iter(self._hosts[key]))
+            if self._labels[host] != member.labels or self._advert_at(host, key) != advert:
+                return False
+        return True
+
     def up(self, member: MemberUp, now: int) -> None:
         """Add a member, or update what it hosts."""
         if member.peer not in self.members and len(self.members) >= MEMBERS_LIMIT:
@@ -187,6 +215,7 @@ class Catalogue(Part):
             self._unhost(peer, barred)
             left = tuple(skill for skill in member.skills if skill.key not in barred)
             self.members[peer] = msgspec.structs.replace(member, skills=left)
+            self._adverts[peer] = _by_key(left)
 
     def _screen_all(self, digest: bytes, spec: SkillSpec) -> None:
         for peer in self.limits:
@@ -203,7 +232,8 @@ class Catalogue(Part):
         self.troubled.pop(peer, None)
         member = self.members.pop(peer, None)
         if member is not None:
-            self._unhost(peer, tuple(skill.key for skill in member.skills))
+            self._unhost(peer, tuple(self._adverts.pop(peer)))
+            del self._labels[peer]
 
     def remember(self, peers: Iterable[tuple[bytes, str]]) -> None:
         """Record the ids and names of the peers that were members before this peer restarted."""
@@ -292,9 +322,8 @@ class Catalogue(Part):
         self.troubled.pop(peer, None)
         if any(agent.state for advert in adverts for agent in advert.agents):
             self.troubled[peer] = None
+        self._adverts[peer], self._labels[peer] = _by_key(adverts), own
         for advert in adverts:
-            self._labels[peer, advert.key] = advert.label_sets or (own,)
-            self._agents[peer, advert.key] = advert.agents
             if advert.quote is not None:
                 self.quoted.setdefault(advert.key, {})[peer] = advert.quote
             for labels in advert.label_sets:
@@ -323,24 +352,30 @@ class Catalogue(Part):
                 self._sick.setdefault(key, {})[peer] = None
 
     def _add_host(self, peer: bytes, key: tuple[str, str], digest: bytes) -> None:
-        if self._hosts.setdefault(key, {}).setdefault(peer, digest) == digest:
-            self._hosts_of_digest.setdefault(digest, {})[peer, key] = None
-        self._versions.setdefault(key[0], {})[key[1]] = None
+        if key not in self._hosts:
+            self._hosts[key], self._digests[key] = {}, {}
+            self._versions.setdefault(key[0], {})[key[1]] = None
+        hosts, digests = self._hosts[key], self._digests[key]
+        if peer not in hosts:
+            hosts[peer] = digest
+            digests[digest] = digests.get(digest, 0) + 1
+            if digests[digest] == 1:
+                self._keys_of_digest.setdefault(digest, {})[key] = None
 
     def _unhost(self, peer: bytes, keys: tuple[tuple[str, str], ...]) -> None:
         for key in keys:
-            self._labels.pop((peer, key), None)
-            self._agents.pop((peer, key), None)
             if self.quoted.get(key, {}).pop(peer, None) and not self.quoted[key]:
                 del self.quoted[key]
             hosts = self._hosts.get(key)
             digest = None if hosts is None else hosts.pop(peer, None)
             if digest is not None:
-                del self._hosts_of_digest[digest][peer, key]
-                if not self._hosts_of_digest[digest]:
-                    del self._hosts_of_digest[digest]
+                self._digests[key][digest] -= 1
+                if not self._digests[key][digest]:
+                    del self._digests[key][digest], self._keys_of_digest[digest][key]
+                    if not self._keys_of_digest[digest]:
+                        del self._keys_of_digest[digest]
             if digest is not None and not hosts:
-                del self._hosts[key], self._versions[key[0]][key[1]]
+                del self._hosts[key], self._digests[key], self._versions[key[0]][key[1]]
                 if not self._versions[key[0]]:
                     del self._versions[key[0]]
             sick = self._sick.get(key)
@@ -401,14 +436,18 @@ class Catalogue(Part):
 
     def agents_at(self, peer: bytes, key: tuple[str, str]) -> tuple[AgentAdvert, ...]:
         """Return the agents that have a skill at a host, as far as it has named them."""
-        return self._agents.get((peer, key), ())
+        advert = self._advert_at(peer, key)
+        return () if advert is None else advert.agents
+
+    def _advert_at(self, peer: bytes, key: tuple[str, str]) -> SkillAdvert | None:
+        return self._adverts[peer].get(key) if peer in self._adverts else None
 
     def agent_for(self, peer: bytes, key: tuple[str, str]) -> str:
         """Return the name of a host's only non-quoting agent for a skill, or "" if not unique.
 
         With several such agents, only an attempt's outcome shows which of them has run it.
         """
-        names = {it.name for it in self._agents.get((peer, key), ()) if not it.quotes}
+        names = {it.name for it in self.agents_at(peer, key) if not it.quotes}
         return names.pop() if len(names) == 1 else ""
 
     def lacks(self, peer: bytes, key: tuple[str, str], requires: Labels) -> list[str]:
@@ -418,7 +457,8 @@ class Catalogue(Part):
         """
         if not requires:
             return []
-        groups = self._labels.get((peer, key), ((),))
+        advert = self._advert_at(peer, key)
+        groups = ((),) if advert is None else advert.label_sets or (self._labels[peer],)
         return min(([label for label in requires if label not in has] for has in groups), key=len)
 
     # Skills.
@@ -497,8 +537,8 @@ class Catalogue(Part):
             return hosts.get(peer)
         if self._me in hosts:
             return hosts[self._me]
-        digests = list(hosts.values())
-        return max(sorted(dict.fromkeys(digests)), key=digests.count)
+        digests = self._digests[skill, version]
+        return max(sorted(digests), key=digests.__getitem__)
 
     def known(self, digest: bytes) -> KnownSkill | str | None:
         """Return the compiled skill for a digest, why it is unusable, or None if not fetched."""
@@ -512,7 +552,7 @@ class Catalogue(Part):
             known = KnownSkill(spec, self._compile)
         except (ValueError, TypeError, RecursionError) as error:
             known = f"the schema of {spec.name}@{spec.version} does not compile: {error}"
-        if len(self._known) >= SPECS_LIMIT + len(self._hosts_of_digest):
+        if len(self._known) >= SPECS_LIMIT + len(self._keys_of_digest):
             self._known.clear()
         self._known[digest] = known
         return known
@@ -564,7 +604,11 @@ class Catalogue(Part):
         The spec that `digest_of` chooses comes first.
         """
         version = version or self.newest(skill) or ""
-        hosts = {digest: peer for peer, digest in self._hosts.get((skill, version), {}).items()}
+        hosts: dict[bytes, bytes] = {}
+        for peer, digest in reversed(self._hosts.get((skill, version), {}).items()):
+            hosts.setdefault(digest, peer)
+            if len(hosts) == len(self._digests[skill, version]):
+                break
         first = self.digest_of(skill, version)
         return [
             Variant(known, self.name_of(hosts[digest]))
@@ -651,8 +695,9 @@ class Catalogue(Part):
         self._ask(digest, now)
 
     def _advertisers(self, digest: bytes) -> list[bytes]:
-        hosts = self._hosts_of_digest.get(digest, ())
-        return list(dict.fromkeys([peer for peer, _ in hosts if peer != self._me]))
+        hosts = [self._hosts[key] for key in self._keys_of_digest.get(digest, ())]
+        found = [peer for each in hosts for peer in each if each[peer] == digest]
+        return list(dict.fromkeys([peer for peer in found if peer != self._me]))
 
     def _ask(self, digest: bytes, now: int) -> None:
         peers = self._advertisers(digest)
@@ -709,8 +754,8 @@ class Catalogue(Part):
             self.limited[spec.name] = None
         if SUBSCRIPTIONS.encode() in spec.input_schema or REACTIONS in spec.input_schema:
             self.subscribers[spec.name] = None
-        if len(self._kept) > SPECS_LIMIT + len(self._hosts_of_digest):
-            used = {*self._hosts_of_digest, *(each.digest() for each in self.waiting.values())}
+        if len(self._kept) > SPECS_LIMIT + len(self._keys_of_digest):
+            used = {*self._keys_of_digest, *(each.digest() for each in self.waiting.values())}
             unused = [d for d in self._kept if d not in used]
             for old in unused[: max(1, len(unused) // 2)]:
                 self._drop(old)
