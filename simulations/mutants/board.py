@@ -43,7 +43,7 @@ def _old_copies_write() -> Patch:
         self: LocalWrites, kept: GenerationKept, others: list[bytes], now: Now
     ) -> None:
         resume(self, kept, others, now)
-        self._become_ready()
+        self._restart.end()
 
     return Patches(
         patch.object(LocalWrites, "resume", resume_at_once),

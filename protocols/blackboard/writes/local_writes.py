@@ -1,7 +1,7 @@
 """Local writes: this peer numbers, signs and journals them, and pushes them to all members.
 
     starting --it has never written, or its disk proves current--> writing
-        '--a member has seen more, or one that may have stays silent--> writing, in a new generation
+        '--a member has seen more, or a write cannot wait for one--> writing, in a new generation
 
 A peer that starts from an old copy of its disk would reuse the sequence numbers that it used after
 the copy was made, and the members would treat that as a fork. So after a restart, it asks a few
@@ -126,10 +126,6 @@ class LocalWrites:
 
     # Starting.
 
-    @property
-    def _is_ready(self) -> bool:
-        return self._restart.ends is None
-
     def resume(self, kept: records.GenerationKept, others: list[bytes], now: Now) -> None:
         """Resume writing after a restart, in the journalled generation if that proves safe.
 
@@ -186,33 +182,36 @@ class LocalWrites:
             return
         if own.last >= self._next:
             self.begin_generation(own.last, now)
-        elif self._restart.answered(link):
-            self._become_ready()
+        else:
+            self._restart.answered(link)
 
     def begin_generation(self, after: int, now: Now) -> None:
         """Switch to a new generation, whose sequence numbers no peer can have seen.
 
         `after` is the highest sequence number of the previous generation that a member reported.
         """
+        self._switch_to(self._new_generation(now), after)
+
+    def _new_generation(self, now: Now) -> int:
         bits = GENERATION_RANDOM_BITS
         fresh = (now.wall_ns // MILLISECOND_NS << bits) + self._rng.getrandbits(bits)
-        self._resume_numbering(max(fresh, self.generation + 1))
+        return max(fresh, self.generation + 1)
+
+    def _switch_to(self, generation: int, after: int) -> None:
+        if self.generation:
+            self._outbox.emit(GenerationBegun(generation, after))
+        self._resume_numbering(generation)
         # A crash between the records must not leave the old generation with fewer recipients.
         self._outbox.persist(self.record())
-        self._become_ready()
-        self._outbox.emit(GenerationBegun(self.generation, after))
+        self._restart.end()
 
     def avoid_used_numbers(self, now: Now) -> None:
         """Begin a new generation if members have sent ops of this peer that its disk had lost."""
         state = self._store.chains.get((self._keyring.peer, self.generation))
-        if state is not None and state.head_header is not None and self._is_ready:
+        if state is not None and state.head_header is not None:
             last = state.head_header.last
             if last >= self._next:
                 self.begin_generation(last, now)
-
-    def _become_ready(self) -> None:
-        self._restart.end()
-        self._restart.note_recipients()
 
     # Writing.
 
@@ -265,8 +264,8 @@ class LocalWrites:
             return
         if replaces is not None and self._must_yield(command.edits, replaces, wall_ms):
             raise Refused(YIELDED, f"somebody else has changed {replaces.key} since it was read")
-        generation = self.open.generation if self.open else self._generation_at(wall_ms)
-        first = self._next + len(self.open.ops) if self.open else self._next
+        self._require_chain()
+        generation, first = self._next_dot(now)
         mark = mark_of(command.step) if command.step else None
         later: list[Op] = []
         ops = make_ops(
@@ -317,6 +316,7 @@ class LocalWrites:
 
     def rehearse(self, command: WriteBoard, wall_ms: int) -> None:
         """Check a request's edits without applying them, and raise `Refused` if they would fail."""
+        self._require_chain()
         generation = self.generation or wall_ms << GENERATION_RANDOM_BITS
         ops = make_ops(
             self._store.replica, command.edits, self._keyring.peer, generation, self._next, wall_ms,
@@ -325,8 +325,6 @@ class LocalWrites:
         self._admit(ops)
 
     def _admit(self, ops: list[EncodedOp]) -> None:
-        if reason := self._reason_against_chain():
-            raise Refused("OverQuota", reason)
         if sum(len(encoded) for _, encoded in ops) > SEGMENT_BYTES_LIMIT:
             raise Refused(
                 "TooLarge",
@@ -336,9 +334,17 @@ class LocalWrites:
             )
         self._quota.admit_local(ops)
 
+    def _require_chain(self) -> None:
+        if reason := self._reason_against_chain():
+            raise Refused("OverQuota", reason)
+
+    @property
+    def _may_write(self) -> bool:
+        return self._restart.ends is None and not self._reason_against_chain()
+
     def _reason_against_chain(self) -> str:
         """Return why this peer cannot begin the chain that its next write needs, or ""."""
-        if self._next > 1 or self.open is not None:
+        if (self._next > 1 and not self._restart.is_unsure) or self.open is not None:
             return ""
         return self._store.chains.reason_against_new(self._keyring.peer)
 
@@ -407,11 +413,11 @@ class LocalWrites:
         Only the peers that wrote the receipts do this, until one of the receipts has expired.
         """
         replica, me = self._store.replica, self._keyring.peer
-        if not (replica.receipts.repeated and self._is_ready):
+        if not (replica.receipts.repeated and self._may_write):
             return
         wall_ms = now.wall_ns // MILLISECOND_NS
-        generation = self._generation_at(wall_ms)
-        builder = OpBuilder(replica, me, generation, self._next, wall_ms)
+        generation, first = self._next_dot(now)
+        builder = OpBuilder(replica, me, generation, first, wall_ms)
         for surplus, holding in replica.uncorrected(wall_ms):
             tries = replica.receipts.of_edit(surplus.write, surplus.index, surplus.key)
             is_due = any(op.writer == me or op.expires_ms <= wall_ms for op in tries)
@@ -425,12 +431,12 @@ class LocalWrites:
 
     def rewrite(self, ops: list[Op], now: Now) -> None:
         """Rewrite the resets, and delete the late puts, that block garbage collection."""
-        if not (ops and self._is_ready):
+        if not (ops and self._may_write):
             return
         replica, me = self._store.replica, self._keyring.peer
         wall_ms = now.wall_ns // MILLISECOND_NS
-        generation = self._generation_at(wall_ms)
-        builder = OpBuilder(replica, me, generation, self._next, wall_ms)
+        generation, first = self._next_dot(now)
+        builder = OpBuilder(replica, me, generation, first, wall_ms)
         size = 0
         for op in ops:
             is_shown = replica.mask(op.key, wall_ms)
@@ -442,22 +448,25 @@ class LocalWrites:
 
     def _publish(self, generation: int, ops: list[EncodedOp], now: Now) -> None:
         """Sign and push ops of the blackboard's own, for which no client waits."""
-        if ops and not self._reason_against_chain():
+        if ops:
             _, part = self._sign(generation, ops, sync=True)
             self._pushes.push(part, now.monotonic_ns, is_ack_wanted=False)
 
-    def _generation_at(self, wall_ms: int) -> int:
-        """Return the generation to write in, drawing a new one if this peer has never written."""
-        bits = GENERATION_RANDOM_BITS
-        return self.generation or (wall_ms << bits) + self._rng.getrandbits(bits)
+    def _next_dot(self, now: Now) -> tuple[int, int]:
+        """Return the generation and the number of the next op. `_sign` begins a new generation."""
+        if self.open is not None:
+            return self.open.generation, self.open.ops[-1][0].sequence + 1
+        # A silent peer, perhaps across a network split, may have ops that this disk lacks.
+        if self._restart.is_unsure or not self.generation:
+            return self._new_generation(now), 1
+        return self.generation, self._next
 
     def _sign(
         self, generation: int, ops: list[EncodedOp], sync: bool
     ) -> tuple[Header, SegmentPart]:
         """Sign ops as one segment, journal it, and apply it to this peer's replica."""
-        if self.generation == 0:
-            self.generation = generation
-            self._outbox.persist(self.record())
+        if generation != self.generation:
+            self._switch_to(generation, 0)
         self._restart.note_recipients()
         segment = write_segment(
             self._keyring, generation, self._next, self._previous, [each for _, each in ops]
@@ -503,15 +512,9 @@ class LocalWrites:
     def wake(self, now: Now) -> None:
         """Complete as not replicated the writes whose wait for an acknowledgement has timed out.
 
-        After a restart, also begin a new generation if a required answer has not come in time.
+        After a restart, also repeat the question for this peer's own ops.
         """
         self._restart.wake(now.monotonic_ns)
-        if (ready_at := self._restart.ends) is not None and ready_at <= now.monotonic_ns:
-            if self._restart.is_passed:
-                self._become_ready()
-            else:
-                # A silent peer, perhaps across a network split, may have ops that this disk lacks.
-                self.begin_generation(0, now)
         while self._waiting and self._replication_deadline() <= now.monotonic_ns:
             self._complete(*next(iter(self._waiting)), is_replicated=False)
             # A peer learns late that it is cut off, so its next writes get a shorter timeout.
@@ -537,7 +540,7 @@ class LocalWrites:
     def check(self) -> None:
         """Assert the invariants listed in the module docstring."""
         state = self._store.chains.get((self._keyring.peer, self.generation))
-        if state is not None and state.head_header is not None and self._is_ready:
+        if state is not None and state.head_header is not None and not self._restart.is_unsure:
             assert self._next > state.head_header.last, "board-number-once"
         count = sum(len(each.shares) for each in self._waiting.values())
         count += len(self.open.shares) if self.open else 0

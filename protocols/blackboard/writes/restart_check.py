@@ -7,9 +7,12 @@ The disk's *epoch* decides first (`local_writes`). While it is unchanged, the ho
 and the folder is no copy, so the journal has every op that has left this peer, even after a kill.
 The epoch misses only a file system that was rolled back under a running host. For that case, the
 journal names this peer's *recipients*, which are the neighbours that get its writes, and the peer
-asks them for the last op that they have seen. It keeps its generation if all of them answer in
-time, and nobody has seen more. A member that goes away stops being a recipient, so later restarts
-do not wait for it. Only members that an old copy does not name can hold lost ops unnoticed.
+asks them for the last op that they have seen. It keeps its generation if all of them answer, and
+nobody has seen more. A member that goes away stops being a recipient, so later restarts do not wait
+for it. Only members that an old copy does not name can hold lost ops unnoticed.
+
+Writes wait for the answers only for `starting_ns`. But the peer goes on asking until it has to
+write, so a mesh that starts slowly does not use up a chain for each peer.
 
 Without an epoch, or without that record, a power cut may have lost ops that any one member holds.
 The peer then has to hear from every peer that it remembers, and does not try if there are many.
@@ -40,7 +43,7 @@ FIRST_REPEAT_PART = 4
 class _Check(msgspec.Struct):
     generation: int
     required: dict[bytes, None]
-    ends: Instant
+    ends: Instant | None
     repeat_at: Instant
     pause_ns: int
     answered: dict[bytes, None] = {}
@@ -90,8 +93,13 @@ class RestartCheck:
 
     @property
     def ends(self) -> Instant | None:
-        """When this peer stops waiting for answers, or None if it waits for none."""
+        """When writes stop waiting for the answers, or None if they do not wait."""
         return None if self._check is None else self._check.ends
+
+    @property
+    def is_unsure(self) -> bool:
+        """Whether answers are missing, so that a write would need a new generation."""
+        return self._check is not None
 
     def begin(self, generation: int, others: Collection[bytes], now: Instant) -> bool:
         """Begin to wait for answers, or return False if too many of the `others` would have to."""
@@ -107,18 +115,25 @@ class RestartCheck:
     def end(self) -> None:
         """Stop asking, because this peer has kept its generation or begun another."""
         self._check = None
+        self.note_recipients()
 
     def member_up(self, peer: bytes) -> None:
         """Ask a member that has come up, if its answer is required."""
         if self._check is not None and peer in self._check.required:
             self._outbox.send(peer, AskOwn(self._check.generation))
 
-    def answered(self, peer: bytes) -> bool:
-        """Note that a peer has seen no lost op, and return whether nobody else need be heard."""
-        if self._check is None or not (peer in self._members or peer in self._check.required):
-            return False
-        self._check.answered[peer] = None
-        return not self._unanswered(self._check)
+    def answered(self, peer: bytes) -> None:
+        """Note that a peer has seen no lost op, and end the check if that was the last answer."""
+        check = self._check
+        if check is not None and (peer in self._members or peer in check.required):
+            check.answered[peer] = None
+            if not self._unanswered(check) or self._has_enough(check):
+                self.end()
+
+    def _has_enough(self, check: _Check) -> bool:
+        """Return whether the wait is over, and only new neighbours have not answered."""
+        is_answered = all(peer in check.answered for peer in check.required)
+        return check.ends is None and self._kept is not None and is_answered
 
     def _unanswered(self, check: _Check) -> list[bytes]:
         awaited = dict.fromkeys((*check.required, *self._overlay.neighbours()))
@@ -131,17 +146,15 @@ class RestartCheck:
                 if peer not in check.required and peer not in check.answered:
                     self._outbox.send(peer, AskOwn(check.generation))
 
-    @property
-    def is_passed(self) -> bool:
-        """Whether the answers so far are enough to keep the generation when the wait ends."""
-        check = self._check
-        if check is None or self._kept is None:
-            return False
-        return all(peer in check.answered for peer in check.required)
-
     def wake(self, now: Instant) -> None:
-        """When due, ask the members that have not answered again."""
-        if (check := self._check) is not None and check.repeat_at <= now < check.ends:
+        """When due, stop making writes wait, and ask the members that have not answered again."""
+        if (check := self._check) is None:
+            return
+        if check.ends is not None and check.ends <= now:
+            check.ends = None
+        if self._has_enough(check):
+            self.end()
+        elif check.repeat_at <= now:
             check.pause_ns *= 2
             check.repeat_at = now + check.pause_ns
             for peer in self._unanswered(check):
@@ -149,5 +162,7 @@ class RestartCheck:
                     self._outbox.send(peer, AskOwn(check.generation))
 
     def deadline(self) -> Instant | None:
-        """Return when `wake` must next be called or the wait ends, or None if there is none."""
-        return None if self._check is None else min(self._check.repeat_at, self._check.ends)
+        """Return when `wake` must next be called, or None if nothing is pending."""
+        if (check := self._check) is None:
+            return None
+        return check.repeat_at if check.ends is None else min(check.repeat_at, check.ends)

@@ -226,8 +226,8 @@ def test_a_restarted_peer_that_cannot_ask_everybody_begins_a_new_generation() ->
     one.restart(boards.now, copy)
     boards.meet(one, two)
     boards.wait(3)
-    assert told(one, GenerationBegun), "the one that is away may know more, and does"
     boards.put(one, "b", 3)
+    assert told(one, GenerationBegun), "the one that is away may know more, and does"
     boards.meet(one, two, three)
     boards.wait(10)
     assert boards.are_equal

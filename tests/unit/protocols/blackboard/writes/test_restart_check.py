@@ -2,6 +2,7 @@
 
 import pytest
 
+from protocols.blackboard.commands import Edit
 from protocols.blackboard.events import TOO_MANY_CHAINS, BoardWritten, GenerationBegun
 from protocols.blackboard.log import chains
 from protocols.blackboard.messages import AskOwn, Own
@@ -53,6 +54,38 @@ def test_a_member_that_goes_while_a_peer_is_down_costs_one_chain():
     assert len(one.board.prefixes()) == 2
 
 
+@pytest.mark.parametrize("is_at_limit", [False, True])
+def test_a_mesh_that_starts_slowly_uses_up_no_chain(monkeypatch, is_at_limit):
+    boards = Boards(3)
+    one, two, three = boards.peers
+    boards.put(one, "a", 0)
+    restart(boards, one, two)
+    boards.wait(100)
+    if is_at_limit:
+        monkeypatch.setattr(chains, "GENERATIONS_LIMIT", 1)
+        with pytest.raises(Refused, match="OverQuota"):
+            boards.put(one, "a", 1)
+    with pytest.raises(Refused):
+        boards.write(one, Edit("default/a", "increment", encode(1)))
+    boards.meet(one, three)
+    boards.put(one, "a", 1)
+    assert len(one.board.prefixes()) == 1
+
+
+def test_lost_ops_that_come_back_unasked_end_the_generation():
+    boards = Boards(2)
+    one, two = boards.peers
+    boards.put(one, "a", 1)
+    boards.part(two)
+    copy = list(one.disk)
+    boards.meet(one, two)
+    boards.put(one, "a", 2)
+    boards.part(two)
+    boards.loses = lambda _, __, message: isinstance(message, Own)
+    restart(boards, one, two, disk=copy)
+    assert [it.after for it in told(one, GenerationBegun)] == [2]
+
+
 def test_a_member_that_has_come_back_is_waited_for_again():
     boards = Boards(3)
     one, two, three = boards.peers
@@ -64,6 +97,7 @@ def test_a_member_that_has_come_back_is_waited_for_again():
     boards.put(one, "a", 2)
     boards.loses = lambda sender, receiver, _: three in (sender, receiver)
     restart(boards, one, two, disk=copy)
+    boards.put(one, "a", 3)
     assert told(one, GenerationBegun)
 
 
@@ -78,6 +112,7 @@ def test_a_copy_from_the_first_moments_of_a_start_still_names_the_recipients():
     boards.put(one, "a", 2)
     boards.loses = lambda _, __, message: isinstance(message, Own) and message.last > 1
     restart(boards, one, disk=copy)
+    boards.put(one, "a", 3)
     assert told(one, GenerationBegun)
 
 
@@ -95,6 +130,7 @@ def test_without_a_record_of_the_recipients_every_remembered_peer_must_answer(wh
     assert not told(one, GenerationBegun)
     boards.part(gone)
     restart(boards, one, two)
+    boards.put(one, "a", 2)
     assert told(one, GenerationBegun)
 
 
